@@ -22,9 +22,15 @@ static CUT: AtomicU64 = AtomicU64::new(0);
 #[tokio::main]
 async fn main() -> Result<(), Error> {
     let client = Client::from_env()?;
-    client.queues().create("videos", QueueSettings::default()).await?;
+    client
+        .queues()
+        .create("videos", QueueSettings::default())
+        .await?;
     let limit = SubscriptionOptions::default().max_concurrency(AT_A_TIME);
-    client.subscriptions("videos").set_options("default", &limit).await?;
+    client
+        .subscriptions("videos")
+        .set_options("default", &limit)
+        .await?;
     let videos = client.queue::<u64>("videos");
     let producer = videos.producer().open().await?;
     for video in 1..=VIDEOS {
@@ -36,7 +42,10 @@ async fn main() -> Result<(), Error> {
     let cut = |_: Job<u64>| {
         let all = all.clone();
         async move {
-            MOST.fetch_max(RUNNING.fetch_add(1, Ordering::Relaxed) + 1, Ordering::Relaxed);
+            MOST.fetch_max(
+                RUNNING.fetch_add(1, Ordering::Relaxed) + 1,
+                Ordering::Relaxed,
+            );
             tokio::time::sleep(Duration::from_millis(30)).await; // the work
             RUNNING.fetch_sub(1, Ordering::Relaxed);
             if CUT.fetch_add(1, Ordering::Relaxed) + 1 == VIDEOS {

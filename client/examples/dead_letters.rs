@@ -14,19 +14,27 @@
 
 use std::time::Duration;
 
-use quorate_client::{Client, Error, Job, Message, MessageState, Peek, Selector, SubscriptionSettings};
+use quorate_client::{
+    Client, Error, Job, Message, MessageState, Peek, Selector, SubscriptionSettings,
+};
 
 #[tokio::main]
 async fn main() -> Result<(), Error> {
     let client = Client::from_env()?;
     let quick = Some((Duration::from_millis(10), Duration::from_millis(10)));
-    let settings = SubscriptionSettings { max_attempts: Some(2), backoff: quick, ..Default::default() };
+    let settings = SubscriptionSettings {
+        max_attempts: Some(2),
+        backoff: quick,
+        ..Default::default()
+    };
     client.queues().create("invoices", settings).await?;
     let invoices = client.queue::<String>("invoices");
 
     let producer = invoices.producer().open().await?;
     for customer in ["anna", "zoe", "nobody"] {
-        producer.publish(Message::new(customer.to_owned()).key(customer)).await?;
+        producer
+            .publish(Message::new(customer.to_owned()).key(customer))
+            .await?;
     }
     producer.close().await?;
 
@@ -48,7 +56,10 @@ async fn main() -> Result<(), Error> {
     };
     invoices.worker().run_until(idle(), send(&["anna"])).await?;
 
-    let parked = Peek { state: Some(MessageState::Parked), ..Default::default() };
+    let parked = Peek {
+        state: Some(MessageState::Parked),
+        ..Default::default()
+    };
     for letter in client.queues().peek("invoices", &parked).await?.messages {
         let reason = letter.failures.last().map_or("", |failure| &failure.reason);
         let failures = letter.failures.len();
@@ -56,12 +67,28 @@ async fn main() -> Result<(), Error> {
         println!("parked after {failures} failures: {customer}, {reason}");
     }
     // One will never be a customer; the other is one by now.
-    let nobody = Selector { key: Some("nobody".into()), ..Default::default() };
-    let discarded = client.subscriptions("invoices").discard("default", &nobody, 0).await?.messages;
-    let redriven =
-        client.subscriptions("invoices").redrive("default", &Selector::default(), 0).await?.messages;
+    let nobody = Selector {
+        key: Some("nobody".into()),
+        ..Default::default()
+    };
+    let discarded = client
+        .subscriptions("invoices")
+        .discard("default", &nobody, 0)
+        .await?
+        .messages;
+    let redriven = client
+        .subscriptions("invoices")
+        .redrive("default", &Selector::default(), 0)
+        .await?
+        .messages;
     println!("discarded {discarded}, redriven {redriven}");
-    invoices.worker().run_until(idle(), send(&["anna", "zoe"])).await?;
-    println!("left in the queue: {}", client.queues().stat("invoices", "default").await?.length);
+    invoices
+        .worker()
+        .run_until(idle(), send(&["anna", "zoe"]))
+        .await?;
+    println!(
+        "left in the queue: {}",
+        client.queues().stat("invoices", "default").await?.length
+    );
     Ok(())
 }

@@ -20,12 +20,17 @@ const STEP: Duration = Duration::from_millis(200);
 #[tokio::main]
 async fn main() -> Result<(), Error> {
     let client = Client::from_env()?;
-    client.queues().create("parcels", QueueSettings::default()).await?;
+    client
+        .queues()
+        .create("parcels", QueueSettings::default())
+        .await?;
     let parcels = client.queue::<String>("parcels");
 
     let begun = Instant::now();
     let producer = parcels.producer().open().await?;
-    producer.publish(Message::new("a book".to_owned()).delay(STEP)).await?;
+    producer
+        .publish(Message::new("a book".to_owned()).delay(STEP))
+        .await?;
     producer.close().await?;
 
     let delivered = CancellationToken::new();
@@ -34,7 +39,11 @@ async fn main() -> Result<(), Error> {
         async move {
             if job.attempt < 3 {
                 let after = STEP * job.attempt;
-                println!("attempt {}: the shop is closed, again in {} ms", job.attempt, after.as_millis());
+                println!(
+                    "attempt {}: the shop is closed, again in {} ms",
+                    job.attempt,
+                    after.as_millis()
+                );
                 return Outcome::retry_after(after).because("the shop is closed");
             }
             println!("attempt {}: delivered", job.attempt);
@@ -42,7 +51,10 @@ async fn main() -> Result<(), Error> {
             Outcome::Ack
         }
     };
-    parcels.worker().run_until(delivered.cancelled(), deliver).await?;
+    parcels
+        .worker()
+        .run_until(delivered.cancelled(), deliver)
+        .await?;
     if begun.elapsed() >= STEP + STEP + 2 * STEP {
         println!("no attempt came early");
     }

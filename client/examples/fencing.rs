@@ -28,7 +28,10 @@ fn pay_in(database: &mut Connection, amount: &Delivery<i64>) -> rusqlite::Result
     let balance: i64 = transaction.query_row(select, ["anna"], |row| row.get(0))?;
     let update = "UPDATE account SET balance = ?, token = ? WHERE id = ? AND token < ?";
     let token = amount.token as i64;
-    let rows = transaction.execute(update, params![balance + amount.value, token, "anna", token])?;
+    let rows = transaction.execute(
+        update,
+        params![balance + amount.value, token, "anna", token],
+    )?;
     transaction.commit()?;
     Ok(rows == 1)
 }

@@ -13,7 +13,10 @@ use quorate_client::{Client, Error, QueueSettings};
 #[tokio::main]
 async fn main() -> Result<(), Error> {
     let client = Client::from_env()?;
-    client.queues().create("greetings", QueueSettings::default()).await?;
+    client
+        .queues()
+        .create("greetings", QueueSettings::default())
+        .await?;
     let greetings = client.queue::<String>("greetings");
 
     let producer = greetings.producer().open().await?;
@@ -24,7 +27,10 @@ async fn main() -> Result<(), Error> {
 
     let mut consumer = greetings.consumer().attach().await?;
     if let Some(delivery) = consumer.next().await.transpose()? {
-        println!("received {:?}, attempt {}", delivery.value, delivery.attempt);
+        println!(
+            "received {:?}, attempt {}",
+            delivery.value, delivery.attempt
+        );
         delivery.ack().await?;
         println!("acknowledged");
     }

@@ -24,18 +24,32 @@ struct Order {
 async fn step(job: &Job<Order>, status: &str) -> Result<Transaction, Error> {
     let key = format!("order/{}", job.value.id);
     let seen = job.client().kv().get(&key).await?;
-    Ok(job.transaction().require_unchanged(&key, seen.as_ref()).put_json(&key, &status))
+    Ok(job
+        .transaction()
+        .require_unchanged(&key, seen.as_ref())
+        .put_json(&key, &status))
 }
 
 async fn reserve(job: Job<Order>) -> Result<Transaction, Error> {
-    let reserved = step(&job, "reserved").await?.put(&format!("reserved/{}", job.value.id), "1 book");
-    Ok(reserved.publish(&job.client().queue::<Order>("saga-charge"), job.value.clone()))
+    let reserved = step(&job, "reserved")
+        .await?
+        .put(&format!("reserved/{}", job.value.id), "1 book");
+    Ok(reserved.publish(
+        &job.client().queue::<Order>("saga-charge"),
+        job.value.clone(),
+    ))
 }
 
 async fn charge(job: Job<Order>) -> Result<Transaction, Error> {
     let declined = job.value.card == "expired"; // the bank says so
-    let (status, next) = if declined { ("declined", "saga-cancel") } else { ("charged", "saga-ship") };
-    Ok(step(&job, status).await?.publish(&job.client().queue::<Order>(next), job.value.clone()))
+    let (status, next) = if declined {
+        ("declined", "saga-cancel")
+    } else {
+        ("charged", "saga-ship")
+    };
+    Ok(step(&job, status)
+        .await?
+        .publish(&job.client().queue::<Order>(next), job.value.clone()))
 }
 
 /// The last step of an order: the book leaves the warehouse, or goes back to its shelf.
@@ -55,7 +69,10 @@ async fn main() -> Result<(), Error> {
     let client = Client::from_env()?;
     let names = ["saga-reserve", "saga-charge", "saga-ship", "saga-cancel"];
     for name in names {
-        client.queues().create(name, QueueSettings::default()).await?;
+        client
+            .queues()
+            .create(name, QueueSettings::default())
+            .await?;
     }
     let [reserves, charges, ships, cancels] = names.map(|name| client.queue::<Order>(name));
     let workers = [
@@ -66,13 +83,28 @@ async fn main() -> Result<(), Error> {
     ];
     for (id, card) in [(1, "valid"), (2, "expired")] {
         let key = format!("order/{id}");
-        let order = Order { id, card: card.into() };
-        client.transaction().put_json(&key, &"placed").publish(&reserves, order).commit().await?;
-        if let Some(outcome) = client.kv().wait_until(&key, Duration::from_secs(20), is_over).await? {
+        let order = Order {
+            id,
+            card: card.into(),
+        };
+        client
+            .transaction()
+            .put_json(&key, &"placed")
+            .publish(&reserves, order)
+            .commit()
+            .await?;
+        if let Some(outcome) = client
+            .kv()
+            .wait_until(&key, Duration::from_secs(20), is_over)
+            .await?
+        {
             println!("order {id}: {}", outcome.json::<String>()?);
         }
     }
-    println!("books still reserved: {}", client.kv().list("reserved/", "").await?.0.len());
+    println!(
+        "books still reserved: {}",
+        client.kv().list("reserved/", "").await?.0.len()
+    );
     for worker in workers {
         worker.stop().await?;
     }

@@ -33,13 +33,19 @@ async fn main() -> Result<(), Error> {
         backoff: Some((Duration::from_secs(2), Duration::from_secs(60))),
         ..Default::default()
     };
-    client.queues().create("payments-by-account", by_key).await?;
+    client
+        .queues()
+        .create("payments-by-account", by_key)
+        .await?;
     let payments = client.queue::<Payment>("payments-by-account");
 
     let producer = payments.producer().open().await?;
     for number in 1..=3 {
         for account in ["anna", "bert"] {
-            let payment = Payment { account: account.into(), number };
+            let payment = Payment {
+                account: account.into(),
+                number,
+            };
             producer.publish(Message::new(payment).key(account)).await?;
         }
     }
@@ -62,5 +68,9 @@ async fn main() -> Result<(), Error> {
         }
     };
     // One at a time, so that it prints the same each time; with more, every account has its own handler.
-    payments.worker().concurrency(1).run_until(done.cancelled(), pay).await
+    payments
+        .worker()
+        .concurrency(1)
+        .run_until(done.cancelled(), pay)
+        .await
 }

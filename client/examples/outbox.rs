@@ -25,8 +25,12 @@ const PUBLISHED: &str = "outbox/bookings";
 /// The program's own work: the booking is there if its message is.
 async fn book(database: &mut Database, room: &str) -> Result<(), Failure> {
     let transaction = database.transaction().await?;
-    transaction.execute("INSERT INTO booking (room) VALUES ($1)", &[&room]).await?;
-    transaction.execute("INSERT INTO outbox (body) VALUES ($1)", &[&room]).await?;
+    transaction
+        .execute("INSERT INTO booking (room) VALUES ($1)", &[&room])
+        .await?;
+    transaction
+        .execute("INSERT INTO outbox (body) VALUES ($1)", &[&room])
+        .await?;
     Ok(transaction.commit().await?)
 }
 
@@ -34,27 +38,41 @@ async fn book(database: &mut Database, room: &str) -> Result<(), Failure> {
 async fn relay(database: &Database, client: &Client) -> Result<usize, Failure> {
     let seen = client.kv().get(PUBLISHED).await?;
     let published: Vec<i64> = seen.as_ref().map_or(Ok(Vec::new()), |seen| seen.json())?;
-    database.execute("DELETE FROM outbox WHERE id = ANY($1)", &[&published]).await?;
-    let rows = database.query("SELECT id, body FROM outbox ORDER BY id LIMIT 500", &[]).await?;
+    database
+        .execute("DELETE FROM outbox WHERE id = ANY($1)", &[&published])
+        .await?;
+    let rows = database
+        .query("SELECT id, body FROM outbox ORDER BY id LIMIT 500", &[])
+        .await?;
     if rows.is_empty() {
         return Ok(0);
     }
     let ids: Vec<i64> = rows.iter().map(|row| row.get("id")).collect();
     let bookings = client.queue::<String>("bookings");
-    let next = client.transaction().require_unchanged(PUBLISHED, seen.as_ref()).put_json(PUBLISHED, &ids);
-    let next = rows.iter().fold(next, |next, row| next.publish(&bookings, row.get::<_, String>("body")));
+    let next = client
+        .transaction()
+        .require_unchanged(PUBLISHED, seen.as_ref())
+        .put_json(PUBLISHED, &ids);
+    let next = rows.iter().fold(next, |next, row| {
+        next.publish(&bookings, row.get::<_, String>("body"))
+    });
     next.commit().await?;
     Ok(rows.len())
 }
 
 #[tokio::main]
 async fn main() -> Result<(), Failure> {
-    let address = std::env::args().nth(1).unwrap_or_else(|| "host=localhost user=postgres".into());
+    let address = std::env::args()
+        .nth(1)
+        .unwrap_or_else(|| "host=localhost user=postgres".into());
     let (mut database, connection) = tokio_postgres::connect(&address, NoTls).await?;
     tokio::spawn(connection);
     database.batch_execute(SCHEMA).await?;
     let client = Client::from_env()?;
-    client.queues().create("bookings", QueueSettings::default()).await?;
+    client
+        .queues()
+        .create("bookings", QueueSettings::default())
+        .await?;
     for room in ["sea view", "garden"] {
         book(&mut database, room).await?;
     }
@@ -67,7 +85,10 @@ async fn main() -> Result<(), Failure> {
         }
     }
     println!("{published} messages published");
-    let left: i64 = database.query_one("SELECT count(*) FROM outbox", &[]).await?.get(0);
+    let left: i64 = database
+        .query_one("SELECT count(*) FROM outbox", &[])
+        .await?
+        .get(0);
     println!("left in the outbox: {left}");
     Ok(())
 }

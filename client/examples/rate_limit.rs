@@ -20,9 +20,15 @@ static CALLED: AtomicU32 = AtomicU32::new(0);
 #[tokio::main]
 async fn main() -> Result<(), Error> {
     let client = Client::from_env()?;
-    client.queues().create("calls", QueueSettings::default()).await?;
+    client
+        .queues()
+        .create("calls", QueueSettings::default())
+        .await?;
     let limit = SubscriptionOptions::default().rate(40, Duration::from_secs(1));
-    client.subscriptions("calls").set_options("default", &limit).await?;
+    client
+        .subscriptions("calls")
+        .set_options("default", &limit)
+        .await?;
     let calls = client.queue::<u32>("calls");
     let producer = calls.producer().open().await?;
     let mut pending = Vec::new();

@@ -21,8 +21,21 @@ use quorate_client::{Client, QueueSettings, Retain, Start};
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let client = Client::from_env()?;
-    let retain = Retain { until_done: true, age: Some(Duration::from_secs(3600)), ..Default::default() };
-    client.queues().create("temperatures", QueueSettings { retain, ..Default::default() }).await?;
+    let retain = Retain {
+        until_done: true,
+        age: Some(Duration::from_secs(3600)),
+        ..Default::default()
+    };
+    client
+        .queues()
+        .create(
+            "temperatures",
+            QueueSettings {
+                retain,
+                ..Default::default()
+            },
+        )
+        .await?;
     let temperatures = client.queue::<i32>("temperatures");
 
     let producer = temperatures.producer().open().await?;
@@ -37,16 +50,28 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         println!("worked on {}", delivery.value);
         delivery.ack().await?;
     }
-    println!("left to do: {}", client.queues().stat("temperatures", "default").await?.length);
+    println!(
+        "left to do: {}",
+        client
+            .queues()
+            .stat("temperatures", "default")
+            .await?
+            .length
+    );
 
     // Reading leases nothing, and nobody's progress changes.
-    let mut log = client.queues().read("temperatures", Start::Position(second), 2, false);
+    let mut log = client
+        .queues()
+        .read("temperatures", Start::Position(second), 2, false);
     while let Some(stored) = log.next().await.transpose()? {
         println!("read {}", stored.json::<i32>()?);
     }
 
     // Going back is for a subscription whose work was wrong: it gets everything from there on again.
-    client.subscriptions("temperatures").seek("default", Start::Position(second)).await?;
+    client
+        .subscriptions("temperatures")
+        .seek("default", Start::Position(second))
+        .await?;
     for _ in 0..2 {
         let delivery = consumer.next().await.ok_or("the end")??;
         println!("worked on {} once more", delivery.value);

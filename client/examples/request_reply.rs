@@ -23,20 +23,28 @@ struct Product {
 #[tokio::main]
 async fn main() -> Result<(), Error> {
     let client = Client::from_env()?;
-    client.queues().create("products", QueueSettings::default()).await?;
+    client
+        .queues()
+        .create("products", QueueSettings::default())
+        .await?;
     let products = client.queue::<Product>("products");
 
     // Acknowledgement and answer are one transaction: of two who worked on a question only one answers.
     let answer = |job: Job<Product>| async move { job.reply(&(job.value.a * job.value.b)) };
     let worker = products.worker().start(answer);
     for (a, b) in [(6, 7), (12, 12)] {
-        let product: u64 = products.request(Product { a, b }, Duration::from_secs(20)).await?;
+        let product: u64 = products
+            .request(Product { a, b }, Duration::from_secs(20))
+            .await?;
         println!("{a} × {b} = {product}");
     }
     worker.stop().await?;
 
     // Nobody is there any more. A question goes by itself when nobody waits for its answer.
-    match products.request::<u64>(Product { a: 1, b: 1 }, Duration::from_millis(300)).await {
+    match products
+        .request::<u64>(Product { a: 1, b: 1 }, Duration::from_millis(300))
+        .await
+    {
         Err(error @ Error::OutOfTime { .. }) => println!("{error}"),
         other => println!("not expected: {other:?}"),
     }

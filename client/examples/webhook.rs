@@ -26,8 +26,15 @@ const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
 /// Returns whether the event is new.
 async fn accept(client: &Client, event: &Event) -> Result<bool, Error> {
     let key = format!("webhook/{}", event.id);
-    let first = client.transaction().require_absent(&key).put_for(&key, "", Some(WEEK));
-    match first.publish(&client.queue::<Event>("webhooks"), event.clone()).commit().await {
+    let first = client
+        .transaction()
+        .require_absent(&key)
+        .put_for(&key, "", Some(WEEK));
+    match first
+        .publish(&client.queue::<Event>("webhooks"), event.clone())
+        .commit()
+        .await
+    {
         Ok(_) => Ok(true),
         Err(Error::Refused(refusal)) if refusal.reason == Reason::PreconditionFailed => Ok(false),
         Err(error) => Err(error),
@@ -37,15 +44,36 @@ async fn accept(client: &Client, event: &Event) -> Result<bool, Error> {
 #[tokio::main]
 async fn main() -> Result<(), Error> {
     let client = Client::from_env()?;
-    client.queues().create("webhooks", QueueSettings::default()).await?;
+    client
+        .queues()
+        .create("webhooks", QueueSettings::default())
+        .await?;
     client.queues().purge("webhooks").await?;
     // So that this program can run again before the week is over.
-    client.transaction().delete("webhook/pay-1").delete("webhook/pay-2").commit().await?;
+    client
+        .transaction()
+        .delete("webhook/pay-1")
+        .delete("webhook/pay-2")
+        .commit()
+        .await?;
 
     for (id, amount) in [("pay-1", 20), ("pay-2", 30), ("pay-1", 20)] {
-        let is_new = accept(&client, &Event { id: id.into(), amount }).await?;
-        println!("{id}: {}", if is_new { "published" } else { "here already" });
+        let is_new = accept(
+            &client,
+            &Event {
+                id: id.into(),
+                amount,
+            },
+        )
+        .await?;
+        println!(
+            "{id}: {}",
+            if is_new { "published" } else { "here already" }
+        );
     }
-    println!("messages in the queue: {}", client.queues().stat("webhooks", "default").await?.length);
+    println!(
+        "messages in the queue: {}",
+        client.queues().stat("webhooks", "default").await?.length
+    );
     Ok(())
 }

@@ -27,7 +27,16 @@ struct Photo {
 async fn main() -> Result<(), Error> {
     let client = Client::from_env()?;
     let backoff = Some((Duration::from_millis(100), Duration::from_secs(10)));
-    client.queues().create("photos", SubscriptionSettings { backoff, ..Default::default() }).await?;
+    client
+        .queues()
+        .create(
+            "photos",
+            SubscriptionSettings {
+                backoff,
+                ..Default::default()
+            },
+        )
+        .await?;
     let photos = client.queue::<Photo>("photos");
 
     let producer = photos.producer().open().await?;
@@ -58,11 +67,20 @@ async fn main() -> Result<(), Error> {
         }
     };
     // Each would be a process of its own, on a machine of its own.
-    let first = photos.worker().concurrency(2).run_until(all.cancelled(), &resize);
-    let second = photos.worker().concurrency(2).run_until(all.cancelled(), &resize);
+    let first = photos
+        .worker()
+        .concurrency(2)
+        .run_until(all.cancelled(), &resize);
+    let second = photos
+        .worker()
+        .concurrency(2)
+        .run_until(all.cancelled(), &resize);
     tokio::try_join!(first, second)?;
 
     println!("resized {} photos", resized.load(Ordering::Relaxed));
-    println!("left in the queue: {}", client.queues().stat("photos", "default").await?.length);
+    println!(
+        "left in the queue: {}",
+        client.queues().stat("photos", "default").await?.length
+    );
     Ok(())
 }

@@ -25,7 +25,9 @@ impl Backoff {
     pub(crate) fn wait(&mut self, random: &dyn Random) -> Duration {
         let whole = self.next;
         self.next = (whole * 3 / 2).min(LAST);
-        let half_us = u64::try_from(whole.as_micros() / 2).expect("half a second fits").max(1);
+        let half_us = u64::try_from(whole.as_micros() / 2)
+            .expect("half a second fits")
+            .max(1);
         whole / 2 + Duration::from_micros(random.next_u64() % half_us)
     }
 }

@@ -32,7 +32,10 @@ pub struct Backup {
 
 impl Backup {
     pub(crate) fn new(answers: Streaming<v1::BackupResponse>, timeout: Duration) -> Self {
-        Self { answers: Ok(answers), timeout }
+        Self {
+            answers: Ok(answers),
+            timeout,
+        }
     }
 
     /// Returns the next chunk, or `None` when the backup is complete. The node waits at most a minute for the

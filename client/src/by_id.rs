@@ -82,7 +82,9 @@ impl Client {
     ) -> Result<(), Error> {
         let place = delivery.place();
         let report = crate::json::encode(progress).map_err(Error::Encode)?;
-        let Some(renewal) = delivery.renewal() else { return Ok(()) };
+        let Some(renewal) = delivery.renewal() else {
+            return Ok(());
+        };
         let mut transaction = self.transaction();
         transaction.jobs.clear();
         transaction.leases.add(delivery);

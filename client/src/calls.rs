@@ -46,7 +46,9 @@ impl Caller {
 
     /// The namespace without any partition; empty means `default`.
     pub(crate) fn base(&self) -> &str {
-        self.namespace.split_once('@').map_or(&self.namespace, |(name, _)| name)
+        self.namespace
+            .split_once('@')
+            .map_or(&self.namespace, |(name, _)| name)
     }
 
     /// The partition that its calls name, if any.
@@ -66,7 +68,10 @@ impl Caller {
 
     /// A caller for a shard as a whole. Shard 0 has the users, namespaces and members.
     pub(crate) fn at_shard(&self, id: u32) -> Self {
-        Self { router: Arc::new(self.router.to(Target::Shard(id))), ..self.clone() }
+        Self {
+            router: Arc::new(self.router.to(Target::Shard(id))),
+            ..self.clone()
+        }
     }
 
     /// When a call that begins now is over at the latest.
@@ -77,13 +82,18 @@ impl Caller {
     /// Has the leader change something. If an attempt may have done so and has no answer, the outcome is
     /// unknown.
     pub(crate) async fn change<Q: Unary>(&self, request: Q) -> Result<Q::Answer, Error> {
-        let answer = self.at_leader(self.deadline(), Call::of(&request)).await.map_err(Failed::of_change)?;
+        let answer = self
+            .at_leader(self.deadline(), Call::of(&request))
+            .await
+            .map_err(Failed::of_change)?;
         decode(answer).map_err(Error::unknown)
     }
 
     /// [`Caller::change`] for a request that takes the server seconds.
     pub(crate) async fn change_slowly<Q: Unary>(&self, request: Q) -> Result<Q::Answer, Error> {
-        let answer = self.with_patience(self.deadline(), ATTEMPT_MAX, Call::of(&request)).await;
+        let answer = self
+            .with_patience(self.deadline(), ATTEMPT_MAX, Call::of(&request))
+            .await;
         decode(answer.map_err(Failed::of_change)?).map_err(Error::unknown)
     }
 
@@ -94,7 +104,9 @@ impl Caller {
         request: Q,
         credentials: Option<Given>,
     ) -> Result<(), Error> {
-        let Err(error) = self.change(request).await else { return Ok(()) };
+        let Err(error) = self.change(request).await else {
+            return Ok(());
+        };
         let is_proof = match credentials {
             // The user may have had this password before.
             Some(Given::Password(..)) => error.reason() == Some(&Reason::Unauthenticated),
@@ -103,7 +115,12 @@ impl Caller {
         };
         if is_proof && matches!(error, Error::Unknown { .. }) {
             let router = Arc::new(self.router.with_credentials(Credentials::new(credentials)?));
-            let me = Self { router, ..self.clone() }.read(v1::WhoAmIRequest {}).await;
+            let me = Self {
+                router,
+                ..self.clone()
+            }
+            .read(v1::WhoAmIRequest {})
+            .await;
             if me.is_ok_and(|me| me.user.is_some() && !me.certificate) {
                 return Ok(());
             }
@@ -117,8 +134,16 @@ impl Caller {
     }
 
     /// Asks the leader something that has to be answered by a time of its own.
-    pub(crate) async fn read_by<Q: Unary>(&self, deadline: Instant, request: Q) -> Result<Q::Answer, Error> {
-        decode(self.at_leader(deadline, Call::of(&request)).await.map_err(|failed| failed.error)?)
+    pub(crate) async fn read_by<Q: Unary>(
+        &self,
+        deadline: Instant,
+        request: Q,
+    ) -> Result<Q::Answer, Error> {
+        decode(
+            self.at_leader(deadline, Call::of(&request))
+                .await
+                .map_err(|failed| failed.error)?,
+        )
     }
 
     /// Asks what any node may answer.
@@ -127,7 +152,11 @@ impl Caller {
     }
 
     /// Asks one node, and no other.
-    pub(crate) async fn read_at<Q: Unary>(&self, node: Address, request: Q) -> Result<Q::Answer, Error> {
+    pub(crate) async fn read_at<Q: Unary>(
+        &self,
+        node: Address,
+        request: Q,
+    ) -> Result<Q::Answer, Error> {
         decode(self.at_any(Some(node), Call::of(&request)).await?)
     }
 
@@ -138,8 +167,14 @@ impl Caller {
         request: Q,
     ) -> Vec<(Address, Q::Answer)> {
         let call = Call::of(&request);
-        let answers = self.router.call_each(patience.min(self.timeout), |channel| call.send(channel)).await;
-        answers.into_iter().filter_map(|(node, answer)| Some((node, decode(answer).ok()?))).collect()
+        let answers = self
+            .router
+            .call_each(patience.min(self.timeout), |channel| call.send(channel))
+            .await;
+        answers
+            .into_iter()
+            .filter_map(|(node, answer)| Some((node, decode(answer).ok()?)))
+            .collect()
     }
 
     // Boxed here and below: a call is compiled once, and does not make every future that awaits one long.
@@ -154,14 +189,20 @@ impl Caller {
         call: Call,
     ) -> BoxFuture<'_, Result<Bytes, Failed>> {
         Box::pin(async move {
-            Ok(self.router.call_linked(deadline, patience, |channel, _| call.send(channel)).await?.value)
+            Ok(self
+                .router
+                .call_linked(deadline, patience, |channel, _| call.send(channel))
+                .await?
+                .value)
         })
     }
 
     fn at_any(&self, only: Option<Address>, call: Call) -> BoxFuture<'_, Result<Bytes, Error>> {
-        Box::pin(
-            async move { self.router.call_any(only, self.deadline(), |channel| call.send(channel)).await },
-        )
+        Box::pin(async move {
+            self.router
+                .call_any(only, self.deadline(), |channel| call.send(channel))
+                .await
+        })
     }
 }
 
@@ -173,12 +214,17 @@ struct Call {
 
 impl Call {
     fn of<Q: Unary>(request: &Q) -> Call {
-        Call { path: Q::PATH, request: request.encode_to_vec().into() }
+        Call {
+            path: Q::PATH,
+            request: request.encode_to_vec().into(),
+        }
     }
 
     async fn send(&self, channel: Channel) -> Result<Bytes, Status> {
         let mut grpc = Grpc::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
-        grpc.ready().await.map_err(|error| Status::unknown(format!("the channel is not ready: {error}")))?;
+        grpc.ready()
+            .await
+            .map_err(|error| Status::unknown(format!("the channel is not ready: {error}")))?;
         let request = Request::new(self.request.clone());
         let path = PathAndQuery::from_static(self.path);
         Ok(grpc.unary(request, path, Encoded).await?.into_inner())

@@ -92,7 +92,11 @@ impl Client {
         if let Some(namespace) = given("QUORATE_NAMESPACE")?.filter(|name| !name.is_empty()) {
             builder = builder.namespace(namespace);
         }
-        let files = [given("QUORATE_CA_CERT")?, given("QUORATE_CLIENT_CERT")?, given("QUORATE_CLIENT_KEY")?];
+        let files = [
+            given("QUORATE_CA_CERT")?,
+            given("QUORATE_CLIENT_CERT")?,
+            given("QUORATE_CLIENT_KEY")?,
+        ];
         if let Some(tls) = Tls::of_files(files)? {
             builder = builder.tls(tls);
         }
@@ -154,7 +158,10 @@ impl Client {
     /// ```
     #[must_use]
     pub fn partition(&self, partition: u32) -> Self {
-        Self { core: self.core.partition(partition), job: self.job.clone() }
+        Self {
+            core: self.core.partition(partition),
+            job: self.job.clone(),
+        }
     }
 
     /// The partition that this client is bound to, if any.
@@ -172,7 +179,9 @@ impl Client {
     /// [`Job::local`].
     #[must_use]
     pub fn local_to<T>(&self, delivery: &Delivery<T>) -> Self {
-        delivery.partition().map_or_else(|| self.clone(), |partition| self.partition(partition))
+        delivery
+            .partition()
+            .map_or_else(|| self.clone(), |partition| self.partition(partition))
     }
 
     /// Manages namespaces and their quotas.
@@ -193,7 +202,11 @@ impl Client {
     /// Replaces the token or password of this client, its clones and its sessions with that of `other`, for
     /// example before a token expires. Does nothing unless both were built with credentials.
     pub fn adopt_credentials(&self, other: &Client) {
-        self.core.calls.router.credentials().adopt(other.core.calls.router.credentials());
+        self.core
+            .calls
+            .router
+            .credentials()
+            .adopt(other.core.calls.router.credentials());
     }
 
     /// Manages the subscriptions of a queue.
@@ -203,7 +216,10 @@ impl Client {
 
     /// The namespace of this client's requests, without any partition.
     pub fn namespace(&self) -> String {
-        Some(self.core.calls.base()).filter(|name| !name.is_empty()).unwrap_or("default").into()
+        Some(self.core.calls.base())
+            .filter(|name| !name.is_empty())
+            .unwrap_or("default")
+            .into()
     }
 
     /// Reads the namespace's key-value store. Each partition has its own; an unbound client uses that of
@@ -281,7 +297,10 @@ impl<T> Job<T> {
     /// }
     /// ```
     pub fn local(&self) -> Client {
-        Client { job: JobLease::of(self), ..self.client().local_to(self) }
+        Client {
+            job: JobLease::of(self),
+            ..self.client().local_to(self)
+        }
     }
 
     /// Creates a job for unit-testing a handler; assert on the handler's return value. If the handler calls
@@ -427,22 +446,42 @@ impl ClientBuilder {
             return Err(Error::Config("at least one endpoint is required".into()));
         }
         if self.timeout.is_zero() {
-            return Err(Error::Config("the timeout must be greater than zero".into()));
+            return Err(Error::Config(
+                "the timeout must be greater than zero".into(),
+            ));
         }
-        let encrypted = self.endpoints.iter().filter(|endpoint| endpoint.starts_with("https://")).count();
-        let plain = self.endpoints.iter().filter(|endpoint| endpoint.starts_with("http://")).count();
+        let encrypted = self
+            .endpoints
+            .iter()
+            .filter(|endpoint| endpoint.starts_with("https://"))
+            .count();
+        let plain = self
+            .endpoints
+            .iter()
+            .filter(|endpoint| endpoint.starts_with("http://"))
+            .count();
         if plain > 0 && (encrypted > 0 || self.tls.is_some()) {
-            let problem = "cannot mix TLS and plaintext connections: use https:// for all endpoints";
+            let problem =
+                "cannot mix TLS and plaintext connections: use https:// for all endpoints";
             return Err(Error::Config(problem.into()));
         }
         let connector = match self.tls.or_else(|| (encrypted > 0).then(Tls::new)) {
             Some(tls) => tls.over(self.connector)?,
             None => self.connector,
         };
-        let first = ShardRouter::new(addresses, connector, Credentials::new(self.credentials)?, self.random);
+        let first = ShardRouter::new(
+            addresses,
+            connector,
+            Credentials::new(self.credentials)?,
+            self.random,
+        );
         let namespace: Arc<str> = self.namespace.into();
         let router = Arc::new(Router::new(first, Target::Namespace(namespace.clone())));
-        let calls = Caller { router, namespace, timeout: self.timeout };
+        let calls = Caller {
+            router,
+            namespace,
+            timeout: self.timeout,
+        };
         Ok(Client::of(Core::new(calls, self.tracer)))
     }
 }

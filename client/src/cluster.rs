@@ -33,7 +33,9 @@ pub struct Cluster {
 
 impl Cluster {
     pub(crate) fn new(calls: Caller) -> Self {
-        Self { calls: calls.at_shard(0) }
+        Self {
+            calls: calls.at_shard(0),
+        }
     }
 
     /// Returns a handle whose [`members`](Self::members), [`transfer_leader`](Self::transfer_leader),
@@ -41,7 +43,9 @@ impl Cluster {
     /// [`scrub`](Self::scrub) and [`audit`](Self::audit) concern this shard instead of shard 0.
     #[must_use]
     pub fn shard(&self, id: u32) -> Self {
-        Self { calls: self.calls.at_shard(id) }
+        Self {
+            calls: self.calls.at_shard(id),
+        }
     }
 
     /// Returns the nodes and shards, the moves under way and the planned ones.
@@ -50,7 +54,9 @@ impl Cluster {
     /// [`Error::NoLeader`] if no endpoint responds within the client's timeout; [`Error::Protocol`] from a
     /// server without shards.
     pub async fn layout(&self) -> Result<Layout, Error> {
-        Ok(Layout::from_wire(self.calls.read_anywhere(v1::ShardsRequest {}).await?))
+        Ok(Layout::from_wire(
+            self.calls.read_anywhere(v1::ShardsRequest {}).await?,
+        ))
     }
 
     /// Starts moving a replica of a data shard to another node. [`layout`](Self::layout) shows the progress.
@@ -59,7 +65,11 @@ impl Cluster {
     /// [`Error::Refused`] with reason `UNKNOWN_SHARD`, `UNKNOWN_MEMBER`, `MEMBER_UNFIT` or
     /// `PERMISSION_DENIED`; [`Error::NoLeader`]; [`Error::Unknown`].
     pub async fn move_shard(&self, shard: u32, from: &str, to: &str) -> Result<(), Error> {
-        let request = v1::MoveShardRequest { shard, from: from.to_owned(), to: to.to_owned() };
+        let request = v1::MoveShardRequest {
+            shard,
+            from: from.to_owned(),
+            to: to.to_owned(),
+        };
         self.calls.at_shard(0).change(request).await.map(drop)
     }
 
@@ -68,7 +78,11 @@ impl Cluster {
     /// # Errors
     /// [`Error::Refused`] with reason `PERMISSION_DENIED`; [`Error::NoLeader`].
     pub async fn set_balancing_paused(&self, paused: bool) -> Result<(), Error> {
-        self.calls.at_shard(0).read(v1::SetBalancingRequest { paused }).await.map(drop)
+        self.calls
+            .at_shard(0)
+            .read(v1::SetBalancingRequest { paused })
+            .await
+            .map(drop)
     }
 
     /// Starts or stops moving all data shard replicas off a node. [`remove`](Self::remove) also starts it.
@@ -77,7 +91,14 @@ impl Cluster {
     /// [`Error::Refused`] with reason `UNKNOWN_MEMBER`, `MEMBER_UNFIT` or `PERMISSION_DENIED`;
     /// [`Error::NoLeader`].
     pub async fn set_leaving(&self, name: &str, leaving: bool) -> Result<(), Error> {
-        self.calls.at_shard(0).read(v1::SetLeavingRequest { name: name.to_owned(), leaving }).await.map(drop)
+        self.calls
+            .at_shard(0)
+            .read(v1::SetLeavingRequest {
+                name: name.to_owned(),
+                leaving,
+            })
+            .await
+            .map(drop)
     }
 
     /// Has the named node found a data shard again after the permanent loss of all its replicas. The shard
@@ -88,7 +109,10 @@ impl Cluster {
     pub async fn refound_shard(&self, shard: u32, name: &str) -> Result<(), Error> {
         self.calls
             .at_shard(0)
-            .change_slowly(v1::RefoundShardRequest { shard, name: name.to_owned() })
+            .change_slowly(v1::RefoundShardRequest {
+                shard,
+                name: name.to_owned(),
+            })
             .await
             .map(drop)
     }
@@ -108,7 +132,11 @@ impl Cluster {
     /// [`Error::NoLeader`] if no endpoint responds within the client's timeout.
     pub async fn status(&self) -> Result<Vec<ReplicaStatus>, Error> {
         let seen = self.calls.read_anywhere(v1::StatusRequest {}).await?;
-        Ok(seen.replicas.into_iter().map(ReplicaStatus::from_wire).collect())
+        Ok(seen
+            .replicas
+            .into_iter()
+            .map(ReplicaStatus::from_wire)
+            .collect())
     }
 
     /// Transfers leadership to the named member or, with `None`, to the member with the longest log among
@@ -120,7 +148,10 @@ impl Cluster {
     /// current leader before retrying.
     pub async fn transfer_leader(&self, to: Option<&str>) -> Result<String, Error> {
         let seen = self.members().await?;
-        let leader = seen.members.into_iter().find(|member| Some(member.id) == seen.leader_id);
+        let leader = seen
+            .members
+            .into_iter()
+            .find(|member| Some(member.id) == seen.leader_id);
         let request = v1::TransferLeaderRequest {
             name: to.unwrap_or_default().to_owned(),
             instead_of: leader.map(|leader| leader.name).unwrap_or_default(),
@@ -153,7 +184,10 @@ impl Cluster {
     }
 
     async fn set_drained(&self, name: &str, drained: bool) -> Result<(), Error> {
-        let request = v1::DrainRequest { name: name.to_owned(), drained };
+        let request = v1::DrainRequest {
+            name: name.to_owned(),
+            drained,
+        };
         self.calls.read_anywhere(request).await.map(drop)
     }
 
@@ -166,7 +200,9 @@ impl Cluster {
     /// reachable to form a quorum; [`Error::NoLeader`]; [`Error::Unknown`], with reason `UNKNOWN_MEMBER` if
     /// an earlier attempt of this call may have removed the member.
     pub async fn remove(&self, name: &str) -> Result<(), Error> {
-        let request = v1::RemoveMemberRequest { name: name.to_owned() };
+        let request = v1::RemoveMemberRequest {
+            name: name.to_owned(),
+        };
         self.calls.at_shard(0).change(request).await.map(drop)
     }
 
@@ -184,10 +220,19 @@ impl Cluster {
     /// not know the members that have the newest data.
     async fn newest_view(&self) -> Result<(Option<Address>, v1::RecoverResponse), Error> {
         // This call retries and reports errors.
-        let any = self.calls.read_anywhere(v1::RecoverRequest::default()).await?;
-        let each = self.calls.read_everywhere(SURVEY_TIMEOUT, v1::RecoverRequest::default()).await;
+        let any = self
+            .calls
+            .read_anywhere(v1::RecoverRequest::default())
+            .await?;
+        let each = self
+            .calls
+            .read_everywhere(SURVEY_TIMEOUT, v1::RecoverRequest::default())
+            .await;
         let newest = each.into_iter().max_by_key(|(_, view)| {
-            let own = view.members.iter().find(|member| member.id == view.member_id);
+            let own = view
+                .members
+                .iter()
+                .find(|member| member.id == view.member_id);
             own.map(|member| (member.last_term, member.last_index))
         });
         Ok(newest.map_or((None, any), |(node, view)| (Some(node), view)))
@@ -203,7 +248,9 @@ impl Cluster {
     /// reachable, the member is unreachable, or another member has a longer log; [`Error::NoLeader`] if no
     /// endpoint responds within the client's timeout.
     pub async fn recover(&self, name: &str) -> Result<(), Error> {
-        let request = v1::RecoverRequest { name: name.to_owned() };
+        let request = v1::RecoverRequest {
+            name: name.to_owned(),
+        };
         match self.newest_view().await? {
             (Some(node), _) => self.calls.read_at(node, request).await.map(drop),
             (None, _) => self.calls.read_anywhere(request).await.map(drop),
@@ -217,12 +264,26 @@ impl Cluster {
     /// [`Error::Refused`] with reason `PERMISSION_DENIED`; [`Error::NoLeader`]; [`Error::OutOfTime`] while
     /// two other backups are running.
     pub async fn backup(&self, bytes_per_second: Option<u64>) -> Result<Backup, Error> {
-        let request = v1::BackupRequest { bytes_per_second: bytes_per_second.unwrap_or(0) };
-        let begin = |channel| async move {
-            ClusterClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX).backup(request).await
+        let request = v1::BackupRequest {
+            bytes_per_second: bytes_per_second.unwrap_or(0),
         };
-        let led = Box::pin(self.calls.at_shard(0).router.call(self.calls.deadline(), begin)).await;
-        Ok(Backup::new(led.map_err(|failed| failed.error)?.value.into_inner(), self.calls.timeout))
+        let begin = |channel| async move {
+            ClusterClient::new(channel)
+                .max_decoding_message_size(MESSAGE_BYTES_MAX)
+                .backup(request)
+                .await
+        };
+        let led = Box::pin(
+            self.calls
+                .at_shard(0)
+                .router
+                .call(self.calls.deadline(), begin),
+        )
+        .await;
+        Ok(Backup::new(
+            led.map_err(|failed| failed.error)?.value.into_inner(),
+            self.calls.timeout,
+        ))
     }
 
     /// Compacts a member's state file, returning free pages to the file system. The member avoids leadership
@@ -234,7 +295,10 @@ impl Cluster {
     /// disk space for a copy of its state, or is running other maintenance; [`Error::NoLeader`] if no
     /// endpoint responds.
     pub async fn compact(&self, name: &str) -> Result<u64, Error> {
-        let request = v1::CompactRequest { name: name.to_owned(), id: self.calls.router.random().next_u64() };
+        let request = v1::CompactRequest {
+            name: name.to_owned(),
+            id: self.calls.router.random().next_u64(),
+        };
         loop {
             let answer = self.calls.read_anywhere(request.clone()).await?;
             if answer.done {
@@ -252,7 +316,11 @@ impl Cluster {
     pub async fn scrub(&self, name: &str, bytes_per_second: Option<u64>) -> Result<u64, Error> {
         let id = self.calls.router.random().next_u64();
         let bytes_per_second = bytes_per_second.unwrap_or(0);
-        let request = v1::ScrubRequest { name: name.to_owned(), id, bytes_per_second };
+        let request = v1::ScrubRequest {
+            name: name.to_owned(),
+            id,
+            bytes_per_second,
+        };
         loop {
             let answer = self.calls.read_anywhere(request.clone()).await?;
             if answer.done {
@@ -267,11 +335,31 @@ impl Cluster {
     /// [`Error::Refused`] with reason `PERMISSION_DENIED`; [`Error::NoLeader`] if the member does not respond
     /// within the client's timeout; [`Error::Protocol`] if a different node responds at that address.
     pub async fn diagnose(&self, member: &Member) -> Result<Diagnosis, Error> {
-        let elsewhere = || Error::Protocol(format!("{} not found at {:?}", member.name, member.client_addr));
+        let elsewhere = || {
+            Error::Protocol(format!(
+                "{} not found at {:?}",
+                member.name, member.client_addr
+            ))
+        };
         let only = Address::parse(&member.client_addr).map_err(|_| elsewhere())?;
         let answer = self.calls.read_at(only, v1::DiagnoseRequest {}).await?;
-        let v1::DiagnoseResponse { name, program, settings, log, metrics } = answer;
-        if name == member.name { Ok(Diagnosis { program, settings, log, metrics }) } else { Err(elsewhere()) }
+        let v1::DiagnoseResponse {
+            name,
+            program,
+            settings,
+            log,
+            metrics,
+        } = answer;
+        if name == member.name {
+            Ok(Diagnosis {
+                program,
+                settings,
+                log,
+                metrics,
+            })
+        } else {
+            Err(elsewhere())
+        }
     }
 
     /// Returns audit events since a time in Unix milliseconds, oldest first, optionally for one user only.
@@ -284,7 +372,12 @@ impl Cluster {
         let mut from = 0;
         loop {
             let user = user.unwrap_or_default().to_owned();
-            let request = v1::AuditRequest { since_ms, user, from, limit: 0 };
+            let request = v1::AuditRequest {
+                since_ms,
+                user,
+                from,
+                limit: 0,
+            };
             let page = self.calls.read(request).await?;
             found.extend(page.acts.into_iter().map(Act::from_wire));
             from = page.next;
@@ -312,7 +405,9 @@ impl Cluster {
     /// [`Error::Refused`] with reason `VERSION_NOT_READ` if a member does not support the version or is
     /// unreachable; [`Error::NoLeader`]; [`Error::Unknown`], which is safe to retry.
     pub async fn raise_version(&self, to: Option<u32>) -> Result<u32, Error> {
-        let request = v1::RaiseVersionRequest { to: to.unwrap_or(0) };
+        let request = v1::RaiseVersionRequest {
+            to: to.unwrap_or(0),
+        };
         Ok(self.calls.at_shard(0).change_slowly(request).await?.active)
     }
 }

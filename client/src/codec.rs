@@ -40,7 +40,9 @@ pub trait Codec<T>: Clone + Send + Sync + 'static {
     /// types are never decoded, because some formats accept arbitrary bytes.
     fn accepts(&self, content_type: &str) -> bool {
         let own = essence(self.content_type());
-        is_unspecified(content_type) || own.is_empty() || essence(content_type).eq_ignore_ascii_case(own)
+        is_unspecified(content_type)
+            || own.is_empty()
+            || essence(content_type).eq_ignore_ascii_case(own)
     }
 
     /// Encodes a value.
@@ -160,7 +162,8 @@ impl Codec<Bytes> for Raw {
 
 /// `curl -d` labels every body as a form.
 fn is_unspecified(content_type: &str) -> bool {
-    content_type.is_empty() || essence(content_type).eq_ignore_ascii_case("application/x-www-form-urlencoded")
+    content_type.is_empty()
+        || essence(content_type).eq_ignore_ascii_case("application/x-www-form-urlencoded")
 }
 
 #[cfg(test)]
@@ -177,7 +180,10 @@ mod tests {
 
     #[test]
     fn values_round_trip() {
-        let order = Order { id: 7, item: "book".into() };
+        let order = Order {
+            id: 7,
+            item: "book".into(),
+        };
         let body = Codec::<Order>::encode(&Protobuf, &order).expect("an order");
         assert_eq!(Codec::<Order>::decode(&Protobuf, body), Ok(order));
         assert!(Codec::<Order>::decode(&Protobuf, Bytes::from_static(b"\xff")).is_err());
@@ -189,8 +195,15 @@ mod tests {
     #[test]
     fn codec_rejects_the_content_types_of_other_codecs() {
         let json = |content_type| Codec::<String>::accepts(&Json, content_type);
-        assert!(json("") && json("application/json; charset=utf-8") && json("application/cloudevents+JSON"));
-        assert!(json("application/x-www-form-urlencoded"), "the default of curl");
+        assert!(
+            json("")
+                && json("application/json; charset=utf-8")
+                && json("application/cloudevents+JSON")
+        );
+        assert!(
+            json("application/x-www-form-urlencoded"),
+            "the default of curl"
+        );
         assert!(!json("application/protobuf") && !json("text/plain"));
         let protobuf = |content_type| Codec::<Order>::accepts(&Protobuf, content_type);
         assert!(protobuf("") && protobuf("Application/Protobuf") && !protobuf("application/json"));

@@ -33,9 +33,14 @@ pub(crate) struct Headers {
 }
 
 impl Interceptor for Headers {
-    fn call(&mut self, mut request: tonic::Request<()>) -> Result<tonic::Request<()>, tonic::Status> {
+    fn call(
+        &mut self,
+        mut request: tonic::Request<()>,
+    ) -> Result<tonic::Request<()>, tonic::Status> {
         self.redirects.add_headers(request.metadata_mut());
-        request.metadata_mut().insert(quorate_proto::SHARD_HEADER, self.shard.into());
+        request
+            .metadata_mut()
+            .insert(quorate_proto::SHARD_HEADER, self.shard.into());
         self.credentials.call(request)
     }
 }
@@ -119,15 +124,22 @@ impl Address {
     /// Reads `http://host:port`, `https://host:port`, `host:port` or `[v6]:port`; the port defaults to 7400.
     pub(crate) fn parse(text: &str) -> Result<Self, Error> {
         let bad = |why: &str| Error::Config(format!("invalid endpoint {text:?}: {why}"));
-        let bare = text.strip_prefix("http://").or_else(|| text.strip_prefix("https://")).unwrap_or(text);
+        let bare = text
+            .strip_prefix("http://")
+            .or_else(|| text.strip_prefix("https://"))
+            .unwrap_or(text);
         let bare = bare.trim_end_matches('/');
-        let authority: http::uri::Authority = bare.parse().map_err(|_| bad("expected http://host:port"))?;
+        let authority: http::uri::Authority =
+            bare.parse().map_err(|_| bad("expected http://host:port"))?;
         if authority.host().is_empty() || bare.contains('@') {
             return Err(bad("expected http://host:port"));
         }
         let port = match authority.as_str().strip_prefix(authority.host()) {
             Some("") => 7400,
-            rest => match rest.and_then(|rest| rest.strip_prefix(':')).map(str::parse::<u16>) {
+            rest => match rest
+                .and_then(|rest| rest.strip_prefix(':'))
+                .map(str::parse::<u16>)
+            {
                 Some(Ok(port)) if port > 0 => port,
                 _ => return Err(bad("the port must be 1 to 65535")),
             },
@@ -186,12 +198,19 @@ impl tower::Service<http::Uri> for Adapter {
 
     fn call(&mut self, uri: http::Uri) -> Self::Future {
         // An IPv6 host stands in brackets in a URI, and without them everywhere else.
-        let host = uri.host().unwrap_or_default().trim_start_matches('[').trim_end_matches(']');
+        let host = uri
+            .host()
+            .unwrap_or_default()
+            .trim_start_matches('[')
+            .trim_end_matches(']');
         let connecting = self.0.connect(host, uri.port_u16().unwrap_or(7400));
         Box::pin(async move {
             match tokio::time::timeout(CONNECT_TIMEOUT, connecting).await {
                 Ok(stream) => Ok(TokioIo::new(stream?)),
-                Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "connection timed out after 1 s")),
+                Err(_) => Err(io::Error::new(
+                    io::ErrorKind::TimedOut,
+                    "connection timed out after 1 s",
+                )),
             }
         })
     }
@@ -216,8 +235,18 @@ mod tests {
 
     #[test]
     fn rejects_invalid_endpoints() {
-        for text in ["", "http://", "n1:port", "n1:", "http://user@n1:7400", "n1:70000"] {
-            assert!(matches!(Address::parse(text), Err(Error::Config(_))), "{text}");
+        for text in [
+            "",
+            "http://",
+            "n1:port",
+            "n1:",
+            "http://user@n1:7400",
+            "n1:70000",
+        ] {
+            assert!(
+                matches!(Address::parse(text), Err(Error::Config(_))),
+                "{text}"
+            );
         }
     }
 }

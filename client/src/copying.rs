@@ -114,13 +114,18 @@ struct Progress {
 
 impl Progress {
     fn of(&mut self, partition: u32) -> &mut u64 {
-        let Some(index) = (partition as usize).checked_sub(1) else { return &mut self.position };
-        self.partitions.resize(self.partitions.len().max(index + 1), 0);
+        let Some(index) = (partition as usize).checked_sub(1) else {
+            return &mut self.position;
+        };
+        self.partitions
+            .resize(self.partitions.len().max(index + 1), 0);
         &mut self.partitions[index]
     }
 
     fn sum(&self) -> u64 {
-        self.partitions.iter().fold(self.position, |sum, position| sum.saturating_add(*position))
+        self.partitions
+            .iter()
+            .fold(self.position, |sum, position| sum.saturating_add(*position))
     }
 }
 
@@ -156,7 +161,10 @@ impl Copying {
     }
 
     /// Stops before the first message that does not match the predicate. Default: at the end of the queue.
-    pub fn take_while(mut self, goes_on: impl FnMut(&StoredMessage) -> bool + Send + 'static) -> Self {
+    pub fn take_while(
+        mut self,
+        goes_on: impl FnMut(&StoredMessage) -> bool + Send + 'static,
+    ) -> Self {
         self.goes_on = Box::new(goes_on);
         self
     }
@@ -212,7 +220,9 @@ impl Copying {
             return Err(Error::Config("a queue cannot be copied into itself".into()));
         }
         if self.rate == Some(0) {
-            return Err(Error::Config("rate must be at least 1 message per second".into()));
+            return Err(Error::Config(
+                "rate must be at least 1 message per second".into(),
+            ));
         }
         (self.copied, self.missed) = Default::default();
         let mut run = Run::open(self).await?;
@@ -252,9 +262,13 @@ impl Copying {
                 Some(stored) => self.miss(stored.missing.iter().cloned()),
                 None => self.miss(reader.missing()),
             }
-            let Some(stored) = next.filter(|stored| (self.goes_on)(stored)) else { break };
+            let Some(stored) = next.filter(|stored| (self.goes_on)(stored)) else {
+                break;
+            };
             // A run before this one may have begun earlier.
-            let is_new = self.since.is_none_or(|since| published_at(&stored) >= since);
+            let is_new = self
+                .since
+                .is_none_or(|since| published_at(&stored) >= since);
             if is_new && (self.is_one)(&stored) {
                 run.add(self, stored).await?;
             }
@@ -284,15 +298,29 @@ struct Run {
 impl Run {
     async fn open(copying: &mut Copying) -> Result<Self, Error> {
         let core = copying.core.unbound();
-        let target = Queues::new(core.calls.clone()).definition(&copying.to).await?.queue;
-        let seen = Kv::new(core.calls.clone()).get(&copying.progress_key).await?;
+        let target = Queues::new(core.calls.clone())
+            .definition(&copying.to)
+            .await?
+            .queue;
+        let seen = Kv::new(core.calls.clone())
+            .get(&copying.progress_key)
+            .await?;
         let before = seen.as_ref().map(KvEntry::json::<Progress>).transpose()?;
         let before = before.filter(|before| before.queue_created_at_ms == target.created_at_ms);
-        let progress = Progress { queue_created_at_ms: target.created_at_ms, ..before.unwrap_or_default() };
+        let progress = Progress {
+            queue_created_at_ms: target.created_at_ms,
+            ..before.unwrap_or_default()
+        };
         let position = progress.sum();
-        copying.copied = Copied { position, position_before: position, ..Copied::default() };
+        copying.copied = Copied {
+            position,
+            position_before: position,
+            ..Copied::default()
+        };
         let batch_messages_max = copying.rate.map_or(BATCH_MESSAGES, |rate| {
-            usize::try_from(rate / BATCHES_A_SECOND).unwrap_or(BATCH_MESSAGES).clamp(1, BATCH_MESSAGES)
+            usize::try_from(rate / BATCHES_A_SECOND)
+                .unwrap_or(BATCH_MESSAGES)
+                .clamp(1, BATCH_MESSAGES)
         });
         Ok(Self {
             core,
@@ -321,7 +349,8 @@ impl Run {
 
     async fn add(&mut self, copying: &mut Copying, stored: StoredMessage) -> Result<(), Error> {
         let more = size(&stored);
-        let is_full = self.batch.len() == self.batch_messages_max || self.batch_bytes + more > BATCH_BYTES;
+        let is_full =
+            self.batch.len() == self.batch_messages_max || self.batch_bytes + more > BATCH_BYTES;
         if is_full {
             self.publish(copying).await?;
         }
@@ -332,7 +361,9 @@ impl Run {
 
     /// Publishes the copies, and writes how far that is, in one step.
     async fn publish(&mut self, copying: &mut Copying) -> Result<(), Error> {
-        let Some(position) = self.batch.last().map(|stored| stored.position) else { return Ok(()) };
+        let Some(position) = self.batch.last().map(|stored| stored.position) else {
+            return Ok(());
+        };
         let mut progress = self.progress.clone();
         *progress.of(self.partition) = position;
         let key = &copying.progress_key;
@@ -368,7 +399,12 @@ fn published_at(stored: &StoredMessage) -> SystemTime {
 }
 
 fn size(stored: &StoredMessage) -> usize {
-    let headers = stored.meta.headers.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>();
+    let headers = stored
+        .meta
+        .headers
+        .iter()
+        .map(|(name, value)| name.len() + value.len())
+        .sum::<usize>();
     stored.body.len() + stored.meta.key.len() + headers
 }
 
@@ -409,8 +445,18 @@ mod tests {
             body: "b".into(),
         };
         let due = Some(UNIX_EPOCH + Duration::from_secs(6));
-        let expected = Meta { delay: None, deliver_at: due, ..meta };
+        let expected = Meta {
+            delay: None,
+            deliver_at: due,
+            ..meta
+        };
         assert_eq!(again(stored.clone(), true).0, expected);
-        assert_eq!(again(stored, false).0, Meta { priority: 0, ..expected });
+        assert_eq!(
+            again(stored, false).0,
+            Meta {
+                priority: 0,
+                ..expected
+            }
+        );
     }
 }

@@ -32,7 +32,11 @@ struct Shared {
 
 impl Core {
     pub(crate) fn new(calls: Caller, tracer: Arc<dyn Tracer>) -> Self {
-        Self { calls, shared: Arc::default(), tracer }
+        Self {
+            calls,
+            shared: Arc::default(),
+            tracer,
+        }
     }
 
     pub(crate) fn partition(&self, partition: u32) -> Self {
@@ -44,7 +48,11 @@ impl Core {
     }
 
     fn with(&self, calls: Caller) -> Self {
-        Self { calls, shared: self.shared.clone(), tracer: self.tracer.clone() }
+        Self {
+            calls,
+            shared: self.shared.clone(),
+            tracer: self.tracer.clone(),
+        }
     }
 
     pub(crate) fn counts(&self) -> &Counts {
@@ -59,7 +67,18 @@ impl Core {
         let namespace = &self.calls.namespace;
         // Also a partition that is out of range, which the server then reports.
         let is_bound = namespace.contains('@');
-        let bound = is_bound.then(|| self.shared.bound.lock().entry(namespace.clone()).or_default().clone());
-        bound.as_deref().unwrap_or(&self.shared.unbound).transact(&self.calls, request).await
+        let bound = is_bound.then(|| {
+            self.shared
+                .bound
+                .lock()
+                .entry(namespace.clone())
+                .or_default()
+                .clone()
+        });
+        bound
+            .as_deref()
+            .unwrap_or(&self.shared.unbound)
+            .transact(&self.calls, request)
+            .await
     }
 }

@@ -55,11 +55,18 @@ impl Credentials {
             Some(Given::Token(token)) => (bearer(&token)?, None),
             // A pipe can be read only once.
             Some(Given::TokenFile(path)) => (read(&path)?, path.is_file().then_some(path)),
-            Some(Given::Password(name, password)) => {
-                (header(&format!("Basic {}", STANDARD.encode(format!("{name}:{password}"))))?, None)
-            }
+            Some(Given::Password(name, password)) => (
+                header(&format!(
+                    "Basic {}",
+                    STANDARD.encode(format!("{name}:{password}"))
+                ))?,
+                None,
+            ),
         };
-        Ok(Self(Some(Arc::new(Shared { file, value: Mutex::new((Instant::now(), value)) }))))
+        Ok(Self(Some(Arc::new(Shared {
+            file,
+            value: Mutex::new((Instant::now(), value)),
+        }))))
     }
 }
 
@@ -76,14 +83,20 @@ impl Interceptor for Credentials {
                     value.1 = new;
                 }
             }
-            request.metadata_mut().insert("authorization", value.1.clone());
+            request
+                .metadata_mut()
+                .insert("authorization", value.1.clone());
         }
         Ok(request)
     }
 }
 
 fn read(path: &std::path::Path) -> Result<MetadataValue<Ascii>, Error> {
-    bearer(quorate_tls::secret(path).map_err(|e| Error::Config(e.to_string()))?.trim())
+    bearer(
+        quorate_tls::secret(path)
+            .map_err(|e| Error::Config(e.to_string()))?
+            .trim(),
+    )
 }
 
 fn bearer(token: &str) -> Result<MetadataValue<Ascii>, Error> {
@@ -91,8 +104,9 @@ fn bearer(token: &str) -> Result<MetadataValue<Ascii>, Error> {
 }
 
 fn header(value: &str) -> Result<MetadataValue<Ascii>, Error> {
-    let mut value: MetadataValue<Ascii> =
-        value.parse().map_err(|_| Error::Config("the token must be a single line of ASCII".into()))?;
+    let mut value: MetadataValue<Ascii> = value
+        .parse()
+        .map_err(|_| Error::Config("the token must be a single line of ASCII".into()))?;
     value.set_sensitive(true);
     Ok(value)
 }
@@ -103,7 +117,10 @@ mod tests {
 
     fn told(credentials: &mut Credentials) -> Option<String> {
         let request = credentials.call(Request::new(())).unwrap();
-        request.metadata().get("authorization").map(|value| value.to_str().unwrap().to_owned())
+        request
+            .metadata()
+            .get("authorization")
+            .map(|value| value.to_str().unwrap().to_owned())
     }
 
     #[tokio::test(start_paused = true)]
@@ -133,9 +150,15 @@ mod tests {
     #[tokio::test]
     async fn debug_output_of_credentials_omits_the_password() {
         assert_eq!(told(&mut Credentials::default()), None);
-        let mut credentials =
-            Credentials::new(Some(Given::Password("Aladdin".into(), "open sesame".into()))).unwrap();
-        assert_eq!(told(&mut credentials).as_deref(), Some("Basic QWxhZGRpbjpvcGVuIHNlc2FtZQ=="));
+        let mut credentials = Credentials::new(Some(Given::Password(
+            "Aladdin".into(),
+            "open sesame".into(),
+        )))
+        .unwrap();
+        assert_eq!(
+            told(&mut credentials).as_deref(),
+            Some("Basic QWxhZGRpbjpvcGVuIHNlc2FtZQ==")
+        );
         assert!(!format!("{credentials:?}").contains("open"));
         assert!(Credentials::new(Some(Given::Token("a\nb".into()))).is_err());
     }

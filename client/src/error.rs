@@ -53,7 +53,9 @@ pub enum Error {
         position: u64,
     },
     /// The connection was lost after a settle was sent: either it was applied or the lease was lost.
-    #[error("connection lost before the response: message {position} may or may not have been settled")]
+    #[error(
+        "connection lost before the response: message {position} may or may not have been settled"
+    )]
     SettleUnknown {
         /// Position of the message.
         position: u64,
@@ -194,8 +196,14 @@ impl Error {
 
     /// The number of the queue's partitions, if the reason is [`Reason::PartitionRequired`].
     pub fn partitions(&self) -> Option<u32> {
-        let details = self.details().filter(|_| self.reason() == Some(&Reason::PartitionRequired))?;
-        details.get("partitions")?.parse().ok().filter(|count| (1..=PARTITIONS_MAX).contains(count))
+        let details = self
+            .details()
+            .filter(|_| self.reason() == Some(&Reason::PartitionRequired))?;
+        details
+            .get("partitions")?
+            .parse()
+            .ok()
+            .filter(|count| (1..=PARTITIONS_MAX).contains(count))
     }
 
     /// Whether the request is committed, but did not reach another partition within the timeout. It arrives
@@ -208,7 +216,9 @@ impl Error {
     pub(crate) fn unknown(self) -> Self {
         match self {
             Self::Unknown { .. } => self,
-            cause => Self::Unknown { cause: Box::new(cause) },
+            cause => Self::Unknown {
+                cause: Box::new(cause),
+            },
         }
     }
 
@@ -295,19 +305,25 @@ pub struct Details(Box<[(String, String)]>);
 impl Details {
     /// Returns the value for a key.
     pub fn get(&self, name: &str) -> Option<&str> {
-        let at = self.0.binary_search_by(|(known, _)| known.as_str().cmp(name)).ok()?;
+        let at = self
+            .0
+            .binary_search_by(|(known, _)| known.as_str().cmp(name))
+            .ok()?;
         Some(&self.0[at].1)
     }
 
     /// Iterates over all key-value pairs.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.0.iter().map(|(name, value)| (name.as_str(), value.as_str()))
+        self.0
+            .iter()
+            .map(|(name, value)| (name.as_str(), value.as_str()))
     }
 
     /// Takes a fact out.
     pub(crate) fn take(&mut self, name: &str) -> Option<String> {
-        let (taken, rest): (Vec<_>, Vec<_>) =
-            std::mem::take(&mut self.0).into_iter().partition(|(known, _)| known == name);
+        let (taken, rest): (Vec<_>, Vec<_>) = std::mem::take(&mut self.0)
+            .into_iter()
+            .partition(|(known, _)| known == name);
         self.0 = rest.into();
         taken.into_iter().next().map(|(_, value)| value)
     }
@@ -315,8 +331,10 @@ impl Details {
 
 impl<N: Into<String>, V: Into<String>> FromIterator<(N, V)> for Details {
     fn from_iter<I: IntoIterator<Item = (N, V)>>(facts: I) -> Self {
-        let mut facts: Vec<(String, String)> =
-            facts.into_iter().map(|(name, value)| (name.into(), value.into())).collect();
+        let mut facts: Vec<(String, String)> = facts
+            .into_iter()
+            .map(|(name, value)| (name.into(), value.into()))
+            .collect();
         facts.sort();
         Self(facts.into())
     }
@@ -366,7 +384,11 @@ pub enum Unmet {
 
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.message.is_empty() { f.write_str(self.reason.as_str()) } else { f.write_str(&self.message) }
+        if self.message.is_empty() {
+            f.write_str(self.reason.as_str())
+        } else {
+            f.write_str(&self.message)
+        }
     }
 }
 
@@ -381,13 +403,20 @@ fn seconds(duration: &Duration) -> String {
     let ms = duration.as_millis();
     // From a second on, people read tenths.
     let ms = if ms < 1000 { ms } else { (ms + 50) / 100 * 100 };
-    if ms.is_multiple_of(1000) { format!("{} s", ms / 1000) } else { format!("{ms} ms") }
+    if ms.is_multiple_of(1000) {
+        format!("{} s", ms / 1000)
+    } else {
+        format!("{ms} ms")
+    }
 }
 
 fn each(answers: &[EndpointAnswer]) -> String {
     if answers.is_empty() {
         return "no endpoint responded before the timeout".into();
     }
-    let all: Vec<String> = answers.iter().map(|a| format!("{} {}", a.endpoint, a.answer)).collect();
+    let all: Vec<String> = answers
+        .iter()
+        .map(|a| format!("{} {}", a.endpoint, a.answer))
+        .collect();
     all.join("; ")
 }

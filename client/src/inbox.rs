@@ -23,7 +23,10 @@ mod tests {
         for _ in 0..3000 {
             #[expect(clippy::disallowed_methods, reason = "it is closed at once")]
             let (commands, mut inbox) = tokio::sync::mpsc::unbounded_channel();
-            let sent = tokio::spawn(async move { (0..).take_while(|n| commands.send(*n).is_ok()).count() });
+            let sent =
+                tokio::spawn(
+                    async move { (0..).take_while(|n| commands.send(*n).is_ok()).count() },
+                );
             let mut taken: Vec<u64> = Vec::from_iter(inbox.recv().await);
             close_and_take(&mut inbox, &mut taken).await;
             assert_eq!(taken.len(), sent.await.expect("no panic"));

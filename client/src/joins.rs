@@ -87,7 +87,9 @@ impl Transaction {
         message: impl Into<Message<T>>,
     ) -> Self {
         let join = match index < of && of <= CHILDREN_MAX {
-            true => self.continuation(queue, message.into()).map(|join| v1::Join { index, of, ..join }),
+            true => self
+                .continuation(queue, message.into())
+                .map(|join| v1::Join { index, of, ..join }),
             false => Err(Error::Config(format!(
                 "fan-in {name:?}: child {index} of {of} is out of range; count from 0, up to {CHILDREN_MAX} children"
             ))),
@@ -122,7 +124,13 @@ impl Transaction {
     ) -> Self {
         let timeout_ms = millis(timeout);
         let join = match (1..=CHILDREN_MAX).contains(&of) {
-            true => self.continuation(queue, message.into()).map(|join| v1::Join { of, timeout_ms, ..join }),
+            true => self
+                .continuation(queue, message.into())
+                .map(|join| v1::Join {
+                    of,
+                    timeout_ms,
+                    ..join
+                }),
             false => Err(Error::Config(format!(
                 "fan-in {name:?}: it needs 1 to {CHILDREN_MAX} children, not {of}"
             ))),
@@ -152,16 +160,29 @@ impl Transaction {
         message.meta.headers.retain(|(name, _)| name != EVENT);
         // Another id could belong to another message, which would swallow this one or be cancelled for it.
         let own_id = std::mem::replace(&mut message.meta.id, key.clone());
-        let refuse = |what| Err(Error::Config(format!("event {name:?}: the message cannot have {what}")));
+        let refuse = |what| {
+            Err(Error::Config(format!(
+                "event {name:?}: the message cannot have {what}"
+            )))
+        };
         let join = match &message.meta {
             _ if !own_id.is_empty() => refuse("an id of its own"),
-            meta if meta.delay.is_some() || meta.deliver_at.is_some() => refuse("a delay of its own"),
+            meta if meta.delay.is_some() || meta.deliver_at.is_some() => {
+                refuse("a delay of its own")
+            }
             meta if meta.headers.len() >= HEADERS_MAX + usize::from(meta.partition().is_some()) => {
                 refuse("so many headers that the event's does not fit")
             }
             _ => self.continuation(queue, message),
         };
-        self.with_join(JoinKind::Wait, key, join.map(|join| v1::Join { timeout_ms: millis(timeout), ..join }))
+        self.with_join(
+            JoinKind::Wait,
+            key,
+            join.map(|join| v1::Join {
+                timeout_ms: millis(timeout),
+                ..join
+            }),
+        )
     }
 
     /// Signals the event `name` with a JSON value of at most 4 KiB, from any partition. Only the first signal
@@ -169,9 +190,16 @@ impl Transaction {
     pub fn signal(self, name: &str, value: &impl Serialize) -> Self {
         let event = json::encode(value).and_then(|event| match event.len() {
             ..=EVENT_BYTES_MAX => Ok(String::from_utf8_lossy(&event).into_owned()),
-            bytes => Err(format!("the event {name:?} has {bytes} bytes; the limit is {EVENT_BYTES_MAX}")),
+            bytes => Err(format!(
+                "the event {name:?} has {bytes} bytes; the limit is {EVENT_BYTES_MAX}"
+            )),
         });
-        let join = event.map(|event| v1::Join { event, ..v1::Join::default() }).map_err(Error::Encode);
+        let join = event
+            .map(|event| v1::Join {
+                event,
+                ..v1::Join::default()
+            })
+            .map_err(Error::Encode);
         self.with_join(JoinKind::Signal, format!("{EVENT_PREFIX}{name}"), join)
     }
 
@@ -192,12 +220,21 @@ impl Transaction {
     /// As for [`Transaction::commit`].
     pub async fn commit_with_outcomes(mut self) -> Result<(Committed, Vec<StepOutcome>), Error> {
         let done = self.run_for_jobs().await?;
-        let outcomes = done.outcomes.iter().copied().map(StepOutcome::from_wire).collect();
+        let outcomes = done
+            .outcomes
+            .iter()
+            .copied()
+            .map(StepOutcome::from_wire)
+            .collect();
         Ok((transaction::results(done).0, outcomes))
     }
 
     fn with_join(mut self, kind: JoinKind, key: String, join: Result<v1::Join, Error>) -> Self {
-        let join = self.encoded(join).map(|join| v1::Join { kind: kind.into(), key, ..join });
+        let join = self.encoded(join).map(|join| v1::Join {
+            kind: kind.into(),
+            key,
+            ..join
+        });
         self.parts.joins.extend(join);
         self
     }
@@ -208,16 +245,25 @@ impl Transaction {
         queue: &Queue<T, C>,
         mut message: Message<T>,
     ) -> Result<v1::Join, Error> {
-        message.meta.headers.retain(|(name, _)| name != TIMEOUT_HEADER);
+        message
+            .meta
+            .headers
+            .retain(|(name, _)| name != TIMEOUT_HEADER);
         if let Some(context) = self.core.tracer.current() {
             context.put_into(&mut message.meta);
         }
-        Ok(v1::Join { queue: queue.name().into(), message: queue.encode(message)?, ..v1::Join::default() })
+        Ok(v1::Join {
+            queue: queue.name().into(),
+            message: queue.encode(message)?,
+            ..v1::Join::default()
+        })
     }
 }
 
 fn millis(timeout: Duration) -> u64 {
-    u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX).max(1)
+    u64::try_from(timeout.as_millis())
+        .unwrap_or(u64::MAX)
+        .max(1)
 }
 
 impl<T> Delivery<T> {
@@ -233,9 +279,13 @@ impl<T> Delivery<T> {
     /// # Errors
     /// [`Error::WrongType`].
     pub fn event<E: DeserializeOwned>(&self) -> Result<Option<E>, Error> {
-        self.meta.header(EVENT).map(serde_json::from_slice).transpose().map_err(|error| Error::WrongType {
-            what: format!("the event of message {}", self.position),
-            problem: error.to_string(),
-        })
+        self.meta
+            .header(EVENT)
+            .map(serde_json::from_slice)
+            .transpose()
+            .map_err(|error| Error::WrongType {
+                what: format!("the event of message {}", self.position),
+                problem: error.to_string(),
+            })
     }
 }

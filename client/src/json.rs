@@ -83,7 +83,11 @@ impl ser::Serializer for Finite {
     }
 
     fn serialize_f64(self, number: f64) -> Result<(), Error> {
-        if number.is_finite() { Ok(()) } else { Err(Error::custom(format!("JSON has no number {number}"))) }
+        if number.is_finite() {
+            Ok(())
+        } else {
+            Err(Error::custom(format!("JSON has no number {number}")))
+        }
     }
 
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<(), Error> {
@@ -118,15 +122,27 @@ mod tests {
     #[test]
     fn json_encoding_rejects_nan_and_infinity_even_when_nested() {
         assert_eq!(encode(&(None::<f64>, 1.5)), Ok("[null,1.5]".into()));
-        assert_eq!(encode(&Some(f64::NAN)), Err("JSON has no number NaN".into()));
+        assert_eq!(
+            encode(&Some(f64::NAN)),
+            Err("JSON has no number NaN".into())
+        );
         assert!(encode(&BTreeMap::from([("a", vec![Ok::<_, ()>(f32::INFINITY)])])).is_err());
     }
 
     #[test]
     fn finite_floats_round_trip_through_json_exactly() {
-        let bits = std::iter::successors(Some(1u64), |last| Some(last.wrapping_mul(6364136223846793005) | 1));
-        for number in bits.take(10_000).map(f64::from_bits).filter(|number| number.is_finite()) {
-            assert_eq!(serde_json::from_slice::<f64>(&encode(&number).unwrap()).unwrap(), number);
+        let bits = std::iter::successors(Some(1u64), |last| {
+            Some(last.wrapping_mul(6364136223846793005) | 1)
+        });
+        for number in bits
+            .take(10_000)
+            .map(f64::from_bits)
+            .filter(|number| number.is_finite())
+        {
+            assert_eq!(
+                serde_json::from_slice::<f64>(&encode(&number).unwrap()).unwrap(),
+                number
+            );
         }
     }
 }

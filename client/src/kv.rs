@@ -115,10 +115,16 @@ impl Kv {
     /// Same as [`Kv::get`].
     pub async fn get_all(&self, keys: &[&str]) -> Result<Snapshot, Error> {
         let keys = keys.iter().map(|key| (*key).to_owned()).collect();
-        let request = v1::GetKvRequest { namespace: self.calls.namespace(), keys };
+        let request = v1::GetKvRequest {
+            namespace: self.calls.namespace(),
+            keys,
+        };
         let response = self.calls.read(request).await?;
         let entries = response.entries.into_iter().map(entry).collect();
-        Ok(Snapshot { entries, applied_index: response.applied_index })
+        Ok(Snapshot {
+            entries,
+            applied_index: response.applied_index,
+        })
     }
 
     /// Lists up to 1000 keys that start with `prefix` and sort after `after`, in byte order. Also returns
@@ -134,7 +140,10 @@ impl Kv {
             limit: 0,
         };
         let response = self.calls.read(request).await?;
-        Ok((response.entries.into_iter().map(entry).collect(), response.more))
+        Ok((
+            response.entries.into_iter().map(entry).collect(),
+            response.more,
+        ))
     }
 
     /// Deletes the keys that start with `prefix`, and returns how many. It is not atomic: keys go in batches,
@@ -150,11 +159,18 @@ impl Kv {
             after = entries.last().map_or(after, |last| last.key.clone());
             entries.retain(|entry| !is_reserved_key(&entry.key));
             let batches = entries.chunks(TRANSACTION_PARTS_MAX).map(|batch| {
-                let delete =
-                    |one: &KvEntry| v1::Put { key: one.key.clone(), delete: true, ..Default::default() };
+                let delete = |one: &KvEntry| v1::Put {
+                    key: one.key.clone(),
+                    delete: true,
+                    ..Default::default()
+                };
                 let namespace = self.calls.namespace();
                 let put = batch.iter().map(delete).collect();
-                self.calls.change(v1::TransactRequest { namespace, put, ..Default::default() })
+                self.calls.change(v1::TransactRequest {
+                    namespace,
+                    put,
+                    ..Default::default()
+                })
             });
             futures::future::try_join_all(batches).await?;
             deleted += entries.len() as u64;
@@ -189,7 +205,9 @@ impl Kv {
         let mut seen = self.get(key).await?;
         while !wanted(seen.as_ref()) && Instant::now() < end {
             let version = seen.as_ref().map_or(0, |seen| seen.version);
-            seen = self.wait(key, version, end.saturating_duration_since(Instant::now())).await?;
+            seen = self
+                .wait(key, version, end.saturating_duration_since(Instant::now()))
+                .await?;
         }
         Ok(seen)
     }
@@ -199,7 +217,12 @@ impl Kv {
     ///
     /// # Errors
     /// Same as [`Kv::get`].
-    pub async fn wait(&self, key: &str, version: u64, at_most: Duration) -> Result<Option<KvEntry>, Error> {
+    pub async fn wait(
+        &self,
+        key: &str,
+        version: u64,
+        at_most: Duration,
+    ) -> Result<Option<KvEntry>, Error> {
         let end = Instant::now() + at_most;
         loop {
             let left = end.saturating_duration_since(Instant::now());
@@ -211,7 +234,12 @@ impl Kv {
                 wait_ms,
             };
             let deadline = self.calls.deadline() + left.min(WAIT_MAX);
-            let found = self.calls.read_by(deadline, request).await?.entry.map(entry);
+            let found = self
+                .calls
+                .read_by(deadline, request)
+                .await?
+                .entry
+                .map(entry);
             if found.as_ref().map_or(0, |found| found.version) != version || Instant::now() >= end {
                 return Ok(found);
             }
@@ -220,6 +248,16 @@ impl Kv {
 }
 
 fn entry(entry: v1::KvEntry) -> KvEntry {
-    let v1::KvEntry { key, version, value, expires_ms } = entry;
-    KvEntry { key, version, value, expires_ms }
+    let v1::KvEntry {
+        key,
+        version,
+        value,
+        expires_ms,
+    } = entry;
+    KvEntry {
+        key,
+        version,
+        value,
+        expires_ms,
+    }
 }

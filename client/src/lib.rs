@@ -110,10 +110,10 @@ mod worker;
 
 pub use answers::{
     Act, ConsumerStat, CreatedQueue, CreatedSubscription, Diagnosis, DiskState, KafkaOffset,
-    KafkaTransaction, Layout, Member, MemberVersions, Members, MessageEvent, MessageFailure, MessageState,
-    NodeInfo, Obstacle, Peeked, PeekedMessage, PlannedMove, ProducerSession, QueueCheck, QueueDetails,
-    QueueInfo, QueueStat, ReplicaStatus, Role, ShardInfo, StatDetails, SubscriptionInfo, Survivor, Unparked,
-    Versions,
+    KafkaTransaction, Layout, Member, MemberVersions, Members, MessageEvent, MessageFailure,
+    MessageState, NodeInfo, Obstacle, Peeked, PeekedMessage, PlannedMove, ProducerSession,
+    QueueCheck, QueueDetails, QueueInfo, QueueStat, ReplicaStatus, Role, ShardInfo, StatDetails,
+    SubscriptionInfo, Survivor, Unparked, Versions,
 };
 pub use backup::Backup;
 pub use client::{Client, ClientBuilder};
@@ -123,7 +123,8 @@ pub use codec::{Codec, Json, Protobuf, Raw};
 pub use compat::{Order, State, StateEntry, wire};
 pub use connect::{BoxedIo, Connector, Io, TcpConnector};
 pub use consumer::{
-    BufferLimit, Consumer, ConsumerBuilder, Delivery, FailedSettle, Outcome, ReceiveError, Undecodable,
+    BufferLimit, Consumer, ConsumerBuilder, Delivery, FailedSettle, Outcome, ReceiveError,
+    Undecodable,
 };
 pub use copying::{Copied, Copying};
 pub use error::{Details, EndpointAnswer, Error, Reason, Refusal, Unmet};

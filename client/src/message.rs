@@ -69,26 +69,36 @@ pub struct Meta {
 impl Meta {
     /// Returns the value of the first header with this name.
     pub fn header(&self, name: &str) -> Option<&[u8]> {
-        self.headers.iter().find(|(known, _)| known == name).map(|(_, value)| &value[..])
+        self.headers
+            .iter()
+            .find(|(known, _)| known == name)
+            .map(|(_, value)| &value[..])
     }
 
     /// The partition that [`Message::partition`] has set. Received messages have none.
     pub fn partition(&self) -> Option<u32> {
-        std::str::from_utf8(self.header(PARTITION)?).ok()?.parse().ok()
+        std::str::from_utf8(self.header(PARTITION)?)
+            .ok()?
+            .parse()
+            .ok()
     }
 
     /// Sets or removes the explicit partition. It is kept in `headers`, as `quorate-partition`, until the
     /// message is encoded.
     pub fn set_partition(&mut self, partition: Option<u32>) {
         self.headers.retain(|(name, _)| name != PARTITION);
-        self.headers.extend(partition.map(|partition| (PARTITION.into(), partition.to_string().into())));
+        self.headers
+            .extend(partition.map(|partition| (PARTITION.into(), partition.to_string().into())));
     }
 }
 
 impl<T> Message<T> {
     /// Creates a message with this body and no metadata.
     pub fn new(value: T) -> Self {
-        Self { value, meta: Meta::default() }
+        Self {
+            value,
+            meta: Meta::default(),
+        }
     }
 
     /// Sets the deduplication id. While the queue has an unfinished message with this id, another is not
@@ -164,7 +174,11 @@ impl<T> Message<T> {
 
 /// Zero stands for nothing on the wire; the shortest time that was asked for is 1 ms.
 fn millis(duration: Option<Duration>) -> u64 {
-    duration.map_or(0, |duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX).max(1))
+    duration.map_or(0, |duration| {
+        u64::try_from(duration.as_millis())
+            .unwrap_or(u64::MAX)
+            .max(1)
+    })
 }
 
 fn duration(ms: u64) -> Option<Duration> {
@@ -187,7 +201,10 @@ impl From<&str> for Message<String> {
 /// Converts the body to a [`String`] and keeps the metadata.
 impl From<Message<&str>> for Message<String> {
     fn from(Message { value, meta }: Message<&str>) -> Self {
-        Self { value: value.to_owned(), meta }
+        Self {
+            value: value.to_owned(),
+            meta,
+        }
     }
 }
 
@@ -207,8 +224,15 @@ pub(crate) struct Encoder {
 
 impl Encoder {
     pub(crate) fn new(content_type: &str) -> Self {
-        let message = v1::Message { content_type: content_type.to_owned(), ..Default::default() };
-        Self { message, chunk: BytesMut::new(), is_new: true }
+        let message = v1::Message {
+            content_type: content_type.to_owned(),
+            ..Default::default()
+        };
+        Self {
+            message,
+            chunk: BytesMut::new(),
+            is_new: true,
+        }
     }
 
     pub(crate) fn encode(&mut self, mut meta: Meta, body: Bytes) -> Bytes {
@@ -220,11 +244,17 @@ impl Encoder {
         message.id = meta.id;
         message.key = meta.key;
         message.subject = meta.subject;
-        message.headers.extend(meta.headers.into_iter().map(|(name, value)| v1::Header { name, value }));
+        message.headers.extend(
+            meta.headers
+                .into_iter()
+                .map(|(name, value)| v1::Header { name, value }),
+        );
         message.body = body;
         message.delay_ms = millis(meta.delay);
         // Before 1970 is long ago: at once.
-        let deliver_at = meta.deliver_at.map(|at| at.duration_since(UNIX_EPOCH).unwrap_or_default());
+        let deliver_at = meta
+            .deliver_at
+            .map(|at| at.duration_since(UNIX_EPOCH).unwrap_or_default());
         message.deliver_at_ms = millis(deliver_at);
         message.ttl_ms = millis(meta.ttl);
         message.priority = meta.priority.into();
@@ -236,7 +266,9 @@ impl Encoder {
             if self.chunk.capacity() < bytes {
                 self.chunk = BytesMut::with_capacity(CHUNK_BYTES);
             }
-            message.encode(&mut self.chunk).expect("a chunk was made long enough");
+            message
+                .encode(&mut self.chunk)
+                .expect("a chunk was made long enough");
             self.chunk.split().freeze()
         };
         message.headers.clear();
@@ -264,7 +296,11 @@ pub(crate) fn decode_outgoing(encoded: Bytes) -> Result<(Meta, Bytes, String), p
 
 /// Takes body and content type out of a message.
 pub(crate) fn from_wire(message: v1::Message) -> (Meta, Bytes, String) {
-    let headers = message.headers.into_iter().map(|header| (header.name, header.value)).collect();
+    let headers = message
+        .headers
+        .into_iter()
+        .map(|header| (header.name, header.value))
+        .collect();
     let meta = Meta {
         id: message.id,
         key: message.key,
@@ -285,17 +321,28 @@ mod tests {
 
     #[test]
     fn explicit_partition_is_encoded_on_publish_but_omitted_from_received_messages() {
-        let Message { meta, value } = Message::new(Bytes::new()).partition(1).header("h", "v").partition(0);
+        let Message { meta, value } = Message::new(Bytes::new())
+            .partition(1)
+            .header("h", "v")
+            .partition(0);
         let encoded = Encoder::new("").encode(meta.clone(), value);
-        assert_eq!(v1::Message::decode(encoded.clone()).unwrap().partition, Some(0));
-        assert_eq!(decode(encoded.clone()).unwrap().0, Message::new(()).header("h", "v").meta);
+        assert_eq!(
+            v1::Message::decode(encoded.clone()).unwrap().partition,
+            Some(0)
+        );
+        assert_eq!(
+            decode(encoded.clone()).unwrap().0,
+            Message::new(()).header("h", "v").meta
+        );
         assert_eq!(decode_outgoing(encoded).unwrap().0, meta);
     }
 
     #[test]
     fn messages_of_any_length_round_trip() {
         let mut encoder = Encoder::new("text/plain");
-        let lengths = [0, 1, 100, 4000, 4090, 4096, 5000, 100, 20_000, 3000, 3000, 3000, 3000, 3000, 3000, 7];
+        let lengths = [
+            0, 1, 100, 4000, 4090, 4096, 5000, 100, 20_000, 3000, 3000, 3000, 3000, 3000, 3000, 7,
+        ];
         let given: Vec<_> = (0..)
             .zip(lengths)
             .map(|(i, length)| {
@@ -304,15 +351,24 @@ mod tests {
                 match i % 4 {
                     0 => message.header("h", vec![i as u8; 3]),
                     1 => message.subject("s"),
-                    2 => message.delay(Duration::from_secs(3)).ttl(Duration::from_millis(9)).priority(7),
+                    2 => message
+                        .delay(Duration::from_secs(3))
+                        .ttl(Duration::from_millis(9))
+                        .priority(7),
                     _ => message.deliver_at(UNIX_EPOCH + Duration::from_secs(2_000_000_000)),
                 }
             })
             .collect();
-        let wire: Vec<_> =
-            given.iter().cloned().map(|message| encoder.encode(message.meta, message.value)).collect();
+        let wire: Vec<_> = given
+            .iter()
+            .cloned()
+            .map(|message| encoder.encode(message.meta, message.value))
+            .collect();
         for (given, encoded) in given.into_iter().zip(wire) {
-            assert_eq!(decode(encoded).unwrap(), (given.meta, given.value, "text/plain".to_owned()));
+            assert_eq!(
+                decode(encoded).unwrap(),
+                (given.meta, given.value, "text/plain".to_owned())
+            );
         }
     }
 }

@@ -95,20 +95,32 @@ impl MessageStatus {
     }
 
     fn decode<T: DeserializeOwned>(&self, what: &str, json: &[u8]) -> Result<Option<T>, Error> {
-        (!json.is_empty()).then(|| serde_json::from_slice(json)).transpose().map_err(|error| {
-            Error::WrongType {
+        (!json.is_empty())
+            .then(|| serde_json::from_slice(json))
+            .transpose()
+            .map_err(|error| Error::WrongType {
                 what: format!("the {what} of message {}", self.position),
                 problem: error.to_string(),
-            }
-        })
+            })
     }
 
     fn from_wire(wire: v1::MessageStatusResponse) -> Option<Self> {
         let message = wire.message?;
-        let stack = message.failures.iter().map(|failure| &failure.stack).rfind(|stack| !stack.is_empty());
+        let stack = message
+            .failures
+            .iter()
+            .map(|failure| &failure.stack)
+            .rfind(|stack| !stack.is_empty());
         let stack = stack.cloned().unwrap_or_default();
         let PeekedMessage {
-            position, state, attempt, published_at_ms, due_at_ms, consumer, failures, ..
+            position,
+            state,
+            attempt,
+            published_at_ms,
+            due_at_ms,
+            consumer,
+            failures,
+            ..
         } = PeekedMessage::from_wire(message);
         let outcome = (state == MessageState::Done).then_some(match wire.outcome.as_str() {
             "acknowledged" => Finish::Acknowledged,
@@ -150,7 +162,14 @@ pub(crate) async fn read(
     match Box::pin(read_any(calls, partitions, place, id, at_most)).await? {
         // A waiter moves to its own partition at its signal or timeout.
         None if id.starts_with(EVENT_PREFIX) => {
-            Box::pin(read_any(calls, partitions, place, id, at_most.saturating_sub(begun.elapsed()))).await
+            Box::pin(read_any(
+                calls,
+                partitions,
+                place,
+                id,
+                at_most.saturating_sub(begun.elapsed()),
+            ))
+            .await
         }
         found => Ok(found),
     }
@@ -192,9 +211,13 @@ async fn read_one(
             id: id.into(),
             wait_ms: wait.as_millis() as u64,
         };
-        let found = MessageStatus::from_wire(calls.read_by(calls.deadline() + wait, request).await?);
-        let state = found.as_ref().map_or(MessageState::Done, |status| status.state);
-        if matches!(state, MessageState::Done | MessageState::Parked) || begun.elapsed() >= at_most {
+        let found =
+            MessageStatus::from_wire(calls.read_by(calls.deadline() + wait, request).await?);
+        let state = found
+            .as_ref()
+            .map_or(MessageState::Done, |status| status.state);
+        if matches!(state, MessageState::Done | MessageState::Parked) || begun.elapsed() >= at_most
+        {
             return Ok(found);
         }
     }

@@ -50,7 +50,15 @@ impl Moving {
     pub(crate) fn new(core: Core, from: &str, to: &str) -> Self {
         let from = from.to_owned();
         let to = to.to_owned();
-        Self { core, from, subscription: String::new(), to, which: Selector::default(), body: None, moved: 0 }
+        Self {
+            core,
+            from,
+            subscription: String::new(),
+            to,
+            which: Selector::default(),
+            body: None,
+            moved: 0,
+        }
     }
 
     /// Sets the subscription whose parked messages are moved. Default `default`.
@@ -67,7 +75,11 @@ impl Moving {
 
     /// Moves only the message at this position and replaces its body.
     pub fn corrected(mut self, position: u64, body: impl Into<Bytes>) -> Self {
-        self.which = Selector { from_position: position, to_position: position, ..Selector::default() };
+        self.which = Selector {
+            from_position: position,
+            to_position: position,
+            ..Selector::default()
+        };
         self.body = Some(body.into());
         self
     }
@@ -86,13 +98,23 @@ impl Moving {
     /// [`Transaction::commit`]. Messages that were not moved stay parked.
     pub async fn run(&mut self) -> Result<(), Error> {
         if self.from == self.to && self.body.is_none() {
-            return Err(Error::Config("moving to the same queue requires a corrected body".into()));
+            return Err(Error::Config(
+                "moving to the same queue requires a corrected body".into(),
+            ));
         }
         self.moved = 0;
-        let target = Queues::new(self.core.calls.unbound()).definition(&self.to).await?;
+        let target = Queues::new(self.core.calls.unbound())
+            .definition(&self.to)
+            .await?;
         let has_priorities = target.queue.settings.priorities;
-        let Err(error) = self.run_in(self.core.clone(), has_priorities).await else { return Ok(()) };
-        for partition in 0..error.partitions().filter(|_| !self.which.has_positions()).ok_or(error)? {
+        let Err(error) = self.run_in(self.core.clone(), has_priorities).await else {
+            return Ok(());
+        };
+        for partition in 0..error
+            .partitions()
+            .filter(|_| !self.which.has_positions())
+            .ok_or(error)?
+        {
             Box::pin(self.run_in(self.core.partition(partition), has_priorities)).await?;
         }
         Ok(())
@@ -105,8 +127,14 @@ impl Moving {
         let mut batch = Vec::new();
         let mut bytes = 0;
         loop {
-            let page = queues.parked(&self.from, &self.subscription, &self.which, from).await?;
-            for mut message in page.messages.into_iter().filter(|message| !message.with_key) {
+            let page = queues
+                .parked(&self.from, &self.subscription, &self.which, from)
+                .await?;
+            for mut message in page
+                .messages
+                .into_iter()
+                .filter(|message| !message.with_key)
+            {
                 if !has_priorities {
                     message.meta.priority = 0;
                 }
@@ -130,12 +158,14 @@ impl Moving {
             let mut transaction = Transaction::new(core.clone());
             for message in &batch {
                 let body = self.body.clone().unwrap_or_else(|| message.body.clone());
-                transaction = transaction.take_parked(&self.from, &self.subscription, message.position).push(
-                    &self.to,
-                    Ok(body),
-                    &message.content_type,
-                    self.meta(message),
-                );
+                transaction = transaction
+                    .take_parked(&self.from, &self.subscription, message.position)
+                    .push(
+                        &self.to,
+                        Ok(body),
+                        &message.content_type,
+                        self.meta(message),
+                    );
             }
             // Boxed, or the futures of whoever moves were as large.
             match Box::pin(transaction.commit()).await {
@@ -143,9 +173,10 @@ impl Moving {
                     self.moved += batch.len() as u64;
                     return Ok(());
                 }
-                Err(Error::Refused(Refusal { unmet: Some(Unmet::Parked { nth, .. }), .. }))
-                    if nth < batch.len() =>
-                {
+                Err(Error::Refused(Refusal {
+                    unmet: Some(Unmet::Parked { nth, .. }),
+                    ..
+                })) if nth < batch.len() => {
                     batch.remove(nth);
                 }
                 Err(error) => return Err(error),
@@ -156,8 +187,19 @@ impl Moving {
 
     /// As the copies of a forward rule have it.
     fn meta(&self, of: &PeekedMessage) -> Meta {
-        let Meta { id, key, subject, headers, priority, .. } = of.meta.clone();
-        let subscription = if self.subscription.is_empty() { "default" } else { &self.subscription };
+        let Meta {
+            id,
+            key,
+            subject,
+            headers,
+            priority,
+            ..
+        } = of.meta.clone();
+        let subscription = if self.subscription.is_empty() {
+            "default"
+        } else {
+            &self.subscription
+        };
         let reason = of.failures.last().map_or("", |failure| &failure.reason);
         let told = [
             ("on", "moved".to_owned()),
@@ -168,10 +210,19 @@ impl Moving {
             ("reason", reason.to_owned()),
             ("id", id),
         ];
-        let own = headers.into_iter().filter(|(name, _)| !name.starts_with(FORWARD_HEADER_PREFIX));
+        let own = headers
+            .into_iter()
+            .filter(|(name, _)| !name.starts_with(FORWARD_HEADER_PREFIX));
         let told = told.into_iter().filter(|(_, value)| !value.is_empty());
-        let told = told.map(|(what, value)| (format!("{FORWARD_HEADER_PREFIX}{what}"), Bytes::from(value)));
-        let mut meta = Meta { key, subject, headers: own.chain(told).collect(), priority, ..Meta::default() };
+        let told = told
+            .map(|(what, value)| (format!("{FORWARD_HEADER_PREFIX}{what}"), Bytes::from(value)));
+        let mut meta = Meta {
+            key,
+            subject,
+            headers: own.chain(told).collect(),
+            priority,
+            ..Meta::default()
+        };
         meta.set_partition(None);
         meta
     }

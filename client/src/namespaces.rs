@@ -128,7 +128,9 @@ pub struct Namespaces {
 
 impl Namespaces {
     pub(crate) fn new(calls: Caller) -> Self {
-        Self { calls: calls.at_shard(0) }
+        Self {
+            calls: calls.at_shard(0),
+        }
     }
 
     /// Creates a namespace.
@@ -161,14 +163,29 @@ impl Namespaces {
             return Err(Error::Config("partitions: must be at least 1".into()));
         }
         if partitions > PARTITIONS_MAX {
-            return Err(Error::Config(format!("partitions: must be at most {PARTITIONS_MAX}")));
+            return Err(Error::Config(format!(
+                "partitions: must be at most {PARTITIONS_MAX}"
+            )));
         }
         // An older server would ignore the count, and create the namespace in shard 0.
-        if self.calls.read(v1::VersionRequest {}).await?.members.iter().any(|member| member.writes < 6) {
-            return Err(Error::Protocol("data shards need format version 6; upgrade all nodes first".into()));
+        if self
+            .calls
+            .read(v1::VersionRequest {})
+            .await?
+            .members
+            .iter()
+            .any(|member| member.writes < 6)
+        {
+            return Err(Error::Protocol(
+                "data shards need format version 6; upgrade all nodes first".into(),
+            ));
         }
         let quotas = Some(to_wire(quotas));
-        let request = v1::CreateNamespaceRequest { name: name.to_owned(), quotas, partitions: 1 };
+        let request = v1::CreateNamespaceRequest {
+            name: name.to_owned(),
+            quotas,
+            partitions: 1,
+        };
         let shard = self.calls.change_slowly(request).await?.shard;
         if partitions > 1 {
             self.add_partitions(name, partitions, 0).await?;
@@ -191,12 +208,21 @@ impl Namespaces {
     /// [`Error::Refused`] with reason `UNKNOWN_NAMESPACE`, `INVALID`, `PERMISSION_DENIED` or `LIMIT_REACHED`;
     /// [`Error::OutOfTime`] if none was added within the client's timeout; [`Error::NoLeader`];
     /// [`Error::Unknown`]. The partitions that were added remain.
-    pub async fn add_partitions(&self, name: &str, partitions: u32, shards: u32) -> Result<(), Error> {
+    pub async fn add_partitions(
+        &self,
+        name: &str,
+        partitions: u32,
+        shards: u32,
+    ) -> Result<(), Error> {
         let mut reached = 0;
         let mut deadline = self.calls.deadline();
         let mut backoff = Backoff::new();
         loop {
-            let request = v1::AddPartitionsRequest { name: name.to_owned(), partitions, shards };
+            let request = v1::AddPartitionsRequest {
+                name: name.to_owned(),
+                partitions,
+                shards,
+            };
             match self.calls.change_slowly(request).await?.partitions {
                 now if now >= partitions => return Ok(()),
                 now if now > reached => (reached, deadline) = (now, self.calls.deadline()),
@@ -205,7 +231,10 @@ impl Namespaces {
                 }
                 _ => {
                     let last = format!("the namespace has {reached} of {partitions} partitions");
-                    return Err(Error::OutOfTime { waited: self.calls.timeout, last });
+                    return Err(Error::OutOfTime {
+                        waited: self.calls.timeout,
+                        last,
+                    });
                 }
             }
         }
@@ -216,8 +245,17 @@ impl Namespaces {
     /// # Errors
     /// [`Error::NoLeader`] if no endpoint responds within the client's timeout.
     pub async fn locate(&self, name: &str) -> Result<Vec<u32>, Error> {
-        let found = self.calls.read_anywhere(v1::LocateRequest { namespace: name.to_owned() }).await?;
-        Ok(found.shards.into_iter().map(|location| location.shard).collect())
+        let found = self
+            .calls
+            .read_anywhere(v1::LocateRequest {
+                namespace: name.to_owned(),
+            })
+            .await?;
+        Ok(found
+            .shards
+            .into_iter()
+            .map(|location| location.shard)
+            .collect())
     }
 
     /// Returns the shards of a namespace's partitions that have no leader, as far as one node knows. It is
@@ -226,7 +264,13 @@ impl Namespaces {
     /// # Errors
     /// Same as [`Namespaces::locate`].
     pub async fn leaderless_shards(&self, name: &str) -> Result<Vec<u32>, Error> {
-        Ok(self.calls.read_anywhere(v1::LocateRequest { namespace: name.to_owned() }).await?.leaderless)
+        Ok(self
+            .calls
+            .read_anywhere(v1::LocateRequest {
+                namespace: name.to_owned(),
+            })
+            .await?
+            .leaderless)
     }
 
     /// Replaces a namespace's quotas if its revision equals `revision`; `None` skips the check. Returns the
@@ -235,10 +279,19 @@ impl Namespaces {
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_NAMESPACE`, `REVISION_CHANGED` or `PERMISSION_DENIED`;
     /// [`Error::NoLeader`]; [`Error::Unknown`].
-    pub async fn update(&self, name: &str, quotas: Quotas, revision: Option<u64>) -> Result<u64, Error> {
+    pub async fn update(
+        &self,
+        name: &str,
+        quotas: Quotas,
+        revision: Option<u64>,
+    ) -> Result<u64, Error> {
         let name = name.to_owned();
         let revision = revision.unwrap_or(0);
-        let request = v1::UpdateNamespaceRequest { name, quotas: Some(to_wire(quotas)), revision };
+        let request = v1::UpdateNamespaceRequest {
+            name,
+            quotas: Some(to_wire(quotas)),
+            revision,
+        };
         Ok(self.calls.change(request).await?.revision)
     }
 
@@ -261,12 +314,30 @@ impl Namespaces {
         keys: Option<u64>,
         idempotency_keys: Option<u64>,
     ) -> Result<(), Error> {
-        let v1::Namespace { name, revision, quotas, .. } = self.wire(name).await?;
+        let v1::Namespace {
+            name,
+            revision,
+            quotas,
+            ..
+        } = self.wire(name).await?;
         let Some(old) = quotas.filter(|quotas| quotas.keys.is_some()) else {
-            return Err(Error::Protocol("this server has no quotas on keys; upgrade it".into()));
+            return Err(Error::Protocol(
+                "this server has no quotas on keys; upgrade it".into(),
+            ));
         };
-        let quotas = Some(v1::Quotas { keys, idempotency_keys, ..old });
-        self.calls.change(v1::UpdateNamespaceRequest { name, quotas, revision }).await.map(drop)
+        let quotas = Some(v1::Quotas {
+            keys,
+            idempotency_keys,
+            ..old
+        });
+        self.calls
+            .change(v1::UpdateNamespaceRequest {
+                name,
+                quotas,
+                revision,
+            })
+            .await
+            .map(drop)
     }
 
     /// Counts this client's connection against the quotas of a namespace and of its user, even while it has
@@ -277,11 +348,25 @@ impl Namespaces {
     /// [`Error::NoLeader`]; [`Error::OutOfTime`] while the user is at its limit.
     pub async fn occupy(&self, name: &str) -> Result<Occupation, Error> {
         let ask = |channel| {
-            let request = v1::OccupyRequest { namespace: name.to_owned() };
-            async move { Ok(NamespacesClient::new(channel).occupy(request).await?.into_inner()) }
+            let request = v1::OccupyRequest {
+                namespace: name.to_owned(),
+            };
+            async move {
+                Ok(NamespacesClient::new(channel)
+                    .occupy(request)
+                    .await?
+                    .into_inner())
+            }
         };
-        let opened = self.calls.in_namespace(name).router.call(self.calls.deadline(), ask).await;
-        Ok(Occupation { stream: opened.map_err(|failed| failed.error)?.value })
+        let opened = self
+            .calls
+            .in_namespace(name)
+            .router
+            .call(self.calls.deadline(), ask)
+            .await;
+        Ok(Occupation {
+            stream: opened.map_err(|failed| failed.error)?.value,
+        })
     }
 
     /// Deletes a namespace that has no queues and no keys. `default` cannot be deleted.
@@ -290,7 +375,9 @@ impl Namespaces {
     /// [`Error::Refused`] with reason `UNKNOWN_NAMESPACE`, `NAMESPACE_IN_USE`, `INVALID` or
     /// `PERMISSION_DENIED`; [`Error::NoLeader`]; [`Error::Unknown`].
     pub async fn delete(&self, name: &str) -> Result<(), Error> {
-        let request = v1::DeleteNamespaceRequest { name: name.to_owned() };
+        let request = v1::DeleteNamespaceRequest {
+            name: name.to_owned(),
+        };
         self.calls.change(request).await.map(drop)
     }
 
@@ -301,7 +388,11 @@ impl Namespaces {
     pub async fn list(&self) -> Result<Vec<Namespace>, Error> {
         let mut found = Vec::new();
         for one in self.list_details().await? {
-            found.push(if one.available { one.namespace } else { self.show(&one.namespace.name).await? });
+            found.push(if one.available {
+                one.namespace
+            } else {
+                self.show(&one.namespace.name).await?
+            });
         }
         Ok(found)
     }
@@ -313,8 +404,14 @@ impl Namespaces {
     pub async fn list_details(&self) -> Result<Vec<NamespaceDetails>, Error> {
         let mut found: Vec<NamespaceDetails> = Vec::new();
         loop {
-            let after = found.last().map(|one| one.namespace.name.clone()).unwrap_or_default();
-            let page = self.calls.read(v1::ListNamespacesRequest { after, limit: 0 }).await?;
+            let after = found
+                .last()
+                .map(|one| one.namespace.name.clone())
+                .unwrap_or_default();
+            let page = self
+                .calls
+                .read(v1::ListNamespacesRequest { after, limit: 0 })
+                .await?;
             found.extend(page.namespaces.into_iter().map(details_in));
             if !page.more {
                 return Ok(found);
@@ -339,14 +436,26 @@ impl Namespaces {
     }
 
     async fn wire(&self, name: &str) -> Result<v1::Namespace, Error> {
-        let shown =
-            self.calls.in_namespace(name).read(v1::ShowNamespaceRequest { name: name.to_owned() }).await?;
+        let shown = self
+            .calls
+            .in_namespace(name)
+            .read(v1::ShowNamespaceRequest {
+                name: name.to_owned(),
+            })
+            .await?;
         Ok(shown.namespace.unwrap_or_default())
     }
 }
 
 fn to_wire(quotas: Quotas) -> v1::Quotas {
-    let Quotas { queues, subscriptions, consumers, bytes, messages_per_second, connections } = quotas;
+    let Quotas {
+        queues,
+        subscriptions,
+        consumers,
+        bytes,
+        messages_per_second,
+        connections,
+    } = quotas;
     v1::Quotas {
         queues,
         subscriptions,
@@ -397,5 +506,15 @@ fn namespace_in(found: v1::Namespace) -> Namespace {
         messages_per_second: quotas.messages_per_second,
         connections: quotas.connections,
     };
-    Namespace { name, revision, quotas, queues, subscriptions, consumers, producers, keys, bytes }
+    Namespace {
+        name,
+        revision,
+        quotas,
+        queues,
+        subscriptions,
+        consumers,
+        producers,
+        keys,
+        bytes,
+    }
 }

@@ -49,7 +49,11 @@ impl<T, C: Clone> Queue<T, C> {
 
     /// Starts building a consumer.
     pub fn consumer(&self) -> ConsumerBuilder<T, C> {
-        ConsumerBuilder::new(self.core.calls.clone(), self.name.clone(), self.codec.clone())
+        ConsumerBuilder::new(
+            self.core.calls.clone(),
+            self.name.clone(),
+            self.codec.clone(),
+        )
     }
 
     /// Starts building a worker: a consumer that calls a handler for each message.
@@ -66,7 +70,12 @@ impl<T, C: Clone> Clone for Queue<T, C> {
 
 impl<T, C> Queue<T, C> {
     pub(crate) fn new(core: Core, name: String, codec: C) -> Self {
-        Self { core, name, codec, of: PhantomData }
+        Self {
+            core,
+            name,
+            codec,
+            of: PhantomData,
+        }
     }
 
     pub(crate) fn core(&self) -> &Core {
@@ -89,7 +98,11 @@ impl<T, C: Codec<T>> Queue<T, C> {
 
 impl Transaction {
     /// Publishes a message to a queue. All metadata is supported, including key, delay and id.
-    pub fn publish<T, C: Codec<T>>(self, queue: &Queue<T, C>, message: impl Into<Message<T>>) -> Self {
+    pub fn publish<T, C: Codec<T>>(
+        self,
+        queue: &Queue<T, C>,
+        message: impl Into<Message<T>>,
+    ) -> Self {
         let message = message.into();
         let body = queue.codec.encode(&message.value).map_err(Error::Encode);
         self.push(&queue.name, body, queue.codec.content_type(), message.meta)

@@ -24,9 +24,14 @@ impl Redirects {
     /// Has calls for the leader at `address` forwarded. Returns whether that is new.
     pub(crate) fn set_unreachable(&self, address: &str) -> bool {
         let mut unreachable = self.0.lock();
-        let is_new = unreachable.as_ref().is_none_or(|known| known.address != address);
+        let is_new = unreachable
+            .as_ref()
+            .is_none_or(|known| known.address != address);
         if is_new {
-            *unreachable = Some(Unreachable { address: address.into(), probe_at: Instant::now() });
+            *unreachable = Some(Unreachable {
+                address: address.into(),
+                probe_at: Instant::now(),
+            });
         }
         is_new
     }
@@ -45,7 +50,8 @@ impl Redirects {
         let mut unreachable = self.0.lock();
         let now = Instant::now();
         let due = unreachable.as_mut().filter(|known| known.probe_at <= now);
-        due.map(|known| known.probe_at = now + PROBE_INTERVAL).is_some()
+        due.map(|known| known.probe_at = now + PROBE_INTERVAL)
+            .is_some()
     }
 
     pub(crate) fn add_headers(&self, headers: &mut MetadataMap) {

@@ -115,15 +115,18 @@ impl<T, C: Codec<T>> Queue<T, C> {
             let partition = match full.take() {
                 None if candidates.len() <= 1 => candidates.pop(),
                 None => Some(take_reachable(&until(end, &core), &mut candidates, key).await?),
-                Some(refusal) => match timeout_at(end, take_reachable(&core, &mut candidates, key)).await {
-                    Ok(Ok(partition)) if Instant::now() + TTL_MIN < end => Some(partition),
-                    _ => return Err(refusal),
-                },
+                Some(refusal) => {
+                    match timeout_at(end, take_reachable(&core, &mut candidates, key)).await {
+                        Ok(Ok(partition)) if Instant::now() + TTL_MIN < end => Some(partition),
+                        _ => return Err(refusal),
+                    }
+                }
             };
             if let Some(partition) = partition {
                 // Explicit, so that it stays there even if the queue has just gained partitions.
                 meta.set_partition(Some(partition));
-                meta.headers.push((REPLY_PARTITION.into(), partition.to_string().into()));
+                meta.headers
+                    .push((REPLY_PARTITION.into(), partition.to_string().into()));
                 core = self.core().partition(partition);
             }
             meta.ttl = Some(end.saturating_duration_since(Instant::now()).max(TTL_MIN));
@@ -131,13 +134,21 @@ impl<T, C: Codec<T>> Queue<T, C> {
             let may_resend = !candidates.is_empty() && sent_bytes < RESENT_BYTES_MAX;
             // A later attempt would start the TTL again, for a caller that has stopped waiting.
             let sender = until(end, &core);
-            let transaction =
-                Transaction::new(sender).push(self.name(), Ok(body.clone()), self.codec.content_type(), meta);
+            let transaction = Transaction::new(sender).push(
+                self.name(),
+                Ok(body.clone()),
+                self.codec.content_type(),
+                meta,
+            );
             match transaction.commit().await {
                 Err(error) if error.is_backpressure() && may_resend => full = Some(error),
-                Ok(done) if core.calls.bound().is_none() && done.receipts().any(|it| it.position == 0) => {
+                Ok(done)
+                    if core.calls.bound().is_none()
+                        && done.receipts().any(|it| it.position == 0) =>
+                {
                     core.counts().forget(self.name());
-                    let why = "the queue has just been partitioned, so this request cannot be answered";
+                    let why =
+                        "the queue has just been partitioned, so this request cannot be answered";
                     return Err(cross(why, "send the request again").unknown());
                 }
                 done => return done.map(|_| core),
@@ -149,14 +160,22 @@ impl<T, C: Codec<T>> Queue<T, C> {
         let end = Instant::now() + at_most;
         let mut drawn = [0; 16];
         self.core().calls.router.random().fill(&mut drawn);
-        let key = format!("{REPLY_PREFIX}{}", drawn.map(|byte| format!("{byte:02x}")).concat());
+        let key = format!(
+            "{REPLY_PREFIX}{}",
+            drawn.map(|byte| format!("{byte:02x}")).concat()
+        );
         let Message { value, meta } = message.header(REPLY_TO, key.clone());
         let body = self.codec.encode(&value).map_err(Error::Encode)?;
         let core = Box::pin(self.send_request(body, meta, &key, end)).await?;
         let left = end.saturating_duration_since(Instant::now());
         let kv = Kv::new(core.calls.clone());
-        let answer = timeout_at(end, kv.wait(&key, 0, left)).await.unwrap_or(Ok(None))?;
-        answer.ok_or_else(|| Error::OutOfTime { waited: at_most, last: "no reply received".into() })
+        let answer = timeout_at(end, kv.wait(&key, 0, left))
+            .await
+            .unwrap_or(Ok(None))?;
+        answer.ok_or_else(|| Error::OutOfTime {
+            waited: at_most,
+            last: "no reply received".into(),
+        })
     }
 }
 
@@ -177,7 +196,10 @@ async fn take_reachable(core: &Core, candidates: &mut Vec<u32>, key: &str) -> Re
                 // Each round asks twice as many.
                 tokio::time::sleep(PROBE_DELAY * (index + 1).ilog2()).await;
             }
-            Kv::new(core.calls.partition(partition)).get(key).await.map(|_| index)
+            Kv::new(core.calls.partition(partition))
+                .get(key)
+                .await
+                .map(|_| index)
         })
     };
     let (index, _) = select_ok(candidates.iter().copied().enumerate().map(probe)).await?;
@@ -191,14 +213,26 @@ impl<T> Delivery<T> {
     }
 
     fn reply_to(&self) -> Option<&str> {
-        let header = self.meta.headers.iter().rfind(|(name, _)| name == REPLY_TO)?;
+        let header = self
+            .meta
+            .headers
+            .iter()
+            .rfind(|(name, _)| name == REPLY_TO)?;
         // A publisher cannot make a consumer write any other key.
-        std::str::from_utf8(&header.1).ok().filter(|key| key.starts_with(REPLY_PREFIX))
+        std::str::from_utf8(&header.1)
+            .ok()
+            .filter(|key| key.starts_with(REPLY_PREFIX))
     }
 
     fn reply_partition(&self) -> u32 {
-        let header = self.meta.headers.iter().rfind(|(name, _)| name == REPLY_PARTITION);
-        header.and_then(|(_, value)| std::str::from_utf8(value).ok()?.parse().ok()).unwrap_or(0)
+        let header = self
+            .meta
+            .headers
+            .iter()
+            .rfind(|(name, _)| name == REPLY_PARTITION);
+        header
+            .and_then(|(_, value)| std::str::from_utf8(value).ok()?.parse().ok())
+            .unwrap_or(0)
     }
 }
 
@@ -208,17 +242,27 @@ impl Transaction {
     /// is one that names a key outside `reply/`. It fails with `CROSS_PARTITION` if the requester waits in
     /// another partition than the delivery's, as after forwarding.
     pub fn reply<T>(self, delivery: &Delivery<T>, answer: &impl Serialize) -> Self {
-        let mut acked = if self.acks(delivery) { self } else { self.ack(delivery) };
-        let Some(key) = delivery.reply_to() else { return acked };
+        let mut acked = if self.acks(delivery) {
+            self
+        } else {
+            self.ack(delivery)
+        };
+        let Some(key) = delivery.reply_to() else {
+            return acked;
+        };
         let there = delivery.reply_partition();
         let here = delivery.partition().unwrap_or(0);
         if there != here && acked.spoilt.is_none() {
             acked.spoilt = Some(cross(
-                format!("the requester waits in partition {there}, but the request is in partition {here}"),
+                format!(
+                    "the requester waits in partition {there}, but the request is in partition {here}"
+                ),
                 "send requests directly to the queue that answers them, with a current client",
             ));
         }
-        acked.require_absent(key).put_json_for(key, answer, Some(KEPT))
+        acked
+            .require_absent(key)
+            .put_json_for(key, answer, Some(KEPT))
     }
 }
 
@@ -228,8 +272,9 @@ mod tests {
 
     #[test]
     fn message_expects_a_reply_only_if_its_reply_to_header_has_the_reply_prefix() {
-        let asks =
-            |key: &'static str| Delivery::<u8>::by_hand(Message::new(1).header(REPLY_TO, key)).wants_reply();
+        let asks = |key: &'static str| {
+            Delivery::<u8>::by_hand(Message::new(1).header(REPLY_TO, key)).wants_reply()
+        };
         assert!(asks("reply/1f") && !asks("order/7/paid") && !asks("replyx"));
     }
 }

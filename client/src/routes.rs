@@ -47,18 +47,31 @@ struct Shared {
 
 impl Router {
     pub(crate) fn new(first: ShardRouter, target: Target) -> Self {
-        let shared = Shared { first: Arc::new(first), others: Mutex::default(), homes: Mutex::default() };
-        Self { shared: Arc::new(shared), target }
+        let shared = Shared {
+            first: Arc::new(first),
+            others: Mutex::default(),
+            homes: Mutex::default(),
+        };
+        Self {
+            shared: Arc::new(shared),
+            target,
+        }
     }
 
     /// A router of the same client for another target.
     pub(crate) fn to(&self, target: Target) -> Self {
-        Self { shared: self.shared.clone(), target }
+        Self {
+            shared: self.shared.clone(),
+            target,
+        }
     }
 
     /// A router to the same cluster with other credentials.
     pub(crate) fn with_credentials(&self, credentials: Credentials) -> Self {
-        Self::new(self.shared.first.sibling((0, 0), credentials), self.target.clone())
+        Self::new(
+            self.shared.first.sibling((0, 0), credentials),
+            self.target.clone(),
+        )
     }
 
     pub(crate) fn credentials(&self) -> &Credentials {
@@ -70,12 +83,17 @@ impl Router {
     }
 
     /// Makes a call at the leader, until it succeeds, fails for certain, or `deadline` passes.
-    pub(crate) async fn call<T, F, Fut>(&self, deadline: Instant, attempt: F) -> Result<Led<T>, Failed>
+    pub(crate) async fn call<T, F, Fut>(
+        &self,
+        deadline: Instant,
+        attempt: F,
+    ) -> Result<Led<T>, Failed>
     where
         F: Fn(Channel) -> Fut,
         Fut: Future<Output = Result<T, Status>>,
     {
-        self.call_linked(deadline, ATTEMPT_FIRST, |channel, _| attempt(channel)).await
+        self.call_linked(deadline, ATTEMPT_FIRST, |channel, _| attempt(channel))
+            .await
     }
 
     /// [`Router::call`] for attempts that keep a stream open on their channel, or whose first needs another
@@ -102,13 +120,19 @@ impl Router {
             };
             maybe_applied |= failed.maybe_applied;
             if !self.learn(&failed.error) {
-                return Err(Failed { maybe_applied, ..failed });
+                return Err(Failed {
+                    maybe_applied,
+                    ..failed
+                });
             }
             // Nodes disagree while a change of the catalogue spreads.
             match &mut backoff {
                 None => backoff = Some(Backoff::new()),
                 Some(backoff) => {
-                    tokio::time::sleep_until(deadline.min(Instant::now() + backoff.wait(self.random()))).await
+                    tokio::time::sleep_until(
+                        deadline.min(Instant::now() + backoff.wait(self.random())),
+                    )
+                    .await
                 }
             }
         }
@@ -125,11 +149,18 @@ impl Router {
         F: Fn(Channel) -> Fut,
         Fut: Future<Output = Result<T, Status>>,
     {
-        self.current().call_any(only, deadline, attempt).await.inspect(|_| self.keep_learning())
+        self.current()
+            .call_any(only, deadline, attempt)
+            .await
+            .inspect(|_| self.keep_learning())
     }
 
     /// See [`ShardRouter::call_each`].
-    pub(crate) async fn call_each<T, F, Fut>(&self, patience: Duration, attempt: F) -> Vec<(Address, T)>
+    pub(crate) async fn call_each<T, F, Fut>(
+        &self,
+        patience: Duration,
+        attempt: F,
+    ) -> Vec<(Address, T)>
     where
         F: Fn(Channel) -> Fut,
         Fut: Future<Output = Result<T, Status>>,
@@ -185,14 +216,27 @@ impl Router {
 
     /// Notes the shard that an error names for the namespace. Returns whether it names one.
     fn learn(&self, error: &Error) -> bool {
-        let (Target::Namespace(name), Error::Refused(refusal)) = (&self.target, error) else { return false };
-        let shard = refusal.details.get("shard").filter(|_| refusal.reason == Reason::WrongShard);
-        let Some(shard) = shard.and_then(|id| id.parse().ok()) else { return false };
+        let (Target::Namespace(name), Error::Refused(refusal)) = (&self.target, error) else {
+            return false;
+        };
+        let shard = refusal
+            .details
+            .get("shard")
+            .filter(|_| refusal.reason == Reason::WrongShard);
+        let Some(shard) = shard.and_then(|id| id.parse().ok()) else {
+            return false;
+        };
         let mut homes = self.shared.homes.lock();
         if homes.get(name).is_none_or(|(known, _)| *known != shard) {
             // Counted, since a shard may have only every 64th partition.
-            let neighbours = homes.iter().filter(|(other, home)| home.0 == shard && other.contains('@'));
-            let lane = if name.contains('@') { neighbours.count() as u32 / PARTITIONS_PER_LANE } else { 0 };
+            let neighbours = homes
+                .iter()
+                .filter(|(other, home)| home.0 == shard && other.contains('@'));
+            let lane = if name.contains('@') {
+                neighbours.count() as u32 / PARTITIONS_PER_LANE
+            } else {
+                0
+            };
             homes.insert(name.clone(), (shard, lane));
         }
         true

@@ -39,7 +39,11 @@ pub struct Cron {
 impl Cron {
     /// Creates a cron expression in UTC.
     pub fn new(expression: impl Into<String>) -> Self {
-        Self { expression: expression.into(), time_zone: "UTC".into(), skip_missed: false }
+        Self {
+            expression: expression.into(),
+            time_zone: "UTC".into(),
+            skip_missed: false,
+        }
     }
 
     /// Sets the IANA time zone.
@@ -121,8 +125,17 @@ impl Schedules {
             skip_missed: cron.skip_missed,
             ..v1::Schedule::default()
         };
-        let request = v1::PutScheduleRequest { namespace: self.calls.namespace(), schedule: Some(schedule) };
-        schedule_in(self.calls.change(request).await?.schedule.unwrap_or_default())
+        let request = v1::PutScheduleRequest {
+            namespace: self.calls.namespace(),
+            schedule: Some(schedule),
+        };
+        schedule_in(
+            self.calls
+                .change(request)
+                .await?
+                .schedule
+                .unwrap_or_default(),
+        )
     }
 
     /// Deletes a schedule; succeeds if it does not exist. Messages that it already published remain.
@@ -131,7 +144,10 @@ impl Schedules {
     /// [`Error::Refused`] with reason `INVALID` or `PERMISSION_DENIED`; [`Error::NoLeader`];
     /// [`Error::Unknown`], which is safe to retry.
     pub async fn delete(&self, name: &str) -> Result<(), Error> {
-        let request = v1::DeleteScheduleRequest { namespace: self.calls.namespace(), name: name.to_owned() };
+        let request = v1::DeleteScheduleRequest {
+            namespace: self.calls.namespace(),
+            name: name.to_owned(),
+        };
         self.calls.change(request).await.map(drop)
     }
 
@@ -150,17 +166,30 @@ impl Schedules {
     /// # Errors
     /// [`Error::NoLeader`].
     pub async fn problems(&self) -> Result<BTreeMap<String, String>, Error> {
-        let failing = self.all().await?.into_iter().filter(|schedule| !schedule.problem.is_empty());
-        Ok(failing.map(|schedule| (schedule.name, schedule.problem)).collect())
+        let failing = self
+            .all()
+            .await?
+            .into_iter()
+            .filter(|schedule| !schedule.problem.is_empty());
+        Ok(failing
+            .map(|schedule| (schedule.name, schedule.problem))
+            .collect())
     }
 
     async fn all(&self) -> Result<Vec<v1::Schedule>, Error> {
         let mut found = Vec::new();
         let mut after = String::new();
         loop {
-            let request = v1::ListSchedulesRequest { namespace: self.calls.namespace(), after };
+            let request = v1::ListSchedulesRequest {
+                namespace: self.calls.namespace(),
+                after,
+            };
             let page = self.calls.read(request).await?;
-            after = page.schedules.last().map(|last| last.name.clone()).unwrap_or_default();
+            after = page
+                .schedules
+                .last()
+                .map(|last| last.name.clone())
+                .unwrap_or_default();
             found.extend(page.schedules);
             if !page.more || after.is_empty() {
                 return Ok(found);
@@ -170,12 +199,33 @@ impl Schedules {
 }
 
 fn schedule_in(schedule: v1::Schedule) -> Result<Schedule, Error> {
-    let v1::Schedule { name, cron, time_zone, queue, message, skip_missed, next_ms, last_ms, .. } = schedule;
+    let v1::Schedule {
+        name,
+        cron,
+        time_zone,
+        queue,
+        message,
+        skip_missed,
+        next_ms,
+        last_ms,
+        ..
+    } = schedule;
     let (meta, value, _) = decode_outgoing(message).map_err(|e| Error::WrongType {
         what: format!("the message of the schedule {name:?}"),
         problem: e.to_string(),
     })?;
     let at = |ms| (ms != 0).then(|| UNIX_EPOCH + Duration::from_millis(ms));
-    let cron = Cron { expression: cron, time_zone, skip_missed };
-    Ok(Schedule { name, cron, queue, message: Message { value, meta }, next: at(next_ms), last: at(last_ms) })
+    let cron = Cron {
+        expression: cron,
+        time_zone,
+        skip_missed,
+    };
+    Ok(Schedule {
+        name,
+        cron,
+        queue,
+        message: Message { value, meta },
+        next: at(next_ms),
+        last: at(last_ms),
+    })
 }

@@ -79,14 +79,25 @@ pub enum Start {
 
 impl Filter {
     pub(crate) fn to_wire(&self) -> v1::Filter {
-        let header =
-            |(name, value): &(String, Bytes)| v1::Header { name: name.clone(), value: value.clone() };
-        v1::Filter { subject: self.subject.clone(), headers: self.headers.iter().map(header).collect() }
+        let header = |(name, value): &(String, Bytes)| v1::Header {
+            name: name.clone(),
+            value: value.clone(),
+        };
+        v1::Filter {
+            subject: self.subject.clone(),
+            headers: self.headers.iter().map(header).collect(),
+        }
     }
 
     pub(crate) fn from_wire(wire: v1::Filter) -> Self {
-        let headers = wire.headers.into_iter().map(|header| (header.name, header.value));
-        Self { subject: wire.subject, headers: headers.collect() }
+        let headers = wire
+            .headers
+            .into_iter()
+            .map(|header| (header.name, header.value));
+        Self {
+            subject: wire.subject,
+            headers: headers.collect(),
+        }
     }
 }
 
@@ -98,12 +109,15 @@ impl Selector {
 
     /// Whether a message matches, by the rules of the server.
     pub(crate) fn takes(&self, position: u64, meta: &Meta) -> bool {
-        let is_filtered = self.filter.as_ref().is_none_or(|Filter { subject, headers }| {
-            (subject.is_empty() || pattern::matches(subject, &meta.subject))
-                && headers.iter().all(|header| meta.headers.contains(header))
-        });
-        let is_within =
-            position >= self.from_position && (self.to_position == 0 || position <= self.to_position);
+        let is_filtered = self
+            .filter
+            .as_ref()
+            .is_none_or(|Filter { subject, headers }| {
+                (subject.is_empty() || pattern::matches(subject, &meta.subject))
+                    && headers.iter().all(|header| meta.headers.contains(header))
+            });
+        let is_within = position >= self.from_position
+            && (self.to_position == 0 || position <= self.to_position);
         is_filtered && is_within && self.key.as_ref().is_none_or(|key| meta.key == *key)
     }
 

@@ -18,7 +18,9 @@ pub(crate) struct Silence {
 
 impl Silence {
     pub(crate) fn new() -> Self {
-        Self { doubt_at: Instant::now() + SILENCE }
+        Self {
+            doubt_at: Instant::now() + SILENCE,
+        }
     }
 
     /// The leader said something, or was only now asked for something.

@@ -12,14 +12,23 @@ pub(crate) enum Verdict {
     /// It stands: trying again changes nothing.
     Certain(Error),
     /// Another node leads.
-    Elsewhere { leader: Option<Address>, answer: String },
+    Elsewhere {
+        leader: Option<Address>,
+        answer: String,
+    },
     /// Try again, here or elsewhere. `applied` says whether the request may have taken effect.
-    Again { answer: String, applied: bool, busy: bool },
+    Again {
+        answer: String,
+        applied: bool,
+        busy: bool,
+    },
 }
 
 /// Judges a status.
 pub(crate) fn judge(status: &Status) -> Verdict {
-    let Some(refusal) = refusal_of(status) else { return judge_bare(status) };
+    let Some(refusal) = refusal_of(status) else {
+        return judge_bare(status);
+    };
     let field = |name: &str| refusal.details.get(name).unwrap_or_default();
     if refusal.reason == Reason::NotLeader {
         return elsewhere(field("leader_addr"), field("leader_name"));
@@ -29,11 +38,15 @@ pub(crate) fn judge(status: &Status) -> Verdict {
 
 /// The error of a request that is committed, while its messages have not reached their partition.
 pub(crate) fn in_transit(status: &Status) -> Option<Error> {
-    refusal_of(status).filter(|refusal| refusal.reason == Reason::InTransit).map(Error::Refused)
+    refusal_of(status)
+        .filter(|refusal| refusal.reason == Reason::InTransit)
+        .map(Error::Refused)
 }
 
 fn refusal_of(status: &Status) -> Option<Refusal> {
-    let info = status.get_details_error_info().filter(|info| info.domain == quorate_proto::ERROR_DOMAIN)?;
+    let info = status
+        .get_details_error_info()
+        .filter(|info| info.domain == quorate_proto::ERROR_DOMAIN)?;
     let mut details: Details = info.metadata.into_iter().collect();
     let action = details.take("action");
     let retry = details.take("retry");
@@ -54,8 +67,14 @@ fn unmet(details: &Details) -> Option<Unmet> {
     let found = found.parse().ok()?;
     match details.get("part")? {
         "require" => Some(Unmet::Require { nth, found }),
-        "settle" => Some(Unmet::Lease { nth, position: found }),
-        "take_parked" => Some(Unmet::Parked { nth, position: found }),
+        "settle" => Some(Unmet::Lease {
+            nth,
+            position: found,
+        }),
+        "take_parked" => Some(Unmet::Parked {
+            nth,
+            position: found,
+        }),
         _ => None,
     }
 }
@@ -64,34 +83,73 @@ fn unmet(details: &Details) -> Option<Unmet> {
 pub(crate) fn judge_refusal(refusal: Refusal) -> Verdict {
     let answer = || format!("returned {}: {refusal}", refusal.reason);
     match refusal.reason {
-        Reason::NotLeader => Verdict::Elsewhere { leader: None, answer: "is not the leader".into() },
-        Reason::NoQuorum if ["setting", "shard"].iter().any(|key| refusal.details.get(key).is_some()) => {
-            Verdict::Again { answer: answer(), applied: false, busy: false }
+        Reason::NotLeader => Verdict::Elsewhere {
+            leader: None,
+            answer: "is not the leader".into(),
+        },
+        Reason::NoQuorum
+            if ["setting", "shard"]
+                .iter()
+                .any(|key| refusal.details.get(key).is_some()) =>
+        {
+            Verdict::Again {
+                answer: answer(),
+                applied: false,
+                busy: false,
+            }
         }
         Reason::NoQuorum => Verdict::Again {
             answer: "has no quorum: it cannot reach a majority".into(),
             applied: false,
             busy: false,
         },
-        Reason::Unknown => Verdict::Again { answer: answer(), applied: true, busy: false },
+        Reason::Unknown => Verdict::Again {
+            answer: answer(),
+            applied: true,
+            busy: false,
+        },
         // The node is well, and only waits for another partition.
-        Reason::InTransit => Verdict::Again { answer: answer(), applied: true, busy: true },
-        Reason::ShuttingDown => {
-            Verdict::Again { answer: "is shutting down".into(), applied: false, busy: false }
-        }
+        Reason::InTransit => Verdict::Again {
+            answer: answer(),
+            applied: true,
+            busy: true,
+        },
+        Reason::ShuttingDown => Verdict::Again {
+            answer: "is shutting down".into(),
+            applied: false,
+            busy: false,
+        },
         // At the same node, after a pause: it may not have heard of the change yet.
-        Reason::AccessChanged => Verdict::Again { answer: answer(), applied: false, busy: true },
-        Reason::Overloaded => Verdict::Again { answer: answer(), applied: false, busy: true },
+        Reason::AccessChanged => Verdict::Again {
+            answer: answer(),
+            applied: false,
+            busy: true,
+        },
+        Reason::Overloaded => Verdict::Again {
+            answer: answer(),
+            applied: false,
+            busy: true,
+        },
         _ => Verdict::Certain(Error::Refused(refusal)),
     }
 }
 
 /// A refusal from a stream as the status of a call. [`judge`] looks at its reason, not at its code.
 pub(crate) fn status_of(refusal: quorate_proto::v1::Refusal) -> Status {
-    let quorate_proto::v1::Refusal { reason, message, action, retry, details } = refusal;
-    let more = [("action".to_owned(), action), ("retry".to_owned(), retry.to_string())];
+    let quorate_proto::v1::Refusal {
+        reason,
+        message,
+        action,
+        retry,
+        details,
+    } = refusal;
+    let more = [
+        ("action".to_owned(), action),
+        ("retry".to_owned(), retry.to_string()),
+    ];
     let metadata: std::collections::HashMap<_, _> = details.into_iter().chain(more).collect();
-    let details = tonic_types::ErrorDetails::with_error_info(reason, quorate_proto::ERROR_DOMAIN, metadata);
+    let details =
+        tonic_types::ErrorDetails::with_error_info(reason, quorate_proto::ERROR_DOMAIN, metadata);
     Status::with_error_details(Code::Unknown, message, details)
 }
 
@@ -110,7 +168,9 @@ pub(crate) fn refusal(refusal: Option<quorate_proto::v1::Refusal>) -> Refusal {
 }
 
 fn elsewhere(leader_addr: &str, leader_name: &str) -> Verdict {
-    let leader = Address::parse(leader_addr).ok().filter(|_| !leader_addr.is_empty());
+    let leader = Address::parse(leader_addr)
+        .ok()
+        .filter(|_| !leader_addr.is_empty());
     let answer = match &leader {
         Some(_) if !leader_name.is_empty() => {
             format!("is not the leader; redirects to {leader_name} at {leader_addr}")
@@ -124,12 +184,22 @@ fn elsewhere(leader_addr: &str, leader_name: &str) -> Verdict {
 /// A status without our details comes from the transport, or from something that is no Quorate server.
 fn judge_bare(status: &Status) -> Verdict {
     if status.message().contains("grpc-status header missing") {
-        let answer = format!("does not answer in gRPC; is it the HTTP port? ({})", status.message());
+        let answer = format!(
+            "does not answer in gRPC; is it the HTTP port? ({})",
+            status.message()
+        );
         // A proxy in front of a node that is down answers like this too.
-        if !matches!(status.code(), Code::Unavailable | Code::Unknown | Code::Internal) {
+        if !matches!(
+            status.code(),
+            Code::Unavailable | Code::Unknown | Code::Internal
+        ) {
             return Verdict::Certain(Error::Protocol(format!("the endpoint {answer}")));
         }
-        return Verdict::Again { answer, applied: true, busy: false };
+        return Verdict::Again {
+            answer,
+            applied: true,
+            busy: false,
+        };
     }
     match status.code() {
         Code::Unavailable | Code::Unknown | Code::Cancelled | Code::Internal | Code::Aborted => {
@@ -140,12 +210,18 @@ fn judge_bare(status: &Status) -> Verdict {
             }
         }
         // Either end closes a connection on which many streams were given up at once.
-        Code::ResourceExhausted if status.message().starts_with("h2 protocol error") => Verdict::Again {
-            answer: format!("closed the connection: {}", root_cause(status)),
+        Code::ResourceExhausted if status.message().starts_with("h2 protocol error") => {
+            Verdict::Again {
+                answer: format!("closed the connection: {}", root_cause(status)),
+                applied: true,
+                busy: true,
+            }
+        }
+        Code::DeadlineExceeded => Verdict::Again {
+            answer: "timed out".into(),
             applied: true,
-            busy: true,
+            busy: false,
         },
-        Code::DeadlineExceeded => Verdict::Again { answer: "timed out".into(), applied: true, busy: false },
         code => {
             let answer = format!("{code}: {}", status.message());
             Verdict::Certain(Error::Protocol(answer.trim_end_matches(": ").to_owned()))
@@ -188,8 +264,10 @@ mod tests {
     use tonic_types::ErrorDetails;
 
     fn status(reason: &str, metadata: &[(&str, &str)]) -> Status {
-        let metadata: HashMap<String, String> =
-            metadata.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect();
+        let metadata: HashMap<String, String> = metadata
+            .iter()
+            .map(|(name, value)| ((*name).into(), (*value).into()))
+            .collect();
         Status::with_error_details(
             Code::Unavailable,
             "message",
@@ -199,18 +277,35 @@ mod tests {
 
     #[test]
     fn not_leader_error_includes_the_leader() {
-        let verdict = judge(&status("NOT_LEADER", &[("leader_addr", "n2:7400"), ("leader_name", "n2")]));
-        let Verdict::Elsewhere { leader: Some(leader), answer } = verdict else { panic!("{verdict:?}") };
+        let verdict = judge(&status(
+            "NOT_LEADER",
+            &[("leader_addr", "n2:7400"), ("leader_name", "n2")],
+        ));
+        let Verdict::Elsewhere {
+            leader: Some(leader),
+            answer,
+        } = verdict
+        else {
+            panic!("{verdict:?}")
+        };
         assert_eq!(leader.as_str(), "n2:7400");
         assert_eq!(answer, "is not the leader; redirects to n2 at n2:7400");
         let verdict = judge(&status("NOT_LEADER", &[("leader_addr", "")]));
-        assert!(matches!(verdict, Verdict::Elsewhere { leader: None, .. }), "{verdict:?}");
+        assert!(
+            matches!(verdict, Verdict::Elsewhere { leader: None, .. }),
+            "{verdict:?}"
+        );
     }
 
     #[test]
     fn definite_rejections_include_a_suggested_action() {
-        let verdict = judge(&status("UNKNOWN_QUEUE", &[("action", "create it"), ("retry", "false")]));
-        let Verdict::Certain(error) = verdict else { panic!("{verdict:?}") };
+        let verdict = judge(&status(
+            "UNKNOWN_QUEUE",
+            &[("action", "create it"), ("retry", "false")],
+        ));
+        let Verdict::Certain(error) = verdict else {
+            panic!("{verdict:?}")
+        };
         assert_eq!(error.reason(), Some(&Reason::UnknownQueue));
         assert_eq!(error.action(), "create it");
         assert!(!error.retryable());
@@ -226,18 +321,36 @@ mod tests {
             ("ACCESS_CHANGED", false),
         ] {
             let verdict = judge(&status(reason, &[]));
-            assert!(matches!(verdict, Verdict::Again { applied: a, .. } if a == applied), "{verdict:?}");
+            assert!(
+                matches!(verdict, Verdict::Again { applied: a, .. } if a == applied),
+                "{verdict:?}"
+            );
         }
     }
 
     #[test]
     fn http2_resource_exhausted_error_is_retried_as_overload() {
-        let verdict = judge(&Status::resource_exhausted("h2 protocol error: http2 error"));
-        assert!(matches!(verdict, Verdict::Again { applied: true, busy: true, .. }), "{verdict:?}");
+        let verdict = judge(&Status::resource_exhausted(
+            "h2 protocol error: http2 error",
+        ));
+        assert!(
+            matches!(
+                verdict,
+                Verdict::Again {
+                    applied: true,
+                    busy: true,
+                    ..
+                }
+            ),
+            "{verdict:?}"
+        );
     }
 
     #[test]
     fn non_quorate_server_is_not_retried_forever() {
-        assert!(matches!(judge(&Status::unimplemented("no")), Verdict::Certain(Error::Protocol(_))));
+        assert!(matches!(
+            judge(&Status::unimplemented("no")),
+            Verdict::Certain(Error::Protocol(_))
+        ));
     }
 }

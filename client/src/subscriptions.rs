@@ -55,7 +55,9 @@ impl Subscriptions {
             settings: Some(settings.to_wire()?),
             start: Some(start.to_wire()),
         };
-        Ok(CreatedSubscription::from_wire(self.calls.change(request).await?))
+        Ok(CreatedSubscription::from_wire(
+            self.calls.change(request).await?,
+        ))
     }
 
     /// Lists the queue's subscriptions, sorted by name. Statistics are summed over the partitions.
@@ -63,11 +65,20 @@ impl Subscriptions {
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_QUEUE`; [`Error::NoLeader`].
     pub async fn list(&self) -> Result<Vec<SubscriptionInfo>, Error> {
-        let request = |namespace| v1::ListSubscriptionsRequest { namespace, queue: self.queue.clone() };
-        let mut lists = read_all(&self.calls, request).await?.into_iter().map(|listed| {
-            let index = listed.applied_index;
-            listed.subscriptions.into_iter().map(move |one| SubscriptionInfo::from_wire(one, index))
-        });
+        let request = |namespace| v1::ListSubscriptionsRequest {
+            namespace,
+            queue: self.queue.clone(),
+        };
+        let mut lists = read_all(&self.calls, request)
+            .await?
+            .into_iter()
+            .map(|listed| {
+                let index = listed.applied_index;
+                listed
+                    .subscriptions
+                    .into_iter()
+                    .map(move |one| SubscriptionInfo::from_wire(one, index))
+            });
         // Partition 0 has the definitions first.
         let mut all: Vec<SubscriptionInfo> = lists.next().into_iter().flatten().collect();
         for other in lists.flatten() {
@@ -109,7 +120,9 @@ impl Subscriptions {
         let ask = |calls: Caller| async move {
             let namespace = calls.namespace();
             let queue = self.queue.clone();
-            calls.read(v1::ListSubscriptionsRequest { namespace, queue }).await
+            calls
+                .read(v1::ListSubscriptionsRequest { namespace, queue })
+                .await
         };
         let listed = match ask(self.calls.clone()).await {
             Err(error) if error.partitions().is_some() => ask(self.calls.partition(0)).await?,
@@ -118,7 +131,12 @@ impl Subscriptions {
         Ok(listed
             .subscriptions
             .into_iter()
-            .map(|one| (one.name, SubscriptionOptions::from_wire(one.options.unwrap_or_default())))
+            .map(|one| {
+                (
+                    one.name,
+                    SubscriptionOptions::from_wire(one.options.unwrap_or_default()),
+                )
+            })
             .collect())
     }
 
@@ -127,7 +145,11 @@ impl Subscriptions {
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_QUEUE`, `UNKNOWN_SUBSCRIPTION` or `INVALID`;
     /// [`Error::NoLeader`]; [`Error::Unknown`].
-    pub async fn set_options(&self, name: &str, options: &SubscriptionOptions) -> Result<(), Error> {
+    pub async fn set_options(
+        &self,
+        name: &str,
+        options: &SubscriptionOptions,
+    ) -> Result<(), Error> {
         let request = v1::SetOptionsRequest {
             namespace: self.calls.namespace(),
             queue: self.queue.clone(),
@@ -194,10 +216,18 @@ impl Subscriptions {
             to: Some(to.to_wire()),
         };
         if matches!(to, Start::Position(_)) {
-            return Ok(self.calls.change(request(self.calls.namespace(), 1)).await?.position);
+            return Ok(self
+                .calls
+                .change(request(self.calls.namespace(), 1))
+                .await?
+                .position);
         }
         let sought = change_all(&self.calls, request).await?;
-        Ok(if let [only] = &sought[..] { only.position } else { 0 })
+        Ok(if let [only] = &sought[..] {
+            only.position
+        } else {
+            0
+        })
     }
 
     /// Lists a subscription's consumers in the order they attached; an empty name means `default`. In `total`
@@ -213,7 +243,10 @@ impl Subscriptions {
             subscription: name.to_owned(),
         };
         let lists = read_all(&self.calls, request).await?.into_iter();
-        Ok(lists.flat_map(|listed| listed.consumers).map(ConsumerStat::from_wire).collect())
+        Ok(lists
+            .flat_map(|listed| listed.consumers)
+            .map(ConsumerStat::from_wire)
+            .collect())
     }
 
     /// Explains why delivery is stalled or limited, most severe reason first. The list is empty only while
@@ -228,7 +261,9 @@ impl Subscriptions {
             subscription: name.to_owned(),
         };
         let lists = read_all(&self.calls, request).await?.into_iter();
-        Ok(Obstacle::of_partitions(lists.map(|explained| explained.obstacles).collect()))
+        Ok(Obstacle::of_partitions(
+            lists.map(|explained| explained.obstacles).collect(),
+        ))
     }
 
     /// Requeues parked messages at their original positions and resets their attempt counts. `per_second`
@@ -238,16 +273,28 @@ impl Subscriptions {
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_QUEUE`, `UNKNOWN_SUBSCRIPTION` or `INVALID`;
     /// [`Error::NoLeader`]; [`Error::Unknown`].
-    pub async fn redrive(&self, name: &str, which: &Selector, per_second: u32) -> Result<Unparked, Error> {
-        self.unpark(name, v1::UnparkAction::Redrive, which, per_second).await
+    pub async fn redrive(
+        &self,
+        name: &str,
+        which: &Selector,
+        per_second: u32,
+    ) -> Result<Unparked, Error> {
+        self.unpark(name, v1::UnparkAction::Redrive, which, per_second)
+            .await
     }
 
     /// Discards parked messages. `per_second` limits the rate; 0 means no limit.
     ///
     /// # Errors
     /// Same as [`Subscriptions::redrive`].
-    pub async fn discard(&self, name: &str, which: &Selector, per_second: u32) -> Result<Unparked, Error> {
-        self.unpark(name, v1::UnparkAction::Discard, which, per_second).await
+    pub async fn discard(
+        &self,
+        name: &str,
+        which: &Selector,
+        per_second: u32,
+    ) -> Result<Unparked, Error> {
+        self.unpark(name, v1::UnparkAction::Discard, which, per_second)
+            .await
     }
 
     async fn unpark(
@@ -266,9 +313,16 @@ impl Subscriptions {
             per_second: (per_second / partitions).max(per_second.min(1)),
         };
         if which.has_positions() {
-            return Ok(Unparked::from_wire(self.calls.change(request(self.calls.namespace(), 1)).await?));
+            return Ok(Unparked::from_wire(
+                self.calls
+                    .change(request(self.calls.namespace(), 1))
+                    .await?,
+            ));
         }
-        let all = change_all(&self.calls, request).await?.into_iter().map(Unparked::from_wire);
+        let all = change_all(&self.calls, request)
+            .await?
+            .into_iter()
+            .map(Unparked::from_wire);
         Ok(all.fold(Unparked::default(), |sum, one| Unparked {
             messages: sum.messages + one.messages,
             job: sum.job.or(one.job),

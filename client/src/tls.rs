@@ -41,7 +41,10 @@ impl Tls {
 
     /// Sets the client certificate for mutual TLS. The key file must be readable only by its owner and group.
     pub fn identity(mut self, cert: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Self {
-        self.identity = Some(Identity { cert: cert.into(), key: key.into() });
+        self.identity = Some(Identity {
+            cert: cert.into(),
+            key: key.into(),
+        });
         self
     }
 
@@ -55,7 +58,11 @@ impl Tls {
             (Some(cert), Some(key)) => tls.identity(cert, key),
             (None, None) if ca.is_none() => return Ok(None),
             (None, None) => tls,
-            _ => return Err(Error::Config("a client certificate and its key must both be set".into())),
+            _ => {
+                return Err(Error::Config(
+                    "a client certificate and its key must both be set".into(),
+                ));
+            }
         };
         Ok(Some(if let Some(ca) = ca { tls.ca(ca) } else { tls }))
     }
@@ -64,7 +71,10 @@ impl Tls {
     pub(crate) fn over(self, over: Arc<dyn Connector>) -> Result<Arc<dyn Connector>, Error> {
         let shaking = quorate_tls::Connector::to_servers(self.ca, self.identity);
         let shaking = shaking.map_err(|e| Error::Config(e.to_string()))?;
-        Ok(Arc::new(Encrypted { over, shaking: Arc::new(shaking) }))
+        Ok(Arc::new(Encrypted {
+            over,
+            shaking: Arc::new(shaking),
+        }))
     }
 }
 
@@ -78,6 +88,8 @@ impl Connector for Encrypted {
         let connecting = self.over.connect(host, port);
         let shaking = Arc::clone(&self.shaking);
         let host = host.to_owned();
-        Box::pin(async move { Ok(Box::new(shaking.connect(&host, connecting.await?).await?) as BoxedIo) })
+        Box::pin(async move {
+            Ok(Box::new(shaking.connect(&host, connecting.await?).await?) as BoxedIo)
+        })
     }
 }

@@ -66,35 +66,56 @@ impl TraceContext {
     /// Extracts the context from a message's headers; `None` if it is missing or invalid.
     pub fn of(meta: &Meta) -> Option<Self> {
         let header = |wanted: &str| {
-            let (_, value) = meta.headers.iter().find(|(name, _)| name.eq_ignore_ascii_case(wanted))?;
+            let (_, value) = meta
+                .headers
+                .iter()
+                .find(|(name, _)| name.eq_ignore_ascii_case(wanted))?;
             std::str::from_utf8(value).ok()
         };
         let context: Self = header(TRACEPARENT)?.parse().ok()?;
-        let state = header(TRACESTATE).filter(|state| state.len() <= STATE_BYTES_MAX).unwrap_or_default();
-        Some(Self { state: state.into(), ..context })
+        let state = header(TRACESTATE)
+            .filter(|state| state.len() <= STATE_BYTES_MAX)
+            .unwrap_or_default();
+        Some(Self {
+            state: state.into(),
+            ..context
+        })
     }
 
     /// Injects the context into a message's headers, unless they already contain one.
     pub fn put_into(&self, meta: &mut Meta) {
-        if meta.headers.iter().any(|(name, _)| name.eq_ignore_ascii_case(TRACEPARENT)) {
+        if meta
+            .headers
+            .iter()
+            .any(|(name, _)| name.eq_ignore_ascii_case(TRACEPARENT))
+        {
             return;
         }
-        meta.headers.push((TRACEPARENT.to_owned(), self.to_string().into()));
+        meta.headers
+            .push((TRACEPARENT.to_owned(), self.to_string().into()));
         if !self.state.is_empty() {
-            meta.headers.push((TRACESTATE.to_owned(), self.state.as_bytes().to_vec().into()));
+            meta.headers
+                .push((TRACESTATE.to_owned(), self.state.as_bytes().to_vec().into()));
         }
     }
 
     /// A span of its own in the same trace.
     pub(crate) fn child(&self, random: &dyn Random) -> Self {
-        Self { span_id: random.next_u64().max(1), ..self.clone() }
+        Self {
+            span_id: random.next_u64().max(1),
+            ..self.clone()
+        }
     }
 }
 
 /// Formats the context as a `traceparent` header value.
 impl fmt::Display for TraceContext {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "00-{:032x}-{:016x}-{:02x}", self.trace_id, self.span_id, self.flags)
+        write!(
+            f,
+            "00-{:032x}-{:016x}-{:02x}",
+            self.trace_id, self.span_id, self.flags
+        )
     }
 }
 
@@ -111,7 +132,9 @@ fn parse(text: &str) -> Option<TraceContext> {
     let mut parts = text.trim().split('-');
     let mut field = |digits: usize| {
         let part = parts.next()?;
-        let lower = part.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
+        let lower = part
+            .bytes()
+            .all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
         (part.len() == digits && lower).then_some(part)
     };
     let version = field(2)?;
@@ -121,7 +144,12 @@ fn parse(text: &str) -> Option<TraceContext> {
     // Later versions may have more fields.
     let ends = version != "00" || parts.next().is_none();
     let valid = version != "ff" && ends && trace_id != 0 && span_id != 0;
-    valid.then(|| TraceContext { trace_id, span_id, flags, state: "".into() })
+    valid.then(|| TraceContext {
+        trace_id,
+        span_id,
+        flags,
+        state: "".into(),
+    })
 }
 
 /// Connects the client to a tracing library: supplies the context for published messages and receives the
@@ -164,12 +192,18 @@ mod tests {
 
     #[test]
     fn trace_context_round_trips_through_headers() {
-        let context = TraceContext { state: "vendor=1".into(), ..PARENT.parse().expect("a traceparent") };
+        let context = TraceContext {
+            state: "vendor=1".into(),
+            ..PARENT.parse().expect("a traceparent")
+        };
         let mut meta = Message::new(()).header("tenant", "a").meta;
         context.put_into(&mut meta);
         assert_eq!(meta.headers[1].1, PARENT.as_bytes());
         assert_eq!(TraceContext::of(&meta), Some(context.clone()));
-        let other = TraceContext { span_id: 9, ..context };
+        let other = TraceContext {
+            span_id: 9,
+            ..context
+        };
         other.put_into(&mut meta);
         assert_eq!(meta.headers.len(), 3, "what it carries already stays");
     }

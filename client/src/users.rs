@@ -132,7 +132,10 @@ impl Token {
     }
 
     fn to_wire(&self, name: &str) -> v1::NewToken {
-        v1::NewToken { name: name.to_owned(), hash: Sha256::digest(&self.0).to_vec().into() }
+        v1::NewToken {
+            name: name.to_owned(),
+            hash: Sha256::digest(&self.0).to_vec().into(),
+        }
     }
 }
 
@@ -214,7 +217,9 @@ pub struct Users {
 
 impl Users {
     pub(crate) fn new(calls: Caller) -> Self {
-        Self { calls: calls.at_shard(0) }
+        Self {
+            calls: calls.at_shard(0),
+        }
     }
 
     /// Generates a token locally. It is not valid until registered with [`Users::add_token`] or
@@ -231,12 +236,22 @@ impl Users {
     /// [`Error::Refused`] with reason `USER_EXISTS`, `INVALID`, `PERMISSION_DENIED`, `LIMIT_REACHED`, or
     /// `LAST_ADMIN` if the first user is not an administrator; [`Error::NoLeader`]; [`Error::Unknown`].
     pub async fn create(&self, name: &str, user: NewUser) -> Result<(), Error> {
-        let token = user.token.as_ref().map(|(_, token)| Given::Token(token.as_str().into()));
-        let password = user.password.clone().map(|password| Given::Password(name.into(), password));
+        let token = user
+            .token
+            .as_ref()
+            .map(|(_, token)| Given::Token(token.as_str().into()));
+        let password = user
+            .password
+            .clone()
+            .map(|password| Given::Password(name.into(), password));
         let request = v1::CreateUserRequest {
             name: name.to_owned(),
             password: user.password.unwrap_or_default(),
-            grants: user.grants.into_iter().map(|grant| self.to_wire(grant)).collect(),
+            grants: user
+                .grants
+                .into_iter()
+                .map(|grant| self.to_wire(grant))
+                .collect(),
             token: user.token.map(|(name, token)| token.to_wire(&name)),
         };
         self.calls.register(request, token.or(password)).await
@@ -249,7 +264,12 @@ impl Users {
     /// [`Error::Unknown`].
     pub async fn grant(&self, user: &str, grant: Grant) -> Result<(), Error> {
         let grant = vec![self.to_wire(grant)];
-        self.update(v1::UpdateUserRequest { name: user.to_owned(), grant, ..Default::default() }).await
+        self.update(v1::UpdateUserRequest {
+            name: user.to_owned(),
+            grant,
+            ..Default::default()
+        })
+        .await
     }
 
     /// Removes permissions from the user's grant with exactly this pattern.
@@ -258,7 +278,12 @@ impl Users {
     /// Same as [`Users::grant`], plus reason `LAST_ADMIN`.
     pub async fn revoke(&self, user: &str, grant: Grant) -> Result<(), Error> {
         let revoke = vec![self.to_wire(grant)];
-        self.update(v1::UpdateUserRequest { name: user.to_owned(), revoke, ..Default::default() }).await
+        self.update(v1::UpdateUserRequest {
+            name: user.to_owned(),
+            revoke,
+            ..Default::default()
+        })
+        .await
     }
 
     /// Replaces a user's password; `None` removes it. Users can change their own password if they
@@ -268,7 +293,12 @@ impl Users {
     /// Same as [`Users::revoke`].
     pub async fn set_password(&self, user: &str, password: Option<&str>) -> Result<(), Error> {
         let password = Some(password.unwrap_or_default().to_owned());
-        self.update(v1::UpdateUserRequest { name: user.to_owned(), password, ..Default::default() }).await
+        self.update(v1::UpdateUserRequest {
+            name: user.to_owned(),
+            password,
+            ..Default::default()
+        })
+        .await
     }
 
     async fn update(&self, request: v1::UpdateUserRequest) -> Result<(), Error> {
@@ -281,7 +311,9 @@ impl Users {
     /// [`Error::Refused`] with reason `UNKNOWN_USER`, `PERMISSION_DENIED` or `LAST_ADMIN`;
     /// [`Error::NoLeader`]; [`Error::Unknown`].
     pub async fn delete(&self, user: &str) -> Result<(), Error> {
-        let request = v1::DeleteUserRequest { name: user.to_owned() };
+        let request = v1::DeleteUserRequest {
+            name: user.to_owned(),
+        };
         self.calls.change(request).await.map(drop)
     }
 
@@ -292,8 +324,14 @@ impl Users {
     pub async fn list(&self) -> Result<Vec<User>, Error> {
         let mut users: Vec<User> = Vec::new();
         loop {
-            let after = users.last().map(|user| user.name.clone()).unwrap_or_default();
-            let page = self.calls.read(v1::ListUsersRequest { after, limit: 0 }).await?;
+            let after = users
+                .last()
+                .map(|user| user.name.clone())
+                .unwrap_or_default();
+            let page = self
+                .calls
+                .read(v1::ListUsersRequest { after, limit: 0 })
+                .await?;
             users.extend(page.users.into_iter().map(user_in));
             if !page.more {
                 return Ok(users);
@@ -318,7 +356,16 @@ impl Users {
         let user = user.to_owned();
         let token = Some(token.to_wire(name));
         let ttl_ms = millis("ttl", ttl)?;
-        self.calls.register(v1::CreateTokenRequest { user, token, ttl_ms }, credentials).await
+        self.calls
+            .register(
+                v1::CreateTokenRequest {
+                    user,
+                    token,
+                    ttl_ms,
+                },
+                credentials,
+            )
+            .await
     }
 
     /// Revokes a token. Streams that were opened with it end within 2 s.
@@ -327,7 +374,10 @@ impl Users {
     /// [`Error::Refused`] with reason `UNKNOWN_USER`, `PERMISSION_DENIED` or `LAST_ADMIN`;
     /// [`Error::NoLeader`]; [`Error::Unknown`].
     pub async fn revoke_token(&self, user: &str, name: &str) -> Result<(), Error> {
-        let request = v1::RevokeTokenRequest { user: user.to_owned(), name: name.to_owned() };
+        let request = v1::RevokeTokenRequest {
+            user: user.to_owned(),
+            name: name.to_owned(),
+        };
         self.calls.change(request).await.map(drop)
     }
 
@@ -336,7 +386,11 @@ impl Users {
     /// # Errors
     /// [`Error::Refused`] with reason `UNAUTHENTICATED`; [`Error::NoLeader`].
     pub async fn who_am_i(&self) -> Result<Option<(User, Proof)>, Error> {
-        let v1::WhoAmIResponse { user, token, certificate } = self.calls.read(v1::WhoAmIRequest {}).await?;
+        let v1::WhoAmIResponse {
+            user,
+            token,
+            certificate,
+        } = self.calls.read(v1::WhoAmIRequest {}).await?;
         let by = match (certificate, token.is_empty()) {
             (true, _) => Proof::Certificate,
             (false, true) => Proof::Password,
@@ -363,16 +417,33 @@ impl Users {
             resource: resource.to_wire().into(),
             name: name.to_owned(),
         };
-        Ok(self.calls.in_namespace(&self.calls.namespace).read(request).await?.can)
+        Ok(self
+            .calls
+            .in_namespace(&self.calls.namespace)
+            .read(request)
+            .await?
+            .can)
     }
 
     fn to_wire(&self, grant: Grant) -> v1::Grant {
-        let Grant { namespace, resource, pattern, permissions } = grant;
+        let Grant {
+            namespace,
+            resource,
+            pattern,
+            permissions,
+        } = grant;
         v1::Grant {
-            namespace: if namespace.is_empty() { self.calls.namespace() } else { namespace },
+            namespace: if namespace.is_empty() {
+                self.calls.namespace()
+            } else {
+                namespace
+            },
             resource: resource.to_wire().into(),
             pattern,
-            permissions: permissions.into_iter().map(|one| one.to_wire().into()).collect(),
+            permissions: permissions
+                .into_iter()
+                .map(|one| one.to_wire().into())
+                .collect(),
         }
     }
 }
@@ -380,13 +451,23 @@ impl Users {
 impl Grant {
     /// Creates a grant on queues in the client's namespace. The pattern is an exact name or a prefix followed
     /// by `*`.
-    pub fn queue(pattern: impl Into<String>, permissions: impl IntoIterator<Item = Permission>) -> Self {
-        Self { pattern: pattern.into(), permissions: permissions.into_iter().collect(), ..Self::default() }
+    pub fn queue(
+        pattern: impl Into<String>,
+        permissions: impl IntoIterator<Item = Permission>,
+    ) -> Self {
+        Self {
+            pattern: pattern.into(),
+            permissions: permissions.into_iter().collect(),
+            ..Self::default()
+        }
     }
 
     /// Creates a cluster administrator grant, which includes managing users and members.
     pub fn admin() -> Self {
-        Self { namespace: "*".into(), ..Self::queue("*", [Permission::Admin]) }
+        Self {
+            namespace: "*".into(),
+            ..Self::queue("*", [Permission::Admin])
+        }
     }
 }
 
@@ -406,13 +487,22 @@ impl Permission {
     }
 
     fn to_wire(self) -> v1::Permission {
-        PERMISSIONS.into_iter().find(|(one, ..)| *one == self).map(|(_, wire, _)| wire).unwrap_or_default()
+        PERMISSIONS
+            .into_iter()
+            .find(|(one, ..)| *one == self)
+            .map(|(_, wire, _)| wire)
+            .unwrap_or_default()
     }
 }
 
 impl fmt::Display for Permission {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(PERMISSIONS.into_iter().find(|(one, ..)| one == self).map_or("", |(.., name)| name))
+        f.write_str(
+            PERMISSIONS
+                .into_iter()
+                .find(|(one, ..)| one == self)
+                .map_or("", |(.., name)| name),
+        )
     }
 }
 
@@ -422,7 +512,9 @@ impl FromStr for Permission {
     fn from_str(text: &str) -> Result<Self, String> {
         let names = || PERMISSIONS.map(|(.., name)| name).join(", ");
         let found = PERMISSIONS.into_iter().find(|(.., name)| *name == text);
-        found.map(|(one, ..)| one).ok_or_else(|| format!("permission must be one of {}", names()))
+        found
+            .map(|(one, ..)| one)
+            .ok_or_else(|| format!("permission must be one of {}", names()))
     }
 }
 
@@ -457,7 +549,10 @@ fn user_in(user: v1::User) -> User {
         permissions: grant
             .permissions()
             .filter_map(|wire| {
-                PERMISSIONS.into_iter().find(|(_, known, _)| *known == wire).map(|(one, ..)| one)
+                PERMISSIONS
+                    .into_iter()
+                    .find(|(_, known, _)| *known == wire)
+                    .map(|(one, ..)| one)
             })
             .collect(),
         namespace: grant.namespace,
@@ -466,7 +561,11 @@ fn user_in(user: v1::User) -> User {
     User {
         name: user.name,
         has_password: user.has_password,
-        tokens: user.tokens.into_iter().map(|token| (token.name, token.expires_at_ms)).collect(),
+        tokens: user
+            .tokens
+            .into_iter()
+            .map(|token| (token.name, token.expires_at_ms))
+            .collect(),
         grants: user.grants.into_iter().map(grant).collect(),
     }
 }

@@ -5,10 +5,15 @@ use std::process::Command;
 
 fn main() {
     println!("cargo::rerun-if-env-changed=QUORATE_COMMIT");
-    let given = std::env::var("QUORATE_COMMIT").ok().filter(|commit| !commit.is_empty());
+    let given = std::env::var("QUORATE_COMMIT")
+        .ok()
+        .filter(|commit| !commit.is_empty());
     let commit = given.or_else(head).unwrap_or_else(|| "unknown".into());
     println!("cargo::rustc-env=QUORATE_BUILD_COMMIT={commit:.9}");
-    println!("cargo::rustc-env=QUORATE_BUILD_OPT_LEVEL={}", std::env::var("OPT_LEVEL").unwrap_or_default());
+    println!(
+        "cargo::rustc-env=QUORATE_BUILD_OPT_LEVEL={}",
+        std::env::var("OPT_LEVEL").unwrap_or_default()
+    );
 }
 
 fn head() -> Option<String> {
@@ -26,6 +31,10 @@ fn head() -> Option<String> {
 }
 
 fn git(args: &[&str]) -> Option<String> {
-    let output = Command::new("git").args(args).output().ok().filter(|output| output.status.success())?;
+    let output = Command::new("git")
+        .args(args)
+        .output()
+        .ok()
+        .filter(|output| output.status.success())?;
     Some(String::from_utf8(output.stdout).ok()?.trim().to_owned())
 }

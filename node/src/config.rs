@@ -150,7 +150,10 @@ impl Config {
             unanswered_bytes_max: 256 * 1024 * 1024,
             client_connections_max: 4096,
             spare_descriptors: usize::MAX,
-            user_limits: service::UserLimits { requests_per_second: 0, connections_max: 3072 },
+            user_limits: service::UserLimits {
+                requests_per_second: 0,
+                connections_max: 3072,
+            },
             metrics_subscriptions_max: 1000,
             half_read_bytes_max: 128 * 1024 * 1024,
             disk_reserve_bytes: 256 * 1024 * 1024,
@@ -177,9 +180,17 @@ impl Config {
 
     /// Checks what can be checked without touching anything.
     pub fn check(&self) -> Result<(), Invalid> {
-        let invalid = |key, problem: &str| Err(Invalid { key, problem: problem.into() });
+        let invalid = |key, problem: &str| {
+            Err(Invalid {
+                key,
+                problem: problem.into(),
+            })
+        };
         if self.name.is_empty() || self.name.len() > NODE_NAME_BYTES_MAX {
-            return invalid("name", &format!("must be 1 to {NODE_NAME_BYTES_MAX} bytes long"));
+            return invalid(
+                "name",
+                &format!("must be 1 to {NODE_NAME_BYTES_MAX} bytes long"),
+            );
         }
         if !quorate_terms::names::is_name(&self.name) {
             let problem = format!(
@@ -206,12 +217,17 @@ impl Config {
             return invalid("user-connections-max", "must be at least 1");
         }
         for (name, addr) in &self.bootstrap {
-            if !quorate_terms::names::is_name(name) || split_addr(addr).is_none_or(|(_, port)| port == 0) {
+            if !quorate_terms::names::is_name(name)
+                || split_addr(addr).is_none_or(|(_, port)| port == 0)
+            {
                 return invalid("bootstrap", &format!("{name}={addr} is not name=host:port"));
             }
         }
         if !self.bootstrap.is_empty() && !self.is_a_first_member() && self.join.is_empty() {
-            let problem = format!("does not list this node, {:?}; add it, or use --join", self.name);
+            let problem = format!(
+                "does not list this node, {:?}; add it, or use --join",
+                self.name
+            );
             return invalid("bootstrap", &problem);
         }
         let advertised = [
@@ -220,8 +236,14 @@ impl Config {
         ];
         for (key, addr) in advertised {
             let is_reached = |(host, port)| port != 0 && !is_wildcard(host);
-            if let Some(addr) = addr.as_ref().filter(|addr| !split_addr(addr).is_some_and(is_reached)) {
-                return invalid(key, &format!("{addr:?} is not a host:port that others can connect to"));
+            if let Some(addr) = addr
+                .as_ref()
+                .filter(|addr| !split_addr(addr).is_some_and(is_reached))
+            {
+                return invalid(
+                    key,
+                    &format!("{addr:?} is not a host:port that others can connect to"),
+                );
             }
         }
         for addr in &self.join {
@@ -238,15 +260,20 @@ impl Config {
             return invalid("peer-addr", problem);
         }
         if self.rejoin && self.seeds().is_empty() {
-            return invalid("rejoin", "requires --bootstrap or --join with another node's address");
+            return invalid(
+                "rejoin",
+                "requires --bootstrap or --join with another node's address",
+            );
         }
         self.check_exposure(&addresses)
     }
 
     /// Refuses to listen where strangers may connect, unless that is asked for.
     fn check_exposure(&self, addresses: &[(&'static str, &String)]) -> Result<(), Invalid> {
-        let is_closed =
-            self.tls.as_ref().is_some_and(|tls| tls.client_ca.is_some() || self.first_token.is_some());
+        let is_closed = self
+            .tls
+            .as_ref()
+            .is_some_and(|tls| tls.client_ca.is_some() || self.first_token.is_some());
         let is_outside = |addr: &str| split_addr(addr).is_some_and(|(host, _)| !is_loopback(host));
         match addresses.iter().find(|(_, addr)| is_outside(addr)) {
             Some((key, addr)) if !is_closed && !self.insecure => {
@@ -267,7 +294,10 @@ impl Config {
         if !(MAP_BYTES_MIN..=MAP_BYTES_MAX).contains(&self.map_bytes_max) {
             let least = mib(MAP_BYTES_MIN);
             let most = MAP_BYTES_MAX >> 30;
-            return invalid("map-bytes-max", format!("must be from {least} to {most}GiB"));
+            return invalid(
+                "map-bytes-max",
+                format!("must be from {least} to {most}GiB"),
+            );
         }
         if self.disk_reserve_bytes < DISK_RESERVE_BYTES_MIN {
             let least = mib(DISK_RESERVE_BYTES_MIN);
@@ -278,7 +308,10 @@ impl Config {
         }
         // The longest row has to arrive before its receiver gives up.
         if (1..1 << 20).contains(&self.raft.snapshot_bytes_per_second) {
-            return invalid("snapshot-rate", "must be at least 1MiB, or 0 for no limit".into());
+            return invalid(
+                "snapshot-rate",
+                "must be at least 1MiB, or 0 for no limit".into(),
+            );
         }
         if self.raft.log_stall_after < LOG_STALL_AFTER_MIN {
             let least = LOG_STALL_AFTER_MIN.as_millis();
@@ -292,9 +325,14 @@ impl Config {
         if !ELECTION_TIMEOUT_MS.contains(&self.raft.election_ms_max) {
             let least = ELECTION_TIMEOUT_MS.start();
             let most = ELECTION_TIMEOUT_MS.end() / 1000;
-            return invalid("election-timeout", format!("must be from {least}ms to {most}s"));
+            return invalid(
+                "election-timeout",
+                format!("must be from {least}ms to {most}s"),
+            );
         }
-        if heartbeat_ms == quorate_raft::Settings::default().heartbeat_ms && heartbeat_ms >= least_ms {
+        if heartbeat_ms == quorate_raft::Settings::default().heartbeat_ms
+            && heartbeat_ms >= least_ms
+        {
             let problem = format!(
                 "must be more than twice the heartbeat ({heartbeat_ms}ms); raise it, or lower --heartbeat"
             );
@@ -316,7 +354,10 @@ impl Config {
     }
 
     /// Checks what only the volume of the data directory can tell.
-    pub(crate) fn check_volume(&self, volume: &quorate_storage::disk::Volume) -> Result<(), Invalid> {
+    pub(crate) fn check_volume(
+        &self,
+        volume: &quorate_storage::disk::Volume,
+    ) -> Result<(), Invalid> {
         if volume.total_bytes == 0 || self.disk_reserve_bytes < volume.total_bytes {
             return Ok(()); // one that does not say how large it is admits nothing until it does
         }
@@ -326,7 +367,10 @@ impl Config {
             "is {reserve}MiB, but the data directory's disk is only {total}MiB, so every publish would be \
              rejected; lower the reserve or use a larger disk"
         );
-        Err(Invalid { key: "disk-reserve", problem })
+        Err(Invalid {
+            key: "disk-reserve",
+            problem,
+        })
     }
 
     /// Whether the list of the first members names this node. Where it does not, the node joins them: so all
@@ -337,8 +381,11 @@ impl Config {
 
     /// The first members know each other by the list: whoever forms a cluster must be where it says.
     pub(crate) fn check_founding(&self) -> Result<(), Invalid> {
-        let is_listed =
-            |addr| self.bootstrap.iter().any(|(name, listed)| *name == self.name && listed == addr);
+        let is_listed = |addr| {
+            self.bootstrap
+                .iter()
+                .any(|(name, listed)| *name == self.name && listed == addr)
+        };
         match &self.advertise_peer_addr {
             Some(addr) if !is_listed(addr) => Err(Invalid {
                 key: "advertise-peer-addr",
@@ -354,21 +401,27 @@ impl Config {
         let port = |addr: &str| split_addr(addr).map_or(0, |(_, port)| port);
         let listed = self.bootstrap.iter().find(|(name, _)| *name == self.name);
         match listed {
-            Some((_, listed)) if ![0, port(listed)].contains(&port(&self.peer_addr)) => Err(Invalid {
-                key: "peer-addr",
-                problem: format!(
-                    "the port of {} differs from this node's --bootstrap address {listed}; set \
+            Some((_, listed)) if ![0, port(listed)].contains(&port(&self.peer_addr)) => {
+                Err(Invalid {
+                    key: "peer-addr",
+                    problem: format!(
+                        "the port of {} differs from this node's --bootstrap address {listed}; set \
                      --advertise-peer-addr if other nodes reach it at that address",
-                    self.peer_addr
-                ),
-            }),
+                        self.peer_addr
+                    ),
+                })
+            }
             _ => Ok(()),
         }
     }
 
     /// Peer addresses of the others: whom a new node asks to be taken in.
     pub fn seeds(&self) -> Vec<String> {
-        let listed = self.bootstrap.iter().filter(|(name, _)| *name != self.name).map(|(_, addr)| addr);
+        let listed = self
+            .bootstrap
+            .iter()
+            .filter(|(name, _)| *name != self.name)
+            .map(|(_, addr)| addr);
         self.join.iter().chain(listed).cloned().collect()
     }
 
@@ -381,7 +434,11 @@ impl Config {
         }
         let listens = split_addr(&self.peer_addr).filter(|(host, _)| !is_wildcard(host));
         let listens = listens.map(|(host, _)| format!("{host}:{bound_port}"));
-        let listed = self.bootstrap.iter().find(|(name, _)| *name == self.name).map(|(_, addr)| addr.clone());
+        let listed = self
+            .bootstrap
+            .iter()
+            .find(|(name, _)| *name == self.name)
+            .map(|(_, addr)| addr.clone());
         let is_old = |addr: &String| split_addr(addr).is_some_and(|(_, port)| port != bound_port);
         match listed {
             Some(addr) if listens.is_some() && is_old(&addr) => listens,
@@ -399,20 +456,31 @@ impl Config {
         let own = self.bootstrap.iter().find(|(name, _)| *name == self.name);
         let own = own.map_or(&self.peer_addr, |(_, addr)| addr);
         let own = self.advertise_peer_addr.as_ref().unwrap_or(own);
-        let peer_host = split_addr(own).map(|(host, _)| host).filter(|host| !is_wildcard(host));
-        let host = if is_wildcard(host) { peer_host.unwrap_or("127.0.0.1") } else { host };
+        let peer_host = split_addr(own)
+            .map(|(host, _)| host)
+            .filter(|host| !is_wildcard(host));
+        let host = if is_wildcard(host) {
+            peer_host.unwrap_or("127.0.0.1")
+        } else {
+            host
+        };
         format!("{host}:{bound_port}")
     }
 
     pub(crate) fn admission(&self) -> service::admission::Limits {
-        service::admission::Limits { unanswered_bytes_max: self.unanswered_bytes_max }
+        service::admission::Limits {
+            unanswered_bytes_max: self.unanswered_bytes_max,
+        }
     }
 }
 
 /// Whether a host name or address stands for this machine.
 pub fn is_loopback(host: &str) -> bool {
     host == "localhost"
-        || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|addr| addr.is_loopback())
+        || host
+            .trim_matches(['[', ']'])
+            .parse::<IpAddr>()
+            .is_ok_and(|addr| addr.is_loopback())
 }
 
 fn is_wildcard(host: &str) -> bool {
@@ -421,14 +489,22 @@ fn is_wildcard(host: &str) -> bool {
 
 /// Whether who listens on both hosts would need two ports.
 fn overlap(one: &str, other: &str) -> bool {
-    let [one, other] = [one, other].map(|host| if host == "localhost" { "127.0.0.1" } else { host });
+    let [one, other] = [one, other].map(|host| {
+        if host == "localhost" {
+            "127.0.0.1"
+        } else {
+            host
+        }
+    });
     is_wildcard(one) || is_wildcard(other) || one == other
 }
 
 /// No two ports of a node are one.
 fn apart(addresses: &[(&'static str, &String)]) -> Result<(), Invalid> {
     for (nth, (key, addr)) in addresses.iter().enumerate() {
-        let Some((host, port)) = split_addr(addr).filter(|(_, port)| *port != 0) else { continue };
+        let Some((host, port)) = split_addr(addr).filter(|(_, port)| *port != 0) else {
+            continue;
+        };
         let is_same = |other: &&(_, &String)| {
             split_addr(other.1).is_some_and(|(other, of)| of == port && overlap(host, other))
         };
@@ -445,5 +521,9 @@ fn apart(addresses: &[(&'static str, &String)]) -> Result<(), Invalid> {
 /// Splits `host:port`.
 pub fn split_addr(addr: &str) -> Option<(&str, u16)> {
     let (host, port) = addr.rsplit_once(':')?;
-    if host.is_empty() { None } else { Some((host, port.parse().ok()?)) }
+    if host.is_empty() {
+        None
+    } else {
+        Some((host, port.parse().ok()?))
+    }
 }

@@ -30,14 +30,22 @@ fn buffer_parts(shard: ShardId) -> u64 {
 
 /// A data shard keeps an eighth of the log.
 pub(crate) fn raft_settings(config: &Config, shard: ShardId) -> quorate_raft::Settings {
-    let log_bytes_max = config.raft.log_bytes_max.div_ceil(if shard == FIRST { 1 } else { 8 });
-    quorate_raft::Settings { log_bytes_max, ..config.raft.clone() }
+    let log_bytes_max = config
+        .raft
+        .log_bytes_max
+        .div_ceil(if shard == FIRST { 1 } else { 8 });
+    quorate_raft::Settings {
+        log_bytes_max,
+        ..config.raft.clone()
+    }
 }
 
 pub(crate) fn log_options(config: &Config, parts: &Components, shard: ShardId) -> LogOptions {
     let defaults = LogOptions::default();
     let share = buffer_parts(shard);
-    let log_bytes = raft_settings(config, shard).log_bytes_max.min(config.map_bytes_max / 4);
+    let log_bytes = raft_settings(config, shard)
+        .log_bytes_max
+        .min(config.map_bytes_max / 4);
     let segment = SegmentSize::of(log_bytes);
     LogOptions {
         max_bytes: config.map_bytes_max,
@@ -56,7 +64,8 @@ pub(crate) fn state_options(config: &Config, parts: &Components, shard: ShardId)
     let defaults = StateOptions::default();
     StateOptions {
         map: map_size(config),
-        flush_bytes: (defaults.flush_bytes / buffer_parts(shard)).min(config.map_bytes_max / MAP_PARTS),
+        flush_bytes: (defaults.flush_bytes / buffer_parts(shard))
+            .min(config.map_bytes_max / MAP_PARTS),
         // Segments of the log that are free again are no room for the state.
         reserve_bytes: config.disk_reserve_bytes / STATE_RESERVE_PARTS,
         on_fatal: parts.on_fatal.clone(),
@@ -67,7 +76,10 @@ pub(crate) fn state_options(config: &Config, parts: &Components, shard: ShardId)
 fn map_size(config: &Config) -> MapSize {
     let default = MapSize::default();
     let max_bytes = config.map_bytes_max;
-    MapSize { initial_bytes: default.initial_bytes.min(max_bytes), max_bytes }
+    MapSize {
+        initial_bytes: default.initial_bytes.min(max_bytes),
+        max_bytes,
+    }
 }
 
 /// A replica's open files.
@@ -120,7 +132,14 @@ async fn on_disk_thread<T: Send + 'static>(
     work: impl Future<Output = Result<T, Error>> + Send + 'static,
 ) -> Result<T, Error> {
     let (done, result) = tokio::sync::oneshot::channel();
-    parts.disk.run("quorate-files", Box::pin(async move { drop(done.send(work.await)) })).join().await;
+    parts
+        .disk
+        .run(
+            "quorate-files",
+            Box::pin(async move { drop(done.send(work.await)) }),
+        )
+        .join()
+        .await;
     result.await.unwrap_or(Err(Error::Closed))
 }
 

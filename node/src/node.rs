@@ -89,16 +89,24 @@ impl Node {
     /// Starts a node and returns when it is a member that can take part; a new node first waits for the
     /// others of its `bootstrap` list.
     // Boxed here and below: what a future does is compiled here, and not in every program with a node.
-    pub fn start(config: Config, parts: Components) -> BoxFuture<'static, Result<Self, StartError>> {
+    pub fn start(
+        config: Config,
+        parts: Components,
+    ) -> BoxFuture<'static, Result<Self, StartError>> {
         Box::pin(Self::begin(config, parts))
     }
 
     async fn begin(config: Config, parts: Components) -> Result<Self, StartError> {
         config.check()?;
         let ports = Ports::new(&config, parts.transport, parts.clock.now_ms())?;
-        let parts = Components { transport: ports.peers.clone(), ..parts };
+        let parts = Components {
+            transport: ports.peers.clone(),
+            ..parts
+        };
         let dir = open_dir(&config, &parts)?;
-        let incarnation = dir.identity().map_or_else(|| parts.random.id(), |identity| identity.incarnation);
+        let incarnation = dir
+            .identity()
+            .map_or_else(|| parts.random.id(), |identity| identity.incarnation);
         let (adopt, mut adoptions) = mpsc::channel(1);
         let (join, members, inbox) = cluster::channel();
         let found = dir.identity().filter(|_| !planted(Bug::MemberSaysNew));
@@ -114,13 +122,27 @@ impl Node {
             bootstrap: config.bootstrap.clone(),
             transport: parts.transport.clone(),
         };
-        let identity = resolve_identity(&config, &parts, &dir, &started, &formation, &mut adoptions).await?;
-        let Started { place, service, peer_api, stop, .. } = &started;
+        let identity =
+            resolve_identity(&config, &parts, &dir, &started, &formation, &mut adoptions).await?;
+        let Started {
+            place,
+            service,
+            peer_api,
+            stop,
+            ..
+        } = &started;
         let place = place.clone();
         let service = service.clone();
         let peer_api = peer_api.clone();
         let stop = stop.clone();
-        let base = Base { config, parts, place, service, peer_api, stop };
+        let base = Base {
+            config,
+            parts,
+            place,
+            service,
+            peer_api,
+            stop,
+        };
         let me = base.member(FIRST, identity);
         base.peer_api.set_identity(me.clone());
         let directory = base.service.directory().clone();
@@ -128,7 +150,10 @@ impl Node {
         let mut tasks = Vec::new();
         let end = End::default();
         let first = if directory.is_data_node() {
-            tasks.push(until(&base.stop, cluster::redirect_joins(directory.clone(), inbox)));
+            tasks.push(until(
+                &base.stop,
+                cluster::redirect_joins(directory.clone(), inbox),
+            ));
             None
         } else {
             match start_first(&base, &dir, &formation, me.clone(), members, inbox).await {
@@ -143,9 +168,15 @@ impl Node {
         tasks.push(tokio::spawn(keeper.clone().run(keeper.open_all().await?)));
         base.service.open();
         let shard = first.as_ref().map(|first| first.shard.clone());
-        tasks.push(until(&base.stop, say_when_up_to_date(base.clone(), dir.clone(), shard.clone(), keeper)));
+        tasks.push(until(
+            &base.stop,
+            say_when_up_to_date(base.clone(), dir.clone(), shard.clone(), keeper),
+        ));
         if let Some((backups, shard)) = base.parts.backups.clone().zip(shard) {
-            tasks.push(until(&started.draining, backups.run(base.service.clone(), shard)));
+            tasks.push(until(
+                &started.draining,
+                backups.run(base.service.clone(), shard),
+            ));
         }
         let removal = end.clone();
         let root = dir.path().to_owned();
@@ -153,7 +184,16 @@ impl Node {
         tasks.push(until(&base.stop, reporting));
         let servers = std::mem::take(&mut *started.servers.lock());
         let gateways = std::mem::take(&mut *started.gateways.lock()).into();
-        Ok(Self { base, first, end, draining: started.draining.clone(), servers, tasks, gateways, _dir: dir })
+        Ok(Self {
+            base,
+            first,
+            end,
+            draining: started.draining.clone(),
+            servers,
+            tasks,
+            gateways,
+            _dir: dir,
+        })
     }
 
     /// `host:port` of the client API, as clients are told.
@@ -176,7 +216,11 @@ impl Node {
     /// # Panics
     /// On a data node. See [`Self::replica`].
     pub fn shard(&self) -> &Shard {
-        &self.first.as_ref().expect("a data node has no replica of shard 0").shard
+        &self
+            .first
+            .as_ref()
+            .expect("a data node has no replica of shard 0")
+            .shard
     }
 
     /// The node's replica of a shard, if it has one.
@@ -191,7 +235,8 @@ impl Node {
 
     /// Returns why the node cannot go on, once it cannot.
     pub async fn ended(&self) -> Fatal {
-        let of_first = OptionFuture::from(self.first.as_ref().map(|first| first.shard.replica.ended()));
+        let of_first =
+            OptionFuture::from(self.first.as_ref().map(|first| first.shard.replica.ended()));
         let why = tokio::select! {
             biased;
             Some(why) = of_first => why,
@@ -227,7 +272,10 @@ impl Node {
     }
 }
 
-fn until(stop: &CancellationToken, task: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
+fn until(
+    stop: &CancellationToken,
+    task: impl Future<Output = ()> + Send + 'static,
+) -> JoinHandle<()> {
     tokio::spawn(stop.clone().run_until_cancelled_owned(task).map(drop))
 }
 
@@ -240,9 +288,15 @@ fn open_dir(config: &Config, parts: &Components) -> Result<DataDir, StartError> 
             aside.display()
         );
     }
-    let open = if parts.first_backup.is_some() { DataDir::open_to_restore } else { DataDir::open };
+    let open = if parts.first_backup.is_some() {
+        DataDir::open_to_restore
+    } else {
+        DataDir::open
+    };
     let dir = match open(&config.data_dir) {
-        Err(problem) if config.rejoin && problem.is_loss() => return Err(set_aside(config, &problem)),
+        Err(problem) if config.rejoin && problem.is_loss() => {
+            return Err(set_aside(config, &problem));
+        }
         opened => opened?,
     };
     config.check_volume(&parts.disk.volume(dir.path()))?;
@@ -261,7 +315,12 @@ async fn say_when_up_to_date(base: Base, dir: DataDir, first: Option<Shard>, kee
             directory.catalogue_with(first);
             note_pod();
         }
-        None => drop(directory.subscribe().wait_for(|known| known.revision > 0).await),
+        None => drop(
+            directory
+                .subscribe()
+                .wait_for(|known| known.revision > 0)
+                .await,
+        ),
     }
     let ready = async {
         keeper.caught_up().await;
@@ -274,7 +333,8 @@ async fn say_when_up_to_date(base: Base, dir: DataDir, first: Option<Shard>, kee
             .await;
     }
     ready.await;
-    let has_no_users = |first: Shard| read::revision_of(&first.state().read(), 0).is_ok_and(|it| it == 0);
+    let has_no_users =
+        |first: Shard| read::revision_of(&first.state().read(), 0).is_ok_and(|it| it == 0);
     if base.config.first_token == Some(MISSING_TOKEN) && first.is_some_and(has_no_users) {
         tracing::error!(
             "nobody can log in: the cluster has no users, and the --first-token-file does not exist; create the \
@@ -296,12 +356,27 @@ async fn listen_and_serve(
     let clients = bind(&*ports.clients, &config.client_addr, "clients").await?;
     let peers = bind(&*ports.peers, &config.peer_addr, "peers").await?;
     let health = bind(&*ports.http, &config.http_addr, "HTTP").await?;
-    let amqp = OptionFuture::from(config.amqp_addr.as_ref().map(|addr| bind(&*ports.clients, addr, "AMQP")));
+    let amqp = OptionFuture::from(
+        config
+            .amqp_addr
+            .as_ref()
+            .map(|addr| bind(&*ports.clients, addr, "AMQP")),
+    );
     let amqp = amqp.await.transpose()?;
-    let kafka = config.kafka.addrs.iter().map(|addr| bind(&*ports.clients, addr, "Kafka"));
+    let kafka = config
+        .kafka
+        .addrs
+        .iter()
+        .map(|addr| bind(&*ports.clients, addr, "Kafka"));
     let kafka = futures::future::try_join_all(kafka).await?;
-    let peer_port = peers.local_addr().map_err(|e| listen_error(&config.peer_addr, "peers", e))?.port();
-    let port = clients.local_addr().map_err(|e| listen_error(&config.client_addr, "clients", e))?.port();
+    let peer_port = peers
+        .local_addr()
+        .map_err(|e| listen_error(&config.peer_addr, "peers", e))?
+        .port();
+    let port = clients
+        .local_addr()
+        .map_err(|e| listen_error(&config.client_addr, "clients", e))?
+        .port();
     let place = Place {
         peer_addr: config.advertised_peer_addr(peer_port).unwrap_or_default(),
         client_addr: config.advertised_client_addr(port),
@@ -311,16 +386,36 @@ async fn listen_and_serve(
     let admission = Admission::new(&config.admission());
     let random = parts.random.clone();
     let jwt = config.jwt.clone().map(Jwt::new).transpose();
-    let refused = |e: quorate_tls::Error| Invalid { key: "jwt-keys", problem: e.to_string() };
+    let refused = |e: quorate_tls::Error| Invalid {
+        key: "jwt-keys",
+        problem: e.to_string(),
+    };
     let jwt = jwt.map_err(refused)?;
     let to_fetch = jwt.as_ref().and_then(Jwt::to_fetch);
     let passwords = Passwords::new(parts.disk.clone(), move || random.id());
-    let proofs = Proofs { passwords, first_token: config.first_token, jwt, random: parts.random.clone() };
-    let node =
-        LocalNode { name: config.name.clone(), incarnation, place: place.clone(), versions: parts.versions };
-    let peer_api = PeerApi::new(node, found.map(|found| as_member(FIRST, found, parts, &place)), adopt, join);
+    let proofs = Proofs {
+        passwords,
+        first_token: config.first_token,
+        jwt,
+        random: parts.random.clone(),
+    };
+    let node = LocalNode {
+        name: config.name.clone(),
+        incarnation,
+        place: place.clone(),
+        versions: parts.versions,
+    };
+    let peer_api = PeerApi::new(
+        node,
+        found.map(|found| as_member(FIRST, found, parts, &place)),
+        adopt,
+        join,
+    );
     let service = Service::new(
-        (parts.transport.clone(), directory_of(config, parts, peer_api.clone())),
+        (
+            parts.transport.clone(),
+            directory_of(config, parts, peer_api.clone()),
+        ),
         admission,
         proofs,
         RateLimiter::new(config.user_limits),
@@ -328,7 +423,11 @@ async fn listen_and_serve(
         parts.traces.clone(),
         draining.clone(),
     );
-    let listeners = Listeners { clients, peers, http: health };
+    let listeners = Listeners {
+        clients,
+        peers,
+        http: health,
+    };
     let (mut servers, node, budget) =
         servers::start(config, parts, ports, listeners, &service, &peer_api, &stop).await?;
     if let Some(to_fetch) = to_fetch {
@@ -338,11 +437,29 @@ async fn listen_and_serve(
     let kafka = kafka.into_iter().enumerate().map(|(nth, listener)| {
         let port = listener.local_addr().map_or(0, |addr| addr.port());
         let advertised = config.kafka.advertised(nth, port, &place.client_addr);
-        KafkaPort { advertised, listener, slots: budget.clients.clone() }
+        KafkaPort {
+            advertised,
+            listener,
+            slots: budget.clients.clone(),
+        }
     });
     let amqp = amqp.map(|listener| GatewayPort { listener, node });
-    let gateways = Mutex::new(GatewayPorts { amqp, kafka: kafka.collect() });
-    Ok((Started { gateways, stop, servers, place, service, peer_api, draining }, budget))
+    let gateways = Mutex::new(GatewayPorts {
+        amqp,
+        kafka: kafka.collect(),
+    });
+    Ok((
+        Started {
+            gateways,
+            stop,
+            servers,
+            place,
+            service,
+            peer_api,
+            draining,
+        },
+        budget,
+    ))
 }
 
 fn keep_jwt_keys(
@@ -351,16 +468,32 @@ fn keep_jwt_keys(
     stop: CancellationToken,
 ) -> Result<JoinHandle<()>, Invalid> {
     let problem = "cannot be a URL in this program; use a file".into();
-    let fetch = parts.fetch_keys.clone().ok_or(Invalid { key: "jwt-keys", problem })?;
-    Ok(tokio::spawn(stop.run_until_cancelled_owned(issuer::keep(url, fetch, fetched)).map(drop)))
+    let fetch = parts.fetch_keys.clone().ok_or(Invalid {
+        key: "jwt-keys",
+        problem,
+    })?;
+    Ok(tokio::spawn(
+        stop.run_until_cancelled_owned(issuer::keep(url, fetch, fetched))
+            .map(drop),
+    ))
 }
 
-async fn bind(port: &dyn Transport, addr: &str, what: &'static str) -> Result<Box<dyn Listener>, StartError> {
-    port.listen(addr.to_owned()).await.map_err(|e| listen_error(addr, what, e))
+async fn bind(
+    port: &dyn Transport,
+    addr: &str,
+    what: &'static str,
+) -> Result<Box<dyn Listener>, StartError> {
+    port.listen(addr.to_owned())
+        .await
+        .map_err(|e| listen_error(addr, what, e))
 }
 
 fn listen_error(addr: &str, what: &'static str, source: io::Error) -> StartError {
-    StartError::Listen { addr: addr.into(), what, source }
+    StartError::Listen {
+        addr: addr.into(),
+        what,
+        source,
+    }
 }
 
 /// Who this node is: from its directory, or from the cluster that forms.
@@ -375,7 +508,10 @@ async fn resolve_identity(
     if let Contents::Member(identity) = dir.contents() {
         return match identity.name == config.name {
             true => Ok(identity),
-            false => Err(StartError::OtherName { found: identity.name, name: config.name.clone() }),
+            false => Err(StartError::OtherName {
+                found: identity.name,
+                name: config.name.clone(),
+            }),
         };
     }
     // The nodes that the settings name may be those that a recovery has lost.
@@ -395,17 +531,33 @@ async fn resolve_identity(
     if let (Founding::Found, Some(backup)) = (&founding, &parts.first_backup) {
         tracing::info!("all --bootstrap nodes are new: restoring the cluster from the backup");
         let restored =
-            offline::restore_into(dir, formation.incarnation, config, parts, backup(), None).await?;
+            offline::restore_into(dir, formation.incarnation, config, parts, backup(), None)
+                .await?;
         return Ok(restored.identity);
     }
-    let TakenIn { cluster_id, node_id, joined_at } = match founding {
-        Founding::Found => TakenIn { cluster_id: parts.random.id(), node_id: 1, joined_at: 0 },
+    let TakenIn {
+        cluster_id,
+        node_id,
+        joined_at,
+    } = match founding {
+        Founding::Found => TakenIn {
+            cluster_id: parts.random.id(),
+            node_id: 1,
+            joined_at: 0,
+        },
         Founding::Adopted { .. } if parts.first_backup.is_some() => {
             let problem = "cannot restore: the first --bootstrap node is creating an empty cluster; \
                            start all nodes with new data directories and --restore-from";
             return Err(StartError::Restore(problem.into()));
         }
-        Founding::Adopted { cluster_id, node_id } => TakenIn { cluster_id, node_id, joined_at: 0 },
+        Founding::Adopted {
+            cluster_id,
+            node_id,
+        } => TakenIn {
+            cluster_id,
+            node_id,
+            joined_at: 0,
+        },
         Founding::Late => join(parts, started, formation, &seeds).await?,
     };
     let identity = Identity {
@@ -430,7 +582,10 @@ async fn join(
     seeds: &[String],
 ) -> Result<TakenIn, StartError> {
     tracing::info!("requesting to join the cluster as a new member");
-    let Place { peer_addr, client_addr } = started.place.clone();
+    let Place {
+        peer_addr,
+        client_addr,
+    } = started.place.clone();
     let joiner = Joiner {
         name: formation.name.clone(),
         incarnation: formation.incarnation,
@@ -446,9 +601,10 @@ async fn join(
 /// Puts data that cannot be used out of the way, for a node that is to come back as a new member.
 fn set_aside(config: &Config, problem: &quorate_storage::Error) -> StartError {
     match DataDir::set_aside(&config.data_dir) {
-        Ok(aside) => {
-            StartError::SetAside { problem: problem.to_string(), aside: aside.display().to_string() }
-        }
+        Ok(aside) => StartError::SetAside {
+            problem: problem.to_string(),
+            aside: aside.display().to_string(),
+        },
         Err(e) => StartError::Storage(e),
     }
 }
@@ -463,15 +619,27 @@ async fn start_first(
     inbox: Inbox,
 ) -> Result<Running, StartError> {
     let Base { config, parts, .. } = base;
-    let mut first = base.start(me.clone(), disk::open(config, parts, dir, FIRST).await?, members).await?;
-    let is_founder =
-        config.bootstrap.first().is_some_and(|(name, _)| *name == config.name) && me.node_id == 1;
+    let mut first = base
+        .start(
+            me.clone(),
+            disk::open(config, parts, dir, FIRST).await?,
+            members,
+        )
+        .await?;
+    let is_founder = config
+        .bootstrap
+        .first()
+        .is_some_and(|(name, _)| *name == config.name)
+        && me.node_id == 1;
     if is_founder && !first.shard.replica.is_initialized().await? {
         let members = formation.adopt_all(&me, &base.place.client_addr).await?;
         first.shard.replica.initialize(members).await?;
     }
     first.supervise(base, dir, inbox)?;
-    first.spawn(keep_planning(base.service.directory().clone(), first.shard.clone()));
+    first.spawn(keep_planning(
+        base.service.directory().clone(),
+        first.shard.clone(),
+    ));
     Ok(first)
 }
 

@@ -14,17 +14,24 @@ use crate::config::Config;
 /// # Errors
 /// The directory cannot be cleared.
 pub fn begin_anew(config: &Config) -> Result<bool, Error> {
-    let Some(uid) = &config.pod_uid else { return Ok(false) };
+    let Some(uid) = &config.pod_uid else {
+        return Ok(false);
+    };
     if DataDir::pod(&config.data_dir).as_ref() == Some(uid) {
         return Ok(false);
     }
     if left_out::is_marked(&config.data_dir) {
         let aside = left_out::set_aside(&config.data_dir)?;
-        tracing::warn!("moved the data that the recovery left out to {}", aside.display());
+        tracing::warn!(
+            "moved the data that the recovery left out to {}",
+            aside.display()
+        );
     } else {
         DataDir::discard(&config.data_dir)?;
     }
-    tracing::info!("this node was removed while running in a previous pod; rejoining as a new member");
+    tracing::info!(
+        "this node was removed while running in a previous pod; rejoining as a new member"
+    );
     Ok(true)
 }
 

@@ -43,17 +43,32 @@ pub(crate) async fn start(
     let of_http = Slots::new("http", HTTP_CONNECTIONS_MAX);
     let clients_max = config.client_connections_max;
     let spare = config.spare_descriptors;
-    let budget = Budget { clients: of_clients.clone(), peers: of_peers.clone(), clients_max, spare };
+    let budget = Budget {
+        clients: of_clients.clone(),
+        peers: of_peers.clone(),
+        clients_max,
+        spare,
+    };
     let forwarder = Forwarder::new(service.clone(), ports.peers.clone(), of_clients.clone());
     let api = Api::new(service.clone());
     let half_read = api.half_read(config.half_read_bytes_max);
     let grpc = api.router(half_read.clone(), forwarder.clone()).await;
     let grpc = grpc.map_err(|e| StartError::Service(e.to_string()))?;
 
-    let needs_certificate = config.tls.as_ref().is_some_and(|tls| tls.client_ca.is_some());
-    let secured = Secured { acceptors: ports.acceptors.clone(), only_by_token: needs_certificate };
+    let needs_certificate = config
+        .tls
+        .as_ref()
+        .is_some_and(|tls| tls.client_ca.is_some());
+    let secured = Secured {
+        acceptors: ports.acceptors.clone(),
+        only_by_token: needs_certificate,
+    };
     let connections = vec![of_clients.clone(), of_peers.clone(), of_http.clone()];
-    let mut routes = health::routes(service.clone(), connections, config.tls.is_some().then_some(secured));
+    let mut routes = health::routes(
+        service.clone(),
+        connections,
+        config.tls.is_some().then_some(secured),
+    );
     if let Some(api) = parts.http_api.filter(|_| config.http.is_enabled) {
         routes = routes.merge(api(Port {
             service: service.clone(),
@@ -72,11 +87,21 @@ pub(crate) async fn start(
     let of_http = http::incoming(listeners.http, of_http, of_clients.clone());
     let (local, of_gateways) = Local::new(of_clients.clone());
     let to_grpc = select(to_grpc, of_gateways);
-    let of_nodes = PeerPort::new(peer_api.clone(), Routes::new(directory::server(service.clone())));
-    let of_nodes = of_nodes.serve(peers.map(|io| Box::new(io) as BoxedIo).boxed(), stop.clone());
+    let of_nodes = PeerPort::new(
+        peer_api.clone(),
+        Routes::new(directory::server(service.clone())),
+    );
+    let of_nodes = of_nodes.serve(
+        peers.map(|io| Box::new(io) as BoxedIo).boxed(),
+        stop.clone(),
+    );
     let servers = vec![
         http::serve(routes, select(of_http, to_http), stop.clone()),
-        listen::serve(grpc, select(listen::incoming(listeners.clients, of_clients), to_grpc), stop.clone()),
+        listen::serve(
+            grpc,
+            select(listen::incoming(listeners.clients, of_clients), to_grpc),
+            stop.clone(),
+        ),
         tokio::spawn(listen::until_cut(stop.clone(), of_nodes.map(Ok))),
     ];
     Ok((servers, local, budget))

@@ -49,7 +49,9 @@ pub enum StartError {
         name: String,
     },
     /// A data node has no replica of shard 0.
-    #[error("this is a data node, which has no replica of shard 0; choose a data shard with --shard")]
+    #[error(
+        "this is a data node, which has no replica of shard 0; choose a data shard with --shard"
+    )]
     DataNode,
     /// The cluster did not form.
     #[error(transparent)]

@@ -35,7 +35,11 @@ pub(crate) struct Ports {
 
 impl Ports {
     /// The transports that the settings ask for, all on top of one.
-    pub(crate) fn new(config: &Config, transport: Arc<dyn Transport>, now_ms: u64) -> Result<Self, Invalid> {
+    pub(crate) fn new(
+        config: &Config,
+        transport: Arc<dyn Transport>,
+        now_ms: u64,
+    ) -> Result<Self, Invalid> {
         let Some(tls) = &config.tls else {
             return Ok(Self {
                 clients: transport.clone(),
@@ -50,7 +54,12 @@ impl Ports {
                 tls.identity.cert.display()
             );
         }
-        let wrong = |key| move |e: quorate_tls::Error| Invalid { key, problem: e.to_string() };
+        let wrong = |key| {
+            move |e: quorate_tls::Error| Invalid {
+                key,
+                problem: e.to_string(),
+            }
+        };
         let cluster = cluster_of(config, tls)?;
         let identity = &tls.identity;
         let ca = &tls.peer_ca;
@@ -60,15 +69,22 @@ impl Ports {
         for_clients(None, HTTP_1).map_err(wrong("tls-key"))?;
         let clients = for_clients(tls.client_ca.clone(), HTTP_2).map_err(wrong("tls-client-ca"))?;
         // Probes have no certificate, so only the API requires one.
-        let http = Acceptor::for_anyone(identity.clone(), tls.client_ca.clone(), cluster.clone(), HTTP_1);
+        let http = Acceptor::for_anyone(
+            identity.clone(),
+            tls.client_ca.clone(),
+            cluster.clone(),
+            HTTP_1,
+        );
         let http = http.map_err(wrong("tls-client-ca"))?;
         let peers = Acceptor::for_members(identity.clone(), ca.clone(), cluster.clone());
         let peers = peers.map_err(wrong("tls-peer-ca"))?;
         let connector = Connector::to_members(identity.clone(), ca.clone(), cluster.clone());
         let connector = Arc::new(connector.map_err(wrong("tls-peer-ca"))?);
         let acceptors = [clients, http, peers].map(Arc::new);
-        let [clients, http, served] =
-            acceptors.clone().map(|acceptor| Served { acceptor, over: transport.clone() });
+        let [clients, http, served] = acceptors.clone().map(|acceptor| Served {
+            acceptor,
+            over: transport.clone(),
+        });
         Ok(Self {
             clients: Arc::new(clients),
             http: Arc::new(http),
@@ -80,7 +96,10 @@ impl Ports {
 
 /// The cluster that the node's certificate names it a member of.
 fn cluster_of(config: &Config, tls: &Tls) -> Result<String, Invalid> {
-    let wrong = |problem| Invalid { key: "tls-cert", problem };
+    let wrong = |problem| Invalid {
+        key: "tls-cert",
+        problem,
+    };
     let uris = names::in_file(&tls.identity.cert).map_err(|e| wrong(e.to_string()))?;
     let mut named = uris.iter().filter_map(|uri| names::node(uri));
     match named.find(|(_, node)| *node == config.name) {
@@ -109,9 +128,9 @@ impl Transport for Served {
     fn listen(&self, addr: String) -> BoxFuture<'static, io::Result<Box<dyn Listener>>> {
         let listening = self.over.listen(addr);
         let acceptor = Arc::clone(&self.acceptor);
-        Box::pin(
-            async move { Ok(Box::new(Handshakes::new(listening.await?, acceptor)) as Box<dyn Listener>) },
-        )
+        Box::pin(async move {
+            Ok(Box::new(Handshakes::new(listening.await?, acceptor)) as Box<dyn Listener>)
+        })
     }
 }
 
@@ -123,10 +142,15 @@ struct Mutual {
 
 impl Transport for Mutual {
     fn connect(&self, addr: String) -> BoxFuture<'static, io::Result<BoxedIo>> {
-        let host = split_addr(&addr).map_or("", |(host, _)| host).trim_matches(['[', ']']).to_owned();
+        let host = split_addr(&addr)
+            .map_or("", |(host, _)| host)
+            .trim_matches(['[', ']'])
+            .to_owned();
         let connecting = self.served.over.connect(addr);
         let connector = Arc::clone(&self.connector);
-        Box::pin(async move { Ok(Box::new(connector.connect(&host, connecting.await?).await?) as BoxedIo) })
+        Box::pin(async move {
+            Ok(Box::new(connector.connect(&host, connecting.await?).await?) as BoxedIo)
+        })
     }
 
     fn listen(&self, addr: String) -> BoxFuture<'static, io::Result<Box<dyn Listener>>> {
@@ -152,7 +176,15 @@ impl Handshakes {
     fn new(listener: Box<dyn Listener>, acceptor: Arc<Acceptor>) -> Self {
         let under_way = FuturesUnordered::new();
         let aborts = BTreeMap::new();
-        Self { listener, acceptor, under_way, aborts, last: 0, failed: 0, told: None }
+        Self {
+            listener,
+            acceptor,
+            under_way,
+            aborts,
+            last: 0,
+            failed: 0,
+            told: None,
+        }
     }
 
     fn begin(&mut self, io: BoxedIo) {
@@ -170,7 +202,9 @@ impl Handshakes {
         });
         self.aborts.insert(number, abort);
         let given_up = |_| Err(io::Error::from(io::ErrorKind::ConnectionAborted));
-        self.under_way.push(Box::pin(async move { (number, shaking.await.unwrap_or_else(given_up)) }));
+        self.under_way.push(Box::pin(async move {
+            (number, shaking.await.unwrap_or_else(given_up))
+        }));
     }
 
     fn tell(&mut self, why: &io::Error) {

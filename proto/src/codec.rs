@@ -105,14 +105,18 @@ fn check<U: Parts>(message: &[u8]) -> Result<(), Status> {
     if message.len() <= 2 * most || count(message, U::DEPTH, most) <= most {
         return Ok(());
     }
-    Err(Status::invalid_argument(format!("the request has more than {most} fields")))
+    Err(Status::invalid_argument(format!(
+        "the request has more than {most} fields"
+    )))
 }
 
 /// Counts fields down to a depth; stops when there are more than `most`.
 fn count(mut message: &[u8], depth: usize, most: usize) -> usize {
     let mut parts = 0;
     while !message.is_empty() && parts <= most {
-        let Ok((tag, wire_type)) = decode_key(&mut message) else { break };
+        let Ok((tag, wire_type)) = decode_key(&mut message) else {
+            break;
+        };
         parts += 1;
         if wire_type != WireType::LengthDelimited {
             if skip_field(wire_type, tag, &mut message, DecodeContext::default()).is_err() {
@@ -121,7 +125,11 @@ fn count(mut message: &[u8], depth: usize, most: usize) -> usize {
             continue;
         }
         let length = decode_varint(&mut message).map(usize::try_from);
-        let Some(inner) = length.ok().and_then(Result::ok).and_then(|length| message.get(..length)) else {
+        let Some(inner) = length
+            .ok()
+            .and_then(Result::ok)
+            .and_then(|length| message.get(..length))
+        else {
             break;
         };
         if depth > 1 {
@@ -146,8 +154,17 @@ mod tests {
     #[test]
     fn streamed_and_single_transactions_have_the_same_decode_limits() {
         let of = |count| {
-            let publish = vec![v1::PublishTo { queue: String::new(), messages: vec![Bytes::new(); count] }];
-            let transactions = vec![v1::TransactRequest { publish, ..v1::TransactRequest::default() }; 2];
+            let publish = vec![v1::PublishTo {
+                queue: String::new(),
+                messages: vec![Bytes::new(); count],
+            }];
+            let transactions = vec![
+                v1::TransactRequest {
+                    publish,
+                    ..v1::TransactRequest::default()
+                };
+                2
+            ];
             v1::CommitRequest { transactions }.encode_to_vec()
         };
         assert!(decodes::<v1::CommitRequest>(&of(1024)));
@@ -173,7 +190,10 @@ mod tests {
             report: Some("r".into()),
         };
         let messages = |count| vec![Bytes::from(vec![0; 3000]); count];
-        let publish = |count| v1::PublishTo { queue: name(), messages: messages(count) };
+        let publish = |count| v1::PublishTo {
+            queue: name(),
+            messages: messages(count),
+        };
         let held = v1::RequireHeld {
             queue: name(),
             subscription: name(),
@@ -181,7 +201,9 @@ mod tests {
             count: 1,
             first_token: 9,
         };
-        let require = v1::Require { condition: Some(v1::require::Condition::Held(held)) };
+        let require = v1::Require {
+            condition: Some(v1::require::Condition::Held(held)),
+        };
         let cancel = v1::Cancel {
             queue: name(),
             position: 0,
@@ -189,8 +211,17 @@ mod tests {
             if_delayed: true,
             in_any_state: true,
         };
-        let parked = v1::TakeParked { queue: name(), subscription: name(), position: 1 << 40 };
-        let put = v1::Put { key: "k".repeat(200), value: vec![0; 1000].into(), delete: false, ttl_ms: 9 };
+        let parked = v1::TakeParked {
+            queue: name(),
+            subscription: name(),
+            position: 1 << 40,
+        };
+        let put = v1::Put {
+            key: "k".repeat(200),
+            value: vec![0; 1000].into(),
+            delete: false,
+            ttl_ms: 9,
+        };
         let join = v1::Join {
             kind: 1,
             key: "k".repeat(200),
@@ -223,16 +254,29 @@ mod tests {
     fn request_within_limits_is_decoded() {
         let largest = largest().encode_to_vec();
         assert!(decodes::<v1::TransactRequest>(&largest));
-        assert!(count(&largest, 2, usize::MAX) * 2 < REQUEST_PARTS_MAX, "there is room for more");
+        assert!(
+            count(&largest, 2, usize::MAX) * 2 < REQUEST_PARTS_MAX,
+            "there is room for more"
+        );
         // One message of one byte after the other, which look like fields.
-        let batch =
-            v1::PublishBatch { messages: vec![Bytes::from_static(&[8, 0]); 4096], ..Default::default() };
+        let batch = v1::PublishBatch {
+            messages: vec![Bytes::from_static(&[8, 0]); 4096],
+            ..Default::default()
+        };
         let request = v1::publish_request::Request::Batch(batch);
-        let request = v1::PublishRequest { request: Some(request) };
+        let request = v1::PublishRequest {
+            request: Some(request),
+        };
         assert!(decodes::<v1::PublishRequest>(&request.encode_to_vec()));
         // A body is no part, whatever is in it.
-        let publish = v1::PublishTo { queue: "q".into(), messages: vec![[8, 0].repeat(1 << 22).into()] };
-        let request = v1::TransactRequest { publish: vec![publish], ..Default::default() };
+        let publish = v1::PublishTo {
+            queue: "q".into(),
+            messages: vec![[8, 0].repeat(1 << 22).into()],
+        };
+        let request = v1::TransactRequest {
+            publish: vec![publish],
+            ..Default::default()
+        };
         assert!(decodes::<v1::TransactRequest>(&request.encode_to_vec()));
     }
 
@@ -247,11 +291,20 @@ mod tests {
             bytes
         };
         let messages = [0x12, 0].repeat(4 << 20);
-        assert!(!decodes::<v1::TransactRequest>(&nested(0x42, &messages)), "messages of a batch");
+        assert!(
+            !decodes::<v1::TransactRequest>(&nested(0x42, &messages)),
+            "messages of a batch"
+        );
         let ranges = [0x12, 0].repeat(4 << 20);
-        assert!(!decodes::<v1::ReceiveRequest>(&nested(0x1a, &ranges)), "ranges of a settle");
+        assert!(
+            !decodes::<v1::ReceiveRequest>(&nested(0x1a, &ranges)),
+            "ranges of a settle"
+        );
         let batch = [0x22, 0].repeat(4 << 20);
-        assert!(!decodes::<v1::PublishRequest>(&nested(0x12, &batch)), "messages of a publish");
+        assert!(
+            !decodes::<v1::PublishRequest>(&nested(0x12, &batch)),
+            "messages of a publish"
+        );
     }
 
     #[test]

@@ -29,15 +29,20 @@ where
     A: Message + 'static,
 {
     let call = move |request: Request<Input>| -> Pending {
-        let pending =
-            method.call(request.map(|input| *input.0.downcast().expect("its own codec decoded it")));
+        let pending = method
+            .call(request.map(|input| *input.0.downcast().expect("its own codec decoded it")));
         let output = |answer: A| {
-            Output(Box::new(move |buf| Counting::<A, R>::default().encoder().encode(answer, buf)))
+            Output(Box::new(move |buf| {
+                Counting::<A, R>::default().encoder().encode(answer, buf)
+            }))
         };
         Box::pin(async move { Ok(pending.await?.map(output)) })
     };
     let codec = Boxing(|buf| {
-        Ok(Counting::<A, R>::default().decoder().decode(buf)?.map(|input| Input(Box::new(input))))
+        Ok(Counting::<A, R>::default()
+            .decoder()
+            .decode(buf)?
+            .map(|input| Input(Box::new(input))))
     });
     (Method(Box::new(call)), codec)
 }

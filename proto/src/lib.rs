@@ -17,9 +17,19 @@ pub mod v1 {
             $(#[deprecated = "the service `State` is now `Kv`"] pub type $old = $new;)*
         };
     }
-    renamed!(StateEntry = KvEntry, GetStateRequest = GetKvRequest, GetStateResponse = GetKvResponse);
-    renamed!(ListStateRequest = ListKvRequest, ListStateResponse = ListKvResponse);
-    renamed!(AwaitStateRequest = AwaitKvRequest, AwaitStateResponse = AwaitKvResponse);
+    renamed!(
+        StateEntry = KvEntry,
+        GetStateRequest = GetKvRequest,
+        GetStateResponse = GetKvResponse
+    );
+    renamed!(
+        ListStateRequest = ListKvRequest,
+        ListStateResponse = ListKvResponse
+    );
+    renamed!(
+        AwaitStateRequest = AwaitKvRequest,
+        AwaitStateResponse = AwaitKvResponse
+    );
 }
 
 /// Node to node.

@@ -53,12 +53,17 @@ fn workflow(seed: u64, broken: bool) -> Result<(), Failure> {
         .nodes(3)
         .faults(&[Kind::Crash, Kind::Partition], Duration::from_secs(15))
         .program("shop", move |context| shop(context, broken))
-        .program("cashier", move |context| cashier(context, Rc::clone(&charges)))
+        .program("cashier", move |context| {
+            cashier(context, Rc::clone(&charges))
+        })
         .run()?;
     for (order, times) in bank.borrow().iter() {
         if *times != 1 {
             let error = format!("order {order} was charged {times} times");
-            return Err(Failure::Program { name: "bank".into(), error });
+            return Err(Failure::Program {
+                name: "bank".into(),
+                error,
+            });
         }
     }
     Ok(())
@@ -66,11 +71,21 @@ fn workflow(seed: u64, broken: bool) -> Result<(), Failure> {
 
 async fn shop(context: Context, broken: bool) -> Result<(), Error> {
     let client = context.client(WAIT_TIMEOUT)?;
-    patiently(|| async { client.queues().create(QUEUE, QueueSettings::default()).await }).await;
+    patiently(|| async {
+        client
+            .queues()
+            .create(QUEUE, QueueSettings::default())
+            .await
+    })
+    .await;
     let mut next = 0;
     while next < ORDERS {
         // Whatever goes wrong, the shop tries again; the two differ only in what it sends then.
-        match if broken { send_anew(&client, next).await } else { send_on(&client).await } {
+        match if broken {
+            send_anew(&client, next).await
+        } else {
+            send_on(&client).await
+        } {
             Ok(sent) => next = sent,
             Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
         }
@@ -88,7 +103,12 @@ async fn send_anew(client: &Client, next: u64) -> Result<u64, Error> {
 
 /// Goes on where the session is. Says how many orders are sent now.
 async fn send_on(client: &Client) -> Result<u64, Error> {
-    let producer = client.queue::<Order>(QUEUE).producer().session("shop").open().await?;
+    let producer = client
+        .queue::<Order>(QUEUE)
+        .producer()
+        .session("shop")
+        .open()
+        .await?;
     let stored = producer.last_seq(); // the first order has the sequence number 1
     if stored < ORDERS {
         producer.send(Order { id: stored }).await?.await?;
@@ -100,13 +120,23 @@ async fn send_on(client: &Client) -> Result<u64, Error> {
 async fn cashier(context: Context, bank: Bank) -> Result<(), Error> {
     let client = context.client(Duration::from_secs(10))?;
     let mut charged = BTreeMap::new();
-    patiently(|| async { client.queues().create(QUEUE, QueueSettings::default()).await }).await;
-    let mut consumer = patiently(|| async { client.queue::<Order>(QUEUE).consumer().attach().await }).await;
+    patiently(|| async {
+        client
+            .queues()
+            .create(QUEUE, QueueSettings::default())
+            .await
+    })
+    .await;
+    let mut consumer =
+        patiently(|| async { client.queue::<Order>(QUEUE).consumer().attach().await }).await;
     loop {
         match tokio::time::timeout(Duration::from_secs(5), consumer.next()).await {
             Ok(Some(Ok(delivery))) => {
                 // A message that is delivered again has the same position: it is charged once.
-                if charged.insert(delivery.position, delivery.value.id).is_none() {
+                if charged
+                    .insert(delivery.position, delivery.value.id)
+                    .is_none()
+                {
                     *bank.borrow_mut().entry(delivery.value.id).or_default() += 1;
                 }
                 delivery.ack_later();
@@ -114,10 +144,12 @@ async fn cashier(context: Context, bank: Bank) -> Result<(), Error> {
             Ok(Some(Err(_))) => {}
             Ok(None) => {
                 consumer =
-                    patiently(|| async { client.queue::<Order>(QUEUE).consumer().attach().await }).await;
+                    patiently(|| async { client.queue::<Order>(QUEUE).consumer().attach().await })
+                        .await;
             }
             Err(_) if bank.borrow().len() as u64 == ORDERS => {
-                let stat = patiently(|| async { client.queues().stat(QUEUE, "default").await }).await;
+                let stat =
+                    patiently(|| async { client.queues().stat(QUEUE, "default").await }).await;
                 if stat.length == 0 {
                     return Ok(());
                 }

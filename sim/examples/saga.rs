@@ -16,7 +16,9 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use futures::future::join_all;
-use quorate_client::{Client, Error, Handled, Job, Reason, Start, SubscriptionSettings, Transaction};
+use quorate_client::{
+    Client, Error, Handled, Job, Reason, Start, SubscriptionSettings, Transaction,
+};
 use quorate_sim::{Context, Failure, Kind, Simulation, explore};
 use serde::{Deserialize, Serialize};
 
@@ -75,7 +77,12 @@ async fn shop(context: Context) -> Result<(), Error> {
     set_up(&client).await;
     // Whatever becomes of the answer: afterwards there is a stock.
     patiently(|| async {
-        let first = client.transaction().require_absent("stock").put_json("stock", &STOCK).commit().await;
+        let first = client
+            .transaction()
+            .require_absent("stock")
+            .put_json("stock", &STOCK)
+            .commit()
+            .await;
         match first {
             Err(error) if error.reason() != Some(&Reason::PreconditionFailed) => Err(error),
             _ => Ok(()),
@@ -84,9 +91,13 @@ async fn shop(context: Context) -> Result<(), Error> {
     .await;
     loop {
         let orders = client.queue::<Order>(STEPS[0]);
-        let Ok(producer) = orders.producer().session("shop").open().await else { continue };
+        let Ok(producer) = orders.producer().session("shop").open().await else {
+            continue;
+        };
         for id in producer.last_seq()..ORDERS {
-            let Ok(pending) = producer.send(Order { id }).await else { break };
+            let Ok(pending) = producer.send(Order { id }).await else {
+                break;
+            };
             if pending.await.is_err() {
                 break;
             }
@@ -111,7 +122,9 @@ async fn work_on(client: &Client, step: usize, broken: bool) {
     // A worker ends when its queue is not there yet, or the session cannot be attached in time.
     patiently(|| async {
         let worker = queue.worker().concurrency(2).prefetch(0);
-        worker.run_until(closed(client), |job| take(job, step, broken)).await
+        worker
+            .run_until(closed(client), |job| take(job, step, broken))
+            .await
     })
     .await;
 }
@@ -151,7 +164,9 @@ async fn take_whole(job: &Job<Order>, step: usize) -> Result<Transaction, Error>
     }
     let stock = known.get("stock").ok_or(Error::Closed("stock"))?;
     let left = stock.json::<u64>()? - 1;
-    Ok(transaction.require_unchanged("stock", Some(stock)).put_json("stock", &left))
+    Ok(transaction
+        .require_unchanged("stock", Some(stock))
+        .put_json("stock", &left))
 }
 
 /// The same in pieces, with everything that can happen in between; then it is acknowledged.
@@ -159,23 +174,43 @@ async fn take_apart(job: &Job<Order>, step: usize) -> Result<(), Error> {
     let client = job.client();
     let id = job.value.id;
     if step == 0 {
-        let stock = client.kv().get("stock").await?.ok_or(Error::Closed("stock"))?;
+        let stock = client
+            .kv()
+            .get("stock")
+            .await?
+            .ok_or(Error::Closed("stock"))?;
         let left = stock.json::<u64>()? - 1;
-        let transaction = client.transaction().require_unchanged("stock", Some(&stock));
+        let transaction = client
+            .transaction()
+            .require_unchanged("stock", Some(&stock));
         transaction.put_json("stock", &left).commit().await?;
     }
-    client.transaction().put_json(&format!("order/{id}"), &STATES[step]).commit().await?;
-    client.transaction().publish(&client.queue::<Order>(next_of(step)), Order { id }).commit().await?;
+    client
+        .transaction()
+        .put_json(&format!("order/{id}"), &STATES[step])
+        .commit()
+        .await?;
+    client
+        .transaction()
+        .publish(&client.queue::<Order>(next_of(step)), Order { id })
+        .commit()
+        .await?;
     Ok(())
 }
 
 /// Waits until nothing is under way, then looks at everything.
 async fn audit(context: Context) -> Result<(), String> {
-    let client = context.client(Duration::from_secs(5)).map_err(|error| error.to_string())?;
+    let client = context
+        .client(Duration::from_secs(5))
+        .map_err(|error| error.to_string())?;
     set_up(&client).await;
     let length = |queue: &'static str| {
         let client = client.clone();
-        async move { patiently(|| async { client.queues().stat(queue, "").await }).await.length }
+        async move {
+            patiently(|| async { client.queues().stat(queue, "").await })
+                .await
+                .length
+        }
     };
     loop {
         let mut under_way = 0;
@@ -192,24 +227,35 @@ async fn audit(context: Context) -> Result<(), String> {
     let mut reader = client.queues().read(END, Start::Earliest, 0, false);
     while let Some(message) = reader.next().await {
         if let Ok(message) = message {
-            let order: Order = serde_json::from_slice(&message.body).map_err(|error| error.to_string())?;
+            let order: Order =
+                serde_json::from_slice(&message.body).map_err(|error| error.to_string())?;
             *times.entry(order.id).or_default() += 1;
         }
     }
     let (states, _) = patiently(|| async { client.kv().list("order/", "").await }).await;
     let stock = patiently(|| async { client.kv().get("stock").await }).await;
-    let left: u64 = stock.ok_or("there is no stock")?.json().map_err(|error| error.to_string())?;
+    let left: u64 = stock
+        .ok_or("there is no stock")?
+        .json()
+        .map_err(|error| error.to_string())?;
     patiently(|| async { client.transaction().put("closed", "").commit().await }).await;
     let once = (0..ORDERS).map(|id| (id, 1)).collect();
     if times != once {
         return Err(format!("shipped, by order: {times:?}"));
     }
-    let is_shipped = |entry: &quorate_client::KvEntry| entry.json::<String>().is_ok_and(|s| s == END);
+    let is_shipped =
+        |entry: &quorate_client::KvEntry| entry.json::<String>().is_ok_and(|s| s == END);
     if states.len() as u64 != ORDERS || !states.iter().all(is_shipped) {
-        return Err(format!("{} orders have a state, and not all are shipped: {states:?}", states.len()));
+        return Err(format!(
+            "{} orders have a state, and not all are shipped: {states:?}",
+            states.len()
+        ));
     }
     if left != STOCK - ORDERS {
-        return Err(format!("{ORDERS} orders took {} from the stock", STOCK - left));
+        return Err(format!(
+            "{ORDERS} orders took {} from the stock",
+            STOCK - left
+        ));
     }
     Ok(())
 }

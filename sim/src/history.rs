@@ -409,7 +409,9 @@ impl History {
 
     /// Says in which namespace or partition an actor's calls run.
     pub(crate) fn place(&self, who: Who, site: &str) {
-        self.sites.borrow_mut().insert(who, quorate_model::namespaces::stored(site).to_owned());
+        self.sites
+            .borrow_mut()
+            .insert(who, quorate_model::namespaces::stored(site).to_owned());
     }
 
     /// The clients' events, by namespace or partition.
@@ -433,7 +435,11 @@ impl History {
     }
 
     fn push(&self, who: Option<Who>, what: What) {
-        let event = Event { at: interpose::elapsed(), who, what };
+        let event = Event {
+            at: interpose::elapsed(),
+            who,
+            what,
+        };
         tracing::debug!(target: "history", "{event}");
         self.events.borrow_mut().push(event);
     }

@@ -45,5 +45,9 @@ fn scratch() -> std::io::Result<tempfile::TempDir> {
     let memory = std::path::Path::new("/dev/shm");
     let mut builder = tempfile::Builder::new();
     builder.prefix("quorate-sim-");
-    if memory.is_dir() { builder.tempdir_in(memory) } else { builder.tempdir() }
+    if memory.is_dir() {
+        builder.tempdir_in(memory)
+    } else {
+        builder.tempdir()
+    }
 }

@@ -52,7 +52,12 @@ pub(crate) struct Operator {
 }
 
 impl Operator {
-    pub(crate) fn start(layout: &Layout, book: &Book, world: &mut World, history: &Rc<History>) -> Self {
+    pub(crate) fn start(
+        layout: &Layout,
+        book: &Book,
+        world: &mut World,
+        history: &Rc<History>,
+    ) -> Self {
         let operator = Self {
             layout: layout.clone(),
             book: book.clone(),
@@ -71,9 +76,15 @@ impl Operator {
         let history = Rc::clone(history);
         world.clients[id].assign(move || {
             let host = host.upgrade().expect("a host that runs is there");
-            let client = host.connect_to_all(TIMEOUT).expect("the addresses of the nodes can be read");
-            let desk =
-                Desk { client, layout: layout.clone(), book: book.clone(), history: Rc::clone(&history) };
+            let client = host
+                .connect_to_all(TIMEOUT)
+                .expect("the addresses of the nodes can be read");
+            let desk = Desk {
+                client,
+                layout: layout.clone(),
+                book: book.clone(),
+                history: Rc::clone(&history),
+            };
             take_jobs(desk, Rc::clone(&waiting))
         });
         world.start_client(id);
@@ -107,7 +118,15 @@ impl Operator {
     }
 
     /// Begins or ends an action.
-    pub(crate) fn act(&self, Request { action, number, rng }: Request, world: &World) {
+    pub(crate) fn act(
+        &self,
+        Request {
+            action,
+            number,
+            rng,
+        }: Request,
+        world: &World,
+    ) {
         let Some(mut rng) = rng else {
             self.book.open().stalled.remove(&number);
             return;
@@ -143,8 +162,13 @@ impl Operator {
             return;
         }
         let entry = rng.pick(&catalogue.layout.shards);
-        let others =
-            Vec::from_iter(world.nodes.iter().map(|node| node.name()).filter(|name| !entry.wants(name)));
+        let others = Vec::from_iter(
+            world
+                .nodes
+                .iter()
+                .map(|node| node.name())
+                .filter(|name| !entry.wants(name)),
+        );
         if others.is_empty() {
             return;
         }
@@ -154,7 +178,9 @@ impl Operator {
         self.add(async move |desk| {
             // It may be refused for many good reasons.
             let answer = desk.client.cluster().move_shard(shard, &from, &to).await;
-            desk.history.note(format!("the operator moves shard {shard} from {from} to {to}: {answer:?}"));
+            desk.history.note(format!(
+                "the operator moves shard {shard} from {from} to {to}: {answer:?}"
+            ));
         });
     }
 
@@ -167,7 +193,9 @@ impl Operator {
     }
 
     pub(crate) fn finalize(&self) {
-        self.ask("finalize", async |desk| desk.client.cluster().raise_version(None).await.map(drop));
+        self.ask("finalize", async |desk| {
+            desk.client.cluster().raise_version(None).await.map(drop)
+        });
     }
 
     pub(crate) fn back_up(&self) -> Rc<Cell<Vec<Bytes>>> {
@@ -185,7 +213,10 @@ impl Operator {
     pub(crate) fn keep_nodes(&self, names: BTreeSet<String>) {
         self.ask("cancel removals", async move |desk| {
             for name in &names {
-                unless(Reason::UnknownMember, desk.client.cluster().set_leaving(name, false).await)?;
+                unless(
+                    Reason::UnknownMember,
+                    desk.client.cluster().set_leaving(name, false).await,
+                )?;
             }
             Ok(())
         });
@@ -194,8 +225,16 @@ impl Operator {
     /// Makes a shard's only remaining replica its only member.
     pub(crate) fn recover(&self, shard: u32, survivor: String) {
         self.ask("recover a shard", async move |desk| {
-            unless(Reason::MemberUnfit, desk.client.cluster().shard(shard).recover(&survivor).await)?;
-            desk.client.cluster().shard(shard).transfer_leader(Some(&survivor)).await.map(drop)
+            unless(
+                Reason::MemberUnfit,
+                desk.client.cluster().shard(shard).recover(&survivor).await,
+            )?;
+            desk.client
+                .cluster()
+                .shard(shard)
+                .transfer_leader(Some(&survivor))
+                .await
+                .map(drop)
         });
     }
 
@@ -212,7 +251,9 @@ impl Operator {
             let queues = desk.home().queues();
             for details in desk.home().partition(0).queues().list_details().await? {
                 if details.partitions > 0 {
-                    let done = queues.repartition(&details.queue.name, details.partitions, 0, false).await;
+                    let done = queues
+                        .repartition(&details.queue.name, details.partitions, 0, false)
+                        .await;
                     unless(Reason::UnknownQueue, done)?;
                 }
             }
@@ -234,8 +275,12 @@ impl Operator {
 }
 
 fn has_version_7(world: &World) -> bool {
-    let has_it =
-        |shard| world.replicas_of(shard).iter().any(|it| it.shard.replica.written_version() >= JOINS);
+    let has_it = |shard| {
+        world
+            .replicas_of(shard)
+            .iter()
+            .any(|it| it.shard.replica.written_version() >= JOINS)
+    };
     world.shard_ids().into_iter().all(has_it)
 }
 
@@ -268,7 +313,9 @@ impl Desk {
                     self.history.note(format!("the operator could {what}"));
                     return answer;
                 }
-                Err(error) => self.history.note(format!("the operator cannot {what}: {error}")),
+                Err(error) => self
+                    .history
+                    .note(format!("the operator cannot {what}: {error}")),
             }
             tokio::time::sleep(RETRY_AFTER).await;
         }
@@ -281,13 +328,18 @@ impl Desk {
             self.create_namespace(name).await;
         }
         if layout.partitions > 0 {
-            let add =
-                async || namespaces.add_partitions(layout.home(), layout.partitions, layout.shards).await;
+            let add = async || {
+                namespaces
+                    .add_partitions(layout.home(), layout.partitions, layout.shards)
+                    .await
+            };
             self.persist("add partitions", add).await;
         }
         if layout.has_flows {
-            self.persist("create the queues", async || flows::create_queues(&self.home(), layout).await)
-                .await;
+            self.persist("create the queues", async || {
+                flows::create_queues(&self.home(), layout).await
+            })
+            .await;
             self.create_ledger(rng).await;
         }
         if let Some(tight) = layout.tight {
@@ -296,8 +348,16 @@ impl Desk {
     }
 
     async fn create_namespace(&self, name: &str) {
-        let create = async || self.client.namespaces().create_partitioned(name, Quotas::default(), 1).await;
-        self.persist("create a namespace", async || unless(Reason::NamespaceExists, create().await)).await;
+        let create = async || {
+            self.client
+                .namespaces()
+                .create_partitioned(name, Quotas::default(), 1)
+                .await
+        };
+        self.persist("create a namespace", async || {
+            unless(Reason::NamespaceExists, create().await)
+        })
+        .await;
     }
 
     async fn set_quotas(&self, quotas: Quotas, keys: u64) {
@@ -315,7 +375,11 @@ impl Desk {
     async fn create_ledger(&self, rng: &mut Rng) {
         // One partition can be impaired while another works only if there are two.
         let needs_two = matches!(self.layout.ending, Ending::Full | Ending::Down);
-        let partitions = if self.layout.partitions > 0 && (needs_two || rng.percent(50)) { 2 } else { 1 };
+        let partitions = if self.layout.partitions > 0 && (needs_two || rng.percent(50)) {
+            2
+        } else {
+            1
+        };
         let length = rng.between(2, 4);
         self.persist("create the ledger", async || {
             flows::create_ledger(&self.home(), partitions, length).await
@@ -327,8 +391,10 @@ impl Desk {
     async fn recreate(&self, rng: &mut Rng) {
         self.book.open().ledger_since = Duration::MAX;
         let queues = self.home().queues();
-        self.persist("delete the ledger", async || unless(Reason::UnknownQueue, queues.delete(LEDGER).await))
-            .await;
+        self.persist("delete the ledger", async || {
+            unless(Reason::UnknownQueue, queues.delete(LEDGER).await)
+        })
+        .await;
         tokio::time::sleep(Duration::from_millis(rng.below(800))).await;
         self.create_ledger(rng).await;
         self.book.open().ledger_since = interpose::elapsed();
@@ -345,7 +411,10 @@ impl Desk {
         let raise = async || {
             let remap_keys = queues.partitions(LEDGER).await? < count;
             let raised = queues.repartition(LEDGER, count, 0, remap_keys).await;
-            if raised.as_ref().is_err_and(|error| error.reason() == Some(&Reason::Invalid)) {
+            if raised
+                .as_ref()
+                .is_err_and(|error| error.reason() == Some(&Reason::Invalid))
+            {
                 // The error says to stop the consumers first.
                 self.book.open().stalled.insert(RAISE_STALL, 0);
             }

@@ -183,7 +183,11 @@ impl Probe for Points {
                 None if !profile.plain && rng.percent(ON_PERCENT) => *rng.pick(&[1, 5, 25, 25, 60]),
                 None => 0,
             };
-            Site { percent, rng, fired: 0 }
+            Site {
+                percent,
+                rng,
+                fired: 0,
+            }
         });
         let fires = site.rng.percent(site.percent);
         site.fired += u64::from(fires);
@@ -226,7 +230,9 @@ impl Probe for Points {
     fn spend(&self) -> Duration {
         let rows = self.costs.rows.take();
         let bytes = self.costs.bytes.take();
-        let Some(here) = self.costs.here() else { return Duration::ZERO };
+        let Some(here) = self.costs.here() else {
+            return Duration::ZERO;
+        };
         let cost = ROW_COST * u32::try_from(rows).unwrap_or(u32::MAX)
             + KILOBYTE_COST * u32::try_from(bytes / 1000).unwrap_or(u32::MAX);
         let mut owed = self.costs.owed.borrow_mut();
@@ -239,7 +245,9 @@ impl Probe for Points {
     }
 
     fn holds(&self, component: Component, bytes: u64) -> u64 {
-        let Some(here) = self.costs.here() else { return u64::MAX };
+        let Some(here) = self.costs.here() else {
+            return u64::MAX;
+        };
         let mut all = self.costs.held.borrow_mut();
         let held = all.entry((here, component)).or_default();
         held.now += bytes;
@@ -258,10 +266,22 @@ impl Probe for Points {
 
 /// `…/n2/3` is the third life of the second node, and `…/n2/3/shards/1` one of its data shards.
 fn origin(dir: &std::path::Path) -> Option<Origin> {
-    let data_dir = dir.parent().filter(|it| it.ends_with("shards")).map_or(Some(dir), |it| it.parent())?;
+    let data_dir = dir
+        .parent()
+        .filter(|it| it.ends_with("shards"))
+        .map_or(Some(dir), |it| it.parent())?;
     let life = data_dir.file_name()?.to_str()?.parse().ok()?;
-    let node: usize = data_dir.parent()?.file_name()?.to_str()?.strip_prefix('n')?.parse().ok()?;
-    Some(Origin { node: node.checked_sub(1)?, life })
+    let node: usize = data_dir
+        .parent()?
+        .file_name()?
+        .to_str()?
+        .strip_prefix('n')?
+        .parse()
+        .ok()?;
+    Some(Origin {
+        node: node.checked_sub(1)?,
+        life,
+    })
 }
 
 #[cfg(test)]
@@ -286,13 +306,20 @@ mod tests {
         let here = Rc::clone(&host);
         points.know_hosts(move || Some(here.get()));
         points.touched(100_000, 0);
-        assert_eq!((points.rows_touched(), points.spend()), (100_000, Duration::from_millis(200)));
+        assert_eq!(
+            (points.rows_touched(), points.spend()),
+            (100_000, Duration::from_millis(200))
+        );
         assert_eq!((points.rows_touched(), points.spend()), (0, Duration::ZERO));
         points.touched(400, 0);
         assert_eq!(points.spend(), Duration::ZERO);
         host.set(2);
         points.touched(400, 0);
-        assert_eq!(points.spend(), Duration::ZERO, "what another owes is another's");
+        assert_eq!(
+            points.spend(),
+            Duration::ZERO,
+            "what another owes is another's"
+        );
         points.touched(0, 100_000_000);
         assert_eq!(points.spend(), Duration::from_millis(150));
     }
@@ -301,15 +328,43 @@ mod tests {
     fn memory_is_tracked_by_host_and_component() {
         let points = Points::new(3, false, None, || 0, |_, _| {});
         points.know_hosts(|| Some(4));
-        assert_eq!((points.holds(Component::Waiting, 70), points.holds(Component::Waiting, 20)), (4, 4));
+        assert_eq!(
+            (
+                points.holds(Component::Waiting, 70),
+                points.holds(Component::Waiting, 20)
+            ),
+            (4, 4)
+        );
         points.lets_go(Component::Waiting, 4, 70);
         let look = || {
             let mut seen = Vec::new();
             points.look_at_held(|host, component, held| seen.push((host, component, held)));
             seen
         };
-        assert_eq!(look(), [(4, Component::Waiting, Held { now: 20, most: 90, single: 70 })]);
-        assert_eq!(look(), [(4, Component::Waiting, Held { now: 20, most: 20, single: 70 })]);
+        assert_eq!(
+            look(),
+            [(
+                4,
+                Component::Waiting,
+                Held {
+                    now: 20,
+                    most: 90,
+                    single: 70
+                }
+            )]
+        );
+        assert_eq!(
+            look(),
+            [(
+                4,
+                Component::Waiting,
+                Held {
+                    now: 20,
+                    most: 20,
+                    single: 70
+                }
+            )]
+        );
     }
 
     #[test]
@@ -320,7 +375,10 @@ mod tests {
             (of("a/b/c"), of("d/e/f"))
         };
         assert_eq!(draw(3), draw(3));
-        assert!((0..50).any(|seed| draw(seed) != (0, 0)), "some seeds are odd");
+        assert!(
+            (0..50).any(|seed| draw(seed) != (0, 0)),
+            "some seeds are odd"
+        );
         assert!((0..50).any(|seed| draw(seed).0 == 0), "most sites are not");
         let points = Points::new(3, true, Some(Bug::AckBeforeSync), || 7, |_, _| {});
         points.calm();

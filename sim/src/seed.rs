@@ -105,7 +105,10 @@ mod tests {
     fn random_values_stay_in_range_and_reach_the_bounds() {
         let mut rng = Rng::new(7, "ranges");
         let drawn: Vec<u64> = (0..1000).map(|_| rng.between(3, 6)).collect();
-        assert_eq!((drawn.iter().min(), drawn.iter().max()), (Some(&3), Some(&6)));
+        assert_eq!(
+            (drawn.iter().min(), drawn.iter().max()),
+            (Some(&3), Some(&6))
+        );
         let drawn: Vec<u64> = (0..1000).map(|_| rng.magnitude(1, 1000)).collect();
         assert!(drawn.iter().all(|n| (1..=1000).contains(n)));
         assert!(drawn.iter().any(|n| *n < 4) && drawn.iter().any(|n| *n > 500));

@@ -10,13 +10,21 @@ pub(crate) fn shrink<T: Clone + PartialEq, E>(
     while part > 0 && !kept.is_empty() {
         let mut has_removed = false;
         for chunk in kept.clone().chunks(part) {
-            let fewer: Vec<T> = kept.iter().filter(|one| !chunk.contains(one)).cloned().collect();
+            let fewer: Vec<T> = kept
+                .iter()
+                .filter(|one| !chunk.contains(one))
+                .cloned()
+                .collect();
             if fails(&fewer)? {
                 kept = fewer;
                 has_removed = true;
             }
         }
-        part = if has_removed { part.min(kept.len()) } else { part / 2 };
+        part = if has_removed {
+            part.min(kept.len())
+        } else {
+            part / 2
+        };
     }
     Ok(kept)
 }

@@ -213,11 +213,20 @@ mod tests {
             (summary.verdict, summary.reason.unwrap_or_default())
         };
         assert_eq!(judged(&[], None).0, Verdict::Clean);
-        assert_eq!(judged(&[], Some("no read")), (Verdict::Unjudged, "no read".into()));
+        assert_eq!(
+            judged(&[], Some("no read")),
+            (Verdict::Unjudged, "no read".into())
+        );
         let sort = Sort::Liveness;
         let what = "late".to_owned();
         let at = Duration::ZERO;
-        let late = Violation { sort, promise: "P8", check: "drain", what, at };
+        let late = Violation {
+            sort,
+            promise: "P8",
+            check: "drain",
+            what,
+            at,
+        };
         assert_eq!(judged(&[late], Some("no read")).0, Verdict::Liveness);
     }
 
@@ -225,7 +234,10 @@ mod tests {
     fn each_verdict_has_a_distinct_exit_code_and_only_a_clean_run_exits_zero() {
         use Verdict::{Clean, Crash, Liveness, Nondeterminism, Safety, Unjudged};
         for verdict in [Clean, Unjudged, Safety, Liveness, Crash, Nondeterminism] {
-            assert_eq!(Verdict::from_exit_code(Some(verdict.exit_code().into())), verdict);
+            assert_eq!(
+                Verdict::from_exit_code(Some(verdict.exit_code().into())),
+                verdict
+            );
             assert_eq!(verdict.exit_code() == 0, verdict == Clean);
             assert!(verdict >= Clean);
         }

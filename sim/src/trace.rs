@@ -50,15 +50,29 @@ impl Drop for Guard {
 
 /// Starts the trace on standard output, or only what `RUST_LOG` asks for, on standard error.
 pub(crate) fn start(everything: bool) -> Guard {
-    let builder = tracing_subscriber::fmt().with_timer(SimulatedTime).with_ansi(false);
-    let filter = |default| EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new(default));
+    let builder = tracing_subscriber::fmt()
+        .with_timer(SimulatedTime)
+        .with_ansi(false);
+    let filter =
+        |default| EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new(default));
     let (started, out) = if everything {
         let out: Out = Arc::new(Mutex::new(BufWriter::with_capacity(1 << 16, io::stdout())));
         let writer = Arc::clone(&out);
         let builder = builder.with_env_filter(filter(EVERYTHING));
-        (builder.with_writer(move || Line(Arc::clone(&writer))).try_init(), Some(out))
+        (
+            builder
+                .with_writer(move || Line(Arc::clone(&writer)))
+                .try_init(),
+            Some(out),
+        )
     } else {
-        (builder.with_env_filter(filter("off")).with_writer(io::stderr).try_init(), None)
+        (
+            builder
+                .with_env_filter(filter("off"))
+                .with_writer(io::stderr)
+                .try_init(),
+            None,
+        )
     };
     if let Err(e) = started {
         eprintln!("quorate-sim: no trace: {e}");

@@ -33,6 +33,13 @@ impl fmt::Display for Violation {
             Sort::Safety => "safety",
             Sort::Liveness => "liveness",
         };
-        write!(f, "{sort} {} [{}] at {:.3} s: {}", self.promise, self.check, self.at.as_secs_f64(), self.what)
+        write!(
+            f,
+            "{sort} {} [{}] at {:.3} s: {}",
+            self.promise,
+            self.check,
+            self.at.as_secs_f64(),
+            self.what
+        )
     }
 }

@@ -9,12 +9,24 @@ use crate::harness::{Cluster, Command, s, until};
 /// Waits until every member is reached where it is now.
 fn until_known(cluster: &Cluster) {
     let places = |addr: &str, key: &str| {
-        let status = Command::new(addr, &["cluster", "status", "-o", "json", "--timeout", "5s"]).run();
-        let lines = if status.code == 0 { status.lines() } else { Vec::new() };
+        let status = Command::new(
+            addr,
+            &["cluster", "status", "-o", "json", "--timeout", "5s"],
+        )
+        .run();
+        let lines = if status.code == 0 {
+            status.lines()
+        } else {
+            Vec::new()
+        };
         let text = |line: &Value| line[key].as_str().unwrap_or_default().to_owned();
         lines.iter().map(text).collect::<BTreeSet<_>>()
     };
-    let now: BTreeSet<String> = cluster.nodes().iter().map(|node| node.client_addr.clone()).collect();
+    let now: BTreeSet<String> = cluster
+        .nodes()
+        .iter()
+        .map(|node| node.client_addr.clone())
+        .collect();
     for node in cluster.nodes() {
         let asked = format!("http://{}", node.client_addr);
         until(&format!("{} to know {now:?}", node.name), s(30), || {
@@ -56,7 +68,9 @@ fn members_change_address_one_by_one_and_all_at_once() {
     (0..3).for_each(|node| cluster.node(node).set_flags(Vec::new()));
     (0..3).for_each(|node| cluster.node(node).start());
     (0..3).for_each(|node| cluster.node(node).wait_ready());
-    let received = cluster.quorate(&["receive", "q", "--count", "3", "--body"]).ok();
+    let received = cluster
+        .quorate(&["receive", "q", "--count", "3", "--body"])
+        .ok();
     assert_eq!(received.stdout, "one\ntwo\nthree\n");
 }
 
@@ -65,13 +79,23 @@ fn members_change_address_one_by_one_and_all_at_once() {
 fn new_client_address_is_advertised_after_restart() {
     let mut cluster = Cluster::start(3, &[]);
     let node = cluster.follower();
-    let told = cluster.nodes()[node].client_addr.replace("127.0.0.1", "localhost");
-    let flags = [cluster.nodes()[node].flags(), &["--advertise-client-addr".into(), told.clone()]].concat();
+    let told = cluster.nodes()[node]
+        .client_addr
+        .replace("127.0.0.1", "localhost");
+    let flags = [
+        cluster.nodes()[node].flags(),
+        &["--advertise-client-addr".into(), told.clone()],
+    ]
+    .concat();
     cluster.node(node).set_flags(flags);
     assert_eq!(cluster.node(node).stop(), 0);
     cluster.restart(node);
     until("the new address", s(30), || {
         let status = cluster.quorate(&["cluster", "status", "-o", "json"]).ok();
-        status.lines().iter().any(|line| line["client_addr"] == told.as_str()).then_some(())
+        status
+            .lines()
+            .iter()
+            .any(|line| line["client_addr"] == told.as_str())
+            .then_some(())
     });
 }

@@ -13,14 +13,22 @@ use crate::harness::{Cluster, runtime, s, until};
 /// For each call of the handler the messages, with their attempts.
 type Calls = Arc<Mutex<Vec<Vec<(u64, u32)>>>>;
 
-async fn with_numbers(client: &Client, order: DeliveryOrder, numbers: std::ops::RangeInclusive<u64>) {
+async fn with_numbers(
+    client: &Client,
+    order: DeliveryOrder,
+    numbers: std::ops::RangeInclusive<u64>,
+) {
     let settings = SubscriptionSettings {
         order,
         max_attempts: Some(2),
         backoff: Some((Duration::from_millis(1), Duration::from_millis(1))),
         ..SubscriptionSettings::default()
     };
-    client.queues().create("numbers", settings).await.expect("a queue");
+    client
+        .queues()
+        .create("numbers", settings)
+        .await
+        .expect("a queue");
     let numbers_queue = client.queue::<u64>("numbers");
     let mut transaction = client.transaction();
     for number in numbers {
@@ -40,9 +48,14 @@ fn failed_batch_is_retried_one_message_at_a_time() {
             let calls = Calls::default();
             let (stop, stopped) = oneshot::channel::<()>();
             let noted = calls.clone();
-            let worker = client.queue::<u64>("numbers").worker().batches(10, Duration::from_millis(200));
+            let worker = client
+                .queue::<u64>("numbers")
+                .worker()
+                .batches(10, Duration::from_millis(200));
             let handler = move |jobs: Vec<Job<u64>>| {
-                noted.lock().push(jobs.iter().map(|job| (job.value, job.attempt)).collect());
+                noted
+                    .lock()
+                    .push(jobs.iter().map(|job| (job.value, job.attempt)).collect());
                 async move {
                     match jobs.iter().find(|job| job.value == 7) {
                         Some(seven) => Err(format!("no {}", seven.value)),
@@ -51,24 +64,43 @@ fn failed_batch_is_retried_one_message_at_a_time() {
                 }
             };
             let work = tokio::spawn(worker.run_until(stopped, handler));
-            let is_left =
-                || (cluster.stat("numbers", "length") == cluster.stat("numbers", "parked")).then_some(());
+            let is_left = || {
+                (cluster.stat("numbers", "length") == cluster.stat("numbers", "parked"))
+                    .then_some(())
+            };
             until("all but one to be done", s(20), is_left);
             drop(stop);
             work.await.expect("no panic").expect("an orderly end");
 
             let calls = std::mem::take(&mut *calls.lock());
-            assert_eq!(calls[0], (1..=10).map(|number| (number, 1)).collect::<Vec<_>>(), "{order:?}");
+            assert_eq!(
+                calls[0],
+                (1..=10).map(|number| (number, 1)).collect::<Vec<_>>(),
+                "{order:?}"
+            );
             assert_eq!(calls[7], [(7, 1)], "alone: {calls:?}");
             let others = calls.iter().flatten().filter(|(number, _)| *number != 7);
-            assert!(others.clone().all(|(_, attempt)| *attempt == 1), "{order:?}: {calls:?}");
+            assert!(
+                others.clone().all(|(_, attempt)| *attempt == 1),
+                "{order:?}: {calls:?}"
+            );
             assert_eq!(cluster.stat("numbers", "parked"), 1);
             if order == DeliveryOrder::Total {
-                let gave_up = calls.iter().position(|call| call.contains(&(7, 2))).expect("another attempt");
+                let gave_up = calls
+                    .iter()
+                    .position(|call| call.contains(&(7, 2)))
+                    .expect("another attempt");
                 let after_it = |call: &Vec<(u64, u32)>| call.iter().any(|(number, _)| *number > 7);
-                assert!(!calls[1..gave_up].iter().any(after_it), "nothing overtakes it: {calls:?}");
+                assert!(
+                    !calls[1..gave_up].iter().any(after_it),
+                    "nothing overtakes it: {calls:?}"
+                );
             }
-            client.queues().delete("numbers").await.expect("it is deleted");
+            client
+                .queues()
+                .delete("numbers")
+                .await
+                .expect("it is deleted");
         }
     });
 }
@@ -80,17 +112,31 @@ fn a_batch_is_committed_in_one_transaction() {
     let client = cluster.client(s(10));
     runtime().block_on(async {
         with_numbers(&client, DeliveryOrder::None, 1..=30).await;
-        client.queues().create("sums", SubscriptionSettings::default()).await.expect("a queue");
+        client
+            .queues()
+            .create("sums", SubscriptionSettings::default())
+            .await
+            .expect("a queue");
         let sums = client.raw_queue("sums");
-        let worker = client.queue::<u64>("numbers").worker().batches(30, Duration::from_millis(500));
+        let worker = client
+            .queue::<u64>("numbers")
+            .worker()
+            .batches(30, Duration::from_millis(500));
         let work = tokio::spawn(worker.run(move |jobs: Vec<Job<u64>>| {
             let sum: u64 = jobs.iter().map(|job| job.value).sum();
-            let done = jobs[0].transaction().publish(&sums, Bytes::from(sum.to_string()));
+            let done = jobs[0]
+                .transaction()
+                .publish(&sums, Bytes::from(sum.to_string()));
             async move { done }
         }));
-        until("all to be done", s(20), || (cluster.stat("numbers", "length") == 0).then_some(()));
+        until("all to be done", s(20), || {
+            (cluster.stat("numbers", "length") == 0).then_some(())
+        });
         work.abort();
     });
-    let sums = cluster.quorate(&["receive", "sums", "--wait", "300ms", "--body"]).ok().stdout;
+    let sums = cluster
+        .quorate(&["receive", "sums", "--wait", "300ms", "--body"])
+        .ok()
+        .stdout;
     assert_eq!(sums, "465\n");
 }

@@ -33,19 +33,49 @@ pub fn anonymous(pid: u32) -> u64 {
 }
 
 fn memory(pid: u32, field: &str) -> u64 {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("the process is there");
-    let line = status.lines().find_map(|line| line.strip_prefix(field)).expect("Linux says it");
-    let kib: u64 = line.trim().trim_end_matches(" kB").parse().expect("a number");
+    let status =
+        std::fs::read_to_string(format!("/proc/{pid}/status")).expect("the process is there");
+    let line = status
+        .lines()
+        .find_map(|line| line.strip_prefix(field))
+        .expect("Linux says it");
+    let kib: u64 = line
+        .trim()
+        .trim_end_matches(" kB")
+        .parse()
+        .expect("a number");
     kib * 1024
 }
 
 async fn fill(client: &Client, queue: &str, auto_ack: bool) {
-    let subscription = SubscriptionSettings { auto_ack, lease: Some(s(600)), ..Default::default() };
-    client.queues().create(queue, subscription).await.expect("a queue");
-    client.queues().set_compression(queue, Compression::None).await.expect("the backlog keeps its size");
-    let producer = client.raw_queue(queue).producer().open().await.expect("a session");
+    let subscription = SubscriptionSettings {
+        auto_ack,
+        lease: Some(s(600)),
+        ..Default::default()
+    };
+    client
+        .queues()
+        .create(queue, subscription)
+        .await
+        .expect("a queue");
+    client
+        .queues()
+        .set_compression(queue, Compression::None)
+        .await
+        .expect("the backlog keeps its size");
+    let producer = client
+        .raw_queue(queue)
+        .producer()
+        .open()
+        .await
+        .expect("a session");
     for _ in 0..BACKLOG / BODY as u64 {
-        drop(producer.send(Bytes::from(vec![b'x'; BODY])).await.expect("room"));
+        drop(
+            producer
+                .send(Bytes::from(vec![b'x'; BODY]))
+                .await
+                .expect("room"),
+        );
     }
     producer.close().await.expect("all of it is stored");
 }
@@ -58,7 +88,9 @@ impl Stuck {
     fn start(cluster: &Cluster, queue: &str) -> Self {
         let mut command = Command::new(QUORATE);
         command.args(["receive", queue, "--follow", "--body", "--credit", "1024"]);
-        command.args(["--endpoint", &cluster.endpoints()]).stdout(Stdio::piped());
+        command
+            .args(["--endpoint", &cluster.endpoints()])
+            .stdout(Stdio::piped());
         Self(command.spawn().expect("it starts"))
     }
 }
@@ -83,7 +115,11 @@ fn stands_still(what: &str, figure: impl Fn() -> u64) {
     until(what, s(60), || {
         thread::sleep(Duration::from_millis(100));
         let now = figure();
-        last = if now == last.0 { (now, last.1 + 1) } else { (now, 0) };
+        last = if now == last.0 {
+            (now, last.1 + 1)
+        } else {
+            (now, 0)
+        };
         (last.1 >= 10).then_some(())
     });
 }
@@ -98,7 +134,13 @@ fn stalled_consumer_uses_bounded_client_and_server_memory() {
         let node = cluster.nodes()[0].pid();
         let before = anonymous(node);
         let stuck = Stuck::start(&cluster, queue);
-        let moved = || if auto_ack { cluster.stat(queue, "length") } else { cluster.stat(queue, "leased") };
+        let moved = || {
+            if auto_ack {
+                cluster.stat(queue, "length")
+            } else {
+                cluster.stat(queue, "leased")
+            }
+        };
         handing_out(&cluster, queue);
         stands_still("the consumer to be stuck", moved);
         let grown = anonymous(node).saturating_sub(before);
@@ -136,14 +178,23 @@ fn client_that_never_reads_its_connection_uses_bounded_server_memory() {
                 session_timeout_ms: 3_600_000,
                 ..Default::default()
             };
-            let first = wire::ReceiveRequest { request: Some(Req::Attach(attach)) };
+            let first = wire::ReceiveRequest {
+                request: Some(Req::Attach(attach)),
+            };
             let requests = stream::iter([first]).chain(stream::pending());
-            ConsumerClient::new(channel).receive(requests).await.expect("a stream")
+            ConsumerClient::new(channel)
+                .receive(requests)
+                .await
+                .expect("a stream")
         });
         handing_out(&cluster, queue);
         stands_still("the stream to be full", || cluster.stat(queue, "ready"));
         let grown = anonymous(node).saturating_sub(before);
-        println!("{queue}: the node has {} MiB, {} MiB more than before", anonymous(node) / MIB, grown / MIB);
+        println!(
+            "{queue}: the node has {} MiB, {} MiB more than before",
+            anonymous(node) / MIB,
+            grown / MIB
+        );
         assert!(grown < BOUND, "{queue}: the node took {} MiB", grown / MIB);
         drop(unread);
     }
@@ -162,18 +213,49 @@ fn one_large_message(
     let client = cluster.client(s(60));
     let address = format!("http://{}", cluster.nodes()[0].client_addr);
     let channel = runtime.block_on(async {
-        client.queues().create("q", SubscriptionSettings::default()).await.expect("a queue");
-        client.queues().set_compression("q", compression).await.expect("a queue");
-        let producer = client.raw_queue("q").producer().open().await.expect("a session");
-        drop(producer.send(Bytes::from(vec![b'x'; LARGE])).await.expect("room"));
+        client
+            .queues()
+            .create("q", SubscriptionSettings::default())
+            .await
+            .expect("a queue");
+        client
+            .queues()
+            .set_compression("q", compression)
+            .await
+            .expect("a queue");
+        let producer = client
+            .raw_queue("q")
+            .producer()
+            .open()
+            .await
+            .expect("a session");
+        drop(
+            producer
+                .send(Bytes::from(vec![b'x'; LARGE]))
+                .await
+                .expect("room"),
+        );
         producer.close().await.expect("it is stored");
         // The connection's window never limits the streams.
         let endpoint = Channel::from_shared(address).expect("an address");
-        endpoint.initial_connection_window_size(1 << 30).connect().await.expect("a connection")
+        endpoint
+            .initial_connection_window_size(1 << 30)
+            .connect()
+            .await
+            .expect("a connection")
     });
-    let request = wire::ReadRequest { queue: "q".into(), follow: true, ..Default::default() };
+    let request = wire::ReadRequest {
+        queue: "q".into(),
+        follow: true,
+        ..Default::default()
+    };
     let before = anonymous(cluster.nodes()[0].pid());
-    (cluster, before, QueuesClient::new(channel).max_decoding_message_size(usize::MAX), request)
+    (
+        cluster,
+        before,
+        QueuesClient::new(channel).max_decoding_message_size(usize::MAX),
+        request,
+    )
 }
 
 #[test]
@@ -187,8 +269,14 @@ fn unread_last_responses_count_against_the_send_budget() {
         }
         unread
     });
-    let peek = wire::PeekRequest { queue: "q".into(), count: 1, ..Default::default() };
-    let refused = until("a full budget", s(20), || runtime.block_on(queues.peek(peek.clone())).err());
+    let peek = wire::PeekRequest {
+        queue: "q".into(),
+        count: 1,
+        ..Default::default()
+    };
+    let refused = until("a full budget", s(20), || {
+        runtime.block_on(queues.peek(peek.clone())).err()
+    });
     assert_eq!(refused.code(), tonic::Code::ResourceExhausted, "{refused}");
 }
 
@@ -198,11 +286,21 @@ fn simultaneous_reads_of_a_compressed_message_stay_within_the_send_budget() {
     let (cluster, _, queues, request) = one_large_message(&runtime, Compression::Lz4);
     let peak = || memory(cluster.nodes()[0].pid(), "VmHWM:");
     let before = peak();
-    let read = async |_| queues.clone().read(request.clone()).await.expect("a stream");
+    let read = async |_| {
+        queues
+            .clone()
+            .read(request.clone())
+            .await
+            .expect("a stream")
+    };
     let _unread = runtime.block_on(futures::future::join_all((0..4 * READERS).map(read)));
     // The budget, and an encoded copy of each page in it.
     let grown = peak() - before;
-    assert!(grown < 2 * 96 * MIB + BOUND, "the node took {} MiB", grown / MIB);
+    assert!(
+        grown < 2 * 96 * MIB + BOUND,
+        "the node took {} MiB",
+        grown / MIB
+    );
 }
 
 #[test]
@@ -212,8 +310,19 @@ fn idle_streams_do_not_keep_the_memory_of_a_large_message() {
     let _idle = runtime.block_on(async {
         let mut idle = Vec::new();
         for _ in 0..READERS {
-            let mut stream = queues.read(request.clone()).await.expect("a stream").into_inner();
-            while stream.message().await.expect("a part").expect("it follows").encoded_len() < LARGE {}
+            let mut stream = queues
+                .read(request.clone())
+                .await
+                .expect("a stream")
+                .into_inner();
+            while stream
+                .message()
+                .await
+                .expect("a part")
+                .expect("it follows")
+                .encoded_len()
+                < LARGE
+            {}
             idle.push(stream);
         }
         idle
@@ -230,14 +339,30 @@ struct Padding {
 }
 
 /// Sends `first` with padding, and leaves the stream open. Returns the response if it starts with a message.
-async fn call_padded(channel: &mut Channel, path: &str, first: &[u8], padding: usize) -> Option<Body> {
-    let padding = Padding { bytes: vec![0; padding].into() }.encode_to_vec();
+async fn call_padded(
+    channel: &mut Channel,
+    path: &str,
+    first: &[u8],
+    padding: usize,
+) -> Option<Body> {
+    let padding = Padding {
+        bytes: vec![0; padding].into(),
+    }
+    .encode_to_vec();
     let length = (first.len() + padding.len()) as u32;
     let message = Bytes::from([&[0][..], &length.to_be_bytes(), first, &padding].concat());
-    let frames = stream::iter([Ok::<_, tonic::Status>(Frame::data(message))]).chain(stream::pending());
+    let frames =
+        stream::iter([Ok::<_, tonic::Status>(Frame::data(message))]).chain(stream::pending());
     let call = http::Request::post(path).header("content-type", "application/grpc");
-    let call = call.body(Body::new(StreamBody::new(frames))).expect("a request");
-    let response = channel.ready().await.expect("a connection").call(call).await;
+    let call = call
+        .body(Body::new(StreamBody::new(frames)))
+        .expect("a request");
+    let response = channel
+        .ready()
+        .await
+        .expect("a connection")
+        .call(call)
+        .await;
     let mut response = response.expect("a stream").into_body();
     response.frame().await?.ok()?.is_data().then_some(response)
 }
@@ -255,7 +380,8 @@ where
         let mut channel = channel.connect().await.expect("a connection");
         let mut idle = Vec::new();
         for nth in 0..READERS {
-            let response = call_padded(&mut channel, path, &first(nth).encode_to_vec(), LARGE).await;
+            let response =
+                call_padded(&mut channel, path, &first(nth).encode_to_vec(), LARGE).await;
             idle.push(response.expect("a response"));
         }
         idle
@@ -269,8 +395,14 @@ fn idle_publish_streams_do_not_keep_the_memory_of_a_large_request() {
     assert_idle_request_streams_are_small("/quorate.v1.Producer/Publish", |nth| {
         let session = format!("{nth:016}");
         let holder = format!("{nth:016}").into();
-        let open = wire::OpenProducer { session, holder, ..Default::default() };
-        wire::PublishRequest { request: Some(wire::publish_request::Request::Open(open)) }
+        let open = wire::OpenProducer {
+            session,
+            holder,
+            ..Default::default()
+        };
+        wire::PublishRequest {
+            request: Some(wire::publish_request::Request::Open(open)),
+        }
     });
 }
 
@@ -278,17 +410,32 @@ fn idle_publish_streams_do_not_keep_the_memory_of_a_large_request() {
 fn idle_receive_streams_do_not_keep_the_memory_of_a_large_request() {
     assert_idle_request_streams_are_small("/quorate.v1.Consumer/Receive", |nth| {
         let session = format!("{nth:016}").into();
-        let attach = wire::Attach { queue: "q".into(), session, ..Default::default() };
-        wire::ReceiveRequest { request: Some(Req::Attach(attach)) }
+        let attach = wire::Attach {
+            queue: "q".into(),
+            session,
+            ..Default::default()
+        };
+        wire::ReceiveRequest {
+            request: Some(Req::Attach(attach)),
+        }
     });
 }
 
 #[test]
 fn idle_commit_streams_do_not_keep_the_memory_of_a_large_request() {
     assert_idle_request_streams_are_small("/quorate.v1.Transactions/Commit", |nth| {
-        let put = wire::Put { key: format!("key-{nth}"), value: "value".into(), ..Default::default() };
-        let transaction = wire::TransactRequest { put: vec![put], ..Default::default() };
-        wire::CommitRequest { transactions: vec![transaction] }
+        let put = wire::Put {
+            key: format!("key-{nth}"),
+            value: "value".into(),
+            ..Default::default()
+        };
+        let transaction = wire::TransactRequest {
+            put: vec![put],
+            ..Default::default()
+        };
+        wire::CommitRequest {
+            transactions: vec![transaction],
+        }
     });
 }
 
@@ -302,7 +449,15 @@ fn reflection_refuses_large_requests() {
     runtime().block_on(async {
         let channel = Channel::from_shared(address).expect("an address");
         let mut channel = channel.connect().await.expect("a connection");
-        assert!(call_padded(&mut channel, PATH, &LIST_SERVICES, 8000).await.is_some());
-        assert!(call_padded(&mut channel, PATH, &LIST_SERVICES, 9000).await.is_none());
+        assert!(
+            call_padded(&mut channel, PATH, &LIST_SERVICES, 8000)
+                .await
+                .is_some()
+        );
+        assert!(
+            call_padded(&mut channel, PATH, &LIST_SERVICES, 9000)
+                .await
+                .is_none()
+        );
     });
 }

@@ -11,10 +11,19 @@ const SECRET: &str = "n0b0dy-sees-th1s";
 fn files(path: &str) -> BTreeMap<String, String> {
     let mut archive = tar::Archive::new(File::open(path).expect("the bundle"));
     let read = |file: tar::Entry<'_, File>| {
-        let name = file.path().expect("a name").display().to_string().replace("quorate-bundle/", "");
+        let name = file
+            .path()
+            .expect("a name")
+            .display()
+            .to_string()
+            .replace("quorate-bundle/", "");
         (name, std::io::read_to_string(file).expect("text"))
     };
-    archive.entries().expect("an archive").map(|file| read(file.expect("a file"))).collect()
+    archive
+        .entries()
+        .expect("an archive")
+        .map(|file| read(file.expect("a file")))
+        .collect()
 }
 
 #[test]
@@ -24,14 +33,28 @@ fn debug_bundle_covers_reachable_members_and_omits_secrets() {
     cluster.quorate(&["queue", "create", "q"]).ok();
     cluster.quorate(&["publish", "q", SECRET]).ok();
     let path = cluster.file("bundle.tar", "an older one");
-    assert_eq!(cluster.json(&["debug", "bundle", &path])["missing"], serde_json::json!([]));
-    assert_eq!(fs::metadata(&path).expect("a file").permissions().mode() & 0o77, 0);
+    assert_eq!(
+        cluster.json(&["debug", "bundle", &path])["missing"],
+        serde_json::json!([])
+    );
+    assert_eq!(
+        fs::metadata(&path).expect("a file").permissions().mode() & 0o77,
+        0
+    );
     let all = files(&path);
-    assert_eq!(["status.jsonl", "versions.jsonl"].map(|name| all[name].lines().count()), [3, 3]);
+    assert_eq!(
+        ["status.jsonl", "versions.jsonl"].map(|name| all[name].lines().count()),
+        [3, 3]
+    );
     for node in cluster.nodes() {
         let file = |name: &str| &all[&format!("{}/{name}", node.name)];
-        assert!(file("settings.toml").contains(&node.http_addr) && file("settings.toml").contains("***@"));
-        assert!(file("log.txt").contains("--bootstrap") && file("metrics.txt").contains("quorate_"));
+        assert!(
+            file("settings.toml").contains(&node.http_addr)
+                && file("settings.toml").contains("***@")
+        );
+        assert!(
+            file("log.txt").contains("--bootstrap") && file("metrics.txt").contains("quorate_")
+        );
         assert_eq!(file("program.txt").trim(), env!("CARGO_PKG_VERSION"));
     }
     assert!(all.values().all(|text| !text.contains(SECRET)), "{all:#?}");
@@ -39,7 +62,10 @@ fn debug_bundle_covers_reachable_members_and_omits_secrets() {
     cluster.kill(0);
     cluster.node(1).freeze();
     let said = cluster.quorate(&["debug", "bundle", &path]).ok().stderr;
-    assert!(said.contains("n1 is missing") && said.contains("n2 is missing"), "{said}");
+    assert!(
+        said.contains("n1 is missing") && said.contains("n2 is missing"),
+        "{said}"
+    );
     let rest = files(&path);
     for name in ["status.jsonl", "n1.error", "n2.error", "n3/log.txt"] {
         assert!(rest.contains_key(name), "{name} in {:?}", rest.keys());

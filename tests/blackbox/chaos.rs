@@ -11,39 +11,68 @@ use crate::harness::{Cluster, Load, Node, QUORATE, SmallVolume, s, until};
 /// How long a pause, a full disk or a bad link lasts: longer than an election, and than a lease.
 const LASTS: Duration = s(4);
 /// The log is short, so that a node that was away may need a snapshot.
-const FLAGS: [&str; 5] = ["--insecure", "--disk-reserve", "8MiB", "--log-bytes-max", "4MiB"];
+const FLAGS: [&str; 5] = [
+    "--insecure",
+    "--disk-reserve",
+    "8MiB",
+    "--log-bytes-max",
+    "4MiB",
+];
 
 /// A name, and what is done to the cluster and a victim. All is well again when it returns.
 type Fault<'a> = (&'a str, &'a dyn Fn(&mut Cluster, usize));
 
 /// In every other pass over the faults the victim is the leader. Prints the gaps.
 fn suffer(cluster: &mut Cluster, load: Load, faults: &[Fault<'_>]) {
-    let rounds = std::env::var("CHAOS_ROUNDS").map_or(faults.len(), |text| text.parse().expect("a number"));
+    let rounds =
+        std::env::var("CHAOS_ROUNDS").map_or(faults.len(), |text| text.parse().expect("a number"));
     let mut gaps = BTreeMap::<_, Vec<Duration>>::new();
     for round in 0..rounds {
         let kind = round % faults.len();
         let leads = (round / faults.len()).is_multiple_of(2);
         // The term depends on how the elections so far went, which is chance enough.
         let leader = cluster.leader();
-        let victim =
-            if leads { leader } else { (leader + 1 + cluster.replica(leader).term as usize % 2) % 3 };
+        let victim = if leads {
+            leader
+        } else {
+            (leader + 1 + cluster.replica(leader).term as usize % 2) % 3
+        };
         let gap = load.gap(|| {
             faults[kind].1(cluster, victim);
-            let committed = cluster.status().iter().map(|one| one.applied).max().unwrap_or(0);
-            until(&format!("all nodes after {}", faults[kind].0), s(90), || {
-                sleep(Duration::from_millis(100));
-                cluster.status().iter().all(|one| one.applied > committed).then_some(())
-            });
+            let committed = cluster
+                .status()
+                .iter()
+                .map(|one| one.applied)
+                .max()
+                .unwrap_or(0);
+            until(
+                &format!("all nodes after {}", faults[kind].0),
+                s(90),
+                || {
+                    sleep(Duration::from_millis(100));
+                    cluster
+                        .status()
+                        .iter()
+                        .all(|one| one.applied > committed)
+                        .then_some(())
+                },
+            );
         });
         gaps.entry((kind, !leads)).or_default().push(gap);
     }
     load.judge(cluster);
-    println!("| fault | victim | rounds | median gap, ms | longest gap, ms |\n|---|---|---|---|---|");
+    println!(
+        "| fault | victim | rounds | median gap, ms | longest gap, ms |\n|---|---|---|---|---|"
+    );
     for ((kind, follows), mut gaps) in gaps {
         gaps.sort();
         let [median, longest] = [gaps.len() / 2, gaps.len() - 1].map(|at| gaps[at].as_millis());
         let victim = if follows { "follower" } else { "leader" };
-        println!("| {} | {victim} | {} | {median} | {longest} |", faults[kind].0, gaps.len());
+        println!(
+            "| {} | {victim} | {} | {median} | {longest} |",
+            faults[kind].0,
+            gaps.len()
+        );
     }
 }
 
@@ -59,7 +88,14 @@ fn guarantees_hold_under_process_and_disk_faults() {
         true => addr.replace("127.0.0.1", "127.0.0.2"),
         false => addr.replace("127.0.0.2", "127.0.0.1"),
     };
-    let load = Load::start(&cluster, &format!("{},{}", cluster.endpoints(), elsewhere(&cluster.endpoints())));
+    let load = Load::start(
+        &cluster,
+        &format!(
+            "{},{}",
+            cluster.endpoints(),
+            elsewhere(&cluster.endpoints())
+        ),
+    );
     let fill = |volumes: &[SmallVolume]| {
         volumes.iter().for_each(SmallVolume::fill);
         sleep(LASTS);
@@ -84,7 +120,11 @@ fn guarantees_hold_under_process_and_disk_faults() {
         ("all disks full", &|_, _| fill(&volumes)),
         ("other address", &|cluster, victim| {
             cluster.kill(victim);
-            let Node { client_addr, peer_addr, .. } = cluster.node(victim);
+            let Node {
+                client_addr,
+                peer_addr,
+                ..
+            } = cluster.node(victim);
             *client_addr = elsewhere(client_addr);
             *peer_addr = elsewhere(peer_addr);
             cluster.set_flags(&FLAGS);
@@ -114,14 +154,24 @@ fn guarantees_hold_under_network_faults() {
             sleep(time);
             network.set(link, |_, _| false);
         };
-        let losing = |loss_percent| Link { loss_percent, ..Link::default() };
+        let losing = |loss_percent| Link {
+            loss_percent,
+            ..Link::default()
+        };
         let cut = |is_chosen: &dyn Fn(usize, usize) -> bool| during(LASTS, losing(100), is_chosen);
         let of = |host| move |from, to| from == host || to == host;
-        let slow = Link { delay: Duration::from_millis(100), ..Link::default() };
+        let slow = Link {
+            delay: Duration::from_millis(100),
+            ..Link::default()
+        };
         let faults: [Fault<'_>; 8] = [
             ("cut from all", &|_, victim| cut(&of(victim))),
-            ("cut from its peers", &|_, victim| cut(&|a, b| of(victim)(a, b) && !of(CLIENTS)(a, b))),
-            ("cut from one peer", &|_, victim| cut(&|a, b| of(victim)(a, b) && of((victim + 1) % 3)(a, b))),
+            ("cut from its peers", &|_, victim| {
+                cut(&|a, b| of(victim)(a, b) && !of(CLIENTS)(a, b))
+            }),
+            ("cut from one peer", &|_, victim| {
+                cut(&|a, b| of(victim)(a, b) && of((victim + 1) % 3)(a, b))
+            }),
             ("sends nothing", &|_, victim| cut(&|from, _| from == victim)),
             ("receives nothing", &|_, victim| cut(&|_, to| to == victim)),
             ("flapping", &|_, victim| {
@@ -130,8 +180,12 @@ fn guarantees_hold_under_network_faults() {
                     sleep(Duration::from_millis(300));
                 }
             }),
-            ("20 % loss", &|_, victim| during(LASTS, losing(20), &of(victim))),
-            ("50 to 100 ms delay", &|_, victim| during(LASTS, slow, &of(victim))),
+            ("20 % loss", &|_, victim| {
+                during(LASTS, losing(20), &of(victim))
+            }),
+            ("50 to 100 ms delay", &|_, victim| {
+                during(LASTS, slow, &of(victim))
+            }),
         ];
         suffer(&mut cluster, load, &faults);
     });

@@ -21,12 +21,23 @@ fn disk_usage_stops_growing_under_steady_publishing_and_consuming() {
     let used = |part: &str| {
         let files = fs::read_dir(dir.join(part)).expect("a part of the data directory");
         // What the disk gave, whatever the length says. A file may go meanwhile.
-        files.filter_map(|file| Some(file.ok()?.metadata().ok()?.blocks() * 512)).sum::<u64>()
+        files
+            .filter_map(|file| Some(file.ok()?.metadata().ok()?.blocks() * 512))
+            .sum::<u64>()
     };
     let mut sizes: Vec<(u64, u64)> = Vec::new();
     let mut messages: u64 = 0;
     while sizes.len() < ROUNDS || messages * 1024 <= 2 * sizes[WARM - 1].0 {
-        let load = ["--producers", "2", "--consumers", "2", "--window", "128", "--size", "1KiB"];
+        let load = [
+            "--producers",
+            "2",
+            "--consumers",
+            "2",
+            "--window",
+            "128",
+            "--size",
+            "1KiB",
+        ];
         // How much gathers between two looks at the log depends on the rate, so that stays.
         let time = ["--seconds", "1", "--warmup", "0s", "--rate", "8000"];
         let report = cluster.json(&[&["bench", "pipeline"], &load[..], &time].concat());
@@ -36,6 +47,12 @@ fn disk_usage_stops_growing_under_steady_publishing_and_consuming() {
     }
     let (log, state) = sizes[WARM - 1];
     let (log_after, state_after) = sizes[sizes.len() - 1];
-    assert!(log_after <= log + log / 4 + 4 * MIB, "the log grew: {sizes:?}");
-    assert!(state_after <= state + state / 4 + 4 * MIB, "the state grew: {sizes:?}");
+    assert!(
+        log_after <= log + log / 4 + 4 * MIB,
+        "the log grew: {sizes:?}"
+    );
+    assert!(
+        state_after <= state + state / 4 + 4 * MIB,
+        "the state grew: {sizes:?}"
+    );
 }

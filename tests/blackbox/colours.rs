@@ -27,10 +27,16 @@ fn colours_are_used_only_on_supporting_terminals() {
         assert!(said.contains(coloured), "{args:?} on a terminal: {said:?}");
         for env in [("NO_COLOR", "1"), ("TERM", "dumb")] {
             let said = shown(&endpoints, args, &[env]);
-            assert!(!said.is_empty() && !said.contains('\x1b'), "{args:?} with {env:?}: {said:?}");
+            assert!(
+                !said.is_empty() && !said.contains('\x1b'),
+                "{args:?} with {env:?}: {said:?}"
+            );
         }
         let said = shown(&endpoints, args, &[("NO_COLOR", "")]);
-        assert!(said.contains(coloured), "an empty NO_COLOR objects to nothing: {args:?}: {said:?}");
+        assert!(
+            said.contains(coloured),
+            "an empty NO_COLOR objects to nothing: {args:?}: {said:?}"
+        );
         let elsewhere = cluster.command(args).env("TERM", Path::new("xterm")).run();
         assert!(
             !elsewhere.stdout.contains('\x1b') && !elsewhere.stderr.contains('\x1b'),
@@ -47,8 +53,9 @@ fn watch_mode_prints_no_escape_codes_when_colours_are_disabled() {
         let args = ["cluster", "status", "--watch", "100ms"];
         let mut terminal = Terminal::start(&cluster.endpoints(), &args, 40, &[env]);
         let three = |said: &str| said.matches("every 100ms").count() >= 3;
-        let said =
-            crate::harness::until("three frames", s(10), || Some(terminal.said()).filter(|said| three(said)));
+        let said = crate::harness::until("three frames", s(10), || {
+            Some(terminal.said()).filter(|said| three(said))
+        });
         assert!(!said.contains('\x1b'), "{env:?}: {said:?}");
         terminal.interrupt();
         assert_eq!(terminal.end(s(10)).0, 0);
@@ -56,7 +63,10 @@ fn watch_mode_prints_no_escape_codes_when_colours_are_disabled() {
     let json = ["cluster", "status", "-o", "json", "--watch", "100ms"];
     let mut terminal = Terminal::start(&cluster.endpoints(), &json, 40, &[]);
     terminal.wait_for("\"role\"", s(10));
-    assert!(!terminal.said().contains('\x1b'), "JSON is for programs, wherever it goes");
+    assert!(
+        !terminal.said().contains('\x1b'),
+        "JSON is for programs, wherever it goes"
+    );
     terminal.interrupt();
     assert_eq!(terminal.end(s(10)).0, 0);
 }

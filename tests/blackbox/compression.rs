@@ -6,7 +6,10 @@ use crate::harness::curl::Curl;
 use crate::harness::{Cluster, orders};
 
 fn run(cluster: &Cluster, line: &str) -> String {
-    cluster.quorate(&line.split(' ').collect::<Vec<_>>()).ok().stdout
+    cluster
+        .quorate(&line.split(' ').collect::<Vec<_>>())
+        .ok()
+        .stdout
 }
 
 #[test]
@@ -21,14 +24,27 @@ fn queue_with_mixed_compression_keeps_its_messages_after_a_crash_or_restore() {
     let mut sizes = vec![(0, 0)];
     for setting in ["none", "lz4", "zstd"] {
         run(&cluster, &format!("queue update q --compression {setting}"));
-        assert_eq!(cluster.json(&["queue", "show", "q"])["compression"], setting);
+        assert_eq!(
+            cluster.json(&["queue", "show", "q"])["compression"],
+            setting
+        );
         for batch in messages.chunks(500) {
-            api.ok("POST /v1/queues/q/messages", json!({ "messages": batch }).to_string());
+            api.ok(
+                "POST /v1/queues/q/messages",
+                json!({ "messages": batch }).to_string(),
+            );
         }
-        sizes.push((cluster.stat("q", "bytes"), cluster.stat("q", "stored_bytes")));
+        sizes.push((
+            cluster.stat("q", "bytes"),
+            cluster.stat("q", "stored_bytes"),
+        ));
     }
     let [none, lz4, zstd] = [1, 2, 3].map(|at| sizes[at].1 - sizes[at - 1].1);
-    assert_eq!((none, 3 * none), (sizes[1].0, sizes[3].0), "`bytes` counts plain messages");
+    assert_eq!(
+        (none, 3 * none),
+        (sizes[1].0, sizes[3].0),
+        "`bytes` counts plain messages"
+    );
     assert!(2 * lz4 < none && zstd < lz4, "{sizes:?}");
     assert!(run(&cluster, "stat q").contains("STORED"));
 
@@ -42,7 +58,15 @@ fn queue_with_mixed_compression_keeps_its_messages_after_a_crash_or_restore() {
     assert_eq!(cluster.stat("q", "stored_bytes"), 0);
 
     let mut restored = Cluster::prepare(1, &[]);
-    restored.quorate(&["cluster", "restore", &backup, "--data-dir", &restored.path("n1")]).ok();
+    restored
+        .quorate(&[
+            "cluster",
+            "restore",
+            &backup,
+            "--data-dir",
+            &restored.path("n1"),
+        ])
+        .ok();
     restored.start_all();
     assert_eq!(restored.stat("q", "stored_bytes"), sizes[3].1);
     assert!(run(&restored, "receive q --count 6000 --body") == lines.repeat(3));
@@ -53,26 +77,47 @@ fn compression_setting_survives_unrelated_queue_updates_and_reimport() {
     let cluster = Cluster::start(1, &[]);
     let api = Curl::new(&cluster.nodes()[0].http_addr);
     let setting = |queue: &str| cluster.json(&["queue", "show", queue])["compression"].take();
-    api.ok("PUT /v1/queues/q", json!({ "compression": "zstd" }).to_string());
-    api.call("PUT /v1/queues/r", json!({ "compression": "gzip" }).to_string()).fails(400, "compression");
+    api.ok(
+        "PUT /v1/queues/q",
+        json!({ "compression": "zstd" }).to_string(),
+    );
+    api.call(
+        "PUT /v1/queues/r",
+        json!({ "compression": "gzip" }).to_string(),
+    )
+    .fails(400, "compression");
     run(&cluster, "queue create q");
-    cluster.quorate(&["queue", "create", "q", "--compression", "none"]).fails(1, &["with compression zstd"]);
+    cluster
+        .quorate(&["queue", "create", "q", "--compression", "none"])
+        .fails(1, &["with compression zstd"]);
     run(&cluster, "queue create usual");
     run(&cluster, "queue update q --ttl 1h");
     api.header("If-Match: *").ok("PUT /v1/queues/q", "{}");
     assert_eq!(api.get("/v1/queues/q")["settings"]["compression"], "zstd");
 
-    run(&cluster, "queue create split --partitions 2 --shards 1 --compression none");
     run(
         &cluster,
-        &format!("publish split --partition 1 --file {}", cluster.file("orders", orders::file(500))),
+        "queue create split --partitions 2 --shards 1 --compression none",
     );
-    assert_eq!(cluster.stat("split", "stored_bytes"), cluster.stat("split", "bytes"));
+    run(
+        &cluster,
+        &format!(
+            "publish split --partition 1 --file {}",
+            cluster.file("orders", orders::file(500))
+        ),
+    );
+    assert_eq!(
+        cluster.stat("split", "stored_bytes"),
+        cluster.stat("split", "bytes")
+    );
 
     let exported = cluster.file("definitions", run(&cluster, "export"));
     run(&cluster, "queue delete q");
     run(&cluster, "queue update split --compression lz4");
     run(&cluster, "queue update usual --compression none");
     run(&cluster, &format!("import {exported}"));
-    assert_eq!(["q", "split", "usual"].map(setting), ["zstd", "none", "lz4"]);
+    assert_eq!(
+        ["q", "split", "usual"].map(setting),
+        ["zstd", "none", "lz4"]
+    );
 }

@@ -24,14 +24,24 @@ fn run(cluster: &Cluster, line: &str) -> Output {
 }
 
 fn import(cluster: &Cluster, text: &str, more: &[&str]) -> Output {
-    cluster.command(&[&["import", "-", "-o", "json"], more].concat()).stdin(text.as_bytes()).run()
+    cluster
+        .command(&[&["import", "-", "-o", "json"], more].concat())
+        .stdin(text.as_bytes())
+        .run()
 }
 
 /// The settings as other verbs show them.
 fn shown(cluster: &Cluster) -> Vec<Value> {
-    let lists =
-        ["namespace list", "queue list", "queue list --namespace shop", "sub list orders", "sub list 1e3"];
-    let mut all = lists.map(|list| run(cluster, &format!("{list} -o json")).ok().lines()).concat();
+    let lists = [
+        "namespace list",
+        "queue list",
+        "queue list --namespace shop",
+        "sub list orders",
+        "sub list 1e3",
+    ];
+    let mut all = lists
+        .map(|list| run(cluster, &format!("{list} -o json")).ok().lines())
+        .concat();
     for one in &mut all {
         one["created_at"].take();
         one["revision"].take();
@@ -53,7 +63,10 @@ fn import_recreates_exported_definitions_and_is_idempotent() {
         cluster.start_all();
         let planned = import(&cluster, &text, &["--dry-run"]).ok().lines();
         assert_eq!(run(&cluster, "queue list -o json").ok().stdout, "");
-        assert_eq!(import(&cluster, &text, &[]).ok().lines().len(), planned.len());
+        assert_eq!(
+            import(&cluster, &text, &[]).ok().lines().len(),
+            planned.len()
+        );
         assert_eq!(shown(&cluster), before, "{text}");
         assert_eq!(import(&cluster, &text, &[]).ok().stdout, "");
     }
@@ -67,32 +80,50 @@ fn import_validates_the_whole_file_before_applying_changes() {
     let file = |queues: &str| format!("namespaces: {{ default: {{ queues: {{ {queues} }} }} }}");
     import(&cluster, &file("a: {}, q: { tll: 1h }"), &[]).fails(2, &["tll"]);
     import(&cluster, &file("a: {}, q: { ttl: soon }"), &[]).fails(2, &["soon"]);
-    import(&cluster, &file("a: {}, q: { subscriptions: { default: { order: key } } }"), &[])
-        .fails(1, &["cannot be changed"]);
+    import(
+        &cluster,
+        &file("a: {}, q: { subscriptions: { default: { order: key } } }"),
+        &[],
+    )
+    .fails(1, &["cannot be changed"]);
     // A default that is written out is no change.
-    let changed =
-        import(&cluster, &file("q: { ttl: 120m, subscriptions: { default: { lease: 30s } } }"), &[])
-            .ok()
-            .json();
+    let changed = import(
+        &cluster,
+        &file("q: { ttl: 120m, subscriptions: { default: { lease: 30s } } }"),
+        &[],
+    )
+    .ok()
+    .json();
     let changes = ["- max-length: 5", "- ttl: 1h", "+ ttl: 2h"];
     assert_eq!(
         changed,
         json!({ "action": "update", "kind": "queue", "name": "default/q", "changes": changes, "done": true })
     );
     assert_eq!(run(&cluster, "queue list -o json").ok().lines().len(), 2);
-    let warned = import(&cluster, &file("q: { subscriptions: { work: {} } }"), &[]).ok().stderr;
-    assert!(warned.contains("default/q/default is not in the file"), "{warned}");
+    let warned = import(&cluster, &file("q: { subscriptions: { work: {} } }"), &[])
+        .ok()
+        .stderr;
+    assert!(
+        warned.contains("default/q/default is not in the file"),
+        "{warned}"
+    );
 }
 
 #[test]
 fn import_applies_grants_without_locking_anyone_out() {
     let cluster = Cluster::start(1, &[]);
     let file = |permissions: &str| {
-        format!("users: {{ shop: {{ grants: [{{ pattern: 'order*', permissions: [{permissions}] }}] }} }}")
+        format!(
+            "users: {{ shop: {{ grants: [{{ pattern: 'order*', permissions: [{permissions}] }}] }} }}"
+        )
     };
     import(&cluster, &file("publish"), &[]).fails(1, &["nobody could log in"]);
     let token = cluster.path("ada.token");
-    cluster.quorate(&["user", "create", "ada", "--admin", "--token", "laptop", "--to", &token]).ok();
+    cluster
+        .quorate(&[
+            "user", "create", "ada", "--admin", "--token", "laptop", "--to", &token,
+        ])
+        .ok();
     let as_ada = ["--token-file", &token];
     import(&cluster, &file("publish, peek"), &as_ada).ok();
     import(&cluster, &file("consume, publish"), &as_ada).ok();
@@ -100,7 +131,10 @@ fn import_applies_grants_without_locking_anyone_out() {
     let grant = json!({ "namespace": "default", "pattern": "order*", "permissions": ["publish", "consume"] });
     assert_eq!(exported["users"]["shop"], json!({ "grants": [grant] }));
     assert!(!exported.to_string().contains("laptop"));
-    assert_eq!(import(&cluster, &exported.to_string(), &as_ada).ok().stdout, "");
+    assert_eq!(
+        import(&cluster, &exported.to_string(), &as_ada).ok().stdout,
+        ""
+    );
 }
 
 #[test]
@@ -108,18 +142,26 @@ fn import_refuses_what_a_partitioned_queue_cannot_have_before_any_change() {
     let cluster = Cluster::start(1, &[]);
     for (setting, named) in [
         ("subscriptions: {default: {limits: {rate: 5}}}", "rate"),
-        ("subscriptions: {audit: {limits: {max-concurrency: 1}}}", "max-concurrency"),
+        (
+            "subscriptions: {audit: {limits: {max-concurrency: 1}}}",
+            "max-concurrency",
+        ),
         ("subscriptions: {audit: {order: total}}", "total order"),
         ("options: {auto-delete: true}", "auto-delete"),
         ("options: {expires: 1h}", "expires"),
         ("options: {single-active: true}", "single-active"),
         ("options: {zero-length: true}", "ready-limit"),
-        ("options: {dead-letter-exchange: dead}", "dead-letter-exchange"),
+        (
+            "options: {dead-letter-exchange: dead}",
+            "dead-letter-exchange",
+        ),
     ] {
-        let file =
-            format!("namespaces: {{shop: {{partitions: 2, queues: {{q: {{partitions: 2, {setting}}}}}}}}}");
+        let file = format!(
+            "namespaces: {{shop: {{partitions: 2, queues: {{q: {{partitions: 2, {setting}}}}}}}}}"
+        );
         for flags in [&["--dry-run"][..], &[]] {
-            import(&cluster, &file, flags).fails(1, &["shop/q", "a partitioned queue cannot have", named]);
+            import(&cluster, &file, flags)
+                .fails(1, &["shop/q", "a partitioned queue cannot have", named]);
         }
     }
     assert_eq!(run(&cluster, "shard list -o json").ok().lines().len(), 1);

@@ -7,7 +7,10 @@ use crate::harness::network::{Network, address};
 use crate::harness::{Command, Dev, ports, s, until};
 
 fn curl(url: &str) -> String {
-    Command::of("curl", "", &["-sSf", "--noproxy", "*", url]).run().ok().stdout
+    Command::of("curl", "", &["-sSf", "--noproxy", "*", url])
+        .run()
+        .ok()
+        .stdout
 }
 
 #[test]
@@ -17,21 +20,39 @@ fn version_flag_and_metrics_report_the_same_git_commit_and_format_versions() {
     let version = Command::new("", &["--version"]).run().ok().stdout;
     assert_eq!(
         version,
-        format!("quorate {} (commit {commit}, formats {formats})\n", env!("CARGO_PKG_VERSION"))
+        format!(
+            "quorate {} (commit {commit}, formats {formats})\n",
+            env!("CARGO_PKG_VERSION")
+        )
     );
     let scratch = tempfile::tempdir().unwrap();
     let dev = Dev::start(1, &["--ephemeral"], scratch.path());
     let metrics = curl(&format!("{}metrics", dev.console()));
-    assert!(metrics.contains(&format!("commit=\"{commit}\",formats=\"{formats}\"}} 1")), "{metrics}");
+    assert!(
+        metrics.contains(&format!("commit=\"{commit}\",formats=\"{formats}\"}} 1")),
+        "{metrics}"
+    );
 }
 
 #[test]
 fn dev_and_bench_warn_about_an_unoptimised_build() {
     let scratch = tempfile::tempdir().unwrap();
     let dev = Dev::start(1, &["--ephemeral"], scratch.path());
-    let bench = dev.quorate(&["bench", "publish", "--rate", "50", "--seconds", "1", "--warmup", "100ms"]);
+    let bench = dev.quorate(&[
+        "bench",
+        "publish",
+        "--rate",
+        "50",
+        "--seconds",
+        "1",
+        "--warmup",
+        "100ms",
+    ]);
     for output in [bench, dev.interrupt()] {
-        assert_eq!(output.ok().stderr.contains("not optimised"), cfg!(debug_assertions));
+        assert_eq!(
+            output.ok().stderr.contains("not optimised"),
+            cfg!(debug_assertions)
+        );
     }
 }
 
@@ -40,7 +61,8 @@ fn dev_server_needs_authentication_or_the_insecure_flag_to_listen_beyond_loopbac
     // Without the check, the data directory would stop the start before anything listens.
     for ip in ["0.0.0.0", "::", "[::]"] {
         let dev = Command::new("", &["dev", "--data-dir", "/dev/null/data", "--listen", ip]);
-        dev.run().fails(2, &["refusing to listen", "--secure", "--insecure"]);
+        dev.run()
+            .fails(2, &["refusing to listen", "--secure", "--insecure"]);
     }
 }
 
@@ -52,8 +74,19 @@ fn dev_server_keeps_its_data_when_restarted_on_another_listen_address() {
     let ca = format!("--ca-cert={dir}/tls/ca.crt");
     let token = format!("--token-file={dir}/admin.token");
     for (ip, action) in [("127.0.0.1", "create"), ("127.0.0.2", "show")] {
-        let dev =
-            Dev::start(1, &["--secure", "--data-dir", dir, "--amqp", &amqp, "--listen", ip], scratch.path());
+        let dev = Dev::start(
+            1,
+            &[
+                "--secure",
+                "--data-dir",
+                dir,
+                "--amqp",
+                &amqp,
+                "--listen",
+                ip,
+            ],
+            scratch.path(),
+        );
         assert!(dev.endpoints.contains(ip) && dev.console().contains(ip));
         dev.quorate(&["queue", action, "orders", &ca, &token]).ok();
         TcpStream::connect(format!("{ip}:{amqp}")).unwrap();
@@ -68,19 +101,41 @@ fn dev_server_listening_on_all_addresses_exposes_client_ports_but_not_the_peer_p
         let scratch = tempfile::tempdir().unwrap();
         let dev = Dev::start(
             3,
-            &["--ephemeral", "--listen", "0.0.0.0", "--insecure", "--http-hosts", "broker"],
+            &[
+                "--ephemeral",
+                "--listen",
+                "0.0.0.0",
+                "--insecure",
+                "--http-hosts",
+                "broker",
+            ],
             scratch.path(),
         );
         let host = address(crate::harness::network::CLIENTS);
-        Command::new(&dev.endpoints.replace("127.0.0.1", &host), &["queue", "create", "orders"]).run().ok();
-        assert!(curl(&format!("{}v1/queues", dev.console().replace("127.0.0.1", &host))).contains("orders"));
+        Command::new(
+            &dev.endpoints.replace("127.0.0.1", &host),
+            &["queue", "create", "orders"],
+        )
+        .run()
+        .ok();
+        assert!(
+            curl(&format!(
+                "{}v1/queues",
+                dev.console().replace("127.0.0.1", &host)
+            ))
+            .contains("orders")
+        );
         let port: u16 = dev.endpoints.rsplit(':').next().unwrap().parse().unwrap();
         assert!(TcpStream::connect((host, port + 1)).is_err());
         let api = Curl::new(&dev.console());
-        let statuses =
-            ["Host: broker", "Host: other"].map(|host| api.header(host).call("GET v1/queues", "").status);
+        let statuses = ["Host: broker", "Host: other"]
+            .map(|host| api.header(host).call("GET v1/queues", "").status);
         assert_eq!(statuses, [200, 403]);
-        assert!(dev.interrupt().stderr.contains("listening on 0.0.0.0 without TLS"));
+        assert!(
+            dev.interrupt()
+                .stderr
+                .contains("listening on 0.0.0.0 without TLS")
+        );
     });
 }
 
@@ -91,7 +146,10 @@ fn dev_cluster_warns_if_restarted_with_fewer_nodes() {
     let first = Dev::start(3, &flags, scratch.path());
     first.quorate(&["queue", "create", "orders"]).ok();
     let stderr = first.interrupt().ok().stderr;
-    assert!(!stderr.contains("is down") && !stderr.contains("holds 3 nodes"), "{stderr}");
+    assert!(
+        !stderr.contains("is down") && !stderr.contains("holds 3 nodes"),
+        "{stderr}"
+    );
     assert!(
         Dev::start(1, &["--ephemeral", flags[0], flags[1]], scratch.path())
             .interrupt()
@@ -99,8 +157,22 @@ fn dev_cluster_warns_if_restarted_with_fewer_nodes() {
             .contains("is not used")
     );
     let port = ports::free_row(10).to_string();
-    let alone = Command::new("", &["dev", "--nodes", "1", "--port-base", &port, flags[0], flags[1]]).start();
-    until("the warning", s(30), || alone.complained().contains("holds 3 nodes").then_some(()));
+    let alone = Command::new(
+        "",
+        &[
+            "dev",
+            "--nodes",
+            "1",
+            "--port-base",
+            &port,
+            flags[0],
+            flags[1],
+        ],
+    )
+    .start();
+    until("the warning", s(30), || {
+        alone.complained().contains("holds 3 nodes").then_some(())
+    });
 }
 
 #[test]
@@ -108,17 +180,48 @@ fn dev_and_serve_report_a_data_directory_of_the_other_command() {
     let scratch = tempfile::tempdir().unwrap();
     let dir = scratch.path().to_str().unwrap();
     let node = scratch.path().join("n1");
-    Dev::start(1, &["--data-dir", dir], scratch.path()).interrupt().ok();
-    let dev = Command::new("", &["dev", "--port-base", "0", "--data-dir", node.to_str().unwrap()]);
+    Dev::start(1, &["--data-dir", dir], scratch.path())
+        .interrupt()
+        .ok();
+    let dev = Command::new(
+        "",
+        &[
+            "dev",
+            "--port-base",
+            "0",
+            "--data-dir",
+            node.to_str().unwrap(),
+        ],
+    );
     dev.run().fails(2, &["single node", "quorate serve"]);
     assert!(!node.join("n1").exists());
 
     let base = ports::free_row(3);
     let [client, peer, http] = [0, 1, 2].map(|nth| format!("127.0.0.1:{}", base + nth));
-    let addresses = ["--client-addr", &client, "--peer-addr", &peer, "--http-addr", &http];
-    let own = ["serve", "--name", "n1", "--data-dir", dir, "--bootstrap", &format!("n1={peer}")];
+    let addresses = [
+        "--client-addr",
+        &client,
+        "--peer-addr",
+        &peer,
+        "--http-addr",
+        &http,
+    ];
+    let own = [
+        "serve",
+        "--name",
+        "n1",
+        "--data-dir",
+        dir,
+        "--bootstrap",
+        &format!("n1={peer}"),
+    ];
     let serve = Command::new("", &[&own[..], &addresses].concat()).start();
-    until("the warning", s(30), || serve.complained().contains("run `quorate dev` instead").then_some(()));
+    until("the warning", s(30), || {
+        serve
+            .complained()
+            .contains("run `quorate dev` instead")
+            .then_some(())
+    });
 }
 
 #[test]
@@ -126,9 +229,18 @@ fn secure_dev_server_tells_the_user_about_its_admin_token_file() {
     let scratch = tempfile::tempdir().unwrap();
     let dir = scratch.path().join("my data");
     let flags = ["--secure", "--data-dir", dir.to_str().unwrap()];
-    let said = Dev::start(1, &flags, scratch.path()).interrupt().ok().stdout;
-    assert!(said.contains(&format!("QUORATE_TOKEN_FILE='{}/admin.token'", flags[2])), "{said}");
+    let said = Dev::start(1, &flags, scratch.path())
+        .interrupt()
+        .ok()
+        .stdout;
+    assert!(
+        said.contains(&format!("QUORATE_TOKEN_FILE='{}/admin.token'", flags[2])),
+        "{said}"
+    );
     std::fs::remove_file(dir.join("admin.token")).unwrap();
-    let again = Command::new("", &[&["dev", "--nodes", "1", "--port-base", "0"], &flags[..]].concat());
+    let again = Command::new(
+        "",
+        &[&["dev", "--nodes", "1", "--port-base", "0"], &flags[..]].concat(),
+    );
     again.run().fails(1, &["already has users", "admin.token"]);
 }

@@ -44,7 +44,16 @@ fn a_log_of_another_cluster_is_refused() {
         let aside = ours.join("kept-by-the-test");
         fs::rename(ours.join(environment), &aside).expect("ours steps aside");
         copy_dir(&foreign.data_dir.join(environment), &ours.join(environment));
-        refuses(&mut cluster, 0, &[environment, "was written by", "belongs to", "restore the correct files"]);
+        refuses(
+            &mut cluster,
+            0,
+            &[
+                environment,
+                "was written by",
+                "belongs to",
+                "restore the correct files",
+            ],
+        );
         fs::remove_dir_all(ours.join(environment)).expect("the foreign one goes");
         fs::rename(&aside, ours.join(environment)).expect("ours comes back");
     }
@@ -77,15 +86,22 @@ fn node_with_another_clusters_directory_cannot_join() {
     cluster.node(2).data_dir = stolen.path().join("n3");
     cluster.node(2).start();
     cluster.quorate(&["publish", "q", "m"]).ok();
-    until("the others to hear of it and stay as they are", s(20), || {
-        let status = cluster.status();
-        let refused = status.iter().filter(|r| r.role == "unreachable").count() == 1;
-        (refused && (cluster.node(2).has_said("ready") || !cluster.node(2).is_running())).then_some(())
-    });
+    until(
+        "the others to hear of it and stay as they are",
+        s(20),
+        || {
+            let status = cluster.status();
+            let refused = status.iter().filter(|r| r.role == "unreachable").count() == 1;
+            (refused && (cluster.node(2).has_said("ready") || !cluster.node(2).is_running()))
+                .then_some(())
+        },
+    );
     cluster.quorate(&["publish", "q", "m"]).ok();
     let status = cluster.status();
     assert!(
-        status.iter().all(|r| r.role == "unreachable" || r.term == replaced),
+        status
+            .iter()
+            .all(|r| r.role == "unreachable" || r.term == replaced),
         "nobody voted: {status:#?}"
     );
     assert_eq!(cluster.stat("q", "length"), 2);
@@ -106,8 +122,14 @@ fn data_directory_in_a_newer_format_is_rejected_and_left_unmodified() {
     let dir = cluster.nodes()[0].data_dir.clone();
     identity::claim_newer_format(&dir, 2);
     let before = fs::read(dir.join("identity.a")).expect("an identity");
-    cluster.node(0).start_in_vain().fails(7, &["has format 2", "supports up to 1", "use a newer build"]);
-    assert_eq!(fs::read(dir.join("identity.a")).expect("an identity"), before);
+    cluster.node(0).start_in_vain().fails(
+        7,
+        &["has format 2", "supports up to 1", "use a newer build"],
+    );
+    assert_eq!(
+        fs::read(dir.join("identity.a")).expect("an identity"),
+        before
+    );
     identity::claim_newer_format(&dir, 1);
     cluster.restart(0);
     assert_eq!(cluster.stat("q", "length"), 0);
@@ -124,8 +146,16 @@ fn corrupt_log_is_reported_instead_of_truncated() {
     let whole = fs::read(&data).expect("a log");
     for damaged in [&whole[..whole.len().min(4096)], b"not a segment at all"] {
         fs::write(&data, damaged).expect("the log is damaged");
-        refuses(&mut cluster, 0, &["is corrupt", "Nothing was changed", "new member"]);
-        assert_eq!(fs::read(&data).expect("a log"), damaged, "the evidence is kept");
+        refuses(
+            &mut cluster,
+            0,
+            &["is corrupt", "Nothing was changed", "new member"],
+        );
+        assert_eq!(
+            fs::read(&data).expect("a log"),
+            damaged,
+            "the evidence is kept"
+        );
     }
     fs::write(&data, &whole).expect("the log is put back");
     let whose = fs::read(&owner).expect("whose log it is");
@@ -145,15 +175,24 @@ fn directory_or_port_already_in_use_is_reported() {
     fs::create_dir(dir.join("second")).expect("a directory");
     second.data_dir.clone_from(&cluster.nodes()[0].data_dir);
     second.set_flags(cluster.nodes()[0].flags().to_vec());
-    second.start_in_vain().fails(1, &["in use by another process", "stop it"]);
+    second
+        .start_in_vain()
+        .fails(1, &["in use by another process", "stop it"]);
 
     second.data_dir = dir.join("second").join("data");
     let free = (second.client_addr.clone(), second.peer_addr.clone());
-    let taken = (cluster.nodes()[0].client_addr.clone(), cluster.nodes()[0].peer_addr.clone());
-    for (client_addr, peer_addr, told) in [(&taken.0, &free.1, &taken.0), (&free.0, &taken.1, &taken.1)] {
+    let taken = (
+        cluster.nodes()[0].client_addr.clone(),
+        cluster.nodes()[0].peer_addr.clone(),
+    );
+    for (client_addr, peer_addr, told) in
+        [(&taken.0, &free.1, &taken.0), (&free.0, &taken.1, &taken.1)]
+    {
         second.client_addr.clone_from(client_addr);
         second.peer_addr.clone_from(peer_addr);
-        second.start_in_vain().fails(1, &["cannot listen on", told, "choose another address"]);
+        second
+            .start_in_vain()
+            .fails(1, &["cannot listen on", told, "choose another address"]);
     }
     assert!(cluster.node(0).is_running());
     assert_eq!(cluster.stat("q", "length"), 0);
@@ -167,16 +206,28 @@ fn invalid_bootstrap_list_is_rejected() {
         ("n2=127.0.0.1:1".to_owned(), 2, "does not list this node"),
         ("n1".to_owned(), 2, "not name=host:port"),
         (format!("n1={own},n2=nowhere"), 2, "not name=host:port"),
-        (format!("n1={own},n1=127.0.0.1:1"), 1, "must not list any node twice"),
+        (
+            format!("n1={own},n1=127.0.0.1:1"),
+            1,
+            "must not list any node twice",
+        ),
     ] {
-        cluster.node(0).set_flags(vec!["--bootstrap".into(), list.clone()]);
-        cluster.node(0).start_in_vain().fails(code, &["bootstrap", told]);
+        cluster
+            .node(0)
+            .set_flags(vec!["--bootstrap".into(), list.clone()]);
+        cluster
+            .node(0)
+            .start_in_vain()
+            .fails(code, &["bootstrap", told]);
     }
     cluster.node(0).set_flags(Vec::new());
     cluster.node(0).start_in_vain().fails(2, &["--bootstrap"]);
     let dir = &cluster.nodes()[0].data_dir;
     let left = fs::read_dir(dir).map_or(0, Iterator::count);
-    assert!(left <= 1, "no identity was made: {left} files besides the lock");
+    assert!(
+        left <= 1,
+        "no identity was made: {left} files besides the lock"
+    );
 }
 
 /// `MDB_MAP_FULL` and its like: the publish is refused, the node lives, and goes on when there is room again.
@@ -193,11 +244,22 @@ fn state_database_full_of_large_bodies_can_be_drained() {
 
 fn fill_and_drain(lines: &str) {
     let mut cluster = Cluster::start(1, &["--map-bytes-max", "24MiB", "--log-bytes-max", "2MiB"]);
-    cluster.quorate(&["queue", "create", "q", "--compression", "none"]).ok();
+    cluster
+        .quorate(&["queue", "create", "q", "--compression", "none"])
+        .ok();
     let input = cluster.file("many.jsonl", lines);
     let mut stored = 0;
     until("a publish that is refused for want of room", s(120), || {
-        let publish = cluster.quorate(&["publish", "q", "--file", &input, "-o", "json", "--timeout", "20s"]);
+        let publish = cluster.quorate(&[
+            "publish",
+            "q",
+            "--file",
+            &input,
+            "-o",
+            "json",
+            "--timeout",
+            "20s",
+        ]);
         stored += publish.lines()[0]["published"].as_u64().expect("a figure");
         if publish.code == 0 {
             return None;
@@ -217,11 +279,21 @@ fn fill_and_drain(lines: &str) {
 
     cluster.kill(0);
     cluster.restart(0);
-    assert_eq!(cluster.stat("q", "length"), stat, "a full map is no reason to crash at the next start");
+    assert_eq!(
+        cluster.stat("q", "length"),
+        stat,
+        "a full map is no reason to crash at the next start"
+    );
 
     let count = stat.to_string();
-    cluster.command(&["receive", "q", "--count", &count, "--body"]).timeout(s(120)).run().ok();
-    until("room again", s(60), || (cluster.quorate(&["publish", "q", "again"]).code == 0).then_some(()));
+    cluster
+        .command(&["receive", "q", "--count", &count, "--body"])
+        .timeout(s(120))
+        .run()
+        .ok();
+    until("room again", s(60), || {
+        (cluster.quorate(&["publish", "q", "again"]).code == 0).then_some(())
+    });
     assert_eq!(cluster.stat("q", "length"), 1);
 }
 

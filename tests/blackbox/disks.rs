@@ -28,11 +28,18 @@ fn node_exits_with_a_distinct_code_when_its_directory_is_removed() {
     let leader = cluster.leader();
     remove(&cluster.nodes()[leader].data_dir);
     let ended = cluster.node(leader).wait_end(s(5));
-    ended.fails(5, &["changed while in use", "missing", "rejoin as a new member"]);
-    cluster.quorate(&["publish", "q", "after", "--timeout", "5s"]).ok();
+    ended.fails(
+        5,
+        &["changed while in use", "missing", "rejoin as a new member"],
+    );
+    cluster
+        .quorate(&["publish", "q", "after", "--timeout", "5s"])
+        .ok();
     assert_ne!(cluster.leader(), leader);
     cluster.restart(leader);
-    let received = cluster.quorate(&["receive", "q", "--count", "2", "--body"]).ok();
+    let received = cluster
+        .quorate(&["receive", "q", "--count", "2", "--body"])
+        .ok();
     assert_eq!(received.stdout, "before\nafter\n");
 }
 
@@ -42,17 +49,31 @@ fn node_exits_when_its_directory_is_replaced() {
     let mut cluster = Cluster::start(1, &[]);
     let dir = cluster.nodes()[0].data_dir.clone();
     let aside = dir.with_extension("aside");
-    fs::rename(&dir, &aside).and_then(|()| fs::create_dir(&dir)).expect("it is replaced");
-    cluster.node(0).wait_end(s(5)).fails(5, &["was replaced", "Restore the directory"]);
-    fs::remove_dir(&dir).and_then(|()| fs::rename(&aside, &dir)).expect("it is put back");
+    fs::rename(&dir, &aside)
+        .and_then(|()| fs::create_dir(&dir))
+        .expect("it is replaced");
+    cluster
+        .node(0)
+        .wait_end(s(5))
+        .fails(5, &["was replaced", "Restore the directory"]);
+    fs::remove_dir(&dir)
+        .and_then(|()| fs::rename(&aside, &dir))
+        .expect("it is put back");
     cluster.restart(0);
     cluster.quorate(&["queue", "list"]).ok();
 }
 
 /// The first message fails for a reason. Returns what is known of it then.
 fn fail(cluster: &Cluster, reason: &str) -> String {
-    cluster.quorate(&["receive", "q", "--count", "1", "--retry", "1ms", "--reason", reason]).ok();
-    cluster.quorate(&["peek", "q", "--count", "1", "-o", "json"]).ok().stdout
+    cluster
+        .quorate(&[
+            "receive", "q", "--count", "1", "--retry", "1ms", "--reason", reason,
+        ])
+        .ok();
+    cluster
+        .quorate(&["peek", "q", "--count", "1", "-o", "json"])
+        .ok()
+        .stdout
 }
 
 /// P11: a small disk is never written full by clients: they are refused with the figures, what makes room
@@ -65,31 +86,52 @@ fn nearly_full_disk_causes_publishes_to_be_rejected_until_space_is_freed() {
     cluster.node(0).data_dir = volume.path().join("n1");
     cluster.node(0).start();
     cluster.node(0).wait_ready();
-    cluster.quorate(&["queue", "create", "q", "--compression", "none"]).ok();
+    cluster
+        .quorate(&["queue", "create", "q", "--compression", "none"])
+        .ok();
     let lines = cluster.file("lines", format!("{}\n", "b".repeat(8_000)).repeat(500));
     let mut tries = 0;
     for round in 0..3 {
         // The log drops what was purged only when room is short, so a first refusal may pass. That room is
         // filled up, too.
-        let [publish, create] =
-            until("8 MB stored, and then refusals of a publish and a new queue", s(120), || {
-                let publish = cluster.quorate(&["publish", "q", "--file", &lines, "--timeout", "20s"]);
+        let [publish, create] = until(
+            "8 MB stored, and then refusals of a publish and a new queue",
+            s(120),
+            || {
+                let publish =
+                    cluster.quorate(&["publish", "q", "--file", &lines, "--timeout", "20s"]);
                 tries += 1;
                 let create = || cluster.quorate(&["queue", "create", &format!("new-{tries}")]);
                 (publish.code != 0 && cluster.stat("q", "length") > 1000)
                     .then(create)
                     .filter(|create| create.code != 0)
                     .map(|create| [publish, create])
-            });
+            },
+        );
         for told in ["NO_SPACE", "n1 has ", " free (reserve: "] {
-            assert!(publish.stderr.contains(told), "round {round}: {}", publish.stderr);
+            assert!(
+                publish.stderr.contains(told),
+                "round {round}: {}",
+                publish.stderr
+            );
         }
-        assert!(create.stderr.contains("NO_SPACE"), "round {round}: {}", create.stderr);
-        cluster.quorate(&["queue", "create", "q", "--compression", "none"]).ok();
+        assert!(
+            create.stderr.contains("NO_SPACE"),
+            "round {round}: {}",
+            create.stderr
+        );
+        cluster
+            .quorate(&["queue", "create", "q", "--compression", "none"])
+            .ok();
         fail(&cluster, "failing goes on");
         cluster.quorate(&["queue", "purge", "q"]).ok();
-        until("room again", s(60), || (cluster.quorate(&["publish", "q", "again"]).code == 0).then_some(()));
-        assert!(fail(&cluster, "room for this").contains("room for this"), "round {round}");
+        until("room again", s(60), || {
+            (cluster.quorate(&["publish", "q", "again"]).code == 0).then_some(())
+        });
+        assert!(
+            fail(&cluster, "room for this").contains("room for this"),
+            "round {round}"
+        );
     }
 }
 
@@ -106,21 +148,35 @@ fn nodes_survive_their_disk_being_filled_by_another_process() {
         cluster.node(index).start();
     }
     (0..3).for_each(|index| cluster.node(index).wait_ready());
-    cluster.quorate(&["queue", "create", "q", "--compression", "none"]).ok();
+    cluster
+        .quorate(&["queue", "create", "q", "--compression", "none"])
+        .ok();
     cluster.quorate(&["publish", "q", "kept"]).ok();
     volume.fill();
     let lines = cluster.file("lines", format!("{}\n", "b".repeat(60_000)).repeat(800));
-    let refused =
-        cluster.command(&["publish", "q", "--file", &lines, "--timeout", "10s"]).timeout(s(60)).run();
+    let refused = cluster
+        .command(&["publish", "q", "--file", &lines, "--timeout", "10s"])
+        .timeout(s(60))
+        .run();
     assert_ne!(refused.code, 0, "there is no room");
-    assert!((0..3).all(|index| cluster.node(index).is_running()), "nobody ends");
+    assert!(
+        (0..3).all(|index| cluster.node(index).is_running()),
+        "nobody ends"
+    );
     let follower = cluster.follower();
-    assert!([0, 6].contains(&cluster.node(follower).stop()), "it is not waited for");
+    assert!(
+        [0, 6].contains(&cluster.node(follower).stop()),
+        "it is not waited for"
+    );
     volume.relieve();
     cluster.restart(follower);
-    until("room again", s(60), || (cluster.quorate(&["publish", "q", "again"]).code == 0).then_some(()));
+    until("room again", s(60), || {
+        (cluster.quorate(&["publish", "q", "again"]).code == 0).then_some(())
+    });
     cluster.converge();
-    let received = cluster.quorate(&["receive", "q", "--count", "1", "--body"]).ok();
+    let received = cluster
+        .quorate(&["receive", "q", "--count", "1", "--body"])
+        .ok();
     assert_eq!(received.stdout, "kept\n");
 }
 
@@ -131,16 +187,27 @@ fn node_works_but_warns_when_its_log_is_on_tmpfs_without_direct_io() {
     let library = Stall::build();
     let mut cluster = Cluster::prepare(1, &["--disk-reserve", "24MiB"]);
     cluster.node(0).data_dir = volume.path().join("n1");
-    cluster.node(0).set_env([library.env("n1"), vec![("NO_DIRECT".into(), "1".into())]].concat());
+    cluster
+        .node(0)
+        .set_env([library.env("n1"), vec![("NO_DIRECT".into(), "1".into())]].concat());
     cluster.node(0).start();
     cluster.node(0).wait_ready();
     let log = cluster.node(0).log_tail();
-    assert!(log.contains("the log is on tmpfs") && log.contains("direct I/O is unavailable"), "{log}");
+    assert!(
+        log.contains("the log is on tmpfs") && log.contains("direct I/O is unavailable"),
+        "{log}"
+    );
     cluster.quorate(&["queue", "create", "q"]).ok();
     cluster.quorate(&["publish", "q", "kept"]).ok();
     cluster.kill(0);
     cluster.restart(0);
-    assert_eq!(cluster.quorate(&["receive", "q", "--count", "1", "--body"]).ok().stdout, "kept\n");
+    assert_eq!(
+        cluster
+            .quorate(&["receive", "q", "--count", "1", "--body"])
+            .ok()
+            .stdout,
+        "kept\n"
+    );
 }
 
 /// P12: what a disk does not take stays with whoever sends it.
@@ -155,14 +222,31 @@ fn memory_stays_bounded_when_a_disk_hangs_under_load() {
     }
     (0..3).for_each(|index| cluster.node(index).wait_ready());
     for of_leader in [true, false] {
-        let hung = if of_leader { cluster.leader() } else { cluster.follower() };
+        let hung = if of_leader {
+            cluster.leader()
+        } else {
+            cluster.follower()
+        };
         let name = cluster.nodes()[hung].name.clone();
         // Without a rate a fast machine writes more than a small disk has.
-        let load = ["--rate", "1000", "--size", "16KiB", "--seconds", "22", "--warmup", "0s"];
+        let load = [
+            "--rate",
+            "1000",
+            "--size",
+            "16KiB",
+            "--seconds",
+            "22",
+            "--warmup",
+            "0s",
+        ];
         let load = [&["bench", "publish", "--producers", "4"], &load[..]].concat();
         let load = cluster.command(&load).timeout(s(120)).start();
         std::thread::sleep(s(4));
-        let before: Vec<u64> = cluster.nodes().iter().map(|node| anonymous(node.pid())).collect();
+        let before: Vec<u64> = cluster
+            .nodes()
+            .iter()
+            .map(|node| anonymous(node.pid()))
+            .collect();
         stall.begin(&name);
         let mut most = vec![0; 3];
         for _ in 0..60 {
@@ -178,7 +262,9 @@ fn memory_stays_bounded_when_a_disk_hangs_under_load() {
         );
         assert!(most.iter().all(|grown| *grown < 100 * MIB), "{most:?}");
         drop(load);
-        cluster.quorate(&["queue", "create", "after", "--timeout", "30s"]).ok();
+        cluster
+            .quorate(&["queue", "create", "after", "--timeout", "30s"])
+            .ok();
         cluster.converge();
     }
 }
@@ -194,7 +280,9 @@ fn node_with_a_hung_disk_can_be_stopped() {
     cluster.node(0).wait_ready();
     cluster.quorate(&["queue", "create", "q"]).ok();
     stall.begin("n1");
-    let publish = cluster.command(&["publish", "q", "m", "--timeout", "2s"]).run();
+    let publish = cluster
+        .command(&["publish", "q", "m", "--timeout", "2s"])
+        .run();
     assert_ne!(publish.code, 0, "nothing is acknowledged");
     cluster.node(0).hang_up();
     assert!(cluster.node(0).is_running(), "SIGHUP never ends it");
@@ -213,7 +301,11 @@ fn node_waiting_for_peers_can_be_stopped() {
     let mut cluster = Cluster::prepare(3, &[]);
     cluster.node(0).start();
     until("the wait", s(20), || {
-        cluster.node(0).log_tail().contains("waiting for the other --bootstrap nodes").then_some(())
+        cluster
+            .node(0)
+            .log_tail()
+            .contains("waiting for the other --bootstrap nodes")
+            .then_some(())
     });
     assert_eq!(cluster.node(0).stop(), 0);
 }
@@ -249,18 +341,28 @@ fn deleting_queues_frees_space_in_a_full_state_database() {
     assert!(cluster.node(0).is_running() && made.len() > 100);
     runtime.block_on(async {
         for some in made.chunks(64) {
-            let deleted =
-                futures::future::join_all(some.iter().map(async |name| client.queues().delete(name).await))
-                    .await;
+            let deleted = futures::future::join_all(
+                some.iter()
+                    .map(async |name| client.queues().delete(name).await),
+            )
+            .await;
             for error in deleted.into_iter().filter_map(Result::err) {
                 // A slow attempt is repeated, and then finds the queue gone.
-                let quorate_client::Error::Unknown { cause } = error else { panic!("{error}") };
-                assert_eq!(cause.reason(), Some(&quorate_client::Reason::UnknownQueue), "{cause}");
+                let quorate_client::Error::Unknown { cause } = error else {
+                    panic!("{error}")
+                };
+                assert_eq!(
+                    cause.reason(),
+                    Some(&quorate_client::Reason::UnknownQueue),
+                    "{cause}"
+                );
             }
         }
         assert!(client.queues().list().await.expect("a list").is_empty());
     });
-    until("room again", s(60), || (cluster.quorate(&["queue", "create", "again"]).code == 0).then_some(()));
+    until("room again", s(60), || {
+        (cluster.quorate(&["queue", "create", "again"]).code == 0).then_some(())
+    });
     assert_eq!(cluster.node(0).stop(), 0);
 }
 
@@ -274,10 +376,16 @@ fn error_for_an_out_of_range_storage_setting_names_the_flag() {
         ("--map-bytes-max", "100000TiB", "must be from 16MiB"),
         ("--disk-reserve", "1KiB", "must be at least 1MiB"),
         ("--log-stall-after", "0s", "must be at least 500ms"),
-        ("--disk-reserve", "1000000GiB", "every publish would be rejected"),
+        (
+            "--disk-reserve",
+            "1000000GiB",
+            "every publish would be rejected",
+        ),
         ("--log-bytes-max", "0", "must be more than 0"),
     ] {
-        cluster.node(0).set_flags([&flags[..], &[flag.to_owned(), value.to_owned()]].concat());
+        cluster
+            .node(0)
+            .set_flags([&flags[..], &[flag.to_owned(), value.to_owned()]].concat());
         let refused = cluster.node(0).start_in_vain();
         refused.fails(2, &[flag.trim_start_matches("--"), told]);
     }

@@ -45,10 +45,22 @@ const BEGINNINGS: [&str; 11] = [
 /// there.
 const BY_HAND: [(&str, &str); 5] = [
     ("bench/all.sh --runs 2", "bench/all.sh"),
-    ("curl http://127.0.0.1:7402/readyz", "tests/blackbox/leadership.rs"),
-    ("curl http://127.0.0.1:7402/metrics", "tests/blackbox/metrics.rs"),
-    ("cargo bench --manifest-path bench/micro/Cargo.toml", "bench/micro/Cargo.toml"),
-    ("QUORATE_CASES=1000000 cargo test -p quorate-machine --test model", "node/machine/tests/model/main.rs"),
+    (
+        "curl http://127.0.0.1:7402/readyz",
+        "tests/blackbox/leadership.rs",
+    ),
+    (
+        "curl http://127.0.0.1:7402/metrics",
+        "tests/blackbox/metrics.rs",
+    ),
+    (
+        "cargo bench --manifest-path bench/micro/Cargo.toml",
+        "bench/micro/Cargo.toml",
+    ),
+    (
+        "QUORATE_CASES=1000000 cargo test -p quorate-machine --test model",
+        "node/machine/tests/model/main.rs",
+    ),
 ];
 
 fn page(name: &str) -> String {
@@ -58,9 +70,17 @@ fn page(name: &str) -> String {
 /// The README and the pages.
 fn names() -> Vec<String> {
     let entries = fs::read_dir(root().join("docs")).expect("docs");
-    let files = entries.map(|entry| entry.expect("an entry").file_name().into_string().expect("a name"));
-    let mut names: Vec<String> =
-        files.filter(|name| name.ends_with(".md")).map(|name| format!("docs/{name}")).collect();
+    let files = entries.map(|entry| {
+        entry
+            .expect("an entry")
+            .file_name()
+            .into_string()
+            .expect("a name")
+    });
+    let mut names: Vec<String> = files
+        .filter(|name| name.ends_with(".md"))
+        .map(|name| format!("docs/{name}"))
+        .collect();
     names.push("README.md".into());
     names
 }
@@ -68,17 +88,29 @@ fn names() -> Vec<String> {
 #[test]
 fn every_documented_command_has_a_test() {
     let mut untried = Vec::new();
-    for name in names().iter().filter(|name| !WHOLE.contains(&name.as_str())) {
-        for block in fenced(&page(name)).into_iter().filter(|block| block.language == "sh") {
+    for name in names()
+        .iter()
+        .filter(|name| !WHOLE.contains(&name.as_str()))
+    {
+        for block in fenced(&page(name))
+            .into_iter()
+            .filter(|block| block.language == "sh")
+        {
             for line in block.lines.iter().filter(|line| !line.trim().is_empty()) {
-                let run = BEGINNINGS.iter().any(|beginning| line.starts_with(beginning));
+                let run = BEGINNINGS
+                    .iter()
+                    .any(|beginning| line.starts_with(beginning));
                 if !run && !BY_HAND.iter().any(|(command, _)| command == line) {
                     untried.push(format!("{name}: {line}"));
                 }
             }
         }
     }
-    assert!(untried.is_empty(), "no test runs these:\n{}", untried.join("\n"));
+    assert!(
+        untried.is_empty(),
+        "no test runs these:\n{}",
+        untried.join("\n")
+    );
     for (_, file) in BY_HAND {
         assert!(root().join(file).exists(), "{file}");
     }
@@ -93,11 +125,23 @@ fn runbook_commands_parse() {
     let mut count = 0;
     for path in entries.map(|entry| entry.expect("an entry").path()) {
         let text = fs::read_to_string(&path).expect("a page");
-        let lines = fenced(&text).into_iter().filter(|block| block.language == "sh").flat_map(|b| b.lines);
+        let lines = fenced(&text)
+            .into_iter()
+            .filter(|block| block.language == "sh")
+            .flat_map(|b| b.lines);
         for line in lines.filter(|line| line.starts_with("quorate ")) {
-            let args: Vec<&str> = line.split(' ').skip(1).filter(|word| *word != "--watch").collect();
+            let args: Vec<&str> = line
+                .split(' ')
+                .skip(1)
+                .filter(|word| *word != "--watch")
+                .collect();
             let run = cluster.command(&args).current_dir(cluster.dir()).run();
-            assert!([0, 1].contains(&run.code), "{}: {line}: {}", path.display(), run.stderr);
+            assert!(
+                [0, 1].contains(&run.code),
+                "{}: {line}: {}",
+                path.display(),
+                run.stderr
+            );
             count += 1;
         }
     }
@@ -107,10 +151,16 @@ fn runbook_commands_parse() {
 #[test]
 fn documented_partition_commands_create_a_queue_and_add_partitions() {
     let cluster = Cluster::start(1, &[]);
-    let blocks = fenced(&page("docs/partitions.md")).into_iter().filter(|block| block.language == "sh");
+    let blocks = fenced(&page("docs/partitions.md"))
+        .into_iter()
+        .filter(|block| block.language == "sh");
     for line in blocks.flat_map(|block| block.lines) {
         let args: Vec<&str> = line.split(' ').skip(1).chain(["--timeout", "2m"]).collect();
-        cluster.command(&args).timeout(crate::harness::s(130)).run().ok();
+        cluster
+            .command(&args)
+            .timeout(crate::harness::s(130))
+            .run()
+            .ok();
     }
     let shown = cluster.json(&["queue", "show", "orders"]);
     assert_eq!(shown["partitions"], 18, "{shown}");
@@ -120,8 +170,14 @@ fn documented_partition_commands_create_a_queue_and_add_partitions() {
 fn grouped(number: u64) -> String {
     let digits = number.to_string();
     let thousands = digits.as_bytes().rchunks(3).rev();
-    let groups: Vec<&str> = thousands.map(|group| std::str::from_utf8(group).expect("digits")).collect();
-    if digits.len() > 4 { groups.join(",") } else { digits }
+    let groups: Vec<&str> = thousands
+        .map(|group| std::str::from_utf8(group).expect("digits"))
+        .collect();
+    if digits.len() > 4 {
+        groups.join(",")
+    } else {
+        digits
+    }
 }
 
 /// What the page says of messages and names.
@@ -137,7 +193,11 @@ fn limits_of_messages() -> Vec<String> {
             n(quorate_proto::codec::REQUEST_PARTS_MAX)
         ),
         format!("Message body | {} MiB", mib(l::BODY_BYTES_MAX)),
-        format!("Batch | {} messages, {} encoded bytes", n(l::PUBLISH_MESSAGES_MAX), n(l::PUBLISH_BYTES_MAX)),
+        format!(
+            "Batch | {} messages, {} encoded bytes",
+            n(l::PUBLISH_MESSAGES_MAX),
+            n(l::PUBLISH_BYTES_MAX)
+        ),
         format!(
             "Message fields | id {}, key {}, subject {}, content type {} bytes",
             l::MESSAGE_ID_BYTES_MAX,
@@ -175,8 +235,14 @@ fn limits_of_messages() -> Vec<String> {
             l::LABELS_MAX,
             kib(l::LABEL_BYTES_MAX)
         ),
-        format!("Subscription or namespace name | {} characters of a-z", l::NAME_BYTES_MAX),
-        format!("Producer session name, consumer label | {} bytes", l::PRODUCER_NAME_BYTES_MAX),
+        format!(
+            "Subscription or namespace name | {} characters of a-z",
+            l::NAME_BYTES_MAX
+        ),
+        format!(
+            "Producer session name, consumer label | {} bytes",
+            l::PRODUCER_NAME_BYTES_MAX
+        ),
     ]
 }
 
@@ -193,7 +259,10 @@ fn limits_of_commands() -> Vec<String> {
             grouped(l::SETTLE_REQUEST_MESSAGES_MAX),
             l::REASON_BYTES_MAX
         ),
-        format!("Retry delay | {} days", l::BACKOFF_MS_MAX / (24 * 60 * 60 * 1000)),
+        format!(
+            "Retry delay | {} days",
+            l::BACKOFF_MS_MAX / (24 * 60 * 60 * 1000)
+        ),
         format!(
             "Transaction | {parts} requirements covering at most {leases} leases, {} ranges totalling {leases} messages, {parts} cancels, {parts} parked messages, {parts} batches totalling {} messages and {} bytes, {parts} puts; {} subscriptions across its target queues",
             n(l::SETTLE_RANGES_MAX),
@@ -203,7 +272,11 @@ fn limits_of_commands() -> Vec<String> {
             leases = l::SETTLE_MESSAGES_MAX,
             parts = l::TRANSACTION_PARTS_MAX
         ),
-        format!("KV entry | key {} bytes, value {} KiB", l::KV_KEY_BYTES_MAX, kib(l::KV_VALUE_BYTES_MAX)),
+        format!(
+            "KV entry | key {} bytes, value {} KiB",
+            l::KV_KEY_BYTES_MAX,
+            kib(l::KV_VALUE_BYTES_MAX)
+        ),
         format!(
             "Per namespace | {} queues, {} producer sessions; by [default](features.md#namespaces) {} keys, {} GiB of KV and {} idempotency keys",
             grouped(l::QUEUES_MAX),
@@ -231,10 +304,20 @@ fn limits_of_commands() -> Vec<String> {
 #[test]
 fn documented_protocol_limits_match_the_code() {
     use quorate_machine::limits as l;
-    let rows: Vec<String> = limits_of_messages().into_iter().chain(limits_of_commands()).collect();
-    assert_eq!(l::PRODUCER_NAME_BYTES_MAX, l::CONSUMER_LABEL_BYTES_MAX, "one row says both");
+    let rows: Vec<String> = limits_of_messages()
+        .into_iter()
+        .chain(limits_of_commands())
+        .collect();
+    assert_eq!(
+        l::PRODUCER_NAME_BYTES_MAX,
+        l::CONSUMER_LABEL_BYTES_MAX,
+        "one row says both"
+    );
     let page = page("docs/protocol.md");
-    let wrong: Vec<&String> = rows.iter().filter(|row| !page.contains(&format!("\n| {row}"))).collect();
+    let wrong: Vec<&String> = rows
+        .iter()
+        .filter(|row| !page.contains(&format!("\n| {row}")))
+        .collect();
     assert!(wrong.is_empty(), "not on the page: {wrong:#?}");
 }
 
@@ -247,27 +330,50 @@ fn cli_docs_match_the_binary() {
     let home = cluster.dir().join("home");
     fs::create_dir_all(&home).expect("a home");
     let bin = bin(cluster.dir());
-    let path = format!("{}:{}", bin.display(), std::env::var("PATH").unwrap_or_default());
+    let path = format!(
+        "{}:{}",
+        bin.display(),
+        std::env::var("PATH").unwrap_or_default()
+    );
     let all = blocks(&text);
     assert_eq!(all.len(), 1, "one block of commands");
     // Who has no `man` cannot show a page, but get it.
     let has_man = Command::of("sh", "", &["-c", "command -v man"]).run().code == 0;
-    let commands = if has_man { all[0].commands.clone() } else { all[0].commands.replace("| man -l -", "") };
+    let commands = if has_man {
+        all[0].commands.clone()
+    } else {
+        all[0].commands.replace("| man -l -", "")
+    };
     let run = Command::of("sh", &cluster.endpoints(), &["-e", "-c", &commands]);
-    run.env("HOME", &home).env("PATH", Path::new(&path)).run().ok();
+    run.env("HOME", &home)
+        .env("PATH", Path::new(&path))
+        .run()
+        .ok();
     let completions = home.join(".local/share/bash-completion/completions/quorate");
-    assert!(fs::read_to_string(completions).expect("a script").contains("_quorate"));
-    assert!(home.join(".local/share/man/man1/quorate-queue-create.1").exists());
+    assert!(
+        fs::read_to_string(completions)
+            .expect("a script")
+            .contains("_quorate")
+    );
+    assert!(
+        home.join(".local/share/man/man1/quorate-queue-create.1")
+            .exists()
+    );
 
     let block = |language: &str| {
-        let found = fenced(&text).into_iter().find(|block| block.language == language);
+        let found = fenced(&text)
+            .into_iter()
+            .find(|block| block.language == language);
         found.expect("the block").lines.join("\n")
     };
     let told = cluster.quorate(&["stat", "ordres"]);
     assert_eq!((told.code, told.stderr.trim_end()), (1, &*block("text")));
     let told = cluster.quorate(&["stat", "ordres", "-o", "json"]);
     let object = |text: &str| serde_json::from_str::<Value>(text).expect("an object");
-    assert_eq!((told.code, object(&told.stderr)), (1, object(&block("json"))));
+    assert_eq!(
+        (told.code, object(&told.stderr)),
+        (1, object(&block("json")))
+    );
 }
 
 /// The hosts are this one, with ports that are free, and each node has its own directory.
@@ -275,9 +381,18 @@ fn cli_docs_match_the_binary() {
 fn documented_membership_commands_work() {
     let scratch = tempfile::tempdir().expect("a temporary directory");
     let bin = bin(scratch.path());
-    let path = format!("{}:{}", bin.display(), std::env::var("PATH").unwrap_or_default());
-    let commands: Vec<String> = blocks(&page("docs/members.md")).into_iter().map(|b| b.commands).collect();
-    let [first, joins, recovers, leads, leaves] = &commands[..] else { panic!("five blocks: {commands:?}") };
+    let path = format!(
+        "{}:{}",
+        bin.display(),
+        std::env::var("PATH").unwrap_or_default()
+    );
+    let commands: Vec<String> = blocks(&page("docs/members.md"))
+        .into_iter()
+        .map(|b| b.commands)
+        .collect();
+    let [first, joins, recovers, leads, leaves] = &commands[..] else {
+        panic!("five blocks: {commands:?}")
+    };
     let base = ports::free_row(40);
     let endpoint = format!("http://127.0.0.1:{}", base + 10);
     let here = |line: &str, node: u16| {
@@ -292,11 +407,22 @@ fn documented_membership_commands_work() {
     };
     let start = |line: String| -> Running {
         let command = Command::of("sh", "", &["-e", "-c", &line]).current_dir(scratch.path());
-        command.env("PATH", Path::new(&path)).timeout(s(120)).start()
+        command
+            .env("PATH", Path::new(&path))
+            .timeout(s(120))
+            .start()
     };
     let roles = || {
-        let status = Command::new(&endpoint, &["cluster", "status", "-o", "json", "--timeout", "5s"]).run();
-        let mut roles = if status.code == 0 { status.lines() } else { Vec::new() };
+        let status = Command::new(
+            &endpoint,
+            &["cluster", "status", "-o", "json", "--timeout", "5s"],
+        )
+        .run();
+        let mut roles = if status.code == 0 {
+            status.lines()
+        } else {
+            Vec::new()
+        };
         roles.retain(|line| line["role"] == "leader" || line["role"] == "follower");
         roles.len()
     };
@@ -306,10 +432,15 @@ fn documented_membership_commands_work() {
         own.replace("-addr host1", &format!("-addr host{node}"))
     });
     let lines: Vec<String> = std::iter::once(first.clone()).chain(others).collect();
-    let mut nodes: Vec<Running> = (1..).zip(lines).map(|(node, line)| start(here(&line, node))).collect();
+    let mut nodes: Vec<Running> = (1..)
+        .zip(lines)
+        .map(|(node, line)| start(here(&line, node)))
+        .collect();
     until("three members", s(60), || (roles() == 3).then_some(()));
     let _fourth = start(here(joins, 4));
-    until("the fourth to have its vote", s(60), || (roles() == 4).then_some(()));
+    until("the fourth to have its vote", s(60), || {
+        (roles() == 4).then_some(())
+    });
     let run = |lines: &str| {
         for line in lines.lines() {
             let args: Vec<&str> = line.split(' ').skip(1).collect();
@@ -317,9 +448,14 @@ fn documented_membership_commands_work() {
         }
     };
     run(leads);
-    let left = Command::of("sh", &endpoint, &["-e", "-c", leaves]).env("PATH", Path::new(&path)).run().ok();
+    let left = Command::of("sh", &endpoint, &["-e", "-c", leaves])
+        .env("PATH", Path::new(&path))
+        .run()
+        .ok();
     assert!(left.stdout.contains("n4"), "{}", left.stdout);
-    until("the fourth to be gone", s(30), || (roles() == 3).then_some(()));
+    until("the fourth to be gone", s(30), || {
+        (roles() == 3).then_some(())
+    });
     // The second is left.
     let _second = nodes.remove(1);
     nodes.into_iter().for_each(|node| {
@@ -327,5 +463,7 @@ fn documented_membership_commands_work() {
         node.wait();
     });
     run(recovers);
-    until("the second to go on alone", s(30), || (roles() == 1).then_some(()));
+    until("the second to go on alone", s(30), || {
+        (roles() == 1).then_some(())
+    });
 }

@@ -28,8 +28,15 @@ pub fn all() -> Vec<Example> {
     paths.sort();
     assert!(paths.len() >= 9, "the examples are found: {paths:?}");
     let read = |path: PathBuf| {
-        let name = path.file_stem().expect("a file has a name").to_string_lossy().into_owned();
-        Example { name, source: fs::read_to_string(path).expect("a source file") }
+        let name = path
+            .file_stem()
+            .expect("a file has a name")
+            .to_string_lossy()
+            .into_owned();
+        Example {
+            name,
+            source: fs::read_to_string(path).expect("a source file"),
+        }
     };
     paths.into_iter().map(read).collect()
 }
@@ -41,15 +48,30 @@ pub fn built(name: &str) -> PathBuf {
             OUTBOX => "--package quorate-client --features postgres-example",
             _ => "--workspace --exclude xtask",
         };
-        let profile = if cfg!(debug_assertions) { "test" } else { "release" };
+        let profile = if cfg!(debug_assertions) {
+            "test"
+        } else {
+            "release"
+        };
         let mut cargo = std::process::Command::new(env!("CARGO"));
-        cargo.args(["build", "--locked", "--profile", profile, "--example", name]).args(packages.split(' '));
+        cargo
+            .args(["build", "--locked", "--profile", profile, "--example", name])
+            .args(packages.split(' '));
         // Cargo sets these for the test. Build scripts that watch them would run again.
         let own = ["CARGO_PKG_", "CARGO_MANIFEST_", "OUT_DIR"];
-        for (key, _) in std::env::vars().filter(|(key, _)| own.iter().any(|own| key.starts_with(own))) {
+        for (key, _) in
+            std::env::vars().filter(|(key, _)| own.iter().any(|own| key.starts_with(own)))
+        {
             cargo.env_remove(key);
         }
-        assert!(cargo.current_dir(root()).status().expect("cargo runs").success(), "building {name} failed");
+        assert!(
+            cargo
+                .current_dir(root())
+                .status()
+                .expect("cargo runs")
+                .success(),
+            "building {name} failed"
+        );
         current(name).expect("cargo has built it")
     })
 }
@@ -57,26 +79,41 @@ pub fn built(name: &str) -> PathBuf {
 /// The same, unless it is missing or older than its sources.
 fn current(name: &str) -> Option<PathBuf> {
     let tests = std::env::current_exe().expect("a test has a path");
-    let examples =
-        tests.parent().and_then(Path::parent).expect("the directory of the build").join("examples");
+    let examples = tests
+        .parent()
+        .and_then(Path::parent)
+        .expect("the directory of the build")
+        .join("examples");
     let program = examples.join(name);
     let made_of = examples.join(format!("{name}.d"));
     let changed = |path: &Path| fs::metadata(path).and_then(|found| found.modified());
     let built = changed(&program).unwrap_or(SystemTime::UNIX_EPOCH);
     // As cargo wrote it down: the program, a colon, and the sources of all members that are in it.
-    let sources = fs::read_to_string(made_of).unwrap_or_default().replace("\\ ", "\0");
-    let sources: Vec<PathBuf> =
-        sources.split_whitespace().skip(1).map(|path| path.replace('\0', " ").into()).collect();
+    let sources = fs::read_to_string(made_of)
+        .unwrap_or_default()
+        .replace("\\ ", "\0");
+    let sources: Vec<PathBuf> = sources
+        .split_whitespace()
+        .skip(1)
+        .map(|path| path.replace('\0', " ").into())
+        .collect();
     let own = format!("{name}.rs");
     let fresh = |source: &PathBuf| changed(source).is_ok_and(|changed| changed <= built);
-    (sources.iter().any(|source| source.ends_with(&own)) && sources.iter().all(fresh)).then_some(program)
+    (sources.iter().any(|source| source.ends_with(&own)) && sources.iter().all(fresh))
+        .then_some(program)
 }
 
 impl Example {
     /// The comment that it begins with.
     fn head(&self) -> String {
-        let lines = self.source.lines().map_while(|line| line.strip_prefix("//!"));
-        lines.map(|line| line.strip_prefix(' ').unwrap_or(line)).collect::<Vec<_>>().join("\n")
+        let lines = self
+            .source
+            .lines()
+            .map_while(|line| line.strip_prefix("//!"));
+        lines
+            .map(|line| line.strip_prefix(' ').unwrap_or(line))
+            .collect::<Vec<_>>()
+            .join("\n")
     }
 
     /// What it has to print, after the line that says how to run it.
@@ -85,7 +122,9 @@ impl Example {
         let head = self.head();
         let (_, after) = head.split_once(&call)?;
         let (_, after) = after.split_once("It prints:\n\n")?;
-        let block = after.starts_with("```text\n").then(|| fenced(after).swap_remove(0))?;
+        let block = after
+            .starts_with("```text\n")
+            .then(|| fenced(after).swap_remove(0))?;
         (!block.lines.is_empty()).then_some(block.lines)
     }
 }
@@ -109,9 +148,16 @@ fn the_readme_names_every_example() {
     let missing: Vec<String> = all()
         .into_iter()
         .map(|example| example.name)
-        .filter(|name| !readme.lines().any(|line| line.starts_with(&format!("| `{name}` | "))))
+        .filter(|name| {
+            !readme
+                .lines()
+                .any(|line| line.starts_with(&format!("| `{name}` | ")))
+        })
         .collect();
-    assert!(missing.is_empty(), "README.md: give each of {missing:?} a line in the table of examples");
+    assert!(
+        missing.is_empty(),
+        "README.md: give each of {missing:?} a line in the table of examples"
+    );
 }
 
 /// The example that needs a database.
@@ -122,7 +168,13 @@ fn run_twice(examples: &[Example], args: &[&str]) {
     let dev = Dev::start(3, &["--ephemeral"], scratch.path());
     for time in ["first", "second"] {
         for example in examples {
-            let ran = Command::of(&built(&example.name).to_string_lossy(), &dev.endpoints, args).run().ok();
+            let ran = Command::of(
+                &built(&example.name).to_string_lossy(),
+                &dev.endpoints,
+                args,
+            )
+            .run()
+            .ok();
             let printed: Vec<&str> = ran.stdout.lines().collect();
             let told = example.prints().expect("a block of what it prints");
             assert_eq!(printed, told, "{}, the {time} time", example.name);
@@ -133,14 +185,23 @@ fn run_twice(examples: &[Example], args: &[&str]) {
 
 #[test]
 fn examples_print_their_documented_output_on_every_run() {
-    run_twice(&all().into_iter().filter(|example| example.name != OUTBOX).collect::<Vec<_>>(), &[]);
+    run_twice(
+        &all()
+            .into_iter()
+            .filter(|example| example.name != OUTBOX)
+            .collect::<Vec<_>>(),
+        &[],
+    );
 }
 
 #[test]
 #[ignore = "full tier: needs PostgreSQL"]
 fn outbox_example_prints_its_documented_output_on_every_run() {
     let database = Postgres::start();
-    let outbox = all().into_iter().find(|example| example.name == OUTBOX).expect("the example");
+    let outbox = all()
+        .into_iter()
+        .find(|example| example.name == OUTBOX)
+        .expect("the example");
     run_twice(&[outbox], &[&database.address()]);
     database.stop();
 }
@@ -156,14 +217,25 @@ fn fencing_token_rejects_a_late_database_write() {
     let mut before = 0;
     for time in 1..=2 {
         let args = [&*file.to_string_lossy()];
-        Command::of(&program.to_string_lossy(), &dev.endpoints, &args).run().ok();
+        Command::of(&program.to_string_lossy(), &dev.endpoints, &args)
+            .run()
+            .ok();
         let database = Connection::open(&file).expect("the database of the example");
-        let row = database.query_row("SELECT balance, token FROM account WHERE id = 'anna'", [], |row| {
-            Ok((row.get::<_, i64>(0)?, row.get::<_, i64>(1)?))
-        });
+        let row = database.query_row(
+            "SELECT balance, token FROM account WHERE id = 'anna'",
+            [],
+            |row| Ok((row.get::<_, i64>(0)?, row.get::<_, i64>(1)?)),
+        );
         let (balance, token) = row.expect("the row of the account");
-        assert_eq!(balance, 100 + 20 * time, "each amount is in it once, though two workers wrote it");
-        assert!(token > before + 1, "the second lease wrote it: token {token} after {before}");
+        assert_eq!(
+            balance,
+            100 + 20 * time,
+            "each amount is in it once, though two workers wrote it"
+        );
+        assert!(
+            token > before + 1,
+            "the second lease wrote it: token {token} after {before}"
+        );
         before = token;
     }
 }

@@ -17,22 +17,38 @@ fn queue_name_with_special_characters_is_escaped_wherever_it_is_embedded() {
     let cluster = Cluster::start(1, &[]);
     // Its name is a part of the wide one.
     cluster.quorate(&["queue", "create", "it's a/b"]).ok();
-    cluster.quorate(&["queue", "create", WIDE, "--forward", "parked=it's a/b"]).ok();
+    cluster
+        .quorate(&["queue", "create", WIDE, "--forward", "parked=it's a/b"])
+        .ok();
     let api = Curl::new(&cluster.nodes()[0].http_addr);
-    let path = WIDE.bytes().fold("POST /v1/queues/".to_owned(), |path, byte| format!("{path}%{byte:02X}"));
+    let path = WIDE
+        .bytes()
+        .fold("POST /v1/queues/".to_owned(), |path, byte| {
+            format!("{path}%{byte:02X}")
+        });
     let lease = || {
         api.ok(&format!("{path}/messages"), "x");
         api.ok(&format!("{path}/receive"), "")["messages"][0]["lease"].take()
     };
-    cluster.quorate(&["transact", "--ack", lease().as_str().expect("a lease")]).ok();
-    api.ok(&format!("{path}/settle"), json!([{ "lease": lease(), "outcome": "park" }]).to_string());
+    cluster
+        .quorate(&["transact", "--ack", lease().as_str().expect("a lease")])
+        .ok();
+    api.ok(
+        &format!("{path}/settle"),
+        json!([{ "lease": lease(), "outcome": "park" }]).to_string(),
+    );
     assert_eq!(cluster.stat("it's a/b", "length"), 1);
 
     let advice = cluster.quorate(&["explain", WIDE]).ok().stdout;
-    assert!(advice.contains(r#"list 'it'\''s a/b,c:"é"\ $x'`"#), "{advice}");
+    assert!(
+        advice.contains(r#"list 'it'\''s a/b,c:"é"\ $x'`"#),
+        "{advice}"
+    );
     until("an escaped label", s(30), || {
         let metrics = api.call("GET /metrics", "").body;
-        metrics.contains(r#"queue="it's a/b,c:\"é\"\\ $x""#).then_some(())
+        metrics
+            .contains(r#"queue="it's a/b,c:\"é\"\\ $x""#)
+            .then_some(())
     });
 }
 
@@ -48,18 +64,32 @@ fn the_command_line_sets_up_a_dead_letter_exchange() {
     ] {
         cluster.quorate(&line.split(' ').collect::<Vec<_>>()).ok();
     }
-    assert_eq!(cluster.json(&["receive", "dead", "--count", "1", "--wait", "30s"])["body"], "late");
-    assert_eq!(cluster.json(&["queue", "show", "jobs"])["options"]["labels"], json!({ "team": "shop" }));
-    assert_eq!(cluster.json(&["queue", "show", "dead"])["options"]["bindings"][0]["key"], "jobs.#");
-    cluster.quorate(&["queue", "create", "jobs", "--auto-delete"]).fails(1, &["different options"]);
-    cluster.quorate(&["exchange", "unbind", "graveyard", "dead"]).fails(1, &["no such binding"]);
+    assert_eq!(
+        cluster.json(&["receive", "dead", "--count", "1", "--wait", "30s"])["body"],
+        "late"
+    );
+    assert_eq!(
+        cluster.json(&["queue", "show", "jobs"])["options"]["labels"],
+        json!({ "team": "shop" })
+    );
+    assert_eq!(
+        cluster.json(&["queue", "show", "dead"])["options"]["bindings"][0]["key"],
+        "jobs.#"
+    );
+    cluster
+        .quorate(&["queue", "create", "jobs", "--auto-delete"])
+        .fails(1, &["different options"]);
+    cluster
+        .quorate(&["exchange", "unbind", "graveyard", "dead"])
+        .fails(1, &["no such binding"]);
     assert!(cluster.quorate(&["export"]).ok().stdout.contains("jobs.#"));
 }
 
 #[test]
 fn dead_letter_is_kept_across_a_crash_until_its_exchange_is_created() {
     let mut cluster = Cluster::start(1, &[]);
-    let run = |cluster: &Cluster, line: &str| cluster.quorate(&line.split(' ').collect::<Vec<_>>()).ok();
+    let run =
+        |cluster: &Cluster, line: &str| cluster.quorate(&line.split(' ').collect::<Vec<_>>()).ok();
     for line in [
         "queue create jobs --dead-letter-exchange late",
         "publish jobs kept",
@@ -69,7 +99,10 @@ fn dead_letter_is_kept_across_a_crash_until_its_exchange_is_created() {
     }
     for line in ["stat jobs", "explain jobs", "queue show jobs"] {
         let warning = run(&cluster, line).stderr;
-        assert!(warning.contains(r#"pending copies for the exchange "late": 1"#), "{line}: {warning}");
+        assert!(
+            warning.contains(r#"pending copies for the exchange "late": 1"#),
+            "{line}: {warning}"
+        );
     }
     until("the metric", s(30), || {
         let metrics = cluster.nodes()[0].get("/metrics").1;
@@ -80,10 +113,17 @@ fn dead_letter_is_kept_across_a_crash_until_its_exchange_is_created() {
     });
     cluster.kill(0);
     cluster.start_all();
-    for line in ["exchange create late --type fanout", "queue create dead", "exchange bind late dead"] {
+    for line in [
+        "exchange create late --type fanout",
+        "queue create dead",
+        "exchange bind late dead",
+    ] {
         run(&cluster, line);
     }
-    assert_eq!(run(&cluster, "receive dead --count 1 --wait 30s --body").stdout, "kept\n");
+    assert_eq!(
+        run(&cluster, "receive dead --count 1 --wait 30s --body").stdout,
+        "kept\n"
+    );
     assert_eq!(run(&cluster, "stat jobs").stderr, "");
 }
 
@@ -102,11 +142,17 @@ fn routing_cannot_bypass_permissions() {
     let cluster = Cluster::start(1, &[]);
     runtime().block_on(async {
         let mut client = cluster.client(s(30));
-        let own = Grant::queue("own*", [Permission::Publish, Permission::Consume, Permission::Manage]);
+        let own = Grant::queue(
+            "own*",
+            [Permission::Publish, Permission::Consume, Permission::Manage],
+        );
         for (name, grant) in [("ada", Grant::admin()), ("ben", own)] {
             let token = client.users().new_token(name);
-            let user =
-                NewUser { token: Some(("t".into(), token.clone())), grants: vec![grant], password: None };
+            let user = NewUser {
+                token: Some(("t".into(), token.clone())),
+                grants: vec![grant],
+                password: None,
+            };
             client.users().create(name, user).await.expect("a user");
             client = Client::builder()
                 .endpoints([cluster.endpoints()])
@@ -117,11 +163,18 @@ fn routing_cannot_bypass_permissions() {
         let topology = client.topology();
         let declare = async |exchange: &str, key: &str| {
             let mut options = QueueOptions::default();
-            options.dead_letter =
-                Some(DeadLetter { exchange: exchange.into(), routing_key: Some(key.into()) });
-            topology.declare_queue("own", NewQueue::default(), options).await
+            options.dead_letter = Some(DeadLetter {
+                exchange: exchange.into(),
+                routing_key: Some(key.into()),
+            });
+            topology
+                .declare_queue("own", NewQueue::default(), options)
+                .await
         };
-        for (name, expected) in [("own", Ok(())), ("foreign", Err(Some(Reason::PermissionDenied)))] {
+        for (name, expected) in [
+            ("own", Ok(())),
+            ("foreign", Err(Some(Reason::PermissionDenied))),
+        ] {
             let mut exchange = Exchange::new("own", ExchangeKind::Fanout);
             exchange.alternate = Some(name.into());
             let results = [

@@ -11,19 +11,36 @@ fn publishes_succeed_when_the_leader_is_killed_or_frozen() {
     cluster.quorate(&["queue", "create", "q"]).ok();
     let client = cluster.client(s(30));
     runtime().block_on(async {
-        let producer = client.raw_queue("q").producer().open().await.expect("a session");
-        producer.publish(Bytes::from("before")).await.expect("a receipt");
+        let producer = client
+            .raw_queue("q")
+            .producer()
+            .open()
+            .await
+            .expect("a session");
+        producer
+            .publish(Bytes::from("before"))
+            .await
+            .expect("a receipt");
         let dead = cluster.leader();
         cluster.kill(dead);
-        producer.publish(Bytes::from("after a death")).await.expect("a receipt");
+        producer
+            .publish(Bytes::from("after a death"))
+            .await
+            .expect("a receipt");
         let noticed = |node: &Node| node.log_tail().contains("the leader process (id");
-        assert!(cluster.nodes().iter().any(noticed), "a follower notices the refused connection");
+        assert!(
+            cluster.nodes().iter().any(noticed),
+            "a follower notices the refused connection"
+        );
         cluster.restart(dead);
         cluster.converge();
 
         let silent = cluster.leader();
         cluster.node(silent).freeze();
-        producer.publish(Bytes::from("after a silence")).await.expect("a receipt");
+        producer
+            .publish(Bytes::from("after a silence"))
+            .await
+            .expect("a receipt");
         cluster.node(silent).thaw();
         producer.close().await.expect("an orderly end");
     });
@@ -44,7 +61,11 @@ fn a_deposed_leader_serves_no_stale_stats() {
         cluster.node(deposed).thaw();
         // It has been told of nothing yet, and believes that it leads.
         let stat = ["stat", "q", "-o", "json", "--endpoint", &own];
-        assert_eq!(cluster.quorate(&stat).ok().json()["length"], round, "round {round}");
+        assert_eq!(
+            cluster.quorate(&stat).ok().json()["length"],
+            round,
+            "round {round}"
+        );
         cluster.converge();
     }
 }
@@ -53,22 +74,55 @@ fn a_deposed_leader_serves_no_stale_stats() {
 #[test]
 fn message_leases_survive_failover() {
     let mut cluster = Cluster::start(3, &[]);
-    cluster.quorate(&["queue", "create", "q", "--order", "total"]).ok();
-    cluster.command(&["publish", "q", "--file", "-"]).stdin(b"a\nb\nc\n").run().ok();
+    cluster
+        .quorate(&["queue", "create", "q", "--order", "total"])
+        .ok();
+    cluster
+        .command(&["publish", "q", "--file", "-"])
+        .stdin(b"a\nb\nc\n")
+        .run()
+        .ok();
     let client = cluster.client(s(30));
     runtime().block_on(async {
-        let mut consumer = client.raw_queue("q").consumer().credit(2).attach().await.expect("a consumer");
-        let first = consumer.next().await.expect("a delivery").expect("a delivery");
-        let second = consumer.next().await.expect("a delivery").expect("a delivery");
+        let mut consumer = client
+            .raw_queue("q")
+            .consumer()
+            .credit(2)
+            .attach()
+            .await
+            .expect("a consumer");
+        let first = consumer
+            .next()
+            .await
+            .expect("a delivery")
+            .expect("a delivery");
+        let second = consumer
+            .next()
+            .await
+            .expect("a delivery")
+            .expect("a delivery");
         let leader = cluster.leader();
         cluster.kill(leader);
         first.ack().await.expect("the lease is the holder's still");
-        let leased = cluster.quorate(&["peek", "q", "--state", "leased", "-o", "json"]).ok().lines();
+        let leased = cluster
+            .quorate(&["peek", "q", "--state", "leased", "-o", "json"])
+            .ok()
+            .lines();
         assert_eq!(leased[0]["position"], 2);
-        assert_eq!(leased[0]["token"], second.token, "the same lease, not another one");
+        assert_eq!(
+            leased[0]["token"], second.token,
+            "the same lease, not another one"
+        );
         second.ack().await.expect("and this one, too");
-        let third = consumer.next().await.expect("a delivery").expect("a delivery");
-        assert_eq!((third.position, &third.value[..], third.attempt), (3, &b"c"[..], 1));
+        let third = consumer
+            .next()
+            .await
+            .expect("a delivery")
+            .expect("a delivery");
+        assert_eq!(
+            (third.position, &third.value[..], third.attempt),
+            (3, &b"c"[..], 1)
+        );
         assert!(third.token > 2, "tokens only grow");
         third.ack().await.expect("an acknowledgement");
         consumer.detach().await.expect("an orderly end");
@@ -80,18 +134,33 @@ fn message_leases_survive_failover() {
 #[test]
 fn consumer_acks_survive_killing_all_nodes() {
     let mut cluster = Cluster::start(3, &[]);
-    cluster.quorate(&["queue", "create", "q", "--order", "total"]).ok();
-    let text: String = (1..=2_000).map(|number| format!("message {number}\n")).collect();
-    cluster.command(&["publish", "q", "--file", "-"]).stdin(text.as_bytes()).run().ok();
+    cluster
+        .quorate(&["queue", "create", "q", "--order", "total"])
+        .ok();
+    let text: String = (1..=2_000)
+        .map(|number| format!("message {number}\n"))
+        .collect();
+    cluster
+        .command(&["publish", "q", "--file", "-"])
+        .stdin(text.as_bytes())
+        .run()
+        .ok();
     let mut received = String::new();
     for _ in 0..4 {
-        received += &cluster.quorate(&["receive", "q", "--count", "500", "--body"]).ok().stdout;
+        received += &cluster
+            .quorate(&["receive", "q", "--count", "500", "--body"])
+            .ok()
+            .stdout;
         cluster.kill_all();
         (0..3).for_each(|index| cluster.node(index).start());
         (0..3).for_each(|index| cluster.node(index).wait_ready());
         cluster.converge();
     }
-    assert!(received == text, "what was done stays done, and nothing else was: {} bytes", received.len());
+    assert!(
+        received == text,
+        "what was done stays done, and nothing else was: {} bytes",
+        received.len()
+    );
     assert_eq!(cluster.stat("q", "length"), 0);
 }
 
@@ -102,7 +171,13 @@ fn producer_sees_no_error_during_failovers() {
     cluster.quorate(&["queue", "create", "q"]).ok();
     let client = cluster.client(s(30));
     runtime().block_on(async {
-        let producer = client.raw_queue("q").producer().window(64).open().await.expect("a session");
+        let producer = client
+            .raw_queue("q")
+            .producer()
+            .window(64)
+            .open()
+            .await
+            .expect("a session");
         let mut position = 0;
         for round in 0..3 {
             let mut pending = Vec::new();
@@ -114,7 +189,10 @@ fn producer_sees_no_error_during_failovers() {
             cluster.kill(leader);
             for receipt in pending {
                 position += 1;
-                assert_eq!(receipt.await.expect("a receipt in the end").position, position);
+                assert_eq!(
+                    receipt.await.expect("a receipt in the end").position,
+                    position
+                );
             }
             cluster.restart(leader);
         }

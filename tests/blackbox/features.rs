@@ -12,23 +12,37 @@ const PAGE: &str = "docs/features.md";
 fn feature_examples_print_their_documented_output() {
     let page = fs::read_to_string(root().join(PAGE)).expect(PAGE);
     let blocks = blocks(&page);
-    assert!(blocks.len() >= 10 && blocks.iter().all(|block| !block.prints.is_empty()), "blocks that print");
+    assert!(
+        blocks.len() >= 10 && blocks.iter().all(|block| !block.prints.is_empty()),
+        "blocks that print"
+    );
     let cluster = Cluster::start(3, &[]);
     let bin = bin(cluster.dir());
-    let wrong: Vec<String> =
-        blocks.iter().filter_map(|block| block.run(PAGE, &cluster.endpoints(), &bin)).collect();
+    let wrong: Vec<String> = blocks
+        .iter()
+        .filter_map(|block| block.run(PAGE, &cluster.endpoints(), &bin))
+        .collect();
     assert!(wrong.is_empty(), "{}", wrong.join("\n\n"));
 }
 
 #[test]
 fn feature_table_references_existing_tests() {
     let page = fs::read_to_string(root().join("docs/internals/invariants.md")).expect("the page");
-    let (_, table) = page.split_once("| Feature | Test |\n|---|---|\n").expect("the table");
-    let rows: Vec<&str> = table.lines().take_while(|line| line.starts_with('|')).collect();
+    let (_, table) = page
+        .split_once("| Feature | Test |\n|---|---|\n")
+        .expect("the table");
+    let rows: Vec<&str> = table
+        .lines()
+        .take_while(|line| line.starts_with('|'))
+        .collect();
     assert!(rows.len() >= 50, "{} rows", rows.len());
     let is_run = |row: &str| {
-        let quoted: Vec<String> =
-            row.split('`').skip(1).step_by(2).map(|one| one.replace("\\|", "|")).collect();
+        let quoted: Vec<String> = row
+            .split('`')
+            .skip(1)
+            .step_by(2)
+            .map(|one| one.replace("\\|", "|"))
+            .collect();
         match &quoted[..] {
             [file, name] => {
                 let source = fs::read_to_string(root().join(file)).unwrap_or_default();

@@ -27,7 +27,10 @@ impl Connector for DeafOnce {
 }
 
 fn deaf_once(cluster: &Cluster) -> ClientBuilder {
-    Client::builder().endpoints([cluster.endpoints()]).timeout(s(30)).connector(DeafOnce(false.into()))
+    Client::builder()
+        .endpoints([cluster.endpoints()])
+        .timeout(s(30))
+        .connector(DeafOnce(false.into()))
 }
 
 #[test]
@@ -41,11 +44,26 @@ fn creating_the_first_administrator_succeeds_even_if_the_response_is_lost() {
             grants: vec![Grant::admin()],
             password: None,
         };
-        users.create("ada", admin(first.clone())).await.expect("created");
+        users
+            .create("ada", admin(first.clone()))
+            .await
+            .expect("created");
 
-        let as_ada = || deaf_once(&cluster).token(first.as_str()).build().expect("a client").users();
-        as_ada().add_token("ada", "second", &second, None).await.expect("added");
-        as_ada().create("ada", admin(third)).await.expect_err("this token was never registered");
+        let as_ada = || {
+            deaf_once(&cluster)
+                .token(first.as_str())
+                .build()
+                .expect("a client")
+                .users()
+        };
+        as_ada()
+            .add_token("ada", "second", &second, None)
+            .await
+            .expect("added");
+        as_ada()
+            .create("ada", admin(third))
+            .await
+            .expect_err("this token was never registered");
     });
 }
 
@@ -53,9 +71,17 @@ fn creating_the_first_administrator_succeeds_even_if_the_response_is_lost() {
 fn a_token_can_come_from_a_pipe() {
     let cluster = Cluster::start(1, &[]);
     let file = cluster.path("token");
-    cluster.quorate(&["user", "create", "ada", "--admin", "--token", "t", "--to", &file]).ok();
-    let script =
-        ["-c", "cat \"$1\" | \"$0\" whoami --token-file /dev/stdin", env!("CARGO_BIN_EXE_quorate"), &file];
+    cluster
+        .quorate(&[
+            "user", "create", "ada", "--admin", "--token", "t", "--to", &file,
+        ])
+        .ok();
+    let script = [
+        "-c",
+        "cat \"$1\" | \"$0\" whoami --token-file /dev/stdin",
+        env!("CARGO_BIN_EXE_quorate"),
+        &file,
+    ];
     let asked = Command::of("sh", &cluster.endpoints(), &script).run().ok();
     assert!(asked.stdout.contains("ada"), "{}", asked.stdout);
 }

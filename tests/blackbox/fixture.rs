@@ -6,8 +6,8 @@ use std::path::Path;
 
 use bytes::Bytes;
 use quorate_client::{
-    Client, Consumer, Cron, Delivery, DeliveryOrder, Filter, Grant, Message, NewQueue, NewUser, OnExhausted,
-    Permission, QueueSettings, Quotas, Raw, Resource, Start, SubscriptionSettings,
+    Client, Consumer, Cron, Delivery, DeliveryOrder, Filter, Grant, Message, NewQueue, NewUser,
+    OnExhausted, Permission, QueueSettings, Quotas, Raw, Resource, Start, SubscriptionSettings,
 };
 
 use crate::harness::s;
@@ -15,15 +15,28 @@ use crate::harness::s;
 /// Takes away whatever queues, schedules and keys there are.
 pub async fn clear(client: &Client) {
     for queue in client.queues().list().await.expect("the queues") {
-        client.queues().delete(&queue.name).await.expect("a queue goes");
+        client
+            .queues()
+            .delete(&queue.name)
+            .await
+            .expect("a queue goes");
     }
     for schedule in client.schedules().list().await.expect("the schedules") {
-        client.schedules().delete(&schedule.name).await.expect("a schedule goes");
+        client
+            .schedules()
+            .delete(&schedule.name)
+            .await
+            .expect("a schedule goes");
     }
     let (entries, more) = client.kv().list("", "").await.expect("the keys");
     assert!(!more, "a scene has few keys");
     for entry in entries {
-        client.transaction().delete(&entry.key).commit().await.expect("a key goes");
+        client
+            .transaction()
+            .delete(&entry.key)
+            .commit()
+            .await
+            .expect("a key goes");
     }
 }
 
@@ -38,7 +51,11 @@ pub async fn namespaces(client: &Client, examples: &str) {
             client.namespaces().delete(name).await.expect("it is empty");
         }
         if examples.contains(name) && !examples.contains(&format!("namespace create {name}")) {
-            client.namespaces().create(name, Quotas::default()).await.expect("the name is free");
+            client
+                .namespaces()
+                .create(name, Quotas::default())
+                .await
+                .expect("the name is free");
         }
     }
 }
@@ -58,13 +75,30 @@ pub async fn set(client: &Client) {
         backoff: Some((s(1), s(60))),
         ..SubscriptionSettings::default()
     };
-    let settings = QueueSettings { routes: vec!["orders.>".into()], ..QueueSettings::default() };
-    let new = NewQueue { settings, default_subscription };
-    client.queues().create("orders", new).await.expect("the queue");
+    let settings = QueueSettings {
+        routes: vec!["orders.>".into()],
+        ..QueueSettings::default()
+    };
+    let new = NewQueue {
+        settings,
+        default_subscription,
+    };
+    client
+        .queues()
+        .create("orders", new)
+        .await
+        .expect("the queue");
     for name in ["payments", "shipping", "dead"] {
-        client.queues().create(name, QueueSettings::default()).await.expect("a queue");
+        client
+            .queues()
+            .create(name, QueueSettings::default())
+            .await
+            .expect("a queue");
     }
-    let filter = Filter { headers: vec![("tier".into(), Bytes::from("gold"))], ..Filter::default() };
+    let filter = Filter {
+        headers: vec![("tier".into(), Bytes::from("gold"))],
+        ..Filter::default()
+    };
     let billing = SubscriptionSettings {
         filter: Some(filter),
         max_lag: Some(1_000_000),
@@ -72,24 +106,39 @@ pub async fn set(client: &Client) {
         ..SubscriptionSettings::default()
     };
     let subs = client.subscriptions("orders");
-    subs.create("billing", &billing, Start::Earliest).await.expect("a subscription");
-    subs.create("audit", &SubscriptionSettings::default(), Start::Earliest).await.expect("a subscription");
+    subs.create("billing", &billing, Start::Earliest)
+        .await
+        .expect("a subscription");
+    subs.create("audit", &SubscriptionSettings::default(), Start::Earliest)
+        .await
+        .expect("a subscription");
     publish(client).await;
     park_first(client, "").await;
     park_first(client, "billing").await;
     for (key, value) in [("order/1", "received"), ("order/2", "paid")] {
-        client.transaction().put(key, value).commit().await.expect("a key is written");
+        client
+            .transaction()
+            .put(key, value)
+            .commit()
+            .await
+            .expect("a key is written");
     }
     let orders = client.raw_queue("orders");
     let report = Bytes::from("report");
-    client.schedules().put("nightly", &Cron::new("0 2 1 1 *"), &orders, report).await.expect("a schedule");
+    client
+        .schedules()
+        .put("nightly", &Cron::new("0 2 1 1 *"), &orders, report)
+        .await
+        .expect("a schedule");
 }
 
 /// The people of the examples, but for whom and what these make themselves: an administrator `ada` and a user
 /// `shop`, with files of their tokens, and one with a password.
 pub async fn people(endpoints: &str, dir: &Path, examples: &str) {
     let client = |token: &str| {
-        let builder = Client::builder().endpoints(endpoints.split(',')).timeout(s(30));
+        let builder = Client::builder()
+            .endpoints(endpoints.split(','))
+            .timeout(s(30));
         builder.token(token).build().expect("a client")
     };
     let write = |name: &str, text: &str| {
@@ -104,26 +153,57 @@ pub async fn people(endpoints: &str, dir: &Path, examples: &str) {
     let token = users.new_token("ada");
     let first = Some(("laptop".to_owned(), token.clone()));
     let password = Some("correct horse".to_owned());
-    let admin = NewUser { token: first, grants: vec![Grant::admin()], password };
+    let admin = NewUser {
+        token: first,
+        grants: vec![Grant::admin()],
+        password,
+    };
     users.create("ada", admin).await.expect("the first");
     write("ada.token", token.as_str());
     if examples.contains("user create shop") {
         return;
     }
     let users = client(token.as_str()).users();
-    let keys = Grant { resource: Resource::Key, ..Grant::queue("order/*", [Permission::Peek]) };
-    let grants = vec![Grant::queue("orders", [Permission::Publish, Permission::Consume]), keys];
-    users.create("shop", NewUser { grants, ..NewUser::default() }).await.expect("another");
+    let keys = Grant {
+        resource: Resource::Key,
+        ..Grant::queue("order/*", [Permission::Peek])
+    };
+    let grants = vec![
+        Grant::queue("orders", [Permission::Publish, Permission::Consume]),
+        keys,
+    ];
+    users
+        .create(
+            "shop",
+            NewUser {
+                grants,
+                ..NewUser::default()
+            },
+        )
+        .await
+        .expect("another");
     if !examples.contains("token create") {
         let token = users.new_token("shop");
-        users.add_token("shop", "server-7", &token, None).await.expect("it is added");
+        users
+            .add_token("shop", "server-7", &token, None)
+            .await
+            .expect("it is added");
         write("shop.token", token.as_str());
     }
 }
 
 async fn publish(client: &Client) {
-    let producer = client.raw_queue("orders").producer().session("scene").open().await.expect("a producer");
-    for (number, key) in ["anna", "anna", "bert", "", "", "", "", ""].into_iter().enumerate() {
+    let producer = client
+        .raw_queue("orders")
+        .producer()
+        .session("scene")
+        .open()
+        .await
+        .expect("a producer");
+    for (number, key) in ["anna", "anna", "bert", "", "", "", "", ""]
+        .into_iter()
+        .enumerate()
+    {
         let body = format!("order {}", number + 1);
         let mut message = Message::new(Bytes::from(body))
             .key(key.as_bytes().to_vec())
@@ -134,7 +214,12 @@ async fn publish(client: &Client) {
             message = message.delay(s(3600));
         }
         // One after the other: in a new cluster the positions are those of the numbers.
-        producer.send(message).await.expect("room in the window").await.expect("a receipt");
+        producer
+            .send(message)
+            .await
+            .expect("room in the window")
+            .await
+            .expect("a receipt");
     }
     // The session stays: `producers` has something to show.
     drop(producer);
@@ -158,6 +243,10 @@ pub async fn hold(client: &Client) -> (Consumer<Bytes, Raw>, Delivery<Bytes>) {
 }
 
 async fn attach(client: &Client, subscription: &str) -> Consumer<Bytes, Raw> {
-    let consumer = client.raw_queue("orders").consumer().subscription(subscription).credit(1);
+    let consumer = client
+        .raw_queue("orders")
+        .consumer()
+        .subscription(subscription)
+        .credit(1);
     consumer.attach().await.expect("a consumer")
 }

@@ -28,10 +28,20 @@ impl Foreign {
     fn start(endpoint: &str) -> Self {
         let program = root().join("tests/foreign/scenario.py");
         let protos = root().join("proto/proto");
-        let [python, program, protos] =
-            [python(), program, protos].map(|path| path.to_str().expect("a path in UTF-8").to_owned());
-        let args = ["-E", "-B", &program, "--endpoint", endpoint, "--protos", &protos];
-        Self { running: Command::of(&python, "", &args).timeout(s(90)).start() }
+        let [python, program, protos] = [python(), program, protos]
+            .map(|path| path.to_str().expect("a path in UTF-8").to_owned());
+        let args = [
+            "-E",
+            "-B",
+            &program,
+            "--endpoint",
+            endpoint,
+            "--protos",
+            &protos,
+        ];
+        Self {
+            running: Command::of(&python, "", &args).timeout(s(90)).start(),
+        }
     }
 
     /// What it says of a step; waits for it.
@@ -41,7 +51,9 @@ impl Foreign {
             let ended = !self.running.is_running();
             let said = self.running.said();
             let whole = said.rsplit_once('\n').map_or("", |(lines, _)| lines);
-            let steps = whole.lines().map(|line| serde_json::from_str(line).expect("a line of JSON"));
+            let steps = whole
+                .lines()
+                .map(|line| serde_json::from_str(line).expect("a line of JSON"));
             let found = steps.into_iter().find(|told: &Value| told["step"] == step);
             found.map(Some).or_else(|| ended.then_some(None))
         });
@@ -58,7 +70,11 @@ fn stored(cluster: &Cluster, queue: &str) -> BTreeMap<u64, String> {
         while let Some(message) = reader.next().await {
             let message = message.expect("a queue that can be read");
             let body = String::from_utf8(message.body.to_vec()).expect("texts were published");
-            assert_eq!(all.insert(message.position, body), None, "a position is read once");
+            assert_eq!(
+                all.insert(message.position, body),
+                None,
+                "a position is read once"
+            );
         }
         all
     })
@@ -69,7 +85,10 @@ fn receipts(told: &Value) -> BTreeMap<u64, (u64, bool)> {
     let receipts = told.as_object().expect("receipts").iter();
     let one = |(seq, receipt): (&String, &Value)| {
         let position = receipt[0].as_u64().expect("a position");
-        (seq.parse().expect("a number"), (position, receipt[1].as_bool().expect("a flag")))
+        (
+            seq.parse().expect("a number"),
+            (position, receipt[1].as_bool().expect("a flag")),
+        )
     };
     receipts.map(one).collect()
 }
@@ -94,25 +113,59 @@ fn run_while(happens: impl FnOnce(&mut Cluster, usize)) {
     let mut foreign = Foreign::start(&cluster.nodes()[follower].client_addr);
 
     let found = foreign.step("found");
-    assert_eq!(found["leader"], cluster.nodes()[follower].client_addr, "the follower forwards its calls");
-    let members: BTreeSet<&str> = cluster.nodes().iter().map(|node| &node.client_addr[..]).collect();
-    assert_eq!(found["members"], json!(members), "it learns the other members");
-    assert_eq!(found["created"], json!([true, true, true, true, true, false]));
+    assert_eq!(
+        found["leader"],
+        cluster.nodes()[follower].client_addr,
+        "the follower forwards its calls"
+    );
+    let members: BTreeSet<&str> = cluster
+        .nodes()
+        .iter()
+        .map(|node| &node.client_addr[..])
+        .collect();
+    assert_eq!(
+        found["members"],
+        json!(members),
+        "it learns the other members"
+    );
+    assert_eq!(
+        found["created"],
+        json!([true, true, true, true, true, false])
+    );
 
     let once = foreign.step("once");
-    assert_eq!(receipts(&once["first"]), [(1, (1, false)), (2, (2, false))].into());
+    assert_eq!(
+        receipts(&once["first"]),
+        [(1, (1, false)), (2, (2, false))].into()
+    );
     let fresh = (3..=5).map(|seq| (seq, (seq, false)));
     let repeated = [(1, (1, true)), (2, (2, true))];
-    assert_eq!(receipts(&once["receipts"]), repeated.into_iter().chain(fresh).collect());
+    assert_eq!(
+        receipts(&once["receipts"]),
+        repeated.into_iter().chain(fresh).collect()
+    );
     assert_eq!(once["refused"], "UNKNOWN_QUEUE");
     let resumed = foreign.step("resumed");
     assert_eq!(resumed["last_seq"], 5, "what was refused used up no number");
-    assert_eq!(receipts(&resumed["receipts"]), [(6, (6, false))].into(), "another holder goes on behind it");
+    assert_eq!(
+        receipts(&resumed["receipts"]),
+        [(6, (6, false))].into(),
+        "another holder goes on behind it"
+    );
     assert_eq!(foreign.step("fenced")["reason"], "PRODUCER_FENCED");
     let known = foreign.step("outlived")["known"].as_u64();
-    assert!((1..60).contains(&known.expect("a number")), "it was killed in the middle: {known:?}");
+    assert!(
+        (1..60).contains(&known.expect("a number")),
+        "it was killed in the middle: {known:?}"
+    );
     let bodies: Vec<String> = stored(&cluster, "kept").into_values().collect();
-    assert_eq!(bodies, (1..=60).map(|number| number.to_string()).collect::<Vec<_>>(), "each once");
+    assert_eq!(
+        bodies,
+        (1..=60)
+            .map(|number| number.to_string())
+            .collect::<Vec<_>>(),
+        "each once"
+    );
     check_verbs(&foreign.step("verbs"), &cluster);
     check_transact(&foreign.step("transact"), &cluster);
 
@@ -139,15 +192,29 @@ fn check_verbs(told: &Value, cluster: &Cluster) {
         "e 1 ack unknown",
         "f 1 ack unknown",
     ];
-    assert_eq!(told["seen"], json!(seen), "what was given back comes first, and nothing before it");
+    assert_eq!(
+        told["seen"],
+        json!(seen),
+        "what was given back comes first, and nothing before it"
+    );
     assert_eq!(told["tokens_grow"], true);
     assert_eq!(told["stale"], "STALE_LEASE");
     assert_eq!(told["headers"], json!([["traceparent", "00-1-2-01"]]));
-    assert_eq!((cluster.stat("verbs", "length"), cluster.stat("verbs", "parked")), (1, 1));
+    assert_eq!(
+        (
+            cluster.stat("verbs", "length"),
+            cluster.stat("verbs", "parked")
+        ),
+        (1, 1)
+    );
     let client = cluster.client(s(30));
     let page = runtime().block_on(async { client.queues().peek("verbs", &Peek::default()).await });
     let page = page.expect("a look into the queue");
-    let reasons: Vec<&str> = page.messages[0].failures.iter().map(|failure| &failure.reason[..]).collect();
+    let reasons: Vec<&str> = page.messages[0]
+        .failures
+        .iter()
+        .map(|failure| &failure.reason[..])
+        .collect();
     assert_eq!((page.messages[0].position, reasons), (2, vec!["poison"]));
 }
 
@@ -155,31 +222,70 @@ fn check_transact(told: &Value, cluster: &Cluster) {
     assert_eq!(told["duplicate"], json!([false, true]), "{told}");
     assert_eq!(told["same"], true, "a repeat has the first answer");
     let version = told["version"].to_string();
-    assert_eq!(told["refused"], json!(["PRECONDITION_FAILED", "require", "0", version]));
+    assert_eq!(
+        told["refused"],
+        json!(["PRECONDITION_FAILED", "require", "0", version])
+    );
     let bodies: Vec<String> = stored(cluster, "work").into_values().collect();
-    assert_eq!(bodies, ["order", "ship"], "once, though it was sent twice and refused once");
-    assert_eq!(cluster.stat("work", "length"), 1, "the first is acknowledged");
+    assert_eq!(
+        bodies,
+        ["order", "ship"],
+        "once, though it was sent twice and refused once"
+    );
+    assert_eq!(
+        cluster.stat("work", "length"),
+        1,
+        "the first is acknowledged"
+    );
 }
 
 /// Nothing is lost, nothing is twice, and each position has what was sent, though a leader died.
 fn check_stream(done: &Value, cluster: &Cluster) {
     let sent = done["sent"].as_u64().expect("a figure");
-    assert!(done["resent"].as_u64() > Some(0), "something was under way when the leader died");
-    assert!(done["attached_again"].as_u64() > Some(0), "the consumer lost its leader");
+    assert!(
+        done["resent"].as_u64() > Some(0),
+        "something was under way when the leader died"
+    );
+    assert!(
+        done["attached_again"].as_u64() > Some(0),
+        "the consumer lost its leader"
+    );
     let receipts = receipts(&done["receipts"]);
-    assert!(receipts.keys().copied().eq(1..=sent), "each message has a receipt");
+    assert!(
+        receipts.keys().copied().eq(1..=sent),
+        "each message has a receipt"
+    );
     let stored = stored(cluster, "stream");
-    let expected = receipts.iter().map(|(seq, (position, _))| (*position, format!("message {seq}")));
-    assert_eq!(stored, expected.collect(), "positions hold what was sent, and there is nothing else");
+    let expected = receipts
+        .iter()
+        .map(|(seq, (position, _))| (*position, format!("message {seq}")));
+    assert_eq!(
+        stored,
+        expected.collect(),
+        "positions hold what was sent, and there is nothing else"
+    );
     let bodies = stored.values().cloned();
-    assert!(bodies.eq((1..=sent).map(|seq| format!("message {seq}"))), "in the order in which it was sent");
+    assert!(
+        bodies.eq((1..=sent).map(|seq| format!("message {seq}"))),
+        "in the order in which it was sent"
+    );
 
     let handed = done["handed"].as_array().expect("what was handed out");
-    let once = stored.iter().map(|(position, body)| (json!(position), json!(1), json!(body)));
-    let handed_out = handed.iter().map(|one| (one[0].clone(), one[1].clone(), one[2].clone()));
-    assert!(handed_out.eq(once), "each is handed out once, in order, as its first attempt: {handed:?}");
+    let once = stored
+        .iter()
+        .map(|(position, body)| (json!(position), json!(1), json!(body)));
+    let handed_out = handed
+        .iter()
+        .map(|one| (one[0].clone(), one[1].clone(), one[2].clone()));
+    assert!(
+        handed_out.eq(once),
+        "each is handed out once, in order, as its first attempt: {handed:?}"
+    );
     let settled = |one: &Value| one[3] == "done" || one[3] == "unknown";
-    assert!(handed.iter().all(settled), "the session kept its leases: {handed:?}");
+    assert!(
+        handed.iter().all(settled),
+        "the session kept its leases: {handed:?}"
+    );
     assert_eq!(
         cluster.stat("stream", "length"),
         0,
@@ -190,12 +296,23 @@ fn check_stream(done: &Value, cluster: &Cluster) {
 /// Transactions that were repeated for want of an answer happened once.
 fn check_steps(done: &Value, cluster: &Cluster) {
     let steps = done["steps"].as_u64().expect("a figure");
-    assert!(done["reopened"].as_u64() > Some(0), "an answer was lost with the leader");
+    assert!(
+        done["reopened"].as_u64() > Some(0),
+        "an answer was lost with the leader"
+    );
     let bodies: Vec<String> = stored(cluster, "steps").into_values().collect();
-    assert_eq!(bodies, (1..=steps).map(|number| number.to_string()).collect::<Vec<_>>());
+    assert_eq!(
+        bodies,
+        (1..=steps)
+            .map(|number| number.to_string())
+            .collect::<Vec<_>>()
+    );
     let client = cluster.client(s(30));
     let state = runtime().block_on(async { client.kv().get("steps").await });
-    assert_eq!(state.expect("a leader").expect("it is there").value, steps.to_string());
+    assert_eq!(
+        state.expect("a leader").expect("it is there").value,
+        steps.to_string()
+    );
 }
 
 /// What the client follows.
@@ -208,19 +325,30 @@ fn texts(dir: &str, end: &str) -> Vec<String> {
     let files = fs::read_dir(root().join(dir)).expect("a directory");
     let paths = files.map(|entry| entry.expect("an entry").path());
     let paths = paths.filter(|path| path.to_string_lossy().ends_with(end));
-    paths.map(|path| fs::read_to_string(path).expect("a source file")).collect()
+    paths
+        .map(|path| fs::read_to_string(path).expect("a source file"))
+        .collect()
 }
 
 #[test]
 fn protocol_docs_list_every_client_error_reason() {
     let page = page();
-    let list = fs::read_to_string(root().join("client/src/reason.rs")).expect("the client's reasons");
-    let (_, list) = list.split_once("\nreasons! {").expect("the list of reasons");
+    let list =
+        fs::read_to_string(root().join("client/src/reason.rs")).expect("the client's reasons");
+    let (_, list) = list
+        .split_once("\nreasons! {")
+        .expect("the list of reasons");
     let (list, _) = list.split_once("\n}\n").expect("the end of the list");
     let reasons: Vec<&str> = list.split('"').skip(1).step_by(2).collect();
-    let missing: Vec<&&str> =
-        reasons.iter().filter(|reason| !page.contains(&format!("\n| `{reason}` | "))).collect();
-    assert!(reasons.len() >= 30 && missing.is_empty(), "{missing:?} of {} are missing", reasons.len());
+    let missing: Vec<&&str> = reasons
+        .iter()
+        .filter(|reason| !page.contains(&format!("\n| `{reason}` | ")))
+        .collect();
+    assert!(
+        reasons.len() >= 30 && missing.is_empty(),
+        "{missing:?} of {} are missing",
+        reasons.len()
+    );
 }
 
 #[test]
@@ -243,5 +371,8 @@ fn protocol_docs_list_every_rpc() {
             }
         }
     }
-    assert!(calls >= 25 && missing.is_empty(), "{missing:?} of {calls} are missing");
+    assert!(
+        calls >= 25 && missing.is_empty(),
+        "{missing:?} of {calls} are missing"
+    );
 }

@@ -23,7 +23,9 @@ use crate::harness::{Cluster, Node, runtime, s, until};
 
 fn metric(node: &Node, series: &str) -> u64 {
     let page = node.get("/metrics").1;
-    let value = page.lines().find_map(|line| line.strip_prefix(series)?.trim().parse::<f64>().ok());
+    let value = page
+        .lines()
+        .find_map(|line| line.strip_prefix(series)?.trim().parse::<f64>().ok());
     value.expect("the metric") as u64
 }
 
@@ -36,7 +38,9 @@ fn endpoint(node: &Node) -> String {
 }
 
 fn reason(status: &Status) -> String {
-    status.get_details_error_info().map_or_else(|| status.to_string(), |info| info.reason)
+    status
+        .get_details_error_info()
+        .map_or_else(|| status.to_string(), |info| info.reason)
 }
 
 /// Reaches one port, like a tunnel, until it is opened.
@@ -52,20 +56,43 @@ impl Connector for Tunnel {
 }
 
 pub fn only(node: &Node, is_open: &Arc<AtomicBool>) -> ClientBuilder {
-    let port = node.client_addr.rsplit(':').next().and_then(|port| port.parse().ok()).expect("a port");
-    Client::builder().endpoints([endpoint(node)]).timeout(s(30)).connector(Tunnel(port, is_open.clone()))
+    let port = node
+        .client_addr
+        .rsplit(':')
+        .next()
+        .and_then(|port| port.parse().ok())
+        .expect("a port");
+    Client::builder()
+        .endpoints([endpoint(node)])
+        .timeout(s(30))
+        .connector(Tunnel(port, is_open.clone()))
 }
 
 /// A consumer of `q` without the client crate, after its first delivery.
 async fn consumer(node: &Node) -> Streaming<v1::ReceiveResponse> {
-    let attach =
-        v1::Attach { queue: "q".into(), session: vec![7; 16].into(), credit: 1, ..Default::default() };
-    let attach = tokio_stream::once(v1::ReceiveRequest { request: Some(Request::Attach(attach)) });
-    let mut client = ConsumerClient::connect(endpoint(node)).await.expect("a connection");
-    let mut events =
-        client.receive(attach.chain(tokio_stream::pending())).await.expect("attached").into_inner();
+    let attach = v1::Attach {
+        queue: "q".into(),
+        session: vec![7; 16].into(),
+        credit: 1,
+        ..Default::default()
+    };
+    let attach = tokio_stream::once(v1::ReceiveRequest {
+        request: Some(Request::Attach(attach)),
+    });
+    let mut client = ConsumerClient::connect(endpoint(node))
+        .await
+        .expect("a connection");
+    let mut events = client
+        .receive(attach.chain(tokio_stream::pending()))
+        .await
+        .expect("attached")
+        .into_inner();
     loop {
-        let event = events.message().await.expect("an event").and_then(|event| event.response);
+        let event = events
+            .message()
+            .await
+            .expect("an event")
+            .and_then(|event| event.response);
         if matches!(event.expect("the stream goes on"), Response::Deliveries(_)) {
             return events;
         }
@@ -80,14 +107,24 @@ fn a_follower_forwards_unless_the_client_asks_for_a_redirect() {
     let follower = &cluster.nodes()[cluster.follower()];
     assert_eq!(forwarded(follower), 0, "the Rust client goes to the leader");
     runtime().block_on(async {
-        let kv = KvClient::connect(endpoint(follower)).await.expect("a connection");
+        let kv = KvClient::connect(endpoint(follower))
+            .await
+            .expect("a connection");
         let get = async |headers: &[(&'static str, &str)]| {
-            let mut request =
-                tonic::Request::new(v1::GetKvRequest { keys: vec!["k".into()], ..Default::default() });
+            let mut request = tonic::Request::new(v1::GetKvRequest {
+                keys: vec!["k".into()],
+                ..Default::default()
+            });
             for (name, value) in headers {
-                request.metadata_mut().insert(*name, value.parse().expect("ASCII"));
+                request
+                    .metadata_mut()
+                    .insert(*name, value.parse().expect("ASCII"));
             }
-            let answer = kv.clone().get(request).await.map_err(|status| reason(&status))?;
+            let answer = kv
+                .clone()
+                .get(request)
+                .await
+                .map_err(|status| reason(&status))?;
             Ok::<_, String>(answer.into_inner().entries.remove(0).value)
         };
         let found = Ok(Bytes::from("v"));
@@ -95,11 +132,22 @@ fn a_follower_forwards_unless_the_client_asks_for_a_redirect() {
         let redirect = (REDIRECT_HEADER, "true");
         assert_eq!(get(&[]).await, found);
         assert_eq!(get(&[redirect]).await, redirected);
-        assert_eq!(get(&[redirect, (UNREACHABLE_HEADER, &leader.client_addr)]).await, found);
-        assert_eq!(get(&[redirect, (UNREACHABLE_HEADER, "former:7400")]).await, redirected);
+        assert_eq!(
+            get(&[redirect, (UNREACHABLE_HEADER, &leader.client_addr)]).await,
+            found
+        );
+        assert_eq!(
+            get(&[redirect, (UNREACHABLE_HEADER, "former:7400")]).await,
+            redirected
+        );
 
-        let mut admin = ClusterClient::connect(endpoint(follower)).await.expect("a connection");
-        let diagnosis = admin.diagnose(v1::DiagnoseRequest {}).await.expect("its own answer");
+        let mut admin = ClusterClient::connect(endpoint(follower))
+            .await
+            .expect("a connection");
+        let diagnosis = admin
+            .diagnose(v1::DiagnoseRequest {})
+            .await
+            .expect("its own answer");
         assert_eq!(diagnosis.into_inner().name, follower.name);
     });
     assert_eq!(forwarded(follower), 2);
@@ -116,7 +164,9 @@ fn a_forwarded_stream_ends_with_a_reason_when_the_leader_dies_or_hangs() {
         runtime().block_on(async {
             let mut events = consumer(follower).await;
             end(leader);
-            let ended = tokio::time::timeout(s(30), events.message()).await.expect("it ends");
+            let ended = tokio::time::timeout(s(30), events.message())
+                .await
+                .expect("it ends");
             assert_eq!(reason(&ended.expect_err("an error")), "UNKNOWN");
         });
     }
@@ -129,7 +179,8 @@ fn leader_notices_when_a_forwarded_client_disconnects() {
     cluster.quorate(&["publish", "q", "hello"]).ok();
     let leader = &cluster.nodes()[cluster.leader()];
     let follower = &cluster.nodes()[cluster.follower()];
-    let has = |count| (metric(leader, r#"quorate_connections{port="clients"}"#) == count).then_some(());
+    let has =
+        |count| (metric(leader, r#"quorate_connections{port="clients"}"#) == count).then_some(());
     let runtime = runtime();
     let events = runtime.block_on(consumer(follower));
     until("one connection", s(30), || has(1));
@@ -144,10 +195,15 @@ fn client_sends_requests_through_a_follower_until_it_can_reach_the_leader_direct
     let follower = cluster.follower();
     let is_open = Arc::default();
     let runtime = runtime();
-    let client =
-        runtime.block_on(async { only(&cluster.nodes()[follower], &is_open).build() }).expect("a client");
+    let client = runtime
+        .block_on(async { only(&cluster.nodes()[follower], &is_open).build() })
+        .expect("a client");
     runtime.block_on(async {
-        client.queues().create("q", QueueSettings::default()).await.expect("created");
+        client
+            .queues()
+            .create("q", QueueSettings::default())
+            .await
+            .expect("created");
         let queue = client.raw_queue("q");
         let producer = queue.producer().open().await;
         let consumer = queue.consumer().attach().await;
@@ -163,21 +219,30 @@ fn client_sends_requests_through_a_follower_until_it_can_reach_the_leader_direct
             let pending = producer.send(body.clone()).await.expect("sent");
             pending.await.expect("stored");
             let delivery = consumer.next().await.expect("a message").expect("readable");
-            assert_eq!((delivery.position, &delivery.value), (u64::from(number) + 1, &body));
+            assert_eq!(
+                (delivery.position, &delivery.value),
+                (u64::from(number) + 1, &body)
+            );
             delivery.ack().await.expect("settled");
         }
     });
     cluster.restart(leader);
     cluster.converge();
-    cluster.quorate(&["cluster", "transfer-leader", &cluster.nodes()[leader].name]).ok();
+    cluster
+        .quorate(&["cluster", "transfer-leader", &cluster.nodes()[leader].name])
+        .ok();
     let is_forwarded = || {
         let before = forwarded(&cluster.nodes()[follower]);
-        runtime.block_on(client.queues().stat("q", "default")).expect("an answer");
+        runtime
+            .block_on(client.queues().stat("q", "default"))
+            .expect("an answer");
         forwarded(&cluster.nodes()[follower]) > before
     };
     assert!(is_forwarded());
     is_open.store(true, Ordering::Relaxed);
-    until("the client goes straight to the leader", s(30), || (!is_forwarded()).then_some(()));
+    until("the client goes straight to the leader", s(30), || {
+        (!is_forwarded()).then_some(())
+    });
 }
 
 #[test]
@@ -189,14 +254,40 @@ fn per_user_connection_limit_counts_connections_through_all_followers() {
         let users = cluster.client(s(30)).users();
         let token = users.new_token("ada");
         let first = Some(("t".into(), token.clone()));
-        let admin = NewUser { token: first, grants: vec![Grant::admin()], ..NewUser::default() };
+        let admin = NewUser {
+            token: first,
+            grants: vec![Grant::admin()],
+            ..NewUser::default()
+        };
         users.create("ada", admin).await.expect("the first user");
-        let [one, other] = followers
-            .map(|node| only(node, &Arc::default()).token(token.as_str()).build().expect("a client"));
-        one.queues().create("q", QueueSettings::default()).await.expect("created");
-        let _first = one.raw_queue("q").consumer().attach().await.expect("the first connection");
-        let _again = one.raw_queue("q").consumer().attach().await.expect("the same connection");
-        let second = other.with_timeout(s(3)).raw_queue("q").consumer().attach().await;
+        let [one, other] = followers.map(|node| {
+            only(node, &Arc::default())
+                .token(token.as_str())
+                .build()
+                .expect("a client")
+        });
+        one.queues()
+            .create("q", QueueSettings::default())
+            .await
+            .expect("created");
+        let _first = one
+            .raw_queue("q")
+            .consumer()
+            .attach()
+            .await
+            .expect("the first connection");
+        let _again = one
+            .raw_queue("q")
+            .consumer()
+            .attach()
+            .await
+            .expect("the same connection");
+        let second = other
+            .with_timeout(s(3))
+            .raw_queue("q")
+            .consumer()
+            .attach()
+            .await;
         let told = second.err().expect("one connection too many").to_string();
         assert!(told.contains("connection limit"), "{told}");
     });

@@ -10,8 +10,12 @@ use crate::harness::root;
 
 const PAGE: &str = "docs/guide.md";
 /// Pages that are read beside the guide, on the same cluster.
-const OTHERS: [&str; 4] =
-    ["docs/from-rabbitmq.md", "docs/from-kafka.md", "docs/from-sqs.md", "docs/recipes.md"];
+const OTHERS: [&str; 4] = [
+    "docs/from-rabbitmq.md",
+    "docs/from-kafka.md",
+    "docs/from-sqs.md",
+    "docs/recipes.md",
+];
 /// What runs in the first terminal.
 const SERVER: &str = "cargo build\ntarget/debug/quorate dev";
 /// How the guide calls an example.
@@ -28,7 +32,11 @@ fn page() -> String {
 #[test]
 fn the_guide_runs_as_written() {
     let mut blocks = blocks(&page());
-    assert_eq!(blocks.remove(0).commands, SERVER, "the first commands start the cluster");
+    assert_eq!(
+        blocks.remove(0).commands,
+        SERVER,
+        "the first commands start the cluster"
+    );
     assert!(blocks.len() >= 8, "{} blocks of commands", blocks.len());
     run(vec![(PAGE, blocks)]);
 }
@@ -38,7 +46,11 @@ fn the_guide_runs_as_written() {
 fn recipes_and_migration_guides_run_as_written() {
     let pages = OTHERS.map(|name| (name, blocks(&read(name))));
     for (name, blocks) in &pages {
-        assert!(blocks.len() >= 3, "{name}: {} blocks of commands", blocks.len());
+        assert!(
+            blocks.len() >= 3,
+            "{name}: {} blocks of commands",
+            blocks.len()
+        );
     }
     run(pages.into());
 }
@@ -47,24 +59,41 @@ fn recipes_and_migration_guides_run_as_written() {
 /// the examples are those that are built.
 fn run(mut pages: Vec<(&str, Vec<Block>)>) {
     for block in pages.iter_mut().flat_map(|(_, blocks)| blocks) {
-        for call in block.commands.clone().lines().filter(|line| line.starts_with(CALL)) {
+        for call in block
+            .commands
+            .clone()
+            .lines()
+            .filter(|line| line.starts_with(CALL))
+        {
             let program = built(call.trim_start_matches(CALL));
-            block.commands = block.commands.replace(call, &format!("'{}'", program.display()));
+            block.commands = block
+                .commands
+                .replace(call, &format!("'{}'", program.display()));
         }
-        assert!(!block.commands.contains("cargo "), "cargo runs examples only: {}", block.commands);
+        assert!(
+            !block.commands.contains("cargo "),
+            "cargo runs examples only: {}",
+            block.commands
+        );
     }
     let scratch = tempfile::tempdir().expect("a temporary directory");
     let dev = Dev::start(3, &["--ephemeral"], scratch.path());
     let bin = bin(scratch.path());
-    let blocks = pages.iter().flat_map(|(name, blocks)| blocks.iter().map(move |block| (name, block)));
-    let wrong: Vec<String> =
-        blocks.filter_map(|(name, block)| block.run(name, &dev.endpoints, &bin)).collect();
+    let blocks = pages
+        .iter()
+        .flat_map(|(name, blocks)| blocks.iter().map(move |block| (name, block)));
+    let wrong: Vec<String> = blocks
+        .filter_map(|(name, block)| block.run(name, &dev.endpoints, &bin))
+        .collect();
     assert!(wrong.is_empty(), "{}", wrong.join("\n\n"));
 }
 
 /// Lines without what stands before and after them; empty ones do not count.
 fn lines(text: &str) -> Vec<&str> {
-    text.lines().map(str::trim).filter(|line| !line.is_empty()).collect()
+    text.lines()
+        .map(str::trim)
+        .filter(|line| !line.is_empty())
+        .collect()
 }
 
 #[test]
@@ -72,25 +101,42 @@ fn rust_snippets_in_the_docs_match_the_examples() {
     let of_testing = "node/testing/tests/suite/reservation.rs";
     let source = fs::read_to_string(root().join(of_testing)).expect(of_testing);
     let mut examples = all();
-    examples.push(Example { name: of_testing.into(), source });
+    examples.push(Example {
+        name: of_testing.into(),
+        source,
+    });
     let is_there = |block: &Fenced| {
         let text = block.lines.join("\n");
         let wanted = lines(&text);
-        let has = |source: &str| lines(source).windows(wanted.len()).any(|some| some == wanted);
+        let has = |source: &str| {
+            lines(source)
+                .windows(wanted.len())
+                .any(|some| some == wanted)
+        };
         !wanted.is_empty() && examples.iter().any(|example| has(&example.source))
     };
     let others = OTHERS.map(|name| (name, 1));
     let own = [(PAGE, 8), ("README.md", 1), ("docs/testing.md", 2)];
     for (name, blocks) in own.into_iter().chain(others) {
-        let rust: Vec<Fenced> =
-            fenced(&read(name)).into_iter().filter(|block| block.language == "rust").collect();
-        assert!(rust.len() >= blocks, "{name}: {} blocks of Rust", rust.len());
+        let rust: Vec<Fenced> = fenced(&read(name))
+            .into_iter()
+            .filter(|block| block.language == "rust")
+            .collect();
+        assert!(
+            rust.len() >= blocks,
+            "{name}: {} blocks of Rust",
+            rust.len()
+        );
         let strange: Vec<String> = rust
             .iter()
             .filter(|block| !is_there(block))
             .map(|block| format!("line {}: {}", block.line, block.lines.join("\n")))
             .collect();
-        assert!(strange.is_empty(), "{name}: no example has this:\n{}", strange.join("\n\n"));
+        assert!(
+            strange.is_empty(),
+            "{name}: no example has this:\n{}",
+            strange.join("\n\n")
+        );
     }
 }
 
@@ -104,7 +150,10 @@ fn every_code_block_in_the_docs_is_tagged_with_a_known_language() {
             .filter(|block| !kinds.contains(&block.language.as_str()))
             .map(|block| block.line)
             .collect();
-        assert!(strange.is_empty(), "{name}: rust, sh, text or toml, at the lines {strange:?}");
+        assert!(
+            strange.is_empty(),
+            "{name}: rust, sh, text or toml, at the lines {strange:?}"
+        );
     }
 }
 
@@ -114,15 +163,31 @@ fn cargo_toml_in_the_guide_matches_the_workspace_dependency_versions() {
     let ours: toml::Table = text.parse().expect("a manifest");
     let ours = &ours["workspace"]["dependencies"];
     let blocks = fenced(&page());
-    let block = blocks.iter().find(|block| block.language == "toml").expect("a manifest in the guide");
+    let block = blocks
+        .iter()
+        .find(|block| block.language == "toml")
+        .expect("a manifest in the guide");
     let theirs: toml::Table = block.lines.join("\n").parse().expect("a manifest");
     let theirs = theirs["dependencies"].as_table().expect("dependencies");
-    let version = |of: &toml::Value| of.as_str().or_else(|| of.get("version")?.as_str()).map(str::to_owned);
+    let version = |of: &toml::Value| {
+        of.as_str()
+            .or_else(|| of.get("version")?.as_str())
+            .map(str::to_owned)
+    };
     for (name, wanted) in theirs {
         match wanted.get("path").and_then(toml::Value::as_str) {
-            Some(path) => assert!(path.ends_with(ours[name.as_str()]["path"].as_str().expect("a member"))),
-            None => assert_eq!(version(wanted), version(&ours[name.as_str()]), "the version of {name}"),
+            Some(path) => {
+                assert!(path.ends_with(ours[name.as_str()]["path"].as_str().expect("a member")))
+            }
+            None => assert_eq!(
+                version(wanted),
+                version(&ours[name.as_str()]),
+                "the version of {name}"
+            ),
         }
     }
-    assert!(theirs.contains_key("quorate-client") && theirs.len() > 3, "{theirs:?}");
+    assert!(
+        theirs.contains_key("quorate-client") && theirs.len() > 3,
+        "{theirs:?}"
+    );
 }

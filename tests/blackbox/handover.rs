@@ -12,10 +12,19 @@ use crate::harness::{Cluster, runtime, s, until};
 /// Always has a settle in flight. Ends only by a panic.
 async fn settle_for_ever(client: Client, settled: Arc<AtomicU64>) {
     let queue = client.queue::<u32>("q");
-    client.transaction().publish(&queue, 0_u32).commit().await.expect("published");
+    client
+        .transaction()
+        .publish(&queue, 0_u32)
+        .commit()
+        .await
+        .expect("published");
     let mut consumer = queue.consumer().attach().await.expect("attached");
     loop {
-        let delivery = consumer.next().await.expect("the stream goes on").expect("a delivery");
+        let delivery = consumer
+            .next()
+            .await
+            .expect("the stream goes on")
+            .expect("a delivery");
         delivery.release().await.expect("the settle has an answer");
         settled.fetch_add(1, Ordering::Relaxed);
     }
@@ -52,7 +61,9 @@ fn consumers_keep_settling_messages_across_node_restarts_and_leadership_transfer
     }
     for _ in 0..3 {
         goes_on(&cluster);
-        runtime.block_on(cluster.client(s(30)).cluster().transfer_leader(None)).expect("transferred");
+        runtime
+            .block_on(cluster.client(s(30)).cluster().transfer_leader(None))
+            .expect("transferred");
     }
     goes_on(&cluster);
 }

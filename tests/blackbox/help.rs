@@ -43,28 +43,53 @@ fn every_help_page_has_examples_and_lists_command_options_before_global_options(
     for page in pages() {
         let name = page.name();
         let examples = page.examples();
-        assert!((2..=4).contains(&examples.len()), "{name}: 2 to 4 examples, and not {examples:?}");
+        assert!(
+            (2..=4).contains(&examples.len()),
+            "{name}: 2 to 4 examples, and not {examples:?}"
+        );
         let own = |example: &&String| example.contains(&name) || page.verb.is_empty();
-        assert!(examples.iter().filter(own).count() >= 1, "{name}: an example of its own: {examples:?}");
+        assert!(
+            examples.iter().filter(own).count() >= 1,
+            "{name}: an example of its own: {examples:?}"
+        );
         let wide: Vec<&str> = page
             .lines_of_examples()
             .filter(|line| line.starts_with("    ") && line.chars().count() > WIDTH)
             .collect();
-        assert!(wide.is_empty(), "{name}: what is to be copied must not be wrapped: {wide:?}");
-        let undescribed = page.text.lines().zip(page.text.lines().skip(1)).find(|(line, next)| {
-            line.trim_start().starts_with('-')
-                && line.starts_with("  ")
-                && !next.starts_with("          ")
-                && !line.contains("   ")
-                && !next.starts_with("  -")
-                && !next.trim().is_empty()
-        });
-        assert!(undescribed.is_none(), "{name}: every option says what it is for: {undescribed:?}");
+        assert!(
+            wide.is_empty(),
+            "{name}: what is to be copied must not be wrapped: {wide:?}"
+        );
+        let undescribed = page
+            .text
+            .lines()
+            .zip(page.text.lines().skip(1))
+            .find(|(line, next)| {
+                line.trim_start().starts_with('-')
+                    && line.starts_with("  ")
+                    && !next.starts_with("          ")
+                    && !line.contains("   ")
+                    && !next.starts_with("  -")
+                    && !next.trim().is_empty()
+            });
+        assert!(
+            undescribed.is_none(),
+            "{name}: every option says what it is for: {undescribed:?}"
+        );
         if let Some(connection) = page.text.find("\nConnection and output:\n") {
-            let options = page.text.find("\nOptions:\n").expect("options of its own, --help at least");
+            let options = page
+                .text
+                .find("\nOptions:\n")
+                .expect("options of its own, --help at least");
             assert!(options < connection, "{name}: its own options stand first");
-            assert!(!page.text[options..connection].contains("--endpoint"), "{name}");
-            assert!(page.text[connection..].contains("--timeout <DURATION>"), "{name}");
+            assert!(
+                !page.text[options..connection].contains("--endpoint"),
+                "{name}"
+            );
+            assert!(
+                page.text[connection..].contains("--timeout <DURATION>"),
+                "{name}"
+            );
         }
     }
 }
@@ -90,9 +115,16 @@ fn every_help_example_runs() {
     let (apart, together): (Vec<&Page>, Vec<&Page>) = pages.iter().partition(apart);
     let mut wrong: Vec<String> = {
         let mut stage = Stage::new(Cluster::start(3, &[]));
-        together.into_iter().flat_map(|page| stage.run(page)).collect()
+        together
+            .into_iter()
+            .flat_map(|page| stage.run(page))
+            .collect()
     };
-    wrong.extend(apart.into_iter().flat_map(|page| Stage::new(cluster_for(page)).run(page)));
+    wrong.extend(
+        apart
+            .into_iter()
+            .flat_map(|page| Stage::new(cluster_for(page)).run(page)),
+    );
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
@@ -121,7 +153,11 @@ impl Stage {
     fn new(cluster: Cluster) -> Self {
         let dir = cluster.dir().join("home");
         let bin = cluster.dir().join("bin");
-        for below in [".local/share/bash-completion/completions", ".zfunc", ".config/fish/completions"] {
+        for below in [
+            ".local/share/bash-completion/completions",
+            ".zfunc",
+            ".config/fish/completions",
+        ] {
             fs::create_dir_all(dir.join(below)).expect("a directory that shells have");
         }
         fs::create_dir_all(&bin).expect("a directory for the command");
@@ -130,22 +166,36 @@ impl Stage {
             std::os::unix::fs::symlink("/bin/cat", bin.join("man"))
                 .expect("a stand-in for a program that is not here");
         }
-        let lines = "{\"customer\":\"anna\",\"id\":\"o-1\"}\n{\"customer\":\"bert\",\"id\":\"o-2\"}\n";
+        let lines =
+            "{\"customer\":\"anna\",\"id\":\"o-1\"}\n{\"customer\":\"bert\",\"id\":\"o-2\"}\n";
         fs::write(dir.join("orders.jsonl"), lines).expect("a file of orders");
         let definitions = r#"{"queues":[{"name":"mail","durable":true}],
             "policies":[{"name":"limits","pattern":"^mail$","definition":{"max-length":10}}]}"#;
         fs::write(dir.join("definitions.json"), definitions).expect("a file");
-        fs::write(dir.join("quorate.toml"), "name = \"n1\"\nheartbeat = \"50ms\"\n")
-            .expect("a file of settings");
-        let path = format!("{}:{}", bin.display(), std::env::var("PATH").unwrap_or_default());
+        fs::write(
+            dir.join("quorate.toml"),
+            "name = \"n1\"\nheartbeat = \"50ms\"\n",
+        )
+        .expect("a file of settings");
+        let path = format!(
+            "{}:{}",
+            bin.display(),
+            std::env::var("PATH").unwrap_or_default()
+        );
         Self { cluster, dir, path }
     }
 
     /// Runs the examples of a page, one after the other. Returns what went wrong.
     fn run(&mut self, page: &Page) -> Vec<String> {
         if page.name() == RECOVERS {
-            [0, 2].into_iter().for_each(|index| self.cluster.kill(index));
-            return page.examples().iter().filter_map(|example| self.example(example).err()).collect();
+            [0, 2]
+                .into_iter()
+                .for_each(|index| self.cluster.kill(index));
+            return page
+                .examples()
+                .iter()
+                .filter_map(|example| self.example(example).err())
+                .collect();
         }
         if page.name() == REFOUNDS {
             (3..6).for_each(|index| self.cluster.kill(index));
@@ -157,7 +207,10 @@ impl Stage {
         }
         let runtime = runtime();
         let client = self.cluster.client(s(30));
-        let empty = page.examples().iter().any(|example| example.starts_with("quorate queue create"));
+        let empty = page
+            .examples()
+            .iter()
+            .any(|example| example.starts_with("quorate queue create"));
         let held = runtime.block_on(async {
             if empty {
                 fixture::clear(&client).await;
@@ -177,7 +230,8 @@ impl Stage {
             self.example(stopped).expect("a data directory");
         }
         if page.name() == "quorate amqp policies" {
-            self.example("quorate amqp import definitions.json").expect("a policy");
+            self.example("quorate amqp import definitions.json")
+                .expect("a policy");
         }
         if page.name() == "quorate cluster convert" {
             crate::convert::unpack("stopped", &self.dir);
@@ -190,19 +244,35 @@ impl Stage {
             ));
         }
         let failed = |example: &String| self.example(example).err();
-        let wrong =
-            page.examples().iter().filter_map(failed).map(|why| format!("{}: {why}", page.name())).collect();
+        let wrong = page
+            .examples()
+            .iter()
+            .filter_map(failed)
+            .map(|why| format!("{}: {why}", page.name()))
+            .collect();
         drop(held);
         wrong
     }
 
     fn example(&self, line: &str) -> Result<(), String> {
-        let serves = ["quorate dev", "quorate serve"].iter().any(|verb| line.starts_with(verb));
-        let line = if serves { self.on_free_ports(line) } else { line.to_owned() };
-        let follows = ["--follow", "--watch"].iter().any(|flag| line.contains(flag));
+        let serves = ["quorate dev", "quorate serve"]
+            .iter()
+            .any(|verb| line.starts_with(verb));
+        let line = if serves {
+            self.on_free_ports(line)
+        } else {
+            line.to_owned()
+        };
+        let follows = ["--follow", "--watch"]
+            .iter()
+            .any(|flag| line.contains(flag));
         let endless = follows || serves && !line.contains("--print-config");
         // Signals are for the command and not for its shell.
-        let script = if endless { format!("exec {line}") } else { line.clone() };
+        let script = if endless {
+            format!("exec {line}")
+        } else {
+            line.clone()
+        };
         let command = Command::of("sh", &self.cluster.endpoints(), &["-e", "-c", &script])
             .env("PATH", Path::new(&self.path))
             .env("HOME", &self.dir)
@@ -218,14 +288,19 @@ impl Stage {
         match ended.code {
             0 if !ended.stdout.is_empty() || line.contains('>') || follows => Ok(()),
             0 => Err(format!("{line}: it says nothing")),
-            code => Err(format!("{line}: ended with {code}: {}{}", ended.stdout, ended.stderr)),
+            code => Err(format!(
+                "{line}: ended with {code}: {}{}",
+                ended.stdout, ended.stderr
+            )),
         }
     }
 
     /// What listens takes ports that are free, and joins this cluster; the rest is as it stands there.
     fn on_free_ports(&self, line: &str) -> String {
-        let line =
-            line.replace("--join 127.0.0.1:7401", &format!("--join {}", self.cluster.nodes()[0].peer_addr));
+        let line = line.replace(
+            "--join 127.0.0.1:7401",
+            &format!("--join {}", self.cluster.nodes()[0].peer_addr),
+        );
         if line.contains("--port-base") {
             return line;
         }
@@ -254,7 +329,11 @@ fn interrupt_when_it_speaks(running: &Running, serves: bool) {
     until("something to interrupt", s(60), || {
         looks += 1;
         let said = running.said();
-        let ready = if serves { said.contains("ready") } else { !said.is_empty() || looks > QUIET_LOOKS };
+        let ready = if serves {
+            said.contains("ready")
+        } else {
+            !said.is_empty() || looks > QUIET_LOOKS
+        };
         ready.then_some(())
     });
     running.signal(Signal::INT);

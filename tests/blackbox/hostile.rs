@@ -46,9 +46,14 @@ fn half_sent_requests_use_bounded_memory_and_do_not_block_other_clients() {
     let before = anonymous(node);
     let address = format!("http://{}", cluster.nodes()[0].client_addr);
     runtime().block_on(async {
-        let channel =
-            Endpoint::from_shared(address).expect("an address").connect().await.expect("a connection");
-        let calls: Vec<_> = (0..60).map(|_| tokio::spawn(half_send(channel.clone(), LONG))).collect();
+        let channel = Endpoint::from_shared(address)
+            .expect("an address")
+            .connect()
+            .await
+            .expect("a connection");
+        let calls: Vec<_> = (0..60)
+            .map(|_| tokio::spawn(half_send(channel.clone(), LONG)))
+            .collect();
         let mut peak = 0;
         let began = std::time::Instant::now();
         // Calls that get no memory are rejected, some after a wait of 5 s. Small requests are served
@@ -86,11 +91,18 @@ fn silent_connections_are_closed_and_do_not_lock_out_clients() {
     cluster.quorate(&["queue", "create", "q"]).ok();
     let leader = cluster.leader();
     let address = cluster.nodes()[leader].client_addr.clone();
-    let mut idle: Vec<TcpStream> =
-        (0..500).map(|_| TcpStream::connect(&address).expect("a connection")).collect();
+    let mut idle: Vec<TcpStream> = (0..500)
+        .map(|_| TcpStream::connect(&address).expect("a connection"))
+        .collect();
     let pid = cluster.nodes()[leader].pid();
-    let descriptors = || std::fs::read_dir(format!("/proc/{pid}/fd")).expect("the process is there").count();
-    until("what is too much to be closed", s(30), || (descriptors() < 150).then_some(()));
+    let descriptors = || {
+        std::fs::read_dir(format!("/proc/{pid}/fd"))
+            .expect("the process is there")
+            .count()
+    };
+    until("what is too much to be closed", s(30), || {
+        (descriptors() < 150).then_some(())
+    });
     cluster.quorate(&["publish", "q", "1"]).ok();
     assert_eq!(cluster.leader(), leader, "the leader leads on");
     // Also those that had a place are closed, since they did not say what they want.

@@ -28,12 +28,23 @@ fn keys(id: &str) -> (KeyPair, Value) {
 async fn tell(listener: tokio::net::TcpListener, acceptor: Acceptor, text: Arc<Mutex<String>>) {
     loop {
         let (socket, _) = listener.accept().await.expect("a connection");
-        let Ok(mut stream) = acceptor.accept(socket).await else { continue };
+        let Ok(mut stream) = acceptor.accept(socket).await else {
+            continue;
+        };
         let mut asked = Vec::new();
-        while !asked.ends_with(b"\r\n\r\n") && stream.read_buf(&mut asked).await.is_ok_and(|read| read > 0) {}
-        assert!(asked.starts_with(b"GET /keys?of=quorate HTTP/1.1\r\n"), "{}", asked.escape_ascii());
+        while !asked.ends_with(b"\r\n\r\n")
+            && stream.read_buf(&mut asked).await.is_ok_and(|read| read > 0)
+        {}
+        assert!(
+            asked.starts_with(b"GET /keys?of=quorate HTTP/1.1\r\n"),
+            "{}",
+            asked.escape_ascii()
+        );
         let text = text.lock().expect("no panic").clone();
-        let answer = format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{text}", text.len());
+        let answer = format!(
+            "HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{text}",
+            text.len()
+        );
         let _ = stream.write_all(answer.as_bytes()).await; // whoever is gone asks again
         let _ = stream.flush().await;
     }
@@ -44,28 +55,54 @@ fn signing_keys_are_fetched_and_refreshed_from_the_issuer() {
     let mut cluster = Cluster::prepare(1, &["--jwt-issuer", "sso", "--jwt-audience", "quorate"]);
     let dir = cluster.dir().join("web");
     let dir_name = dir.to_str().expect("a path in UTF-8");
-    Command::new("", &["tls", "init", "--dir", dir_name]).run().ok();
-    Command::new("", &["tls", "issue", "sso", "--dir", dir_name]).run().ok();
-    let identity = Identity { cert: dir.join("sso.crt"), key: dir.join("sso.key") };
-    let acceptor = Acceptor::for_clients(identity, None, "web".into(), HTTP_1).expect("certificates");
+    Command::new("", &["tls", "init", "--dir", dir_name])
+        .run()
+        .ok();
+    Command::new("", &["tls", "issue", "sso", "--dir", dir_name])
+        .run()
+        .ok();
+    let identity = Identity {
+        cert: dir.join("sso.crt"),
+        key: dir.join("sso.key"),
+    };
+    let acceptor =
+        Acceptor::for_clients(identity, None, "web".into(), HTTP_1).expect("certificates");
     let old = keys("old");
     let new = keys("new");
     let text = Arc::new(Mutex::new(old.1.to_string()));
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_secs();
+    let now = SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .expect("after 1970")
+        .as_secs();
     let signed = |key: &KeyPair, id: &str| {
         let claims = json!({ "iss": "sso", "aud": "quorate", "sub": "ada", "exp": now + 600 });
-        let header = Header { kid: Some(id.into()), ..Header::new(Algorithm::ES256) };
-        encode(&header, &claims, &EncodingKey::from_ec_der(&key.serialize_der())).expect("signed")
+        let header = Header {
+            kid: Some(id.into()),
+            ..Header::new(Algorithm::ES256)
+        };
+        encode(
+            &header,
+            &claims,
+            &EncodingKey::from_ec_der(&key.serialize_der()),
+        )
+        .expect("signed")
     };
     runtime().block_on(async {
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
-        let url =
-            format!("https://localhost:{}/keys?of=quorate", listener.local_addr().expect("a port").port());
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0")
+            .await
+            .expect("a port");
+        let url = format!(
+            "https://localhost:{}/keys?of=quorate",
+            listener.local_addr().expect("a port").port()
+        );
         tokio::spawn(tell(listener, acceptor, Arc::clone(&text)));
         let flags = [cluster.nodes()[0].flags(), &["--jwt-keys".to_owned(), url]].concat();
         let node = cluster.node(0);
         node.set_flags(flags);
-        node.set_env(vec![("SSL_CERT_FILE".into(), dir.join("ca.crt").to_str().expect("UTF-8").into())]);
+        node.set_env(vec![(
+            "SSL_CERT_FILE".into(),
+            dir.join("ca.crt").to_str().expect("UTF-8").into(),
+        )]);
         node.start();
         node.wait_ready();
         let admin = NewUser {
@@ -73,18 +110,42 @@ fn signing_keys_are_fetched_and_refreshed_from_the_issuer() {
             grants: vec![Grant::admin()],
             ..NewUser::default()
         };
-        cluster.client(s(30)).users().create("ada", admin).await.expect("the first");
+        cluster
+            .client(s(30))
+            .users()
+            .create("ada", admin)
+            .await
+            .expect("the first");
         let is_in = async |token: String| {
-            let builder = Client::builder().endpoints(cluster.endpoints().split(',')).timeout(s(60));
-            let asked = builder.token(token).build().expect("a client").users().who_am_i().await;
+            let builder = Client::builder()
+                .endpoints(cluster.endpoints().split(','))
+                .timeout(s(60));
+            let asked = builder
+                .token(token)
+                .build()
+                .expect("a client")
+                .users()
+                .who_am_i()
+                .await;
             asked
-                .map_err(|error| assert_eq!(error.reason(), Some(&quorate_client::Reason::Unauthenticated)))
+                .map_err(|error| {
+                    assert_eq!(
+                        error.reason(),
+                        Some(&quorate_client::Reason::Unauthenticated)
+                    )
+                })
                 .is_ok()
         };
         assert!(is_in(signed(&old.0, "old")).await);
         *text.lock().expect("no panic") = new.1.to_string();
-        assert!(is_in(signed(&new.0, "new")).await, "the client retries until the new key is fetched");
-        assert!(!is_in(signed(&old.0, "old")).await, "the issuer has this key no more");
+        assert!(
+            is_in(signed(&new.0, "new")).await,
+            "the client retries until the new key is fetched"
+        );
+        assert!(
+            !is_in(signed(&old.0, "old")).await,
+            "the issuer has this key no more"
+        );
     });
 }
 
@@ -95,16 +156,30 @@ fn jwt_authenticates_the_user_named_in_its_subject_claim() {
     let path = dir.path().join("keys.json");
     std::fs::write(&path, keys.to_string()).expect("written");
     let path = path.to_str().expect("a path in UTF-8");
-    let cluster =
-        Cluster::start(1, &["--jwt-issuer", "sso", "--jwt-audience", "quorate", "--jwt-keys", path]);
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_secs();
+    let cluster = Cluster::start(
+        1,
+        &[
+            "--jwt-issuer",
+            "sso",
+            "--jwt-audience",
+            "quorate",
+            "--jwt-keys",
+            path,
+        ],
+    );
+    let now = SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .expect("after 1970")
+        .as_secs();
     let signed = |user: &str, audience: &str| {
         let claims = json!({ "iss": "sso", "aud": audience, "sub": user, "exp": now + 600 });
         let key = EncodingKey::from_ec_der(&pair.serialize_der());
         encode(&Header::new(Algorithm::ES256), &claims, &key).expect("signed")
     };
     let with = |token: String| {
-        let builder = Client::builder().endpoints(cluster.endpoints().split(',')).timeout(s(10));
+        let builder = Client::builder()
+            .endpoints(cluster.endpoints().split(','))
+            .timeout(s(10));
         builder.token(token).build().expect("a client")
     };
     runtime().block_on(async {
@@ -116,26 +191,53 @@ fn jwt_authenticates_the_user_named_in_its_subject_claim() {
         };
         users.create("ada", admin).await.expect("the first");
         let ada = with(signed("ada", "quorate"));
-        let (user, by) = ada.users().who_am_i().await.expect("an answer").expect("there are users");
-        assert_eq!((user.name.as_str(), by), ("ada", Proof::Token("sso".into())));
+        let (user, by) = ada
+            .users()
+            .who_am_i()
+            .await
+            .expect("an answer")
+            .expect("there are users");
+        assert_eq!(
+            (user.name.as_str(), by),
+            ("ada", Proof::Token("sso".into()))
+        );
         // Its grants are those of the cluster: ben has one.
-        let ben = NewUser { grants: vec![Grant::queue("b", [Permission::Manage])], ..NewUser::default() };
+        let ben = NewUser {
+            grants: vec![Grant::queue("b", [Permission::Manage])],
+            ..NewUser::default()
+        };
         ada.users().create("ben", ben).await.expect("ada may");
         let ben = with(signed("ben", "quorate"));
         let create = async |client: &Client, name| {
-            let created = client.queues().create(name, quorate_client::QueueSettings::default()).await;
-            created.err().and_then(|error| error.reason().map(ToString::to_string))
+            let created = client
+                .queues()
+                .create(name, quorate_client::QueueSettings::default())
+                .await;
+            created
+                .err()
+                .and_then(|error| error.reason().map(ToString::to_string))
         };
         assert_eq!(create(&ben, "b").await, None);
-        assert_eq!(create(&ben, "a").await.as_deref(), Some("PERMISSION_DENIED"));
+        assert_eq!(
+            create(&ben, "a").await.as_deref(),
+            Some("PERMISSION_DENIED")
+        );
         for stranger in [signed("ada", "mail"), signed("cleo", "quorate")] {
-            assert_eq!(create(&with(stranger), "b").await.as_deref(), Some("UNAUTHENTICATED"));
+            assert_eq!(
+                create(&with(stranger), "b").await.as_deref(),
+                Some("UNAUTHENTICATED")
+            );
         }
         let acts = ada.cluster().audit(0, None).await.expect("the record");
-        let told: Vec<_> =
-            acts.iter().map(|act| (act.user.as_str(), act.token.as_str(), act.act.as_str())).collect();
-        let expected =
-            [("", "", "create-user"), ("ada", "sso", "create-user"), ("ben", "sso", "create-queue")];
+        let told: Vec<_> = acts
+            .iter()
+            .map(|act| (act.user.as_str(), act.token.as_str(), act.act.as_str()))
+            .collect();
+        let expected = [
+            ("", "", "create-user"),
+            ("ada", "sso", "create-user"),
+            ("ben", "sso", "create-queue"),
+        ];
         assert_eq!(told, expected);
     });
 }

@@ -10,13 +10,17 @@ fn failing(cluster: &Cluster, index: usize) -> Vec<String> {
     let (status, body) = cluster.nodes()[index].get("/readyz");
     let body: Value = serde_json::from_str(&body).expect("JSON");
     let failing = body["failing"].as_array().expect("a list").iter();
-    let failing: Vec<String> = failing.map(|one| one.as_str().expect("a name").to_owned()).collect();
+    let failing: Vec<String> = failing
+        .map(|one| one.as_str().expect("a name").to_owned())
+        .collect();
     assert_eq!(status == 200, failing.is_empty(), "{status} {failing:?}");
     failing
 }
 
 fn until_ready(cluster: &Cluster, index: usize) {
-    until("the node to be ready", s(20), || failing(cluster, index).is_empty().then_some(()));
+    until("the node to be ready", s(20), || {
+        failing(cluster, index).is_empty().then_some(())
+    });
 }
 
 #[test]
@@ -31,7 +35,9 @@ fn leadership_transfers_to_the_requested_node() {
     let other = cluster.json(&["cluster", "transfer-leader"])["leader"].clone();
     assert_eq!(Value::from(name(cluster.leader())), other);
     assert_ne!(other, Value::from(to));
-    cluster.quorate(&["cluster", "transfer-leader", "n9"]).fails(1, &["UNKNOWN_MEMBER", "n9"]);
+    cluster
+        .quorate(&["cluster", "transfer-leader", "n9"])
+        .fails(1, &["UNKNOWN_MEMBER", "n9"]);
 }
 
 /// A node that is drained lets others lead and says that it is not ready. Where all are, one leads all the
@@ -47,7 +53,9 @@ fn drained_node_leads_only_if_no_other_node_can() {
     let status = cluster.quorate(&["cluster", "status"]).ok().stdout;
     assert!(status.contains("follower, drained"), "{status}");
     let leader = cluster.leader();
-    cluster.quorate(&["cluster", "transfer-leader", &name]).fails(1, &["MEMBER_UNFIT", &name, "drained"]);
+    cluster
+        .quorate(&["cluster", "transfer-leader", &name])
+        .fails(1, &["MEMBER_UNFIT", &name, "drained"]);
     cluster.kill(leader);
     assert_ne!(cluster.leader(), drained, "the third one leads");
     cluster.restart(leader);
@@ -71,18 +79,32 @@ fn node_without_a_majority_is_live_but_not_ready() {
     let mut cluster = Cluster::start(3, &[]);
     let left = cluster.leader();
     cluster.quorate(&["health"]).ok();
-    cluster.quorate(&["health", "--check", "quorum-critical"]).ok();
-    let others = [0, 1, 2].into_iter().filter(|index| *index != left).collect::<Vec<_>>();
+    cluster
+        .quorate(&["health", "--check", "quorum-critical"])
+        .ok();
+    let others = [0, 1, 2]
+        .into_iter()
+        .filter(|index| *index != left)
+        .collect::<Vec<_>>();
     cluster.node(others[0]).freeze();
     let critical = cluster.quorate(&["health", "--check", "quorum-critical"]);
     critical.fails(1, &["2 of 3 voters reachable", "failure tolerance 0"]);
     cluster.quorate(&["health"]).ok();
     cluster.node(others[1]).freeze();
-    until("the last one to be unready", s(30), || (!failing(&cluster, left).is_empty()).then_some(()));
+    until("the last one to be unready", s(30), || {
+        (!failing(&cluster, left).is_empty()).then_some(())
+    });
     assert_eq!(cluster.nodes()[left].get("/livez").0, 200);
-    cluster.quorate(&["health", "--check", "quorum"]).fails(1, &["NO quorum", "1 of 3 voters"]);
+    cluster
+        .quorate(&["health", "--check", "quorum"])
+        .fails(1, &["NO quorum", "1 of 3 voters"]);
     let status = cluster.quorate(&["cluster", "status"]);
-    assert!(status.code == 4 && status.stdout.starts_with("NO quorum"), "{}: {}", status.code, status.stdout);
+    assert!(
+        status.code == 4 && status.stdout.starts_with("NO quorum"),
+        "{}: {}",
+        status.code,
+        status.stdout
+    );
     let seen = cluster.quorate(&["health", "-o", "json"]);
     assert_eq!((seen.code, seen.json()["ok"].clone()), (1, false.into()));
     for other in others {
@@ -106,10 +128,20 @@ fn rolling_restart_causes_no_client_errors() {
     let publishing = runtime();
     let (enough, told) = tokio::sync::watch::channel(false);
     let work = publishing.spawn(async move {
-        let producer = client.raw_queue("q").producer().open().await.expect("a session");
+        let producer = client
+            .raw_queue("q")
+            .producer()
+            .open()
+            .await
+            .expect("a session");
         let mut count = 0;
         while !*told.borrow() {
-            producer.send(Bytes::from_static(b"m")).await.expect("room").await.expect("a receipt");
+            producer
+                .send(Bytes::from_static(b"m"))
+                .await
+                .expect("room")
+                .await
+                .expect("a receipt");
             count += 1;
         }
         count
@@ -129,13 +161,27 @@ fn rolling_restart_causes_no_client_errors() {
 #[test]
 fn cluster_formed_from_identical_pods_shrinks_by_removing_the_highest_ordinals() {
     let mut cluster = Cluster::prepare(0, &[]);
-    let pods: Vec<usize> = (0..5).map(|pod| cluster.add(&format!("set-{pod}"))).collect();
-    let first: Vec<String> =
-        cluster.nodes()[..3].iter().map(|node| format!("{}={}", node.name, node.peer_addr)).collect();
-    let seeds: Vec<String> = cluster.nodes()[..3].iter().map(|node| node.peer_addr.clone()).collect();
-    let common = ["--bootstrap".to_owned(), first.join(","), "--join".to_owned(), seeds.join(",")];
+    let pods: Vec<usize> = (0..5)
+        .map(|pod| cluster.add(&format!("set-{pod}")))
+        .collect();
+    let first: Vec<String> = cluster.nodes()[..3]
+        .iter()
+        .map(|node| format!("{}={}", node.name, node.peer_addr))
+        .collect();
+    let seeds: Vec<String> = cluster.nodes()[..3]
+        .iter()
+        .map(|node| node.peer_addr.clone())
+        .collect();
+    let common = [
+        "--bootstrap".to_owned(),
+        first.join(","),
+        "--join".to_owned(),
+        seeds.join(","),
+    ];
     for &pod in &pods {
-        let told = cluster.nodes()[pod].client_addr.replace("127.0.0.1", "localhost");
+        let told = cluster.nodes()[pod]
+            .client_addr
+            .replace("127.0.0.1", "localhost");
         let own = ["--advertise-client-addr".to_owned(), told];
         cluster.node(pod).set_flags([&common[..], &own].concat());
         cluster.node(pod).start();
@@ -144,16 +190,41 @@ fn cluster_formed_from_identical_pods_shrinks_by_removing_the_highest_ordinals()
         cluster.node(pod).wait_ready();
         until_ready(&cluster, pod);
     }
-    let voters = || cluster.status().iter().filter(|replica| replica.role != "learner").count();
+    let voters = || {
+        cluster
+            .status()
+            .iter()
+            .filter(|replica| replica.role != "learner")
+            .count()
+    };
     until("five voters", s(30), || (voters() == 5).then_some(()));
-    let seen = cluster.quorate(&["cluster", "status", "-o", "json"]).ok().lines();
-    assert!(seen.iter().all(|one| one["client_addr"].as_str().is_some_and(|a| a.starts_with("localhost:"))));
-    let told = cluster.quorate(&["cluster", "shrink", "--to", "3"]).ok().stdout;
-    assert_eq!(told, "set-4 was removed from the cluster\nset-3 was removed from the cluster\n");
-    let told = cluster.quorate(&["cluster", "shrink", "--to", "3"]).ok().stdout;
+    let seen = cluster
+        .quorate(&["cluster", "status", "-o", "json"])
+        .ok()
+        .lines();
+    assert!(seen.iter().all(|one| {
+        one["client_addr"]
+            .as_str()
+            .is_some_and(|a| a.starts_with("localhost:"))
+    }));
+    let told = cluster
+        .quorate(&["cluster", "shrink", "--to", "3"])
+        .ok()
+        .stdout;
+    assert_eq!(
+        told,
+        "set-4 was removed from the cluster\nset-3 was removed from the cluster\n"
+    );
+    let told = cluster
+        .quorate(&["cluster", "shrink", "--to", "3"])
+        .ok()
+        .stdout;
     assert_eq!(told.trim(), "no members to remove");
     let status = cluster.quorate(&["cluster", "status"]).ok().stdout;
-    assert!(status.starts_with("quorum: 3 of 3 voters reachable, leader set-"), "{status}");
+    assert!(
+        status.starts_with("quorum: 3 of 3 voters reachable, leader set-"),
+        "{status}"
+    );
 }
 
 /// SIGHUP reads the levels of the log again.
@@ -170,8 +241,14 @@ fn log_level_can_change_at_runtime() {
         let said = cluster.nodes()[0].log_tail();
         said.contains("SIGHUP").then_some(said)
     });
-    let line = said.lines().find(|line| line.contains("SIGHUP")).expect("the line");
+    let line = said
+        .lines()
+        .find(|line| line.contains("SIGHUP"))
+        .expect("the line");
     let line: Value = serde_json::from_str(line).expect("JSON, as before");
     assert_eq!(line["level"], "INFO");
-    assert!(!said.contains("waiting for the other --bootstrap nodes"), "that was not logged: {said}");
+    assert!(
+        !said.contains("waiting for the other --bootstrap nodes"),
+        "that was not logged: {said}"
+    );
 }

@@ -3,17 +3,31 @@
 use crate::harness::{Cluster, Node, s, until};
 
 fn ids(cluster: &Cluster) -> Vec<(String, u64)> {
-    let mut ids: Vec<_> = cluster.status().into_iter().map(|replica| (replica.name, replica.id)).collect();
+    let mut ids: Vec<_> = cluster
+        .status()
+        .into_iter()
+        .map(|replica| (replica.name, replica.id))
+        .collect();
     ids.sort();
     ids
 }
 
 fn until_members(cluster: &Cluster, expected: &[(&str, u64)]) {
-    let expected: Vec<_> = expected.iter().map(|(name, id)| ((*name).to_owned(), *id)).collect();
-    until(&format!("the members {expected:?}, all with a vote"), s(30), || {
-        let votes = cluster.status().iter().all(|replica| replica.role != "learner");
-        (votes && ids(cluster) == expected).then_some(())
-    });
+    let expected: Vec<_> = expected
+        .iter()
+        .map(|(name, id)| ((*name).to_owned(), *id))
+        .collect();
+    until(
+        &format!("the members {expected:?}, all with a vote"),
+        s(30),
+        || {
+            let votes = cluster
+                .status()
+                .iter()
+                .all(|replica| replica.role != "learner");
+            (votes && ids(cluster) == expected).then_some(())
+        },
+    );
 }
 
 /// P8 and rule 6: ids are given out once; a node that was removed is told, and nothing is lost on the way.
@@ -29,10 +43,22 @@ fn removed_leader_rejoins_with_a_new_node_id_after_its_data_is_wiped() {
     let leader = cluster.leader();
     let gone = cluster.nodes()[leader].name.clone();
     let told = cluster.quorate(&["cluster", "remove", &gone]).ok();
-    assert_eq!(told.stdout.trim(), format!("{gone} was removed from the cluster"));
+    assert_eq!(
+        told.stdout.trim(),
+        format!("{gone} was removed from the cluster")
+    );
     let ended = cluster.node(leader).wait_end(s(30));
-    ended.fails(8, &["was removed from the cluster", "empty data directory", "--join"]);
-    cluster.quorate(&["cluster", "remove", &gone]).fails(1, &["UNKNOWN_MEMBER", &gone]);
+    ended.fails(
+        8,
+        &[
+            "was removed from the cluster",
+            "empty data directory",
+            "--join",
+        ],
+    );
+    cluster
+        .quorate(&["cluster", "remove", &gone])
+        .fails(1, &["UNKNOWN_MEMBER", &gone]);
     let removed = cluster.forget(leader);
     cluster.quorate(&["publish", "q", "two"]).ok();
     cluster.converge();
@@ -40,14 +66,20 @@ fn removed_leader_rejoins_with_a_new_node_id_after_its_data_is_wiped() {
     // Its data is of no use any more: started again, it is told again.
     let mut removed = removed;
     removed.start();
-    removed.wait_end(s(30)).fails(8, &["was removed from the cluster"]);
+    removed
+        .wait_end(s(30))
+        .fails(8, &["was removed from the cluster"]);
     drop(removed);
     let back = cluster.add(&gone);
     std::fs::remove_dir_all(&cluster.nodes()[back].data_dir).expect("the directory is emptied");
     cluster.restart(back);
-    until("a new id for an old name", s(30), || ids(&cluster).contains(&(gone.clone(), 5)).then_some(()));
+    until("a new id for an old name", s(30), || {
+        ids(&cluster).contains(&(gone.clone(), 5)).then_some(())
+    });
     cluster.converge();
-    let received = cluster.quorate(&["receive", "q", "--count", "2", "--body"]).ok();
+    let received = cluster
+        .quorate(&["receive", "q", "--count", "2", "--body"])
+        .ok();
     assert_eq!(received.stdout, "one\ntwo\n");
 }
 
@@ -55,23 +87,35 @@ fn removed_leader_rejoins_with_a_new_node_id_after_its_data_is_wiped() {
 #[test]
 fn a_removal_that_would_cost_the_quorum_is_refused() {
     let mut cluster = Cluster::start(3, &[]);
-    cluster.quorate(&["cluster", "remove", "n9"]).fails(1, &["UNKNOWN_MEMBER", "n9", "cluster status"]);
+    cluster
+        .quorate(&["cluster", "remove", "n9"])
+        .fails(1, &["UNKNOWN_MEMBER", "n9", "cluster status"]);
     let down = cluster.follower();
     cluster.kill(down);
     let leader = cluster.leader();
-    let other = (0..3).find(|index| ![leader, down].contains(index)).expect("three nodes");
+    let other = (0..3)
+        .find(|index| ![leader, down].contains(index))
+        .expect("three nodes");
     let name = |index: usize| cluster.nodes()[index].name.clone();
     let other = name(other);
     let down = name(down);
     let refused = cluster.quorate(&["cluster", "remove", &other]);
-    refused.fails(1, &["QUORUM_AT_RISK", "only 1 of the 2 other voters can be reached"]);
+    refused.fails(
+        1,
+        &[
+            "QUORUM_AT_RISK",
+            "only 1 of the 2 other voters can be reached",
+        ],
+    );
     cluster.quorate(&["cluster", "remove", &down]).ok();
     assert_eq!(cluster.status().len(), 2);
     cluster.quorate(&["queue", "create", "q"]).ok();
 
     drop(cluster); // the turn is its
     let alone = Cluster::start(1, &[]);
-    alone.quorate(&["cluster", "remove", "n1"]).fails(1, &["QUORUM_AT_RISK", "only voting member"]);
+    alone
+        .quorate(&["cluster", "remove", "n1"])
+        .fails(1, &["QUORUM_AT_RISK", "only voting member"]);
 }
 
 /// A name belongs to one node: whoever else comes with it is refused while that one is there.
@@ -82,9 +126,13 @@ fn duplicate_node_name_is_rejected() {
     std::fs::create_dir(&dir).expect("a directory");
     let mut second = Node::new("n2", &dir);
     second.set_flags(vec!["--join".into(), cluster.nodes()[0].peer_addr.clone()]);
-    second
-        .start_in_vain()
-        .fails(1, &["n2 is already in use by a running member (id 2)", "choose a different name"]);
+    second.start_in_vain().fails(
+        1,
+        &[
+            "n2 is already in use by a running member (id 2)",
+            "choose a different name",
+        ],
+    );
     assert_eq!(ids(&cluster).len(), 3);
 
     let mut hidden = Node::new("n7", &dir);
@@ -105,7 +153,9 @@ fn removed_member_can_rejoin_only_after_its_pod_is_recreated() {
     cluster.restart(fourth);
     until_members(&cluster, &[("n1", 1), ("n2", 2), ("n3", 3), ("n4", 4)]);
     let ready = |cluster: &Cluster| cluster.nodes()[fourth].get("/readyz").0 == 200;
-    until("the new member to be ready", s(30), || ready(&cluster).then_some(()));
+    until("the new member to be ready", s(30), || {
+        ready(&cluster).then_some(())
+    });
     cluster.quorate(&["cluster", "remove", "n4"]).ok();
     for _ in 0..2 {
         let ended = cluster.node(fourth).wait_end(s(30));

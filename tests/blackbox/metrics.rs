@@ -22,7 +22,11 @@ fn described(page: &str) -> BTreeSet<String> {
     let types = page.lines().filter_map(|line| line.strip_prefix("# TYPE "));
     let name = |of: &str| {
         let (name, kind) = of.split_once(' ').expect("a type");
-        if kind == "counter" { format!("{name}_total") } else { name.to_owned() }
+        if kind == "counter" {
+            format!("{name}_total")
+        } else {
+            name.to_owned()
+        }
     };
     types.map(name).collect()
 }
@@ -30,10 +34,28 @@ fn described(page: &str) -> BTreeSet<String> {
 #[test]
 fn every_node_exports_the_documented_metrics() {
     let cluster = Cluster::start(3, &[]);
-    cluster.quorate(&["queue", "create", "orders", "--max-length", "3", "--max-bytes", "1MiB"]).ok();
-    cluster.command(&["publish", "orders", "--file", "-"]).stdin(b"a\nb\nc\n").run().ok();
-    cluster.quorate(&["publish", "orders", "d"]).fails(1, &["QUEUE_FULL"]);
-    cluster.quorate(&["queue", "purge", "none"]).fails(1, &["UNKNOWN_QUEUE"]);
+    cluster
+        .quorate(&[
+            "queue",
+            "create",
+            "orders",
+            "--max-length",
+            "3",
+            "--max-bytes",
+            "1MiB",
+        ])
+        .ok();
+    cluster
+        .command(&["publish", "orders", "--file", "-"])
+        .stdin(b"a\nb\nc\n")
+        .run()
+        .ok();
+    cluster
+        .quorate(&["publish", "orders", "d"])
+        .fails(1, &["QUEUE_FULL"]);
+    cluster
+        .quorate(&["queue", "purge", "none"])
+        .fails(1, &["UNKNOWN_QUEUE"]);
     cluster.quorate(&["receive", "orders", "--count", "1"]).ok();
     cluster.quorate(&["kv", "put", "key", "value"]).ok();
     let leader = cluster.leader();
@@ -41,28 +63,59 @@ fn every_node_exports_the_documented_metrics() {
     assert_eq!(status, 200);
     assert!(page.ends_with("# EOF\n"), "{page}");
     let documented = fs::read_to_string(root().join("docs/metrics.md")).expect("the page");
-    let rows = documented.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next());
+    let rows = documented
+        .lines()
+        .filter_map(|line| line.strip_prefix("| `")?.split('`').next());
     // It needs a Kafka group: `tests/kafka/protocol/test_lag.py` checks it.
     let rows = rows.filter(|name| *name != "quorate_kafka_group_lag");
-    assert_eq!(described(&page), rows.map(str::to_owned).collect(), "left: the node's; right: documented");
+    assert_eq!(
+        described(&page),
+        rows.map(str::to_owned).collect(),
+        "left: the node's; right: documented"
+    );
 
     let found = series(&page);
-    let figure = |name: &str| *found.get(name).unwrap_or_else(|| panic!("no {name} in {page}"));
+    let figure = |name: &str| {
+        *found
+            .get(name)
+            .unwrap_or_else(|| panic!("no {name} in {page}"))
+    };
     let of = r#"{shard="0",queue_namespace="default",queue="orders",subscription="default"}"#;
     assert_eq!(figure(&format!("quorate_queue_length{of}")), 2.0);
     assert_eq!(figure(&format!("quorate_queue_ready{of}")), 2.0);
-    assert_eq!(figure(&format!("quorate_queue_acknowledged_total{of}")), 1.0);
+    assert_eq!(
+        figure(&format!("quorate_queue_acknowledged_total{of}")),
+        1.0
+    );
     assert_eq!(figure(&format!("quorate_queue_failed_total{of}")), 0.0);
     let of = r#"{shard="0",queue_namespace="default",queue="orders"}"#;
     assert_eq!(figure(&format!("quorate_queue_published_total{of}")), 3.0);
     assert_eq!(figure(&format!("quorate_queue_length_max{of}")), 3.0);
-    assert_eq!(figure(&format!("quorate_queue_max_bytes{of}")), 1024.0 * 1024.0);
+    assert_eq!(
+        figure(&format!("quorate_queue_max_bytes{of}")),
+        1024.0 * 1024.0
+    );
     assert_eq!(figure("quorate_published_messages_total"), 3.0);
-    assert!(found.iter().any(|(name, used)| name.contains(r#"resource="keys""#) && *used == 1.0), "{page}");
-    assert_eq!(figure(r#"quorate_connections{port="http"}"#), 1.0, "this one");
-    assert_eq!(figure(r#"quorate_refused_batches_total{reason="QUEUE_FULL"}"#), 1.0);
+    assert!(
+        found
+            .iter()
+            .any(|(name, used)| name.contains(r#"resource="keys""#) && *used == 1.0),
+        "{page}"
+    );
+    assert_eq!(
+        figure(r#"quorate_connections{port="http"}"#),
+        1.0,
+        "this one"
+    );
+    assert_eq!(
+        figure(r#"quorate_refused_batches_total{reason="QUEUE_FULL"}"#),
+        1.0
+    );
     // The purge, and the command's question whether only a partition lacks the queue.
-    assert_eq!(figure(r#"quorate_refused_calls_total{reason="UNKNOWN_QUEUE"}"#), 2.0);
+    assert_eq!(
+        figure(r#"quorate_refused_calls_total{reason="UNKNOWN_QUEUE"}"#),
+        2.0
+    );
     assert_eq!(figure("quorate_delivery_seconds_count"), 1.0);
     assert_eq!(figure(r#"quorate_leader{shard="0"}"#), 1.0);
     assert_eq!(figure(r#"quorate_members{shard="0",role="voter"}"#), 3.0);
@@ -71,7 +124,10 @@ fn every_node_exports_the_documented_metrics() {
         figure("quorate_publish_seconds_count")
     );
     let (_, follower) = cluster.nodes()[cluster.follower()].get("/metrics");
-    assert!(!follower.contains("queue="), "the leader alone tells of queues");
+    assert!(
+        !follower.contains("queue="),
+        "the leader alone tells of queues"
+    );
     assert_eq!(series(&follower)[r#"quorate_leader{shard="0"}"#], 0.0);
 }
 
@@ -80,13 +136,18 @@ fn leader_metrics_show_an_unresponsive_member() {
     let mut cluster = Cluster::start(3, &[]);
     let leader = cluster.leader();
     let dead = cluster.follower();
-    let of = format!(r#"{{shard="0",member="{}",role="voter"}}"#, cluster.nodes()[dead].name);
+    let of = format!(
+        r#"{{shard="0",member="{}",role="voter"}}"#,
+        cluster.nodes()[dead].name
+    );
     let answers = |cluster: &Cluster| {
         series(&cluster.nodes()[leader].get("/metrics").1)[&format!("quorate_member_answers{of}")]
     };
     assert_eq!(answers(&cluster), 1.0);
     cluster.kill(dead);
-    until("the leader to miss it", s(10), || (answers(&cluster) == 0.0).then_some(()));
+    until("the leader to miss it", s(10), || {
+        (answers(&cluster) == 0.0).then_some(())
+    });
 }
 
 #[test]
@@ -94,11 +155,14 @@ fn elections_and_changes_of_the_leader_are_counted() {
     let cluster = Cluster::start(3, &[]);
     let counted = |index: usize| {
         let found = series(&cluster.nodes()[index].get("/metrics").1);
-        ["elections", "leader_changes"].map(|name| found[&format!(r#"quorate_{name}_total{{shard="0"}}"#)])
+        ["elections", "leader_changes"]
+            .map(|name| found[&format!(r#"quorate_{name}_total{{shard="0"}}"#)])
     };
     let next = cluster.follower();
     let before = [0, 1, 2].map(counted);
-    cluster.quorate(&["cluster", "transfer-leader", &cluster.nodes()[next].name]).ok();
+    cluster
+        .quorate(&["cluster", "transfer-leader", &cluster.nodes()[next].name])
+        .ok();
     until("all to have seen it", s(10), || {
         let now = [0, 1, 2].map(counted);
         let grew = |index: usize, of: usize| now[index][of] > before[index][of];
@@ -111,14 +175,24 @@ fn elections_and_changes_of_the_leader_are_counted() {
 fn subscriptions_with_the_largest_backlogs_get_metric_series() {
     let cluster = Cluster::start(1, &["--metrics-subscriptions-max", "2"]);
     for (queue, length) in [("one", 1), ("three", 3), ("none", 0), ("two", 2)] {
-        cluster.quorate(&["queue", "create", queue, "--max-length", "9"]).ok();
+        cluster
+            .quorate(&["queue", "create", queue, "--max-length", "9"])
+            .ok();
         (0..length).for_each(|_| drop(cluster.quorate(&["publish", queue, "m"]).ok()));
     }
     let (_, page) = cluster.nodes()[0].get("/metrics");
     let found = series(&page);
-    assert_eq!(found[r#"quorate_queues{shard="0"}"#], 4.0, "all are counted");
-    let lengths = found.iter().filter(|(name, _)| name.starts_with("quorate_queue_length{"));
-    assert_eq!(lengths.map(|(_, length)| *length).collect::<Vec<_>>(), [3.0, 2.0]);
+    assert_eq!(
+        found[r#"quorate_queues{shard="0"}"#], 4.0,
+        "all are counted"
+    );
+    let lengths = found
+        .iter()
+        .filter(|(name, _)| name.starts_with("quorate_queue_length{"));
+    assert_eq!(
+        lengths.map(|(_, length)| *length).collect::<Vec<_>>(),
+        [3.0, 2.0]
+    );
     assert!(!page.contains("queue=\"one\""), "{page}");
     let others = ["subscriptions", "length", "parked"];
     let others = others.map(|what| found[&format!(r#"quorate_other_{what}{{shard="0"}}"#)]);
@@ -133,22 +207,36 @@ fn queue_metrics_respect_permissions() {
     cluster.quorate(&["queue", "create", "open"]).ok();
     let node = &cluster.nodes()[0];
     assert!(node.get("/metrics").1.contains("secret"));
-    let admin = cluster.json(&["user", "create", "ada", "--admin", "--token", "t"])["token"].clone();
+    let admin =
+        cluster.json(&["user", "create", "ada", "--admin", "--token", "t"])["token"].clone();
     let (status, page) = node.get("/metrics");
-    assert_eq!((status, page.contains("secret"), page.contains("quorate_ready")), (200, false, true));
-    let with = |token: &str| node.get_with("/metrics", &[("authorization", &format!("Bearer {token}"))]);
+    assert_eq!(
+        (
+            status,
+            page.contains("secret"),
+            page.contains("quorate_ready")
+        ),
+        (200, false, true)
+    );
+    let with =
+        |token: &str| node.get_with("/metrics", &[("authorization", &format!("Bearer {token}"))]);
     assert_eq!(with("qrt_wrong").0, 401);
     let admin = admin.as_str().expect("a token").to_owned();
     assert!(with(&admin).1.contains("secret"));
     let file = cluster.file("admin.token", &admin);
     fs::set_permissions(&file, fs::Permissions::from_mode(0o600)).expect("a mode");
-    let as_admin =
-        |args: &[&str]| cluster.quorate(&[args, &["--token-file", &file, "-o", "json"]].concat()).ok();
-    let watcher = as_admin(&["user", "create", "prometheus", "--token", "t"]).json()["token"].clone();
+    let as_admin = |args: &[&str]| {
+        cluster
+            .quorate(&[args, &["--token-file", &file, "-o", "json"]].concat())
+            .ok()
+    };
+    let watcher =
+        as_admin(&["user", "create", "prometheus", "--token", "t"]).json()["token"].clone();
     as_admin(&["grant", "add", "prometheus", "peek", "open"]);
     // One that is over, and one that was taken back, are as wrong as one that never was.
     let token = |name: &str, ttl: &str| {
-        let made = as_admin(&["token", "create", "prometheus", name, "--ttl", ttl]).json()["token"].clone();
+        let made = as_admin(&["token", "create", "prometheus", name, "--ttl", ttl]).json()["token"]
+            .clone();
         made.as_str().expect("a token").to_owned()
     };
     let over = token("over", "1s");
@@ -156,7 +244,12 @@ fn queue_metrics_respect_permissions() {
     assert_eq!((with(&over).0, with(&revoked).0), (200, 200));
     as_admin(&["token", "revoke", "prometheus", "revoked"]);
     assert_eq!(with(&revoked).0, 401);
-    until("the end of a token", s(10), || (with(&over).0 == 401).then_some(()));
+    until("the end of a token", s(10), || {
+        (with(&over).0 == 401).then_some(())
+    });
     let page = with(watcher.as_str().expect("a token")).1;
-    assert_eq!((page.contains("secret"), page.contains("queue=\"open\"")), (false, true));
+    assert_eq!(
+        (page.contains("secret"), page.contains("queue=\"open\"")),
+        (false, true)
+    );
 }

@@ -14,15 +14,24 @@ fn reason<T>(outcome: Result<T, Error>) -> Option<Reason> {
 /// Creates a user, and returns its client.
 async fn with_user(cluster: &Cluster, admin: &Client, name: &str, grant: Grant) -> Client {
     let token = admin.users().new_token(name);
-    let user =
-        NewUser { token: Some(("t".into(), token.clone())), grants: vec![grant], ..NewUser::default() };
+    let user = NewUser {
+        token: Some(("t".into(), token.clone())),
+        grants: vec![grant],
+        ..NewUser::default()
+    };
     admin.users().create(name, user).await.expect("a new name");
-    let builder = Client::builder().endpoints(cluster.endpoints().split(',')).timeout(s(20));
+    let builder = Client::builder()
+        .endpoints(cluster.endpoints().split(','))
+        .timeout(s(20));
     builder.token(token.as_str()).build().expect("a client")
 }
 
 async fn create(client: &Client, queue: &str) -> Result<(), Error> {
-    client.queues().create(queue, QueueSettings::default()).await.map(drop)
+    client
+        .queues()
+        .create(queue, QueueSettings::default())
+        .await
+        .map(drop)
 }
 
 #[test]
@@ -37,14 +46,29 @@ fn namespace_is_isolated_and_limited_by_quotas() {
             bytes: 1_000_000,
             ..Quotas::default()
         };
-        client.namespaces().create("shop", quotas).await.expect("created");
+        client
+            .namespaces()
+            .create("shop", quotas)
+            .await
+            .expect("created");
         let shop = client.in_namespace("shop");
         create(&client, "q").await.expect("here");
         create(&shop, "q").await.expect("and there");
-        assert_eq!(reason(create(&shop, "more").await), Some(Reason::QuotaReached));
-        assert_eq!(reason(create(&client.in_namespace("bank"), "q").await), Some(Reason::UnknownNamespace));
+        assert_eq!(
+            reason(create(&shop, "more").await),
+            Some(Reason::QuotaReached)
+        );
+        assert_eq!(
+            reason(create(&client.in_namespace("bank"), "q").await),
+            Some(Reason::UnknownNamespace)
+        );
         // A quota slows producers down, and loses nothing.
-        let producer = shop.raw_queue("q").producer().open().await.expect("a producer");
+        let producer = shop
+            .raw_queue("q")
+            .producer()
+            .open()
+            .await
+            .expect("a producer");
         let begun = Instant::now();
         let mut pending = Vec::new();
         for _ in 0..100 {
@@ -58,25 +82,58 @@ fn namespace_is_isolated_and_limited_by_quotas() {
         }
         let took = begun.elapsed();
         // A lower bound only: a slow machine cannot break it.
-        assert!(took > s(3), "1000 at 200 a second, after a second that was not used: {took:?}");
-        let length =
-            async |client: &Client| client.queues().stat("q", "default").await.expect("there").length;
+        assert!(
+            took > s(3),
+            "1000 at 200 a second, after a second that was not used: {took:?}"
+        );
+        let length = async |client: &Client| {
+            client
+                .queues()
+                .stat("q", "default")
+                .await
+                .expect("there")
+                .length
+        };
         assert_eq!((length(&client).await, length(&shop).await), (0, 1000));
         // Streams on the connection of the first are free, those on another are one connection too many.
-        let other =
-            Client::builder().endpoints(cluster.endpoints().split(',')).namespace("shop").timeout(s(5));
+        let other = Client::builder()
+            .endpoints(cluster.endpoints().split(','))
+            .namespace("shop")
+            .timeout(s(5));
         let other = other.build().expect("a client");
         let attached = other.raw_queue("q").consumer().attach().await;
         assert_eq!(reason(attached), Some(Reason::QuotaReached));
-        let mut consumer = shop.raw_queue("q").consumer().attach().await.expect("the same connection");
-        consumer.next().await.expect("a message").expect("it can be read").ack().await.expect("held");
+        let mut consumer = shop
+            .raw_queue("q")
+            .consumer()
+            .attach()
+            .await
+            .expect("the same connection");
+        consumer
+            .next()
+            .await
+            .expect("a message")
+            .expect("it can be read")
+            .ack()
+            .await
+            .expect("held");
         // Bytes, those of the KV among them.
-        let pending = producer.send(Bytes::from(vec![7; 999_000])).await.expect("sent");
+        let pending = producer
+            .send(Bytes::from(vec![7; 999_000]))
+            .await
+            .expect("sent");
         assert_eq!(reason(pending.await), Some(Reason::QuotaReached));
         drop((producer, consumer));
-        assert_eq!(reason(client.namespaces().delete("shop").await), Some(Reason::NamespaceInUse));
+        assert_eq!(
+            reason(client.namespaces().delete("shop").await),
+            Some(Reason::NamespaceInUse)
+        );
         shop.queues().delete("q").await.expect("deleted");
-        client.namespaces().delete("shop").await.expect("it is empty");
+        client
+            .namespaces()
+            .delete("shop")
+            .await
+            .expect("it is empty");
         assert_eq!(client.namespaces().list().await.expect("a list").len(), 1);
     });
 }
@@ -86,8 +143,16 @@ fn user_of_one_namespace_cannot_see_others() {
     let cluster = Cluster::start(1, &[]);
     runtime().block_on(async {
         let client = cluster.client(s(30));
-        client.namespaces().create("shop", Quotas::default()).await.expect("created");
-        client.namespaces().create("bank", Quotas::default()).await.expect("created");
+        client
+            .namespaces()
+            .create("shop", Quotas::default())
+            .await
+            .expect("created");
+        client
+            .namespaces()
+            .create("bank", Quotas::default())
+            .await
+            .expect("created");
         let users = client.users();
         let ada = users.new_token("ada");
         let ben = users.new_token("ben");
@@ -98,22 +163,49 @@ fn user_of_one_namespace_cannot_see_others() {
         };
         users.create("ada", admin).await.expect("the first");
         let with = |token: &quorate_client::Token| {
-            let builder = Client::builder().endpoints(cluster.endpoints().split(',')).timeout(s(10));
+            let builder = Client::builder()
+                .endpoints(cluster.endpoints().split(','))
+                .timeout(s(10));
             builder.token(token.as_str()).build().expect("a client")
         };
-        let manages = Grant { namespace: "shop".into(), ..Grant::queue("*", [Permission::Manage]) };
-        let worker =
-            NewUser { token: Some(("t".into(), ben.clone())), grants: vec![manages], ..NewUser::default() };
-        with(&ada).users().create("ben", worker).await.expect("the second");
+        let manages = Grant {
+            namespace: "shop".into(),
+            ..Grant::queue("*", [Permission::Manage])
+        };
+        let worker = NewUser {
+            token: Some(("t".into(), ben.clone())),
+            grants: vec![manages],
+            ..NewUser::default()
+        };
+        with(&ada)
+            .users()
+            .create("ben", worker)
+            .await
+            .expect("the second");
         let ben = with(&ben);
-        let seen: Vec<String> =
-            ben.namespaces().list().await.expect("a list").into_iter().map(|one| one.name).collect();
+        let seen: Vec<String> = ben
+            .namespaces()
+            .list()
+            .await
+            .expect("a list")
+            .into_iter()
+            .map(|one| one.name)
+            .collect();
         assert_eq!(seen, ["shop"]);
-        create(&ben.in_namespace("shop"), "q").await.expect("it may");
+        create(&ben.in_namespace("shop"), "q")
+            .await
+            .expect("it may");
         // The same whether there is such a namespace or not.
         for other in ["default", "bank", "none"] {
-            assert_eq!(reason(create(&ben.in_namespace(other), "q").await), Some(Reason::PermissionDenied));
-            assert_eq!(reason(ben.namespaces().show(other).await), Some(Reason::PermissionDenied), "{other}");
+            assert_eq!(
+                reason(create(&ben.in_namespace(other), "q").await),
+                Some(Reason::PermissionDenied)
+            );
+            assert_eq!(
+                reason(ben.namespaces().show(other).await),
+                Some(Reason::PermissionDenied),
+                "{other}"
+            );
         }
         assert_eq!(
             reason(ben.namespaces().create("x", Quotas::default()).await),
@@ -125,7 +217,15 @@ fn user_of_one_namespace_cannot_see_others() {
 /// A user who asks for more than it may waits, and others do not.
 #[test]
 fn per_user_rate_and_connection_limits_are_enforced() {
-    let cluster = Cluster::start(1, &["--user-requests-per-second", "50", "--user-connections-max", "1"]);
+    let cluster = Cluster::start(
+        1,
+        &[
+            "--user-requests-per-second",
+            "50",
+            "--user-connections-max",
+            "1",
+        ],
+    );
     runtime().block_on(async {
         let users = cluster.client(s(30)).users();
         let token = users.new_token("ada");
@@ -136,18 +236,33 @@ fn per_user_rate_and_connection_limits_are_enforced() {
         };
         users.create("ada", admin).await.expect("the first");
         let client = || {
-            let builder = Client::builder().endpoints(cluster.endpoints().split(',')).timeout(s(20));
+            let builder = Client::builder()
+                .endpoints(cluster.endpoints().split(','))
+                .timeout(s(20));
             builder.token(token.as_str()).build().expect("a client")
         };
         let ada = client();
         create(&ada, "q").await.expect("created");
         let begun = Instant::now();
         for _ in 0..200 {
-            ada.queues().stat("q", "default").await.expect("in its turn");
+            ada.queues()
+                .stat("q", "default")
+                .await
+                .expect("in its turn");
         }
         assert!(begun.elapsed() > s(2), "{:?}", begun.elapsed());
-        let _open = ada.raw_queue("q").consumer().attach().await.expect("the first connection");
-        let second = client().with_timeout(s(3)).raw_queue("q").consumer().attach().await;
+        let _open = ada
+            .raw_queue("q")
+            .consumer()
+            .attach()
+            .await
+            .expect("the first connection");
+        let second = client()
+            .with_timeout(s(3))
+            .raw_queue("q")
+            .consumer()
+            .attach()
+            .await;
         let told = second.err().expect("one connection too many").to_string();
         assert!(told.contains("connection limit"), "{told}");
     });
@@ -176,16 +291,26 @@ fn explain_shows_the_names_of_fan_ins_only_to_those_who_may_read_messages() {
     runtime().block_on(async {
         let open = cluster.client(s(30));
         create(&open, "q").await.expect("created");
-        let child = open.transaction().fan_in("secret", (0, 2), &open.queue::<u32>("q"), 1);
+        let child = open
+            .transaction()
+            .fan_in("secret", (0, 2), &open.queue::<u32>("q"), 1);
         child.commit().await.expect("a commit");
         let admin = with_user(&cluster, &open, "ada", Grant::admin()).await;
-        for (name, permission, sees) in
-            [("pia", Permission::Publish, false), ("pete", Permission::Peek, true)]
-        {
+        for (name, permission, sees) in [
+            ("pia", Permission::Publish, false),
+            ("pete", Permission::Peek, true),
+        ] {
             let user = with_user(&cluster, &admin, name, Grant::queue("q", [permission])).await;
-            let found = user.subscriptions("q").explain("default").await.expect("any grant will do");
+            let found = user
+                .subscriptions("q")
+                .explain("default")
+                .await
+                .expect("any grant will do");
             let found = format!("{found:?}");
-            assert!(found.contains("FanIn") && found.contains("secret") == sees, "{found}");
+            assert!(
+                found.contains("FanIn") && found.contains("secret") == sees,
+                "{found}"
+            );
         }
     });
 }

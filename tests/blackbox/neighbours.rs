@@ -48,13 +48,21 @@ fn goes_on(over: &AtomicBool) -> bool {
 }
 
 fn byte_by_byte(address: &str, over: &AtomicBool) {
-    let call = frame(HEADERS, END_HEADERS, 1, &headers("/quorate.v1.Queues/List", &[]));
+    let call = frame(
+        HEADERS,
+        END_HEADERS,
+        1,
+        &headers("/quorate.v1.Queues/List", &[]),
+    );
     let mut connections: Vec<(Option<TcpStream>, usize)> = (0..500).map(|_| (None, 0)).collect();
     for turn in (0..10).cycle() {
         for (connection, sent) in connections.iter_mut().skip(turn).step_by(10) {
             let byte = call.get(*sent..=*sent).unwrap_or_default();
             *sent += 1;
-            if connection.as_mut().is_none_or(|connection| connection.write_all(byte).is_err()) {
+            if connection
+                .as_mut()
+                .is_none_or(|connection| connection.write_all(byte).is_err())
+            {
                 *connection = connect(address).ok();
                 *sent = 0;
             }
@@ -78,7 +86,12 @@ fn long_headers(address: &str, over: &AtomicBool) {
     let block = headers("/quorate.v1.Queues/List", &[("a", &*value); 64]);
     let mut frames = Vec::new();
     for (index, piece) in block.chunks(16_384).enumerate() {
-        frames.extend(frame(if index == 0 { HEADERS } else { CONTINUATION }, 0, 1, piece));
+        frames.extend(frame(
+            if index == 0 { HEADERS } else { CONTINUATION },
+            0,
+            1,
+            piece,
+        ));
     }
     while goes_on(over) {
         // It is refused before it is over.
@@ -87,15 +100,32 @@ fn long_headers(address: &str, over: &AtomicBool) {
 }
 
 fn unread(address: &str, over: &AtomicBool) {
-    let request = ReadRequest { queue: "long".into(), ..ReadRequest::default() };
-    ask_and_leave(address, over, &[("/quorate.v1.Queues/Read", request.encode_to_vec())]);
+    let request = ReadRequest {
+        queue: "long".into(),
+        ..ReadRequest::default()
+    };
+    ask_and_leave(
+        address,
+        over,
+        &[("/quorate.v1.Queues/Read", request.encode_to_vec())],
+    );
 }
 
 fn untaken(address: &str, over: &AtomicBool) {
-    let read = ReadRequest { queue: "huge".into(), ..ReadRequest::default() };
-    let peek = PeekRequest { queue: "huge".into(), ..PeekRequest::default() };
+    let read = ReadRequest {
+        queue: "huge".into(),
+        ..ReadRequest::default()
+    };
+    let peek = PeekRequest {
+        queue: "huge".into(),
+        ..PeekRequest::default()
+    };
     let read = ("/quorate.v1.Queues/Read", read.encode_to_vec());
-    ask_and_leave(address, over, &[read, ("/quorate.v1.Queues/Peek", peek.encode_to_vec())]);
+    ask_and_leave(
+        address,
+        over,
+        &[read, ("/quorate.v1.Queues/Peek", peek.encode_to_vec())],
+    );
 }
 
 /// Makes calls in turn, a thousand in all, and takes no answer.
@@ -106,8 +136,10 @@ fn ask_and_leave(address: &str, over: &AtomicBool, requests: &[(&str, Vec<u8>)])
         calls.extend(frame(HEADERS, END_HEADERS, stream, &headers(path, &[])));
         calls.extend(frame(DATA, 1, stream, &body));
     }
-    let ask =
-        |_| connect(address).and_then(|mut connection| connection.write_all(&calls).map(|()| connection));
+    let ask = |_| {
+        connect(address)
+            .and_then(|mut connection| connection.write_all(&calls).map(|()| connection))
+    };
     let connections: Vec<_> = (0..20).map(ask).collect();
     while goes_on(over) {}
     drop(connections);
@@ -138,7 +170,9 @@ fn cluster() -> Cluster {
 /// Messages a second of somebody who publishes with these flags.
 fn rate(cluster: &Cluster, flags: &[&str]) -> f64 {
     let bench = ["bench", "publish", "--warmup", "500ms"];
-    cluster.json(&[&bench, flags].concat())["msgs_per_second"].as_f64().expect("a rate")
+    cluster.json(&[&bench, flags].concat())["msgs_per_second"]
+        .as_f64()
+        .expect("a rate")
 }
 
 /// The same beside a deed, which must not take much memory.
@@ -149,7 +183,12 @@ fn rate_beside(cluster: &Cluster, deed: Deed, flags: &[&str]) -> f64 {
         scope.spawn(|| deed(address, &over));
         let _ends = Ends(&over);
         let rate = rate(cluster, flags);
-        let taken = cluster.nodes().iter().map(|node| anonymous(node.pid())).max().unwrap_or_default();
+        let taken = cluster
+            .nodes()
+            .iter()
+            .map(|node| anonymous(node.pid()))
+            .max()
+            .unwrap_or_default();
         println!("a node has {} MiB", taken / MIB);
         assert!(taken < MEMORY_MAX, "a node took {} MiB", taken / MIB);
         rate
@@ -180,7 +219,10 @@ fn how_much_a_hostile_client_slows_a_loaded_node() {
     for (name, deed) in DEEDS {
         let mut ratios: Vec<f64> = (0..7).map(|_| pair(deed)).collect();
         ratios.sort_by(f64::total_cmp);
-        println!("beside {name}: {:.2} of the rate ({:.2} to {:.2})", ratios[3], ratios[0], ratios[6]);
+        println!(
+            "beside {name}: {:.2} of the rate ({:.2} to {:.2})",
+            ratios[3], ratios[0], ratios[6]
+        );
         assert!(ratios[3] >= 0.8, "beside {name}: {ratios:.2?}");
     }
 }

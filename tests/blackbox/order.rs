@@ -25,16 +25,32 @@ fn published_file_is_intact_after_three_failovers() {
 
     let published = publish_through_kills(&mut cluster, &input, |_, _| {});
     let count = orders::COUNT as u64;
-    for (key, expected) in [("published", count), ("first_position", 1), ("last_position", count)] {
-        assert_eq!(published[key].as_u64(), Some(expected), "{key} in {published}");
+    for (key, expected) in [
+        ("published", count),
+        ("first_position", 1),
+        ("last_position", count),
+    ] {
+        assert_eq!(
+            published[key].as_u64(),
+            Some(expected),
+            "{key} in {published}"
+        );
     }
     assert_eq!(cluster.stat("orders", "length"), count);
 
     let output = cluster.dir().join("received.jsonl");
     let count = count.to_string();
     let receive = ["receive", "orders", "--count", &count, "--body"];
-    cluster.command(&receive).stdout_to(&output).timeout(s(180)).run().ok();
-    assert_same_lines(&fs::read_to_string(&output).expect("the output is text"), &text);
+    cluster
+        .command(&receive)
+        .stdout_to(&output)
+        .timeout(s(180))
+        .run()
+        .ok();
+    assert_same_lines(
+        &fs::read_to_string(&output).expect("the output is text"),
+        &text,
+    );
     assert_eq!(cluster.stat("orders", "length"), 0);
     cluster.converge();
 }
@@ -63,10 +79,20 @@ fn total_order_is_preserved_when_one_of_two_consumers_dies() {
     let mut cluster = Cluster::start(3, &[]);
     let text = orders::file(orders::COUNT);
     let input = cluster.file("orders.jsonl", &text);
-    cluster.quorate(&["queue", "create", "orders", "--order", "total"]).ok();
+    cluster
+        .quorate(&["queue", "create", "orders", "--order", "total"])
+        .ok();
     let files = ["first.jsonl", "second.jsonl"].map(|name| cluster.dir().join(name));
-    let receive = ["receive", "orders", "--follow", "--credit", "256", "-o", "json"];
-    let start = |file| cluster.command(&receive).stdout_to(file).timeout(s(300)).start();
+    let receive = [
+        "receive", "orders", "--follow", "--credit", "256", "-o", "json",
+    ];
+    let start = |file| {
+        cluster
+            .command(&receive)
+            .stdout_to(file)
+            .timeout(s(300))
+            .start()
+    };
     let mut consumers: Vec<Running> = files.iter().map(|file| start(file)).collect();
 
     publish_through_kills(&mut cluster, &input, |cluster, kill| {
@@ -75,7 +101,9 @@ fn total_order_is_preserved_when_one_of_two_consumers_dies() {
             consumers.remove(active).kill();
         }
     });
-    until("an empty queue", s(180), || (cluster.stat("orders", "length") == 0).then_some(()));
+    until("an empty queue", s(180), || {
+        (cluster.stat("orders", "length") == 0).then_some(())
+    });
     let survivor = consumers.remove(0);
     survivor.signal(Signal::TERM);
     survivor.wait().ok();
@@ -96,7 +124,10 @@ fn confirmed_publishes_survive_killing_all_nodes() {
     let mut in_flight = 0;
     while in_flight < 5 {
         round += 1;
-        assert!(round <= 10, "only {in_flight} kills met a message in flight");
+        assert!(
+            round <= 10,
+            "only {in_flight} kills met a message in flight"
+        );
         let (receipts, was_in_flight) = publish_until_killed(&mut cluster, "orders", round);
         in_flight += u32::from(was_in_flight);
         for index in 0..3 {
@@ -105,8 +136,16 @@ fn confirmed_publishes_survive_killing_all_nodes() {
         (0..3).for_each(|index| cluster.node(index).wait_ready());
         let all = peek_all(&cluster, "orders");
         let positions: Vec<u64> = all.iter().map(|(position, _)| *position).collect();
-        assert_eq!(positions, (1..=all.len() as u64).collect::<Vec<_>>(), "P2: no gap, nothing twice");
-        assert!(receipts.len() > 500, "the kill came before there was anything to lose: {}", receipts.len());
+        assert_eq!(
+            positions,
+            (1..=all.len() as u64).collect::<Vec<_>>(),
+            "P2: no gap, nothing twice"
+        );
+        assert!(
+            receipts.len() > 500,
+            "the kill came before there was anything to lose: {}",
+            receipts.len()
+        );
         for (text, position) in &receipts {
             let found = all.get(*position as usize - 1).map(|(_, text)| text);
             assert_eq!(found, Some(text), "P1: what was confirmed at {position}");
@@ -115,7 +154,9 @@ fn confirmed_publishes_survive_killing_all_nodes() {
         let sent = (1..).map(|number| body(round, number));
         let of_round: Vec<&String> = all[stored..].iter().map(|(_, text)| text).collect();
         assert!(
-            of_round.into_iter().eq(sent.take(all.len() - stored).collect::<Vec<_>>().iter()),
+            of_round
+                .into_iter()
+                .eq(sent.take(all.len() - stored).collect::<Vec<_>>().iter()),
             "round {round}"
         );
         assert!(all.len() - stored >= receipts.len());
@@ -138,7 +179,11 @@ fn confirmed_publishes_survive_killing_all_nodes() {
 /// window on the way. Once there is a next leader, the publisher is stopped for as long as the dead node
 /// needs to come back, so that all deaths fall into one run however fast the machine is. `paused` is called
 /// meanwhile.
-fn publish_through_kills(cluster: &mut Cluster, input: &str, mut paused: impl FnMut(&Cluster, u64)) -> Value {
+fn publish_through_kills(
+    cluster: &mut Cluster,
+    input: &str,
+    mut paused: impl FnMut(&Cluster, u64),
+) -> Value {
     let publish = ["publish", "orders", "--file", input, "-o", "json"];
     let mut publisher = cluster.command(&publish).timeout(s(240)).start();
     let mut mark = 0;
@@ -153,7 +198,10 @@ fn publish_through_kills(cluster: &mut Cluster, input: &str, mut paused: impl Fn
         paused(cluster, kill);
         mark = cluster.stat("orders", "last_position");
         let unfinished = publisher.is_running() && mark < orders::COUNT as u64;
-        assert!(unfinished, "all was published before leader {kill} of {KILLS} had died: lower STEP");
+        assert!(
+            unfinished,
+            "all was published before leader {kill} of {KILLS} had died: lower STEP"
+        );
     }
     publisher.signal(Signal::CONT);
     publisher.wait().ok().json()
@@ -162,7 +210,9 @@ fn publish_through_kills(cluster: &mut Cluster, input: &str, mut paused: impl Fn
 /// Waits until so many messages have been published in all.
 fn wait_for_growth(cluster: &Cluster, target: u64) {
     let what = format!("position {target}");
-    until(&what, s(120), || (cluster.stat("orders", "last_position") >= target).then_some(()));
+    until(&what, s(120), || {
+        (cluster.stat("orders", "last_position") >= target).then_some(())
+    });
 }
 
 /// Waits until half of what has been published so far is done. Returns which of the files the active consumer
@@ -176,7 +226,10 @@ fn half_way(cluster: &Cluster, files: &[impl AsRef<Path>]) -> usize {
     let length = |file: &&Path| fs::metadata(file).map_or(0, |meta| meta.len());
     let files: Vec<&Path> = files.iter().map(AsRef::as_ref).collect();
     let longest = files.iter().map(length).max();
-    files.iter().position(|file| Some(length(file)) == longest).expect("one of them is the longest")
+    files
+        .iter()
+        .position(|file| Some(length(file)) == longest)
+        .expect("one of them is the longest")
 }
 
 /// A lease, as a line of `receive -o json` tells it.
@@ -208,10 +261,21 @@ fn assert_leases(files: &[Vec<Lease>; 2], text: &str) {
     for file in files {
         assert!(!file.is_empty(), "both consumers had their turn");
         let unordered = file.windows(2).find(|pair| pair[0].token >= pair[1].token);
-        assert_eq!(unordered, None, "a consumer prints its leases in their order, each once");
+        assert_eq!(
+            unordered, None,
+            "a consumer prints its leases in their order, each once"
+        );
     }
-    let tokens = files.each_ref().map(|file| file.iter().map(|lease| lease.token).collect::<BTreeSet<_>>());
-    assert_eq!(tokens[0].intersection(&tokens[1]).next(), None, "P4: a lease that two consumers held");
+    let tokens = files.each_ref().map(|file| {
+        file.iter()
+            .map(|lease| lease.token)
+            .collect::<BTreeSet<_>>()
+    });
+    assert_eq!(
+        tokens[0].intersection(&tokens[1]).next(),
+        None,
+        "P4: a lease that two consumers held"
+    );
 
     let mut leases: Vec<&Lease> = files.iter().flatten().collect();
     leases.sort_by_key(|lease| lease.token);
@@ -223,17 +287,29 @@ fn assert_leases(files: &[Vec<Lease>; 2], text: &str) {
     }
     let expected: Vec<&str> = text.lines().collect();
     let positions: Vec<u64> = first.keys().copied().collect();
-    assert_eq!(positions.len(), expected.len(), "P9: every message was printed by somebody");
+    assert_eq!(
+        positions.len(),
+        expected.len(),
+        "P9: every message was printed by somebody"
+    );
     assert_eq!(positions.last(), Some(&(expected.len() as u64)));
     for (name, tokens) in [("first", &first), ("last", &last)] {
         let mut pairs = tokens.iter().zip(tokens.iter().skip(1));
         let overtaken = pairs.find(|((_, token), (_, next))| token >= next);
-        assert_eq!(overtaken, None, "P3: a {name} lease that overtook the one of an earlier message");
+        assert_eq!(
+            overtaken, None,
+            "P3: a {name} lease that overtook the one of an earlier message"
+        );
     }
-    let other = leases.iter().find(|lease| expected[lease.position as usize - 1] != lease.body);
+    let other = leases
+        .iter()
+        .find(|lease| expected[lease.position as usize - 1] != lease.body);
     assert_eq!(other, None, "P2: a message that is not the one of its line");
     let repeated = leases.len() - expected.len();
-    assert!(repeated <= 256, "{repeated} messages came again, and the credit is 256");
+    assert!(
+        repeated <= 256,
+        "{repeated} messages came again, and the credit is 256"
+    );
 }
 
 /// Like `assert_eq`, and says where they part instead of printing both.
@@ -242,7 +318,11 @@ fn assert_same_lines(found: &str, expected: &str) {
         return;
     }
     let pairs = found.lines().zip(expected.lines()).enumerate();
-    let difference = pairs.into_iter().find(|(_, (found, expected))| found != expected);
+    let difference = pairs
+        .into_iter()
+        .find(|(_, (found, expected))| found != expected);
     let lengths = (found.len(), expected.len());
-    panic!("what came out is not what went in; lengths {lengths:?}, first other line {difference:#?}");
+    panic!(
+        "what came out is not what went in; lengths {lengths:?}, first other line {difference:#?}"
+    );
 }

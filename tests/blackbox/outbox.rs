@@ -12,9 +12,17 @@ fn outbox_relay_killed_before_deleting_its_rows_publishes_no_duplicates() {
     let database = Postgres::start();
     let scratch = tempfile::tempdir().expect("a temporary directory");
     let dev = Dev::start(3, &["--ephemeral"], scratch.path());
-    let relay = || Command::of(&program.to_string_lossy(), &dev.endpoints, &[&database.address()]);
+    let relay = || {
+        Command::of(
+            &program.to_string_lossy(),
+            &dev.endpoints,
+            &[&database.address()],
+        )
+    };
     let received = |count: &str| {
-        let received = dev.quorate(&["receive", "bookings", "--count", count, "--body"]).ok();
+        let received = dev
+            .quorate(&["receive", "bookings", "--count", count, "--body"])
+            .ok();
         let mut bodies: Vec<String> = received.stdout.lines().map(str::to_owned).collect();
         bodies.sort();
         bodies
@@ -24,17 +32,30 @@ fn outbox_relay_killed_before_deleting_its_rows_publishes_no_duplicates() {
 
     database.sql("INSERT INTO outbox (body) VALUES ('attic'), ('cellar')");
     // A row that is locked can be read, and not be deleted.
-    let lock = database.psql("BEGIN; SELECT id FROM outbox FOR UPDATE; SELECT pg_sleep(600)").start();
+    let lock = database
+        .psql("BEGIN; SELECT id FROM outbox FOR UPDATE; SELECT pg_sleep(600)")
+        .start();
     let free = "SELECT count(*) FROM (SELECT id FROM outbox FOR UPDATE SKIP LOCKED) AS free";
-    until("the rows to be locked", s(30), || (database.sql(free) == "0").then_some(()));
+    until("the rows to be locked", s(30), || {
+        (database.sql(free) == "0").then_some(())
+    });
     let dies = relay().start();
     let waits = "FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND query LIKE 'DELETE%'";
     let waiting = format!("SELECT count(*) {waits}");
-    until("the relay to delete what it published", s(30), || (database.sql(&waiting) == "1").then_some(()));
+    until("the relay to delete what it published", s(30), || {
+        (database.sql(&waiting) == "1").then_some(())
+    });
     dies.kill();
     let four = [r#""attic""#, r#""cellar""#, r#""garden""#, r#""sea view""#];
-    assert_eq!(received("4"), four, "it had published them, and they are done");
-    assert_eq!(database.sql(&format!("SELECT pg_terminate_backend(pid, 30000) {waits}")), "t");
+    assert_eq!(
+        received("4"),
+        four,
+        "it had published them, and they are done"
+    );
+    assert_eq!(
+        database.sql(&format!("SELECT pg_terminate_backend(pid, 30000) {waits}")),
+        "t"
+    );
     let left = || database.sql("SELECT count(*) FROM outbox");
     assert_eq!(left(), "4", "it had deleted none of them");
     lock.kill();
@@ -44,8 +65,16 @@ fn outbox_relay_killed_before_deleting_its_rows_publishes_no_duplicates() {
 
     relay().run().ok();
     assert_eq!(left(), "0");
-    assert_eq!(received("2"), [r#""garden""#, r#""sea view""#], "those that it booked itself");
+    assert_eq!(
+        received("2"),
+        [r#""garden""#, r#""sea view""#],
+        "those that it booked itself"
+    );
     let stat = dev.quorate(&["stat", "bookings", "-o", "json"]).json();
-    assert_eq!((&stat["length"], &stat["last_position"]), (&0.into(), &8.into()), "each was published once");
+    assert_eq!(
+        (&stat["length"], &stat["last_position"]),
+        (&0.into(), &8.into()),
+        "each was published once"
+    );
     database.stop();
 }

@@ -36,7 +36,9 @@ async fn proxy(node: String, stopped: watch::Receiver<bool>) -> SocketAddr {
     let address = listener.local_addr().expect("an address");
     tokio::spawn(async move {
         while let Ok((client, _)) = listener.accept().await {
-            let Ok(node) = TcpStream::connect(&node).await else { continue };
+            let Ok(node) = TcpStream::connect(&node).await else {
+                continue;
+            };
             let (from_client, to_client) = client.into_split();
             let (from_node, to_node) = node.into_split();
             tokio::spawn(pass(from_client, to_node, stopped.clone()));
@@ -47,17 +49,27 @@ async fn proxy(node: String, stopped: watch::Receiver<bool>) -> SocketAddr {
 }
 
 async fn attach(client: &Client, queue: &str) -> Consumer {
-    let consumer = client.raw_queue(queue).consumer().credit(MESSAGES as u32).session_timeout(s(60));
+    let consumer = client
+        .raw_queue(queue)
+        .consumer()
+        .credit(MESSAGES as u32)
+        .session_timeout(s(60));
     consumer.attach().await.expect("a session")
 }
 
 /// Takes what there is until `end`. When each was handed out first, by its position, with its token.
-async fn take(consumer: &mut Consumer, end: Instant, each: Duration) -> BTreeMap<u64, (Instant, u64)> {
+async fn take(
+    consumer: &mut Consumer,
+    end: Instant,
+    each: Duration,
+) -> BTreeMap<u64, (Instant, u64)> {
     let mut taken = BTreeMap::new();
     while Instant::now() < end {
         match tokio::time::timeout(Duration::from_millis(50), consumer.next()).await {
             Ok(Some(Ok(delivery))) => {
-                taken.entry(delivery.position).or_insert_with(|| (Instant::now(), delivery.token));
+                taken
+                    .entry(delivery.position)
+                    .or_insert_with(|| (Instant::now(), delivery.token));
                 delivery.leave();
                 tokio::time::sleep(each).await;
             }
@@ -77,41 +89,83 @@ fn disconnected_consumer_stops_yielding_buffered_messages_once_their_leases_expi
     runtime().block_on(async {
         for order in [DeliveryOrder::None, DeliveryOrder::Total] {
             let queue = format!("cut-off-{order:?}").to_lowercase();
-            let settings = SubscriptionSettings { order, lease: Some(LEASE), ..Default::default() };
-            client.queues().create(&queue, settings).await.expect("a queue");
+            let settings = SubscriptionSettings {
+                order,
+                lease: Some(LEASE),
+                ..Default::default()
+            };
+            client
+                .queues()
+                .create(&queue, settings)
+                .await
+                .expect("a queue");
             let (stop, stopped) = watch::channel(false);
             let node = cluster.endpoints().trim_start_matches("http://").to_owned();
             let between = proxy(node, stopped).await;
-            let behind = Client::builder().endpoints([format!("http://{between}")]).timeout(s(10)).build();
+            let behind = Client::builder()
+                .endpoints([format!("http://{between}")])
+                .timeout(s(10))
+                .build();
             let mut cut_off = attach(&behind.expect("a client"), &queue).await;
-            let producer = client.raw_queue(&queue).producer().open().await.expect("a session");
+            let producer = client
+                .raw_queue(&queue)
+                .producer()
+                .open()
+                .await
+                .expect("a session");
             for _ in 0..MESSAGES {
                 drop(producer.send(Bytes::from_static(b"m")).await.expect("room"));
             }
             producer.flush().await.expect("receipts");
-            let first = tokio::time::timeout(s(10), cut_off.next()).await.expect("in time");
+            let first = tokio::time::timeout(s(10), cut_off.next())
+                .await
+                .expect("in time");
             first.expect("a session").expect("a delivery").leave();
             let from = Instant::now();
             stop.send_replace(true);
             let mut other = attach(&client, &queue).await;
             let end = from + 4 * LEASE;
-            let (late, theirs) =
-                tokio::join!(take(&mut cut_off, end, LEASE / 12), take(&mut other, end, Duration::ZERO));
+            let (late, theirs) = tokio::join!(
+                take(&mut cut_off, end, LEASE / 12),
+                take(&mut other, end, Duration::ZERO)
+            );
             // The first leases have the first tokens. Who finds the node by another way gets new ones, and
             // may hand those out.
-            let first: BTreeMap<u64, (Instant, u64)> =
-                late.into_iter().filter(|(_, (_, token))| *token <= MESSAGES).collect();
-            let over: Vec<u64> =
-                first.iter().filter(|(_, (at, _))| *at > from + LEASE).map(|(at, _)| *at).collect();
-            assert_eq!(over, Vec::<u64>::new(), "{order:?}: handed out when they were over");
+            let first: BTreeMap<u64, (Instant, u64)> = late
+                .into_iter()
+                .filter(|(_, (_, token))| *token <= MESSAGES)
+                .collect();
+            let over: Vec<u64> = first
+                .iter()
+                .filter(|(_, (at, _))| *at > from + LEASE)
+                .map(|(at, _)| *at)
+                .collect();
+            assert_eq!(
+                over,
+                Vec::<u64>::new(),
+                "{order:?}: handed out when they were over"
+            );
             for (position, (at, _)) in &first {
                 let twice = theirs.get(position).filter(|(since, _)| since < at);
-                assert!(twice.is_none(), "{order:?}: message {position} was another's by then");
+                assert!(
+                    twice.is_none(),
+                    "{order:?}: message {position} was another's by then"
+                );
             }
-            assert!(!first.is_empty() && first.len() < MESSAGES as usize, "{order:?}: {} taken", first.len());
-            assert!(cut_off.lost_count() > 0, "{order:?}: what was over is counted");
+            assert!(
+                !first.is_empty() && first.len() < MESSAGES as usize,
+                "{order:?}: {} taken",
+                first.len()
+            );
+            assert!(
+                cut_off.lost_count() > 0,
+                "{order:?}: what was over is counted"
+            );
             // In order `total` the one that is cut off stays the active one until its session ends.
-            assert!(order == DeliveryOrder::Total || !theirs.is_empty(), "they came to the other");
+            assert!(
+                order == DeliveryOrder::Total || !theirs.is_empty(),
+                "they came to the other"
+            );
         }
     });
 }

@@ -7,7 +7,16 @@ use crate::harness::{Cluster, s, until};
 
 /// What `receive` prints of a subscription, without what is said of a message's place there.
 fn said(cluster: &Cluster, queue: &str, subscription: &str) -> Vec<Value> {
-    let receive = ["receive", queue, "--sub", subscription, "--wait", "300ms", "-o", "json"];
+    let receive = [
+        "receive",
+        queue,
+        "--sub",
+        subscription,
+        "--wait",
+        "300ms",
+        "-o",
+        "json",
+    ];
     let mut lines = cluster.quorate(&receive).ok().lines();
     for line in &mut lines {
         let object = line.as_object_mut().expect("an object");
@@ -22,7 +31,9 @@ fn said(cluster: &Cluster, queue: &str, subscription: &str) -> Vec<Value> {
 fn output_of_one_queue_can_be_piped_into_another() {
     let cluster = Cluster::start(1, &[]);
     for queue in ["from", "to", "third"] {
-        cluster.quorate(&["queue", "create", queue, "--priorities"]).ok();
+        cluster
+            .quorate(&["queue", "create", queue, "--priorities"])
+            .ok();
     }
     cluster.quorate(&["sub", "create", "from", "second"]).ok();
     let flags = [
@@ -39,16 +50,38 @@ fn output_of_one_queue_can_be_piped_into_another() {
         "--priority",
         "3",
     ];
-    cluster.quorate(&[&["publish", "from", "one"], &flags[..]].concat()).ok();
+    cluster
+        .quorate(&[&["publish", "from", "one"], &flags[..]].concat())
+        .ok();
     let picture: Vec<u8> = (0..=255).cycle().take(3_000).collect();
-    let whole = ["publish", "from", "--file", "-", "--format", "whole", "--id", "picture"];
+    let whole = [
+        "publish", "from", "--file", "-", "--format", "whole", "--id", "picture",
+    ];
     let stored = cluster.command(&whole).stdin(&picture).run().ok();
-    assert_eq!(stored.stdout, "stored at position 2\n", "all of it is one message, line ends and all");
+    assert_eq!(
+        stored.stdout, "stored at position 2\n",
+        "all of it is one message, line ends and all"
+    );
     // Nothing at all is a message, too.
-    cluster.command(&["publish", "from", "--file", "-", "--format", "whole"]).run().ok();
+    cluster
+        .command(&["publish", "from", "--file", "-", "--format", "whole"])
+        .run()
+        .ok();
 
-    let printed = cluster.quorate(&["receive", "from", "--wait", "300ms", "-o", "json"]).ok().stdout;
-    let again = ["publish", "to", "--file", "-", "--format", "jsonl", "--header", "copied=yes"];
+    let printed = cluster
+        .quorate(&["receive", "from", "--wait", "300ms", "-o", "json"])
+        .ok()
+        .stdout;
+    let again = [
+        "publish",
+        "to",
+        "--file",
+        "-",
+        "--format",
+        "jsonl",
+        "--header",
+        "copied=yes",
+    ];
     let report = cluster.command(&again).stdin(printed.as_bytes()).run().ok();
     assert_eq!(report.stdout, "3 messages stored at positions 1 to 3\n");
     let mut expected = said(&cluster, "from", "second");
@@ -60,13 +93,29 @@ fn output_of_one_queue_can_be_piped_into_another() {
 
     // What `read` and `parked list` print is taken, too.
     cluster.quorate(&["publish", "from", "bad"]).ok();
-    cluster.quorate(&["receive", "from", "--count", "1", "--park", "--reason", "why"]).ok();
-    let parked = cluster.quorate(&["parked", "list", "from", "-o", "json"]).ok().stdout;
-    let read = cluster.quorate(&["read", "from", "--from", "4", "-o", "json"]).ok().stdout;
+    cluster
+        .quorate(&[
+            "receive", "from", "--count", "1", "--park", "--reason", "why",
+        ])
+        .ok();
+    let parked = cluster
+        .quorate(&["parked", "list", "from", "-o", "json"])
+        .ok()
+        .stdout;
+    let read = cluster
+        .quorate(&["read", "from", "--from", "4", "-o", "json"])
+        .ok()
+        .stdout;
     let again = ["publish", "third", "--file", "-", "--format", "jsonl"];
-    cluster.command(&again).stdin(format!("{parked}{read}").as_bytes()).run().ok();
-    let bodies: Vec<Value> =
-        said(&cluster, "third", "default").iter().map(|line| line["body"].clone()).collect();
+    cluster
+        .command(&again)
+        .stdin(format!("{parked}{read}").as_bytes())
+        .run()
+        .ok();
+    let bodies: Vec<Value> = said(&cluster, "third", "default")
+        .iter()
+        .map(|line| line["body"].clone())
+        .collect();
     assert_eq!(bodies, ["bad", "bad"]);
 }
 
@@ -75,43 +124,78 @@ fn output_of_one_queue_can_be_piped_into_another() {
 fn publish_stops_at_a_rejected_line() {
     let cluster = Cluster::start(1, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
-    let good: String = (1..=300).map(|number| format!("{{\"body\":\"{number}\"}}\n")).collect();
+    let good: String = (1..=300)
+        .map(|number| format!("{{\"body\":\"{number}\"}}\n"))
+        .collect();
     for (bad, told) in [
         ("no object", "not a JSON object"),
-        (r#"{"body":"x","colour":"red"}"#, "\"colour\" is not a message field"),
+        (
+            r#"{"body":"x","colour":"red"}"#,
+            "\"colour\" is not a message field",
+        ),
         (r#"{"key":"k"}"#, "neither \"body\" nor \"body_base64\""),
     ] {
         let lines = format!("{good}{bad}\n{good}");
         let before = cluster.stat("q", "last_position");
-        let publish = ["publish", "q", "--file", "-", "--format", "jsonl", "-o", "json"];
+        let publish = [
+            "publish", "q", "--file", "-", "--format", "jsonl", "-o", "json",
+        ];
         let failed = cluster.command(&publish).stdin(lines.as_bytes()).run();
         assert_eq!((failed.code, &failed.json()["published"]), (1, &json!(300)));
-        for part in
-            ["line 301: ", &told.replace('"', "\\\""), "all lines up to 300", "nothing else was stored"]
-        {
-            assert!(failed.stderr.contains(part), "{part:?} is missing in {}", failed.stderr);
+        for part in [
+            "line 301: ",
+            &told.replace('"', "\\\""),
+            "all lines up to 300",
+            "nothing else was stored",
+        ] {
+            assert!(
+                failed.stderr.contains(part),
+                "{part:?} is missing in {}",
+                failed.stderr
+            );
         }
         assert_eq!(cluster.stat("q", "last_position"), before + 300);
     }
     for (flags, told) in [
         (&["--id", "i"][..], "--id applies to one message"),
-        (&["--format", "jsonl", "--key-field", "/k"], "cannot be used with --format jsonl"),
+        (
+            &["--format", "jsonl", "--key-field", "/k"],
+            "cannot be used with --format jsonl",
+        ),
     ] {
-        cluster.quorate(&[&["publish", "q", "--file", "-"], flags].concat()).fails(2, &[told, "what to do:"]);
+        cluster
+            .quorate(&[&["publish", "q", "--file", "-"], flags].concat())
+            .fails(2, &[told, "what to do:"]);
     }
-    cluster.quorate(&["publish", "q", "body", "--format", "whole"]).fails(2, &["--format"]);
+    cluster
+        .quorate(&["publish", "q", "body", "--format", "whole"])
+        .fails(2, &["--format"]);
     cluster.quorate(&["receive", "q", "--count", "900"]).ok();
 }
 
 #[test]
 fn stored_messages_can_be_read_by_time_position_key_and_id() {
     let cluster = Cluster::start(1, &[]);
-    cluster.quorate(&["queue", "create", "q", "--retain", "count:100"]).ok();
+    cluster
+        .quorate(&["queue", "create", "q", "--retain", "count:100"])
+        .ok();
     for (body, key) in [("a", "k"), ("b", ""), ("c", "k"), ("d", ""), ("e", "k")] {
-        cluster.quorate(&["publish", "q", body, "--key", key, "--id", &format!("id-{body}")]).ok();
+        cluster
+            .quorate(&[
+                "publish",
+                "q",
+                body,
+                "--key",
+                key,
+                "--id",
+                &format!("id-{body}"),
+            ])
+            .ok();
     }
     let read = |flags: &[&str]| {
-        let run = cluster.quorate(&[&["read", "q", "--body"], flags].concat()).ok();
+        let run = cluster
+            .quorate(&[&["read", "q", "--body"], flags].concat())
+            .ok();
         run.stdout.split_whitespace().collect::<String>()
     };
     let lines = cluster.quorate(&["read", "q", "-o", "json"]).ok().lines();
@@ -135,18 +219,38 @@ fn stored_messages_can_be_read_by_time_position_key_and_id() {
     ] {
         assert_eq!(read(flags), bodies, "{flags:?}");
     }
-    let follower =
-        cluster.command(&["read", "q", "--follow", "--key", "k", "--count", "4", "--body"]).start();
+    let follower = cluster
+        .command(&[
+            "read", "q", "--follow", "--key", "k", "--count", "4", "--body",
+        ])
+        .start();
     cluster.quorate(&["publish", "q", "other"]).ok();
     cluster.quorate(&["publish", "q", "f", "--key", "k"]).ok();
-    assert_eq!(follower.wait().ok().stdout, "a\nc\ne\nf\n", "messages of other keys do not count");
+    assert_eq!(
+        follower.wait().ok().stdout,
+        "a\nc\ne\nf\n",
+        "messages of other keys do not count"
+    );
 
-    cluster.quorate(&["queue", "update", "q", "--retain", "count:2"]).ok();
-    let told = cluster.quorate(&["read", "q", "--from", "2", "--to", "4"]).ok();
-    assert_eq!((&*told.stdout, &*told.stderr), ("", "note: positions 2 to 4 are no longer stored\n"));
-    cluster.quorate(&["read", "q", "--from", "4", "--to", "2"]).fails(2, &["--to 2 is before --from 4"]);
-    cluster.quorate(&["read", "q", "--since", "soon"]).fails(2, &["a duration ago", "1h"]);
-    cluster.quorate(&["read", "q", "--since", "1h", "--from", "2"]).fails(2, &["--from"]);
+    cluster
+        .quorate(&["queue", "update", "q", "--retain", "count:2"])
+        .ok();
+    let told = cluster
+        .quorate(&["read", "q", "--from", "2", "--to", "4"])
+        .ok();
+    assert_eq!(
+        (&*told.stdout, &*told.stderr),
+        ("", "note: positions 2 to 4 are no longer stored\n")
+    );
+    cluster
+        .quorate(&["read", "q", "--from", "4", "--to", "2"])
+        .fails(2, &["--to 2 is before --from 4"]);
+    cluster
+        .quorate(&["read", "q", "--since", "soon"])
+        .fails(2, &["a duration ago", "1h"]);
+    cluster
+        .quorate(&["read", "q", "--since", "1h", "--from", "2"])
+        .fails(2, &["--from"]);
 }
 
 /// One asks, one answers, and exit code 3 says that nobody did.
@@ -154,49 +258,109 @@ fn stored_messages_can_be_read_by_time_position_key_and_id() {
 fn request_command_receives_its_reply() {
     let cluster = Cluster::start(3, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
-    for (answer, told) in [("42", "42\n"), ("{\"a\": [1]}", "{\"a\":[1]}\n"), ("it is", "\"it is\"\n")] {
-        let worker =
-            cluster.command(&["receive", "q", "--count", "1", "--wait", "30s", "--reply", answer]).start();
-        let asked = cluster.quorate(&["request", "q", "what is it?", "--key", "k", "--timeout", "30s"]).ok();
+    for (answer, told) in [
+        ("42", "42\n"),
+        ("{\"a\": [1]}", "{\"a\":[1]}\n"),
+        ("it is", "\"it is\"\n"),
+    ] {
+        let worker = cluster
+            .command(&[
+                "receive", "q", "--count", "1", "--wait", "30s", "--reply", answer,
+            ])
+            .start();
+        let asked = cluster
+            .quorate(&[
+                "request",
+                "q",
+                "what is it?",
+                "--key",
+                "k",
+                "--timeout",
+                "30s",
+            ])
+            .ok();
         assert_eq!(asked.stdout, told);
         assert!(worker.wait().ok().stdout.contains("\tk\twhat is it?\n"));
     }
-    let worker =
-        cluster.command(&["receive", "q", "--count", "1", "--wait", "30s", "--reply", "1", "--body"]).start();
-    let asked = cluster.command(&["request", "q", "-o", "json"]).stdin(b"two\nlines\n").run().ok();
-    assert_eq!((asked.json(), worker.wait().ok().stdout), (json!({"answer": "1"}), "two\nlines\n\n".into()));
+    let worker = cluster
+        .command(&[
+            "receive", "q", "--count", "1", "--wait", "30s", "--reply", "1", "--body",
+        ])
+        .start();
+    let asked = cluster
+        .command(&["request", "q", "-o", "json"])
+        .stdin(b"two\nlines\n")
+        .run()
+        .ok();
+    assert_eq!(
+        (asked.json(), worker.wait().ok().stdout),
+        (json!({"answer": "1"}), "two\nlines\n\n".into())
+    );
 
     let late = cluster.quorate(&["request", "q", "anybody?", "--timeout", "500ms"]);
     late.fails(3, &["no reply received", "--timeout", "quorate explain q"]);
-    cluster.quorate(&["request", "nowhere", "x"]).fails(1, &["UNKNOWN_QUEUE"]);
-    until("the question has expired", s(10), || (cluster.stat("q", "length") == 0).then_some(()));
+    cluster
+        .quorate(&["request", "nowhere", "x"])
+        .fails(1, &["UNKNOWN_QUEUE"]);
+    until("the question has expired", s(10), || {
+        (cluster.stat("q", "length") == 0).then_some(())
+    });
     // Whoever does not wait for an answer has the message acknowledged all the same.
     cluster.quorate(&["publish", "q", "no question"]).ok();
-    cluster.quorate(&["receive", "q", "--count", "1", "--reply", "1"]).ok();
+    cluster
+        .quorate(&["receive", "q", "--count", "1", "--reply", "1"])
+        .ok();
     assert_eq!(cluster.stat("q", "length"), 0);
 }
 
 #[test]
 fn snoozed_message_is_redelivered_without_incrementing_its_attempt_count() {
     let cluster = Cluster::start(1, &[]);
-    cluster.quorate(&["queue", "create", "q", "--max-attempts", "1"]).ok();
+    cluster
+        .quorate(&["queue", "create", "q", "--max-attempts", "1"])
+        .ok();
     cluster.quorate(&["publish", "q", "early"]).ok();
     for _ in 0..2 {
         let line = cluster.json(&["receive", "q", "--count", "1", "--snooze", "700ms"]);
         assert_eq!(line["attempt"], json!(1));
-        assert_eq!(cluster.quorate(&["receive", "q", "--wait", "100ms"]).ok().stdout, "");
+        assert_eq!(
+            cluster
+                .quorate(&["receive", "q", "--wait", "100ms"])
+                .ok()
+                .stdout,
+            ""
+        );
     }
-    assert_eq!(cluster.quorate(&["receive", "q", "--count", "1", "--body"]).ok().stdout, "early\n");
+    assert_eq!(
+        cluster
+            .quorate(&["receive", "q", "--count", "1", "--body"])
+            .ok()
+            .stdout,
+        "early\n"
+    );
     let both = ["receive", "q", "--snooze", "1s", "--park"];
     cluster.quorate(&both).fails(2, &["--snooze", "--park"]);
-    cluster.quorate(&["receive", "q", "--snooze", "1s", "--reason", "why"]).fails(2, &["--reason"]);
+    cluster
+        .quorate(&["receive", "q", "--snooze", "1s", "--reason", "why"])
+        .fails(2, &["--reason"]);
 }
 
 #[test]
 fn queue_copy_matches_its_source_without_duplicates() {
     let cluster = Cluster::start(1, &[]);
-    cluster.quorate(&["queue", "create", "from", "--priorities", "--retain", "count:100"]).ok();
-    cluster.quorate(&["queue", "create", "to", "--priorities"]).ok();
+    cluster
+        .quorate(&[
+            "queue",
+            "create",
+            "from",
+            "--priorities",
+            "--retain",
+            "count:100",
+        ])
+        .ok();
+    cluster
+        .quorate(&["queue", "create", "to", "--priorities"])
+        .ok();
     let flags = [
         "--key",
         "k",
@@ -211,36 +375,83 @@ fn queue_copy_matches_its_source_without_duplicates() {
         "--priority",
         "3",
     ];
-    cluster.quorate(&[&["publish", "from", "one"], &flags[..]].concat()).ok();
-    cluster.command(&["publish", "from", "--file", "-", "--key", "j"]).stdin(b"two\n\xff\n").run().ok();
-    cluster.quorate(&["publish", "from", "later", "--delay", "1h"]).ok();
-    let copy = |flags: &[&str]| cluster.quorate(&[&["copy", "from", "to"], flags].concat()).ok().stdout;
+    cluster
+        .quorate(&[&["publish", "from", "one"], &flags[..]].concat())
+        .ok();
+    cluster
+        .command(&["publish", "from", "--file", "-", "--key", "j"])
+        .stdin(b"two\n\xff\n")
+        .run()
+        .ok();
+    cluster
+        .quorate(&["publish", "from", "later", "--delay", "1h"])
+        .ok();
+    let copy = |flags: &[&str]| {
+        cluster
+            .quorate(&[&["copy", "from", "to"], flags].concat())
+            .ok()
+            .stdout
+    };
     assert_eq!(copy(&[]), "4 messages copied\n");
-    assert_eq!(cluster.stat("to", "delayed"), 1, "it is due when the original is");
-    assert_eq!(said(&cluster, "to", "default"), said(&cluster, "from", "default"));
+    assert_eq!(
+        cluster.stat("to", "delayed"),
+        1,
+        "it is due when the original is"
+    );
+    assert_eq!(
+        said(&cluster, "to", "default"),
+        said(&cluster, "from", "default")
+    );
 
-    assert_eq!(copy(&[]), "0 messages copied; resumed after position 4, where an earlier run ended\n");
-    cluster.quorate(&["publish", "from", "five", "--key", "k"]).ok();
-    assert_eq!(copy(&[]), "1 message copied; resumed after position 4, where an earlier run ended\n");
+    assert_eq!(
+        copy(&[]),
+        "0 messages copied; resumed after position 4, where an earlier run ended\n"
+    );
+    cluster
+        .quorate(&["publish", "from", "five", "--key", "k"])
+        .ok();
+    assert_eq!(
+        copy(&[]),
+        "1 message copied; resumed after position 4, where an earlier run ended\n"
+    );
     // What has another key has its own progress; what the other queue has under an id is not stored again.
-    cluster.quorate(&["publish", "to", "other", "--id", "i"]).ok();
-    assert_eq!(copy(&["--key", "k", "--to", "4"]), "0 messages copied, 1 skipped as duplicates by id\n");
+    cluster
+        .quorate(&["publish", "to", "other", "--id", "i"])
+        .ok();
+    assert_eq!(
+        copy(&["--key", "k", "--to", "4"]),
+        "0 messages copied, 1 skipped as duplicates by id\n"
+    );
     assert_eq!(
         copy(&["--key", "k"]),
         "1 message copied; resumed after position 1, where an earlier run ended\n"
     );
-    assert_eq!(copy(&["--progress", "mine", "--since", "1h", "--key", "j"]), "2 messages copied\n");
-    assert_eq!(copy(&["--progress", "late", "--since", "0"]), "0 messages copied\n");
+    assert_eq!(
+        copy(&["--progress", "mine", "--since", "1h", "--key", "j"]),
+        "2 messages copied\n"
+    );
+    assert_eq!(
+        copy(&["--progress", "late", "--since", "0"]),
+        "0 messages copied\n"
+    );
 
     // A queue that was made anew has no copies.
     cluster.quorate(&["queue", "delete", "to"]).ok();
     cluster.quorate(&["queue", "create", "to"]).ok();
     assert_eq!(copy(&[]), "5 messages copied\n");
-    cluster.quorate(&["copy", "from", "from"]).fails(2, &["into itself"]);
+    cluster
+        .quorate(&["copy", "from", "from"])
+        .fails(2, &["into itself"]);
     let long = "x".repeat(120);
-    cluster.quorate(&["copy", &long, &long]).fails(2, &["into itself"]);
-    cluster.quorate(&["copy", &long, &format!("{long}y")]).fails(2, &["--progress"]);
-    cluster.quorate(&["copy", "from", "nowhere"]).fails(1, &["UNKNOWN_QUEUE"]);
+    cluster
+        .quorate(&["copy", &long, &long])
+        .fails(2, &["into itself"]);
+    cluster
+        .quorate(&["copy", &long, &format!("{long}y")])
+        .fails(2, &["--progress"]);
+    cluster
+        .quorate(&["copy", "from", "nowhere"])
+        .fails(1, &["UNKNOWN_QUEUE"]);
 }
 
 /// Runs are killed half way, and interrupted: all of them together copy each message once, in its order.
@@ -248,14 +459,26 @@ fn queue_copy_matches_its_source_without_duplicates() {
 fn interrupted_copy_resumes() {
     let cluster = Cluster::start(3, &[]);
     for queue in ["from", "to"] {
-        cluster.quorate(&["queue", "create", queue, "--order", "total"]).ok();
+        cluster
+            .quorate(&["queue", "create", queue, "--order", "total"])
+            .ok();
     }
     let lines: String = (1..=5000).map(|number| format!("{number}\n")).collect();
-    cluster.command(&["publish", "from", "--file", "-"]).stdin(lines.as_bytes()).run().ok();
+    cluster
+        .command(&["publish", "from", "--file", "-"])
+        .stdin(lines.as_bytes())
+        .run()
+        .ok();
     let grows = |before: u64| {
-        until("some copies", s(30), || (cluster.stat("to", "length") > before).then_some(()));
+        until("some copies", s(30), || {
+            (cluster.stat("to", "length") > before).then_some(())
+        });
     };
-    let copying = || cluster.command(&["copy", "from", "to", "--rate", "1000"]).start();
+    let copying = || {
+        cluster
+            .command(&["copy", "from", "to", "--rate", "1000"])
+            .start()
+    };
     let killed = copying();
     grows(0);
     killed.kill();
@@ -265,16 +488,28 @@ fn interrupted_copy_resumes() {
     interrupted.signal(Signal::INT);
     let told = interrupted.wait();
     assert_eq!(told.code, 1, "{}", told.stderr);
-    for part in
-        ["interrupted", "messages copied; the next run resumes after position", "run the command again"]
-    {
-        assert!(told.stderr.contains(part), "{part:?} is missing in {}", told.stderr);
+    for part in [
+        "interrupted",
+        "messages copied; the next run resumes after position",
+        "run the command again",
+    ] {
+        assert!(
+            told.stderr.contains(part),
+            "{part:?} is missing in {}",
+            told.stderr
+        );
     }
     let left = 5000 - cluster.stat("to", "length");
     assert!((1..5000).contains(&left), "it was cut off half way");
     let rest = cluster.json(&["copy", "from", "to"]);
-    assert_eq!((&rest["copied"], &rest["duplicates"]), (&json!(left), &json!(0)));
-    let bodies = cluster.quorate(&["receive", "to", "--count", "5000", "--body"]).ok().stdout;
+    assert_eq!(
+        (&rest["copied"], &rest["duplicates"]),
+        (&json!(left), &json!(0))
+    );
+    let bodies = cluster
+        .quorate(&["receive", "to", "--count", "5000", "--body"])
+        .ok()
+        .stdout;
     assert!(bodies == lines, "each once, in order");
 }
 
@@ -283,12 +518,22 @@ fn interrupted_copy_resumes() {
 fn running_a_copy_twice_creates_no_duplicates() {
     let cluster = Cluster::start(1, &[]);
     for queue in ["from", "to"] {
-        cluster.quorate(&["queue", "create", queue, "--order", "total"]).ok();
+        cluster
+            .quorate(&["queue", "create", queue, "--order", "total"])
+            .ok();
     }
     let lines: String = (1..=2000).map(|number| format!("{number}\n")).collect();
-    cluster.command(&["publish", "from", "--file", "-"]).stdin(lines.as_bytes()).run().ok();
-    let slow = cluster.command(&["copy", "from", "to", "--rate", "100"]).start();
-    until("some copies", s(30), || (cluster.stat("to", "length") > 0).then_some(()));
+    cluster
+        .command(&["publish", "from", "--file", "-"])
+        .stdin(lines.as_bytes())
+        .run()
+        .ok();
+    let slow = cluster
+        .command(&["copy", "from", "to", "--rate", "100"])
+        .start();
+    until("some copies", s(30), || {
+        (cluster.stat("to", "length") > 0).then_some(())
+    });
     let quick = cluster.quorate(&["copy", "from", "to"]);
     let refused = match quick.code {
         0 => slow.wait(),
@@ -298,8 +543,17 @@ fn running_a_copy_twice_creates_no_duplicates() {
         }
     };
     assert_eq!(refused.code, 1, "{}", refused.stderr);
-    assert!(refused.stderr.contains("another run of this copy is in progress"), "{}", refused.stderr);
+    assert!(
+        refused
+            .stderr
+            .contains("another run of this copy is in progress"),
+        "{}",
+        refused.stderr
+    );
     cluster.quorate(&["copy", "from", "to"]).ok();
-    let bodies = cluster.quorate(&["receive", "to", "--count", "2000", "--body"]).ok().stdout;
+    let bodies = cluster
+        .quorate(&["receive", "to", "--count", "2000", "--body"])
+        .ok()
+        .stdout;
     assert!(bodies == lines, "each once, in order");
 }

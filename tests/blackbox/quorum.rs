@@ -40,24 +40,41 @@ fn lose_the_majority(away: Away, leader_stays: bool) {
     cluster.quorate(&["queue", "create", "q"]).ok();
     let client = cluster.client(s(120));
     let confirmed = runtime().block_on(async {
-        let producer = client.raw_queue("q").producer().window(512).open().await.expect("a session");
+        let producer = client
+            .raw_queue("q")
+            .producer()
+            .window(512)
+            .open()
+            .await
+            .expect("a session");
         let mut confirmed = BTreeMap::new();
         for (text, pending) in send(&producer, "before", 100).await {
             confirmed.insert(text, pending.await.expect("a receipt").position);
         }
 
         let leader = cluster.leader();
-        let stays = if leader_stays { leader } else { (leader + 1) % 3 };
+        let stays = if leader_stays {
+            leader
+        } else {
+            (leader + 1) % 3
+        };
         let gone: Vec<usize> = (0..3).filter(|index| *index != stays).collect();
         for &index in &gone {
             leave(&mut cluster, index, away);
         }
         let mut in_doubt = send(&producer, "during", 100).await;
         let refused = publish_in_vain(&cluster);
-        assert!(!refused.stderr.contains("transport error"), "why, not where: {}", refused.stderr);
+        assert!(
+            !refused.stderr.contains("transport error"),
+            "why, not where: {}",
+            refused.stderr
+        );
         for (text, pending) in &mut in_doubt {
             let answer = pending.now_or_never();
-            assert!(answer.is_none(), "{text} was answered without a majority: {answer:?}");
+            assert!(
+                answer.is_none(),
+                "{text} was answered without a majority: {answer:?}"
+            );
         }
 
         for &index in &gone {
@@ -78,7 +95,10 @@ async fn send(producer: &Producer<Bytes, Raw>, what: &str, count: usize) -> Vec<
     let mut sent = Vec::new();
     for number in 0..count {
         let text = format!("{what} {number}");
-        let pending = producer.send(Bytes::from(text.clone())).await.expect("room in the window");
+        let pending = producer
+            .send(Bytes::from(text.clone()))
+            .await
+            .expect("room in the window");
         sent.push((text, pending));
     }
     sent
@@ -100,9 +120,20 @@ fn come_back(cluster: &mut Cluster, index: usize, away: Away) {
 
 /// The command fails within its time and says that there is no majority.
 fn publish_in_vain(cluster: &Cluster) -> Output {
-    let refused = cluster.command(&["publish", "q", "in vain", "--timeout", "3s"]).timeout(s(20)).run();
-    assert!([3, 4].contains(&refused.code), "exit code {}: {}", refused.code, refused.stderr);
-    assert_eq!(refused.stdout, "", "nothing was stored, and nothing says so");
+    let refused = cluster
+        .command(&["publish", "q", "in vain", "--timeout", "3s"])
+        .timeout(s(20))
+        .run();
+    assert!(
+        [3, 4].contains(&refused.code),
+        "exit code {}: {}",
+        refused.code,
+        refused.stderr
+    );
+    assert_eq!(
+        refused.stdout, "",
+        "nothing was stored, and nothing says so"
+    );
     let told = &refused.stderr;
     assert!(
         told.contains("quorum") || told.contains("majority"),
@@ -122,6 +153,13 @@ fn assert_stored(all: &[(u64, String)], confirmed: &BTreeMap<String, u64>) {
             text => assert_eq!(confirmed.get(text), Some(position), "P5: {text}"),
         }
     }
-    assert!(in_vain <= 1, "P5: {in_vain} copies of a message that was sent once");
-    assert_eq!(all.len() - in_vain, confirmed.len(), "P1: every receipt stands for a message");
+    assert!(
+        in_vain <= 1,
+        "P5: {in_vain} copies of a message that was sent once"
+    );
+    assert_eq!(
+        all.len() - in_vain,
+        confirmed.len(),
+        "P1: every receipt stands for a message"
+    );
 }

@@ -13,8 +13,8 @@ const SERVER: &str = "cargo run -- dev";
 
 /// The lines of all `sh` blocks, in their order.
 fn shell_lines() -> Vec<String> {
-    let readme =
-        fs::read_to_string(root().join("README.md")).expect("a README.md at the root of the workspace");
+    let readme = fs::read_to_string(root().join("README.md"))
+        .expect("a README.md at the root of the workspace");
     let mut lines = Vec::new();
     let mut inside = false;
     for line in readme.lines() {
@@ -34,22 +34,45 @@ fn shell_lines() -> Vec<String> {
 fn the_quick_start_runs_as_written() {
     let lines = shell_lines();
     let tests = "cargo xtask test".to_owned();
-    assert!(lines.contains(&SERVER.to_owned()), "one command starts the cluster: {SERVER}");
-    assert!(lines.contains(&tests), "one command passes the tests: {tests}");
-    let calls: Vec<&String> = lines.iter().filter(|line| line.contains(CALL) && *line != SERVER).collect();
-    assert!(calls.len() >= 3, "publish and receive in a second terminal: {lines:?}");
+    assert!(
+        lines.contains(&SERVER.to_owned()),
+        "one command starts the cluster: {SERVER}"
+    );
+    assert!(
+        lines.contains(&tests),
+        "one command passes the tests: {tests}"
+    );
+    let calls: Vec<&String> = lines
+        .iter()
+        .filter(|line| line.contains(CALL) && *line != SERVER)
+        .collect();
+    assert!(
+        calls.len() >= 3,
+        "publish and receive in a second terminal: {lines:?}"
+    );
 
     let scratch = tempfile::tempdir().expect("a temporary directory");
     let dev = Dev::start(3, &["--ephemeral"], scratch.path());
     for call in calls {
         run(call, &dev.endpoints, scratch.path());
     }
-    let curls: Vec<&String> = lines.iter().filter(|line| line.starts_with("curl ")).collect();
-    assert!(curls.len() >= 3, "publish, receive and acknowledge with curl: {lines:?}");
+    let curls: Vec<&String> = lines
+        .iter()
+        .filter(|line| line.starts_with("curl "))
+        .collect();
+    assert!(
+        curls.len() >= 3,
+        "publish, receive and acknowledge with curl: {lines:?}"
+    );
     for curl in curls {
-        let line = curl.replace("http://localhost:7402/", &dev.console()).replacen("curl", "curl -sf", 1);
+        let line = curl
+            .replace("http://localhost:7402/", &dev.console())
+            .replacen("curl", "curl -sf", 1);
         let said = Command::of("sh", "", &["-c", &line]).run().ok().stdout;
-        assert!(!said.contains(r#""settled":false"#) && !said.contains(r#""messages":[]"#), "{curl}: {said}");
+        assert!(
+            !said.contains(r#""settled":false"#) && !said.contains(r#""messages":[]"#),
+            "{curl}: {said}"
+        );
     }
     dev.interrupt().ok();
 }
@@ -58,7 +81,11 @@ fn the_quick_start_runs_as_written() {
 fn run(line: &str, endpoints: &str, dir: &Path) {
     let built: PathBuf = QUORATE.into();
     let line = line.replace(CALL, &format!("'{}' ", built.display()));
-    Command::of("sh", endpoints, &["-e", "-c", &line]).current_dir(dir).timeout(s(60)).run().ok();
+    Command::of("sh", endpoints, &["-e", "-c", &line])
+        .current_dir(dir)
+        .timeout(s(60))
+        .run()
+        .ok();
 }
 
 /// Every promise has a line of its own.
@@ -66,6 +93,9 @@ fn run(line: &str, endpoints: &str, dir: &Path) {
 fn guarantees_page_lists_every_guarantee() {
     let page = fs::read_to_string(root().join("docs/guarantees.md")).expect("the page");
     for number in 1..=14 {
-        assert!(page.contains(&format!("\n| P{number} ")), "docs/guarantees.md has no row for P{number}");
+        assert!(
+            page.contains(&format!("\n| P{number} ")),
+            "docs/guarantees.md has no row for P{number}"
+        );
     }
 }

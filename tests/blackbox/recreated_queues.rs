@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use quorate_client::{
-    Client, Committed, Consumer, Delivery, Error, QueueSettings, Raw, Reason, Start, SubscriptionSettings,
-    Unmet,
+    Client, Committed, Consumer, Delivery, Error, QueueSettings, Raw, Reason, Start,
+    SubscriptionSettings, Unmet,
 };
 
 use crate::harness::{Cluster, runtime, s};
@@ -12,31 +12,59 @@ use crate::harness::{Cluster, runtime, s};
 /// slow worker, not a dead one.
 async fn take(client: &Client, subscription: &str) -> (Consumer<Bytes, Raw>, Delivery<Bytes>) {
     // Otherwise it may reattach to the recreated subscription, and hold the message for a whole lease.
-    let consumer = client.raw_queue("pay").consumer().until_deleted().subscription(subscription).credit(1);
+    let consumer = client
+        .raw_queue("pay")
+        .consumer()
+        .until_deleted()
+        .subscription(subscription)
+        .credit(1);
     let mut consumer = consumer.attach().await.expect("a consumer");
     let delivery = consumer.next().await.expect("no end").expect("a delivery");
     (consumer, delivery)
 }
 
 async fn publish(client: &Client, body: &'static str) -> u64 {
-    let producer = client.raw_queue("pay").producer().open().await.expect("a session");
-    producer.send(Bytes::from(body)).await.expect("room").await.expect("a receipt").position
+    let producer = client
+        .raw_queue("pay")
+        .producer()
+        .open()
+        .await
+        .expect("a session");
+    producer
+        .send(Bytes::from(body))
+        .await
+        .expect("room")
+        .await
+        .expect("a receipt")
+        .position
 }
 
 /// The step of a worker that has finished what it was handed.
 async fn finish(client: &Client, delivery: &Delivery<Bytes>) -> Result<Committed, Error> {
     let out = client.raw_queue("out");
-    client.transaction().ack(delivery).publish(&out, Bytes::from("done")).put("by", "a worker").commit().await
+    client
+        .transaction()
+        .ack(delivery)
+        .publish(&out, Bytes::from("done"))
+        .put("by", "a worker")
+        .commit()
+        .await
 }
 
 fn is_stale(done: Result<Committed, Error>, position: u64) -> bool {
-    let Err(Error::Refused(refusal)) = done else { panic!("it was carried out: {done:?}") };
+    let Err(Error::Refused(refusal)) = done else {
+        panic!("it was carried out: {done:?}")
+    };
     assert_eq!(refusal.reason, Reason::PreconditionFailed);
     matches!(refusal.unmet, Some(Unmet::Lease { position: at, .. }) if at == position)
 }
 
 async fn create(client: &Client, queue: &str) {
-    client.queues().create(queue, QueueSettings::default()).await.expect("the name is free");
+    client
+        .queues()
+        .create(queue, QueueSettings::default())
+        .await
+        .expect("the name is free");
 }
 
 /// P4: the same message, of a subscription that was deleted and made again: the holder of now settles it, the
@@ -61,7 +89,12 @@ fn transaction_with_a_lease_from_before_the_subscription_was_recreated_is_reject
         assert!(new.token > old.token, "{} after {}", new.token, old.token);
         assert!(is_stale(finish(&client, &old).await, old.position));
         finish(&client, &new).await.expect("its lease is current");
-        let put = client.kv().get("by").await.expect("a look").expect("it was written");
+        let put = client
+            .kv()
+            .get("by")
+            .await
+            .expect("a look")
+            .expect("it was written");
         assert_eq!(put.version, 1, "by one of them only");
     });
     assert_eq!(cluster.stat("out", "length"), 1);
@@ -86,10 +119,16 @@ fn transaction_with_a_lease_from_before_the_queue_was_recreated_is_rejected() {
         assert!(new.token > old.token, "{} after {}", new.token, old.token);
         assert!(is_stale(finish(&client, &old).await, old.position));
         // Whatever it names, it is not the new message.
-        let guess = client.transaction().ack_lease("pay", "", new.position, old.token).put("by", "a guess");
+        let guess = client
+            .transaction()
+            .ack_lease("pay", "", new.position, old.token)
+            .put("by", "a guess");
         assert!(is_stale(guess.commit().await, new.position));
         assert_eq!(cluster.stat("pay", "length"), 1);
         finish(&client, &new).await.expect("its lease is current");
     });
-    assert_eq!((cluster.stat("pay", "length"), cluster.stat("out", "length")), (0, 1));
+    assert_eq!(
+        (cluster.stat("pay", "length"), cluster.stat("out", "length")),
+        (0, 1)
+    );
 }

@@ -20,7 +20,10 @@ const MIB: usize = 1024 * 1024;
 
 /// What a refusal must leave alone: every queue with its figures, but for the age, which grows by itself.
 fn everything(cluster: &Cluster) -> Vec<Value> {
-    let mut queues = cluster.quorate(&["queue", "list", "-o", "json"]).ok().lines();
+    let mut queues = cluster
+        .quorate(&["queue", "list", "-o", "json"])
+        .ok()
+        .lines();
     for queue in &mut queues {
         let name = queue["name"].as_str().expect("a name").to_owned();
         let mut stat = cluster.json(&["stat", &name]);
@@ -28,7 +31,11 @@ fn everything(cluster: &Cluster) -> Vec<Value> {
         stat["oldest_age_ms"] = Value::Null;
         stat["consumers"] = Value::Null;
         queue["stat"] = stat;
-        queue["messages"] = cluster.quorate(&["peek", &name, "-o", "json"]).ok().lines().into();
+        queue["messages"] = cluster
+            .quorate(&["peek", &name, "-o", "json"])
+            .ok()
+            .lines()
+            .into();
     }
     queues
 }
@@ -53,13 +60,17 @@ fn unknown_queue_is_reported_and_not_created() {
         &["queue", "show", "nowhere"],
         &["queue", "delete", "nowhere"],
     ] {
-        cluster.quorate(args).fails(1, &["nowhere", "UNKNOWN_QUEUE", "what to do:"]);
+        cluster
+            .quorate(args)
+            .fails(1, &["nowhere", "UNKNOWN_QUEUE", "what to do:"]);
     }
     cluster
         .quorate(&["stat", "q", "--sub", "other"])
         .fails(1, &["other", "UNKNOWN_SUBSCRIPTION", "what to do:"]);
     let elsewhere = ["queue", "create", "x", "--namespace", "other"];
-    cluster.quorate(&elsewhere).fails(1, &["other", "UNKNOWN_NAMESPACE", "what to do:"]);
+    cluster
+        .quorate(&elsewhere)
+        .fails(1, &["other", "UNKNOWN_NAMESPACE", "what to do:"]);
     assert_eq!(everything(&cluster), before);
 }
 
@@ -69,7 +80,9 @@ fn bad_names_and_settings_are_refused() {
     let before = everything(&cluster);
     let long = "x".repeat(241);
     for name in ["", "..", " space", "two\nlines", "$exchanges", &long] {
-        cluster.quorate(&["queue", "create", name]).fails(1, &["name", "INVALID", "what to do:"]);
+        cluster
+            .quorate(&["queue", "create", name])
+            .fails(1, &["name", "INVALID", "what to do:"]);
     }
     let bounds = [
         (&["--lease", "99ms"][..], "lease"),
@@ -78,10 +91,14 @@ fn bad_names_and_settings_are_refused() {
     ];
     for (flags, told) in bounds {
         let args = [&["queue", "create", "x"], flags].concat();
-        cluster.quorate(&args).fails(1, &[told, "INVALID", "what to do:"]);
+        cluster
+            .quorate(&args)
+            .fails(1, &[told, "INVALID", "what to do:"]);
     }
     let other = ["queue", "create", "q", "--order", "total"];
-    cluster.quorate(&other).fails(1, &["q", "QUEUE_EXISTS", "what to do:"]);
+    cluster
+        .quorate(&other)
+        .fails(1, &["q", "QUEUE_EXISTS", "what to do:"]);
     assert_eq!(everything(&cluster), before);
 }
 
@@ -119,19 +136,46 @@ fn body_over_the_size_limit_is_rejected_and_body_at_the_limit_is_accepted() {
         .fails(1, &["16 MiB", "what to do:", "nothing was stored"]);
     let client = cluster.client(s(30));
     runtime().block_on(async {
-        let producer = client.raw_queue("q").producer().open().await.expect("a session");
+        let producer = client
+            .raw_queue("q")
+            .producer()
+            .open()
+            .await
+            .expect("a session");
         for bytes in [16 * MIB + 1, 17 * MIB - 1000] {
-            let pending = producer.send(Bytes::from(vec![b'x'; bytes])).await.expect("room in the window");
+            let pending = producer
+                .send(Bytes::from(vec![b'x'; bytes]))
+                .await
+                .expect("room in the window");
             let refused = pending.await.expect_err("the body is too long");
-            assert_eq!(refused.reason(), Some(&Reason::Invalid), "{bytes}: {refused:?}");
+            assert_eq!(
+                refused.reason(),
+                Some(&Reason::Invalid),
+                "{bytes}: {refused:?}"
+            );
             assert!(refused.to_string().contains("body"), "{refused}");
         }
         let refused = producer.send(Bytes::from(vec![b'x'; 18 * MIB])).await.err();
-        assert!(matches!(refused, Some(Error::Encode(_))), "it could not even be read there: {refused:?}");
+        assert!(
+            matches!(refused, Some(Error::Encode(_))),
+            "it could not even be read there: {refused:?}"
+        );
         assert_eq!(everything(&cluster), before);
-        let pending = producer.send(Bytes::from(vec![b'x'; 16 * MIB])).await.expect("room in the window");
-        assert_eq!(pending.await.expect("a body at the limit is taken").position, 2);
-        producer.close().await.expect("refusals do not end a session");
+        let pending = producer
+            .send(Bytes::from(vec![b'x'; 16 * MIB]))
+            .await
+            .expect("room in the window");
+        assert_eq!(
+            pending
+                .await
+                .expect("a body at the limit is taken")
+                .position,
+            2
+        );
+        producer
+            .close()
+            .await
+            .expect("refusals do not end a session");
     });
     assert_eq!(cluster.stat("q", "length"), 2);
 }
@@ -145,8 +189,11 @@ fn oversized_request_ends_its_stream_with_an_error() {
     runtime().block_on(async {
         let channel = tonic::transport::Endpoint::from_shared(address).expect("an address");
         let channel = channel.connect().await.expect("a connection");
-        let open =
-            wire::OpenProducer { session: "s".into(), holder: vec![1; 16].into(), ..Default::default() };
+        let open = wire::OpenProducer {
+            session: "s".into(),
+            holder: vec![1; 16].into(),
+            ..Default::default()
+        };
         let message = Bytes::from(vec![0; 20 * MIB]);
         let batch = wire::PublishBatch {
             queue: "q".into(),
@@ -155,19 +202,42 @@ fn oversized_request_ends_its_stream_with_an_error() {
             ..Default::default()
         };
         let requests = [PublishReq::Open(open), PublishReq::Batch(batch)];
-        let requests = requests.map(|request| wire::PublishRequest { request: Some(request) });
+        let requests = requests.map(|request| wire::PublishRequest {
+            request: Some(request),
+        });
         let mut client = ProducerClient::new(channel.clone());
-        let answers = client.publish(futures::stream::iter(requests)).await.expect("a stream");
+        let answers = client
+            .publish(futures::stream::iter(requests))
+            .await
+            .expect("a stream");
         let ended = last_status(answers.into_inner()).await;
         assert_eq!(ended.code(), tonic::Code::InvalidArgument, "{ended:?}");
-        assert!(ended.message().contains("failed to decode the request"), "{ended:?}");
+        assert!(
+            ended.message().contains("failed to decode the request"),
+            "{ended:?}"
+        );
 
-        let attach = wire::Attach { queue: "q".into(), session: vec![2; 16].into(), ..Default::default() };
-        let range = wire::SettleRange { reason: "x".repeat(20 * MIB), ..Default::default() };
-        let settle = wire::Settle { id: 1, ranges: vec![range], with_next: false };
+        let attach = wire::Attach {
+            queue: "q".into(),
+            session: vec![2; 16].into(),
+            ..Default::default()
+        };
+        let range = wire::SettleRange {
+            reason: "x".repeat(20 * MIB),
+            ..Default::default()
+        };
+        let settle = wire::Settle {
+            id: 1,
+            ranges: vec![range],
+            with_next: false,
+        };
         let requests = [Req::Attach(attach), Req::Settle(settle)];
-        let requests = requests.map(|request| wire::ReceiveRequest { request: Some(request) });
-        let answers = ConsumerClient::new(channel).receive(futures::stream::iter(requests)).await;
+        let requests = requests.map(|request| wire::ReceiveRequest {
+            request: Some(request),
+        });
+        let answers = ConsumerClient::new(channel)
+            .receive(futures::stream::iter(requests))
+            .await;
         let ended = last_status(answers.expect("a stream").into_inner()).await;
         assert_eq!(ended.code(), tonic::Code::InvalidArgument, "{ended:?}");
     });
@@ -198,12 +268,16 @@ fn message_metadata_limits_are_enforced() {
         ("--key", &longer, "key"),
         ("--header", &header, "header"),
     ] {
-        cluster.quorate(&["publish", "q", "m", flag, value]).fails(1, &[told, "INVALID", "what to do:"]);
+        cluster
+            .quorate(&["publish", "q", "m", flag, value])
+            .fails(1, &[told, "INVALID", "what to do:"]);
     }
     let many: Vec<String> = (0..65).map(|i| format!("h{i}=v")).collect();
     let flags = many.iter().flat_map(|header| ["--header", header.as_str()]);
     let args: Vec<&str> = ["publish", "q", "m"].into_iter().chain(flags).collect();
-    cluster.quorate(&args).fails(1, &["header", "INVALID", "what to do:"]);
+    cluster
+        .quorate(&args)
+        .fails(1, &["header", "INVALID", "what to do:"]);
     assert_eq!(everything(&cluster), before);
 }
 
@@ -216,24 +290,47 @@ struct Raw {
 impl Raw {
     async fn attach(cluster: &Cluster, queue: &str, credit: u32) -> Self {
         let endpoint = format!("http://{}", cluster.nodes()[0].client_addr);
-        let mut client = ConsumerClient::connect(endpoint).await.expect("a connection");
+        let mut client = ConsumerClient::connect(endpoint)
+            .await
+            .expect("a connection");
         let (requests, stream) = tokio::sync::mpsc::channel(16);
         let session = Bytes::from_static(&[7; 16]);
-        let attach = wire::Attach { queue: queue.into(), session, credit, ..wire::Attach::default() };
-        let request = wire::ReceiveRequest { request: Some(Req::Attach(attach)) };
+        let attach = wire::Attach {
+            queue: queue.into(),
+            session,
+            credit,
+            ..wire::Attach::default()
+        };
+        let request = wire::ReceiveRequest {
+            request: Some(Req::Attach(attach)),
+        };
         requests.send(request).await.expect("the stream is open");
         let stream = tokio_stream::wrappers::ReceiverStream::new(stream);
-        let answers = client.receive(stream).await.expect("the consumer is attached").into_inner();
+        let answers = client
+            .receive(stream)
+            .await
+            .expect("the consumer is attached")
+            .into_inner();
         Self { requests, answers }
     }
 
     async fn next(&mut self) -> Res {
-        let answer = self.answers.message().await.expect("no error").expect("the stream goes on");
+        let answer = self
+            .answers
+            .message()
+            .await
+            .expect("no error")
+            .expect("the stream goes on");
         answer.response.expect("an answer")
     }
 
     /// Settles one message and returns the reason of the refusal, or nothing if it took effect.
-    async fn settle(&mut self, position: u64, token: u64, outcome: wire::Outcome) -> Option<String> {
+    async fn settle(
+        &mut self,
+        position: u64,
+        token: u64,
+        outcome: wire::Outcome,
+    ) -> Option<String> {
         let range = wire::SettleRange {
             stack: String::new(),
             first_position: position,
@@ -243,12 +340,25 @@ impl Raw {
             delay_ms: 0,
             reason: String::new(),
         };
-        let settle = wire::Settle { id: 1, ranges: vec![range], with_next: false };
-        let request = wire::ReceiveRequest { request: Some(Req::Settle(settle)) };
-        self.requests.send(request).await.expect("the stream is open");
+        let settle = wire::Settle {
+            id: 1,
+            ranges: vec![range],
+            with_next: false,
+        };
+        let request = wire::ReceiveRequest {
+            request: Some(Req::Settle(settle)),
+        };
+        self.requests
+            .send(request)
+            .await
+            .expect("the stream is open");
         loop {
             if let Res::Settled(settled) = self.next().await {
-                return settled.refused.into_iter().next().map(|r| r.refusal.unwrap_or_default().reason);
+                return settled
+                    .refused
+                    .into_iter()
+                    .next()
+                    .map(|r| r.refusal.unwrap_or_default().reason);
             }
         }
     }
@@ -261,9 +371,12 @@ fn unleased_message_cannot_be_settled() {
     runtime().block_on(async {
         let mut raw = Raw::attach(&cluster, "q", 0).await;
         assert!(matches!(raw.next().await, Res::Attached(_)));
-        for outcome in
-            [wire::Outcome::Ack, wire::Outcome::Retry, wire::Outcome::Release, wire::Outcome::Extend]
-        {
+        for outcome in [
+            wire::Outcome::Ack,
+            wire::Outcome::Retry,
+            wire::Outcome::Release,
+            wire::Outcome::Extend,
+        ] {
             for (position, token) in [(1, 1), (1, 99), (5, 1), (1 << 60, 1 << 60)] {
                 let reason = raw.settle(position, token, outcome).await;
                 assert_eq!(
@@ -274,7 +387,11 @@ fn unleased_message_cannot_be_settled() {
             }
         }
         let overflow = raw.settle(u64::MAX, u64::MAX, wire::Outcome::Ack).await;
-        assert_eq!(overflow.as_deref(), Some("INVALID"), "a range that ends after the last number");
+        assert_eq!(
+            overflow.as_deref(),
+            Some("INVALID"),
+            "a range that ends after the last number"
+        );
         assert_eq!(everything(&cluster), before);
     });
 }
@@ -289,8 +406,16 @@ fn lease_token_is_rejected_as_stale_after_the_message_is_acked() {
                 break deliveries.deliveries[0].clone();
             }
         };
-        assert_eq!(raw.settle(delivery.position, delivery.token, wire::Outcome::Ack).await, None);
-        for outcome in [wire::Outcome::Ack, wire::Outcome::Retry, wire::Outcome::Extend] {
+        assert_eq!(
+            raw.settle(delivery.position, delivery.token, wire::Outcome::Ack)
+                .await,
+            None
+        );
+        for outcome in [
+            wire::Outcome::Ack,
+            wire::Outcome::Retry,
+            wire::Outcome::Extend,
+        ] {
             let reason = raw.settle(delivery.position, delivery.token, outcome).await;
             assert_eq!(reason.as_deref(), Some("STALE_LEASE"), "{outcome:?}");
         }
@@ -304,7 +429,12 @@ fn connection_failure_exits_with_code_4() {
     let mut cluster = with_one_message();
     cluster.kill(0);
     let addr = cluster.nodes()[0].client_addr.clone();
-    for args in [&["stat", "q"][..], &["publish", "q", "m"], &["queue", "list"], &["cluster", "status"]] {
+    for args in [
+        &["stat", "q"][..],
+        &["publish", "q", "m"],
+        &["queue", "list"],
+        &["cluster", "status"],
+    ] {
         cluster
             .quorate(&[args, &["--timeout", "1s"]].concat())
             .fails(4, &["no leader", &addr, "what to do:"]);
@@ -323,7 +453,9 @@ fn invalid_client_configuration_is_rejected() {
 
 #[test]
 fn client_rejects_a_queue_copy_with_identical_source_and_target_or_a_zero_rate() {
-    let client = quorate_client::Client::builder().build().expect("it connects later");
+    let client = quorate_client::Client::builder()
+        .build()
+        .expect("it connects later");
     for mut copying in [client.copy("a", "a"), client.copy("a", "b").rate(0)] {
         let refused = runtime().block_on(copying.run()).err();
         assert!(matches!(refused, Some(Error::Config(_))), "{refused:?}");
@@ -339,11 +471,25 @@ fn every_rpc_rejects_an_undecodable_request_with_invalid_argument() {
         for (call, _, request) in calls() {
             // A field that is longer than what follows.
             let torn = [&request[..], &b"\x0a\x7f"[..]].concat();
-            assert_eq!(code(&endpoint, call, &torn, None).await, tonic::Code::InvalidArgument, "{call}");
+            assert_eq!(
+                code(&endpoint, call, &torn, None).await,
+                tonic::Code::InvalidArgument,
+                "{call}"
+            );
         }
-        for call in ["Queues.Create", "Queues.Stat", "Kv.Get", "Cluster.Drain", "Transactions.Transact"] {
+        for call in [
+            "Queues.Create",
+            "Queues.Stat",
+            "Kv.Get",
+            "Cluster.Drain",
+            "Transactions.Transact",
+        ] {
             let no_text = b"\x0a\x01\xff";
-            assert_eq!(code(&endpoint, call, no_text, None).await, tonic::Code::InvalidArgument, "{call}");
+            assert_eq!(
+                code(&endpoint, call, no_text, None).await,
+                tonic::Code::InvalidArgument,
+                "{call}"
+            );
         }
     });
 }

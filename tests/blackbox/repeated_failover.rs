@@ -35,21 +35,46 @@ fn key(value: u64) -> String {
 impl Line {
     async fn start(client: &Client, queue: &'static str, order: DeliveryOrder) -> Self {
         // Everything stays stored, so that it can be compared with the receipts in the end.
-        let retain = Retain { until_done: true, age: Some(s(3600)), ..Retain::default() };
-        let default_subscription = SubscriptionSettings { order, ..Default::default() };
-        let settings = QueueSettings { retain, ..Default::default() };
-        let new = NewQueue { settings, default_subscription };
+        let retain = Retain {
+            until_done: true,
+            age: Some(s(3600)),
+            ..Retain::default()
+        };
+        let default_subscription = SubscriptionSettings {
+            order,
+            ..Default::default()
+        };
+        let settings = QueueSettings {
+            retain,
+            ..Default::default()
+        };
+        let new = NewQueue {
+            settings,
+            default_subscription,
+        };
         client.queues().create(queue, new).await.expect("a queue");
 
         let enough = Arc::new(AtomicBool::new(false));
         let producing = tokio::spawn(produce(client.clone(), queue, enough.clone()));
         let handled = Arc::new(Mutex::new(Vec::new()));
         let list = handled.clone();
-        let working = client.queue::<u64>(queue).worker().concurrency(8).start(move |job: Job<u64>| {
-            list.lock().push((job.position, job.value));
-            async {}
-        });
-        Self { queue, order, handled, enough, producing, working }
+        let working =
+            client
+                .queue::<u64>(queue)
+                .worker()
+                .concurrency(8)
+                .start(move |job: Job<u64>| {
+                    list.lock().push((job.position, job.value));
+                    async {}
+                });
+        Self {
+            queue,
+            order,
+            handled,
+            enough,
+            producing,
+            working,
+        }
     }
 
     fn progress(&self) -> usize {
@@ -67,16 +92,27 @@ impl Line {
                 Some(cluster.stat(self.queue, "length")).filter(|now| *now < left)
             });
         }
-        self.working.stop().await.expect("no error reached the worker");
+        self.working
+            .stop()
+            .await
+            .expect("no error reached the worker");
 
         let sent = receipts.len() as u64;
-        let values: BTreeMap<u64, u64> =
-            (0..).zip(&receipts).map(|(value, receipt)| (receipt.position, value)).collect();
+        let values: BTreeMap<u64, u64> = (0..)
+            .zip(&receipts)
+            .map(|(value, receipt)| (receipt.position, value))
+            .collect();
         assert_eq!(values.len() as u64, sent, "two receipts name one position");
         let positions: Vec<u64> = receipts.iter().map(|receipt| receipt.position).collect();
-        assert_eq!(positions, (1..=sent).collect::<Vec<_>>(), "the order of sending, without gaps");
+        assert_eq!(
+            positions,
+            (1..=sent).collect::<Vec<_>>(),
+            "the order of sending, without gaps"
+        );
 
-        let mut stored = client.queues().read(self.queue, Start::Earliest, sent + 1, false);
+        let mut stored = client
+            .queues()
+            .read(self.queue, Start::Earliest, sent + 1, false);
         let mut found = BTreeMap::new();
         while let Some(message) = stored.next().await {
             let message = message.expect("it can be read");
@@ -84,18 +120,34 @@ impl Line {
             assert_eq!(message.meta.key, key(value));
             found.insert(message.position, value);
         }
-        assert_eq!(found, values, "each receipt's position holds what was sent; nothing else is stored");
+        assert_eq!(
+            found, values,
+            "each receipt's position holds what was sent; nothing else is stored"
+        );
 
         let handled = self.handled.lock().clone();
         let again = in_order(&handled, self.order);
-        assert!(handled.iter().all(|(position, value)| values.get(position) == Some(value)));
-        println!("{}: {sent} sent, stored and handled in order; {again} handled again", self.queue);
+        assert!(
+            handled
+                .iter()
+                .all(|(position, value)| values.get(position) == Some(value))
+        );
+        println!(
+            "{}: {sent} sent, stored and handled in order; {again} handled again",
+            self.queue
+        );
     }
 }
 
 /// Sends numbers until it is told that it is enough. Every send has to succeed.
 async fn produce(client: Client, queue: &'static str, enough: Arc<AtomicBool>) -> Vec<Receipt> {
-    let producer = client.queue::<u64>(queue).producer().window(64).open().await.expect("a session");
+    let producer = client
+        .queue::<u64>(queue)
+        .producer()
+        .window(64)
+        .open()
+        .await
+        .expect("a session");
     let (pending, mut waiting) = tokio::sync::mpsc::unbounded_channel();
     let receipts = tokio::spawn(async move {
         let mut receipts = Vec::new();
@@ -110,7 +162,9 @@ async fn produce(client: Client, queue: &'static str, enough: Arc<AtomicBool>) -
             break;
         }
         let message = Message::new(value).key(key(value));
-        pending.send(producer.send(message).await.expect("no error")).expect("it waits for receipts");
+        pending
+            .send(producer.send(message).await.expect("no error"))
+            .expect("it waits for receipts");
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
     drop(pending);
@@ -151,11 +205,22 @@ fn producer_and_worker_survive_twenty_leader_changes() {
             Line::start(&client, "keyed", DeliveryOrder::Key).await,
         ]
     });
-    let mut terms = vec![cluster.status().iter().map(|replica| replica.term).max().expect("members")];
+    let mut terms = vec![
+        cluster
+            .status()
+            .iter()
+            .map(|replica| replica.term)
+            .max()
+            .expect("members"),
+    ];
     for round in 0..LEADERS {
         let before = lines.each_ref().map(Line::progress);
         until("work to go on", s(30), || {
-            lines.iter().zip(before).all(|(line, before)| line.progress() > before + 20).then_some(())
+            lines
+                .iter()
+                .zip(before)
+                .all(|(line, before)| line.progress() > before + 20)
+                .then_some(())
         });
         let leader = cluster.leader();
         match round % 3 {
@@ -165,9 +230,18 @@ fn producer_and_worker_survive_twenty_leader_changes() {
         }
         let next = until("another leader", s(30), || {
             let status = cluster.quorate(&["cluster", "status", "-o", "json", "--timeout", "5s"]);
-            let lines = if status.code == 0 { status.lines() } else { Vec::new() };
-            let newest = lines.iter().filter_map(|line| line["term"].as_u64()).max()?;
-            let leads = lines.iter().any(|l| l["role"] == "leader" && l["term"].as_u64() == Some(newest));
+            let lines = if status.code == 0 {
+                status.lines()
+            } else {
+                Vec::new()
+            };
+            let newest = lines
+                .iter()
+                .filter_map(|line| line["term"].as_u64())
+                .max()?;
+            let leads = lines
+                .iter()
+                .any(|l| l["role"] == "leader" && l["term"].as_u64() == Some(newest));
             (leads && terms.last().is_some_and(|last| newest > *last)).then_some(newest)
         });
         terms.push(next);
@@ -176,7 +250,10 @@ fn producer_and_worker_survive_twenty_leader_changes() {
             _ => cluster.restart(leader),
         }
     }
-    assert!(terms.windows(2).all(|pair| pair[0] < pair[1]) && terms.len() > LEADERS, "{terms:?}");
+    assert!(
+        terms.windows(2).all(|pair| pair[0] < pair[1]) && terms.len() > LEADERS,
+        "{terms:?}"
+    );
     runtime.block_on(async {
         for line in lines {
             line.finish(&client, &cluster).await;
@@ -185,6 +262,9 @@ fn producer_and_worker_survive_twenty_leader_changes() {
     cluster.converge();
     for node in cluster.nodes() {
         let log = node.log_tail();
-        assert!(!log.contains("lost data"), "a node that starts or stops has lost nothing: {log}");
+        assert!(
+            !log.contains("lost data"),
+            "a node that starts or stops has lost nothing: {log}"
+        );
     }
 }

@@ -7,8 +7,15 @@ use quorate_client::{Client, Error, SubscriptionSettings, Unmet};
 use crate::harness::{Cluster, runtime, s, until};
 
 async fn create(client: &Client, queue: &str, lease: Duration) {
-    let settings = SubscriptionSettings { lease: Some(lease), ..Default::default() };
-    client.queues().create(queue, settings).await.expect("a queue");
+    let settings = SubscriptionSettings {
+        lease: Some(lease),
+        ..Default::default()
+    };
+    client
+        .queues()
+        .create(queue, settings)
+        .await
+        .expect("a queue");
 }
 
 /// Two workers had the message: only the one whose lease is current answers, and the other is told.
@@ -23,19 +30,39 @@ fn redelivered_request_accepts_a_reply_only_from_the_current_lease_holder() {
             let sums = client.queue::<(u64, u64)>("sums");
             async move { sums.request::<u64>((20, 22), s(20)).await }
         });
-        let mut slow = sums.consumer().credit(1).attach().await.expect("a consumer");
+        let mut slow = sums
+            .consumer()
+            .credit(1)
+            .attach()
+            .await
+            .expect("a consumer");
         let first = slow.next().await.expect("no end").expect("a delivery");
         assert!(first.wants_reply());
         slow.set_credit(0);
-        let mut quick = sums.consumer().credit(1).attach().await.expect("a consumer");
+        let mut quick = sums
+            .consumer()
+            .credit(1)
+            .attach()
+            .await
+            .expect("a consumer");
         let second = quick.next().await.expect("no end").expect("a delivery");
         assert_eq!((second.position, second.attempt), (first.position, 2));
         let (a, b) = second.value;
-        client.transaction().reply(&second, &(a + b)).commit().await.expect("the lease is current");
+        client
+            .transaction()
+            .reply(&second, &(a + b))
+            .commit()
+            .await
+            .expect("the lease is current");
         let late = client.transaction().reply(&first, &0).commit().await;
-        let Err(Error::Refused(refusal)) = late else { panic!("{late:?}") };
+        let Err(Error::Refused(refusal)) = late else {
+            panic!("{late:?}")
+        };
         assert!(
-            matches!(refusal.unmet, Some(Unmet::Require { .. } | Unmet::Lease { .. })),
+            matches!(
+                refusal.unmet,
+                Some(Unmet::Require { .. } | Unmet::Lease { .. })
+            ),
             "what is not the case: {refusal:?}"
         );
         assert_eq!(asking.await.expect("it ran").expect("an answer"), 42);
@@ -50,10 +77,14 @@ fn unanswered_request_times_out_and_is_cleaned_up() {
     runtime().block_on(async {
         create(&client, "nobody", s(30)).await;
         let queue = client.raw_queue("nobody");
-        let answer = queue.request::<u64>(bytes::Bytes::new(), Duration::from_millis(700)).await;
+        let answer = queue
+            .request::<u64>(bytes::Bytes::new(), Duration::from_millis(700))
+            .await;
         assert!(matches!(answer, Err(Error::OutOfTime { .. })), "{answer:?}");
     });
-    until("the request has expired", s(10), || (cluster.stat("nobody", "length") == 0).then_some(()));
+    until("the request has expired", s(10), || {
+        (cluster.stat("nobody", "length") == 0).then_some(())
+    });
 }
 
 /// P6, P8: the leader dies while somebody waits for an answer, and another one while it is given.
@@ -68,7 +99,12 @@ fn replies_and_transactions_survive_failovers() {
         async move { work.request::<String>("question".to_owned(), s(60)).await }
     });
     let delivery = runtime.block_on(async {
-        let mut consumer = client.queue::<String>("work").consumer().attach().await.expect("a consumer");
+        let mut consumer = client
+            .queue::<String>("work")
+            .consumer()
+            .attach()
+            .await
+            .expect("a consumer");
         let delivery = consumer.next().await.expect("no end").expect("a delivery");
         std::mem::forget(consumer); // its session ends by itself; what counts is the token
         delivery
@@ -78,14 +114,23 @@ fn replies_and_transactions_survive_failovers() {
     runtime.block_on(async {
         // Repeated until it is done: whatever a lost answer hides, it happens once.
         let answer = format!("answer to {}", delivery.value);
-        let transaction = client.transaction().reply(&delivery, &answer).put("answered", answer.clone());
-        transaction.commit().await.expect("the others have a majority");
+        let transaction = client
+            .transaction()
+            .reply(&delivery, &answer)
+            .put("answered", answer.clone());
+        transaction
+            .commit()
+            .await
+            .expect("the others have a majority");
         let got = asking.await.expect("it ran").expect("an answer");
         assert_eq!(got, answer);
     });
     cluster.restart(leader);
     let leader = cluster.leader();
     cluster.kill(leader);
-    let kept = runtime.block_on(client.kv().get("answered")).expect("a leader").expect("it is kept");
+    let kept = runtime
+        .block_on(client.kv().get("answered"))
+        .expect("a leader")
+        .expect("it is kept");
     assert_eq!(kept.value, "answer to question");
 }

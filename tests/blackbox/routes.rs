@@ -9,13 +9,19 @@ use crate::harness::Cluster;
 use crate::harness::root;
 
 /// Routes that answer everybody, with what they tell: whoever runs the node asks them without credentials.
-const OPEN: [(&str, &[&str]); 3] =
-    [("/livez", &["failing", "ok"]), ("/readyz", &["failing", "ok"]), ("/startupz", &["failing", "ok"])];
+const OPEN: [(&str, &[&str]); 3] = [
+    ("/livez", &["failing", "ok"]),
+    ("/readyz", &["failing", "ok"]),
+    ("/startupz", &["failing", "ok"]),
+];
 
 #[test]
 fn unauthenticated_routes_expose_only_health_status() {
     let source = fs::read_to_string(root().join("node/src/edge/http/health.rs")).expect("the edge");
-    let offered = source.split(".route(\"").skip(1).filter_map(|rest| rest.split('"').next());
+    let offered = source
+        .split(".route(\"")
+        .skip(1)
+        .filter_map(|rest| rest.split('"').next());
     let known = OPEN.iter().map(|(route, _)| *route).chain(["/metrics"]); // see `metrics.rs`
     assert_eq!(
         offered.collect::<BTreeSet<_>>(),
@@ -24,12 +30,19 @@ fn unauthenticated_routes_expose_only_health_status() {
     );
 
     let cluster = Cluster::start(1, &[]);
-    cluster.quorate(&["user", "create", "ada", "--admin", "--token", "t"]).ok();
+    cluster
+        .quorate(&["user", "create", "ada", "--admin", "--token", "t"])
+        .ok();
     let node = &cluster.nodes()[0];
     for (route, told) in OPEN {
         let (status, body) = node.get(route);
         let body: Value = serde_json::from_str(&body).expect("JSON");
-        let fields: Vec<&str> = body.as_object().expect("an object").keys().map(String::as_str).collect();
+        let fields: Vec<&str> = body
+            .as_object()
+            .expect("an object")
+            .keys()
+            .map(String::as_str)
+            .collect();
         assert_eq!((status, &*fields), (200, told), "{route}");
     }
     assert_eq!(node.get("/queues").0, 404);

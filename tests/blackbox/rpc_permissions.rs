@@ -21,7 +21,15 @@ pub type Call = (&'static str, Whom, Vec<u8>);
 
 /// Each call. One that is not here is told by the test.
 pub fn calls() -> Vec<Call> {
-    [of_cluster(), of_messages(), of_queues(), of_subscriptions(), of_topology(), of_users()].concat()
+    [
+        of_cluster(),
+        of_messages(),
+        of_queues(),
+        of_subscriptions(),
+        of_topology(),
+        of_users(),
+    ]
+    .concat()
 }
 
 fn of_cluster() -> Vec<Call> {
@@ -30,14 +38,29 @@ fn of_cluster() -> Vec<Call> {
         ("Cluster.Backup", Permitted, Vec::new()),
         ("Cluster.Compact", Permitted, Vec::new()),
         ("Cluster.Diagnose", Permitted, Vec::new()),
-        ("Cluster.Drain", Permitted, v1::DrainRequest { name: "none".into(), drained: true }.encode_to_vec()),
+        (
+            "Cluster.Drain",
+            Permitted,
+            v1::DrainRequest {
+                name: "none".into(),
+                drained: true,
+            }
+            .encode_to_vec(),
+        ),
         ("Cluster.Locate", Users, Vec::new()),
         ("Cluster.Members", Users, Vec::new()),
         ("Cluster.MoveShard", Permitted, Vec::new()),
         ("Cluster.RaiseVersion", Permitted, Vec::new()),
         ("Cluster.Recover", Permitted, Vec::new()),
         ("Cluster.RefoundShard", Permitted, Vec::new()),
-        ("Cluster.RemoveMember", Permitted, v1::RemoveMemberRequest { name: "none".into() }.encode_to_vec()),
+        (
+            "Cluster.RemoveMember",
+            Permitted,
+            v1::RemoveMemberRequest {
+                name: "none".into(),
+            }
+            .encode_to_vec(),
+        ),
         ("Cluster.Scrub", Permitted, Vec::new()),
         ("Cluster.SetBalancing", Permitted, Vec::new()),
         ("Cluster.SetLeaving", Permitted, Vec::new()),
@@ -46,58 +69,125 @@ fn of_cluster() -> Vec<Call> {
         (
             "Cluster.TransferLeader",
             Permitted,
-            v1::TransferLeaderRequest { name: "none".into(), ..Default::default() }.encode_to_vec(),
+            v1::TransferLeaderRequest {
+                name: "none".into(),
+                ..Default::default()
+            }
+            .encode_to_vec(),
         ),
         ("Cluster.Version", Users, Vec::new()),
         (
             "Namespaces.AddPartitions",
             Permitted,
-            v1::AddPartitionsRequest { name: "none".into(), partitions: 2, shards: 1 }.encode_to_vec(),
+            v1::AddPartitionsRequest {
+                name: "none".into(),
+                partitions: 2,
+                shards: 1,
+            }
+            .encode_to_vec(),
         ),
         (
             "Namespaces.Create",
             Permitted,
-            v1::CreateNamespaceRequest { name: "x".into(), ..Default::default() }.encode_to_vec(),
+            v1::CreateNamespaceRequest {
+                name: "x".into(),
+                ..Default::default()
+            }
+            .encode_to_vec(),
         ),
-        ("Namespaces.Delete", Permitted, v1::DeleteNamespaceRequest { name: "none".into() }.encode_to_vec()),
+        (
+            "Namespaces.Delete",
+            Permitted,
+            v1::DeleteNamespaceRequest {
+                name: "none".into(),
+            }
+            .encode_to_vec(),
+        ),
         ("Namespaces.List", Users, Vec::new()),
         ("Namespaces.Occupy", Permitted, Vec::new()),
         ("Namespaces.Show", Permitted, Vec::new()),
         (
             "Namespaces.Update",
             Permitted,
-            v1::UpdateNamespaceRequest { name: "x".into(), ..Default::default() }.encode_to_vec(),
+            v1::UpdateNamespaceRequest {
+                name: "x".into(),
+                ..Default::default()
+            }
+            .encode_to_vec(),
         ),
     ]
 }
 
 fn of_messages() -> Vec<Call> {
-    let attach = v1::Attach { queue: "q".into(), session: vec![1; 16].into(), ..Default::default() };
-    let attach = v1::ReceiveRequest { request: Some(v1::receive_request::Request::Attach(attach)) };
-    let open = v1::OpenProducer { session: "s".into(), holder: vec![1; 16].into(), ..Default::default() };
-    let publish = v1::PublishRequest { request: Some(v1::publish_request::Request::Open(open.clone())) };
-    let put = v1::Put { key: "k".into(), value: "v".into(), ..Default::default() };
-    let transact = v1::TransactRequest { put: vec![put], ..Default::default() };
-    let schedule =
-        v1::Schedule { name: "s".into(), cron: "0 2 * * *".into(), queue: "q".into(), ..Default::default() };
+    let attach = v1::Attach {
+        queue: "q".into(),
+        session: vec![1; 16].into(),
+        ..Default::default()
+    };
+    let attach = v1::ReceiveRequest {
+        request: Some(v1::receive_request::Request::Attach(attach)),
+    };
+    let open = v1::OpenProducer {
+        session: "s".into(),
+        holder: vec![1; 16].into(),
+        ..Default::default()
+    };
+    let publish = v1::PublishRequest {
+        request: Some(v1::publish_request::Request::Open(open.clone())),
+    };
+    let put = v1::Put {
+        key: "k".into(),
+        value: "v".into(),
+        ..Default::default()
+    };
+    let transact = v1::TransactRequest {
+        put: vec![put],
+        ..Default::default()
+    };
+    let schedule = v1::Schedule {
+        name: "s".into(),
+        cron: "0 2 * * *".into(),
+        queue: "q".into(),
+        ..Default::default()
+    };
     vec![
         ("Consumer.Receive", Permitted, attach.encode_to_vec()),
-        ("Kv.Await", Permitted, v1::AwaitKvRequest { key: "k".into(), ..Default::default() }.encode_to_vec()),
+        (
+            "Kv.Await",
+            Permitted,
+            v1::AwaitKvRequest {
+                key: "k".into(),
+                ..Default::default()
+            }
+            .encode_to_vec(),
+        ),
         (
             "Kv.Get",
             Permitted,
-            v1::GetKvRequest { keys: vec!["k".into()], ..Default::default() }.encode_to_vec(),
+            v1::GetKvRequest {
+                keys: vec!["k".into()],
+                ..Default::default()
+            }
+            .encode_to_vec(),
         ),
         ("Kv.List", Permitted, Vec::new()),
         (
             "State.Await",
             Permitted,
-            v1::AwaitKvRequest { key: "k".into(), ..Default::default() }.encode_to_vec(),
+            v1::AwaitKvRequest {
+                key: "k".into(),
+                ..Default::default()
+            }
+            .encode_to_vec(),
         ),
         (
             "State.Get",
             Permitted,
-            v1::GetKvRequest { keys: vec!["k".into()], ..Default::default() }.encode_to_vec(),
+            v1::GetKvRequest {
+                keys: vec!["k".into()],
+                ..Default::default()
+            }
+            .encode_to_vec(),
         ),
         ("State.List", Permitted, Vec::new()),
         ("Producer.List", Permitted, Vec::new()),
@@ -105,7 +195,11 @@ fn of_messages() -> Vec<Call> {
         (
             "Schedules.Delete",
             Permitted,
-            v1::DeleteScheduleRequest { name: "s".into(), ..Default::default() }.encode_to_vec(),
+            v1::DeleteScheduleRequest {
+                name: "s".into(),
+                ..Default::default()
+            }
+            .encode_to_vec(),
         ),
         ("Schedules.List", Permitted, Vec::new()),
         ("Kafka.ListOffsets", Permitted, Vec::new()),
@@ -114,12 +208,19 @@ fn of_messages() -> Vec<Call> {
         (
             "Schedules.Put",
             Permitted,
-            v1::PutScheduleRequest { schedule: Some(schedule), ..Default::default() }.encode_to_vec(),
+            v1::PutScheduleRequest {
+                schedule: Some(schedule),
+                ..Default::default()
+            }
+            .encode_to_vec(),
         ),
         (
             "Transactions.Commit",
             Permitted,
-            v1::CommitRequest { transactions: vec![transact.clone()] }.encode_to_vec(),
+            v1::CommitRequest {
+                transactions: vec![transact.clone()],
+            }
+            .encode_to_vec(),
         ),
         ("Transactions.Open", Permitted, open.encode_to_vec()),
         ("Transactions.Transact", Permitted, transact.encode_to_vec()),
@@ -132,65 +233,168 @@ fn of_queues() -> Vec<Call> {
         (
             "Queues.Create",
             Permitted,
-            v1::CreateQueueRequest { name: q(), ..Default::default() }.encode_to_vec(),
+            v1::CreateQueueRequest {
+                name: q(),
+                ..Default::default()
+            }
+            .encode_to_vec(),
         ),
         (
             "Queues.Delete",
             Permitted,
-            v1::DeleteQueueRequest { name: "none".into(), ..Default::default() }.encode_to_vec(),
+            v1::DeleteQueueRequest {
+                name: "none".into(),
+                ..Default::default()
+            }
+            .encode_to_vec(),
         ),
         ("Queues.List", Users, Vec::new()),
         (
             "Queues.MessageStatus",
             Permitted,
-            v1::MessageStatusRequest { queue: q(), id: "1".into(), ..Default::default() }.encode_to_vec(),
+            v1::MessageStatusRequest {
+                queue: q(),
+                id: "1".into(),
+                ..Default::default()
+            }
+            .encode_to_vec(),
         ),
-        ("Queues.Peek", Permitted, v1::PeekRequest { queue: q(), ..Default::default() }.encode_to_vec()),
+        (
+            "Queues.Peek",
+            Permitted,
+            v1::PeekRequest {
+                queue: q(),
+                ..Default::default()
+            }
+            .encode_to_vec(),
+        ),
         (
             "Queues.Purge",
             Permitted,
-            v1::PurgeQueueRequest { name: q(), ..Default::default() }.encode_to_vec(),
+            v1::PurgeQueueRequest {
+                name: q(),
+                ..Default::default()
+            }
+            .encode_to_vec(),
         ),
-        ("Queues.Read", Permitted, v1::ReadRequest { queue: q(), ..Default::default() }.encode_to_vec()),
+        (
+            "Queues.Read",
+            Permitted,
+            v1::ReadRequest {
+                queue: q(),
+                ..Default::default()
+            }
+            .encode_to_vec(),
+        ),
         (
             "Queues.Repartition",
             Permitted,
-            v1::RepartitionRequest { name: "none".into(), partitions: 2, ..Default::default() }
-                .encode_to_vec(),
+            v1::RepartitionRequest {
+                name: "none".into(),
+                partitions: 2,
+                ..Default::default()
+            }
+            .encode_to_vec(),
         ),
         (
             "Queues.Reschedule",
             Permitted,
-            v1::RescheduleRequest { queue: q(), position: 1, ..Default::default() }.encode_to_vec(),
+            v1::RescheduleRequest {
+                queue: q(),
+                position: 1,
+                ..Default::default()
+            }
+            .encode_to_vec(),
         ),
-        ("Queues.Show", Permitted, v1::ShowQueueRequest { name: q(), ..Default::default() }.encode_to_vec()),
-        ("Queues.Stat", Permitted, v1::StatRequest { queue: q(), ..Default::default() }.encode_to_vec()),
-        ("Queues.Trace", Permitted, v1::TraceRequest { queue: q(), ..Default::default() }.encode_to_vec()),
+        (
+            "Queues.Show",
+            Permitted,
+            v1::ShowQueueRequest {
+                name: q(),
+                ..Default::default()
+            }
+            .encode_to_vec(),
+        ),
+        (
+            "Queues.Stat",
+            Permitted,
+            v1::StatRequest {
+                queue: q(),
+                ..Default::default()
+            }
+            .encode_to_vec(),
+        ),
+        (
+            "Queues.Trace",
+            Permitted,
+            v1::TraceRequest {
+                queue: q(),
+                ..Default::default()
+            }
+            .encode_to_vec(),
+        ),
         (
             "Queues.Update",
             Permitted,
-            v1::UpdateQueueRequest { name: q(), ..Default::default() }.encode_to_vec(),
+            v1::UpdateQueueRequest {
+                name: q(),
+                ..Default::default()
+            }
+            .encode_to_vec(),
         ),
     ]
 }
 
 fn of_topology() -> Vec<Call> {
     // These requests all begin with a namespace and a name.
-    let named = || v1::RenewQueueRequest { name: "none".into(), ..Default::default() }.encode_to_vec();
-    let queue = Some(v1::CreateQueueRequest { name: "q".into(), ..Default::default() });
-    let exchange = Some(v1::Exchange { name: "x".into(), ..Default::default() });
-    let binding = Some(v1::Binding { source: "x".into(), target: "q".into(), ..Default::default() });
+    let named = || {
+        v1::RenewQueueRequest {
+            name: "none".into(),
+            ..Default::default()
+        }
+        .encode_to_vec()
+    };
+    let queue = Some(v1::CreateQueueRequest {
+        name: "q".into(),
+        ..Default::default()
+    });
+    let exchange = Some(v1::Exchange {
+        name: "x".into(),
+        ..Default::default()
+    });
+    let binding = Some(v1::Binding {
+        source: "x".into(),
+        target: "q".into(),
+        ..Default::default()
+    });
     vec![
-        ("Topology.Bind", Permitted, v1::BindRequest { binding, ..Default::default() }.encode_to_vec()),
+        (
+            "Topology.Bind",
+            Permitted,
+            v1::BindRequest {
+                binding,
+                ..Default::default()
+            }
+            .encode_to_vec(),
+        ),
         (
             "Topology.DeclareExchange",
             Permitted,
-            v1::DeclareExchangeRequest { exchange, ..Default::default() }.encode_to_vec(),
+            v1::DeclareExchangeRequest {
+                exchange,
+                ..Default::default()
+            }
+            .encode_to_vec(),
         ),
         (
             "Topology.DeclareQueue",
             Permitted,
-            v1::DeclareQueueRequest { replace: false, queue, options: None }.encode_to_vec(),
+            v1::DeclareQueueRequest {
+                replace: false,
+                queue,
+                options: None,
+            }
+            .encode_to_vec(),
         ),
         ("Topology.GetQueue", Permitted, named()),
         ("Topology.ListBindings", Permitted, named()),
@@ -204,7 +408,11 @@ fn of_topology() -> Vec<Call> {
 fn of_subscriptions() -> Vec<Call> {
     let q = || "q".to_owned();
     let sub = || "default".to_owned();
-    let settings = v1::UpdateSubscriptionRequest { queue: q(), name: sub(), ..Default::default() };
+    let settings = v1::UpdateSubscriptionRequest {
+        queue: q(),
+        name: sub(),
+        ..Default::default()
+    };
     let unpark = v1::UnparkRequest {
         queue: q(),
         action: 1,
@@ -215,44 +423,78 @@ fn of_subscriptions() -> Vec<Call> {
         (
             "Subscriptions.Consumers",
             Permitted,
-            v1::ConsumersRequest { queue: q(), ..Default::default() }.encode_to_vec(),
+            v1::ConsumersRequest {
+                queue: q(),
+                ..Default::default()
+            }
+            .encode_to_vec(),
         ),
         (
             "Subscriptions.SetOptions",
             Permitted,
-            v1::SetOptionsRequest { queue: q(), ..Default::default() }.encode_to_vec(),
+            v1::SetOptionsRequest {
+                queue: q(),
+                ..Default::default()
+            }
+            .encode_to_vec(),
         ),
         (
             "Subscriptions.Create",
             Permitted,
-            v1::CreateSubscriptionRequest { queue: q(), name: "s".into(), ..Default::default() }
-                .encode_to_vec(),
+            v1::CreateSubscriptionRequest {
+                queue: q(),
+                name: "s".into(),
+                ..Default::default()
+            }
+            .encode_to_vec(),
         ),
         (
             "Subscriptions.Delete",
             Permitted,
-            v1::DeleteSubscriptionRequest { queue: q(), name: "s".into(), ..Default::default() }
-                .encode_to_vec(),
+            v1::DeleteSubscriptionRequest {
+                queue: q(),
+                name: "s".into(),
+                ..Default::default()
+            }
+            .encode_to_vec(),
         ),
         (
             "Subscriptions.Explain",
             Permitted,
-            v1::ExplainRequest { queue: q(), ..Default::default() }.encode_to_vec(),
+            v1::ExplainRequest {
+                queue: q(),
+                ..Default::default()
+            }
+            .encode_to_vec(),
         ),
         (
             "Subscriptions.List",
             Permitted,
-            v1::ListSubscriptionsRequest { queue: q(), ..Default::default() }.encode_to_vec(),
+            v1::ListSubscriptionsRequest {
+                queue: q(),
+                ..Default::default()
+            }
+            .encode_to_vec(),
         ),
         (
             "Subscriptions.Pause",
             Permitted,
-            v1::PauseSubscriptionRequest { queue: q(), name: sub(), ..Default::default() }.encode_to_vec(),
+            v1::PauseSubscriptionRequest {
+                queue: q(),
+                name: sub(),
+                ..Default::default()
+            }
+            .encode_to_vec(),
         ),
         (
             "Subscriptions.Seek",
             Permitted,
-            v1::SeekRequest { queue: q(), name: sub(), ..Default::default() }.encode_to_vec(),
+            v1::SeekRequest {
+                queue: q(),
+                name: sub(),
+                ..Default::default()
+            }
+            .encode_to_vec(),
         ),
         ("Subscriptions.Unpark", Permitted, unpark.encode_to_vec()),
         ("Subscriptions.Update", Permitted, settings.encode_to_vec()),
@@ -260,30 +502,55 @@ fn of_subscriptions() -> Vec<Call> {
 }
 
 fn of_users() -> Vec<Call> {
-    let can = v1::CanRequest { user: "nobody".into(), permission: 1, name: "q".into(), ..Default::default() };
+    let can = v1::CanRequest {
+        user: "nobody".into(),
+        permission: 1,
+        name: "q".into(),
+        ..Default::default()
+    };
     vec![
         ("Users.Can", Permitted, can.encode_to_vec()),
         (
             "Users.Create",
             Permitted,
-            v1::CreateUserRequest { name: "x".into(), ..Default::default() }.encode_to_vec(),
+            v1::CreateUserRequest {
+                name: "x".into(),
+                ..Default::default()
+            }
+            .encode_to_vec(),
         ),
         (
             "Users.CreateToken",
             Permitted,
-            v1::CreateTokenRequest { user: "x".into(), ..Default::default() }.encode_to_vec(),
+            v1::CreateTokenRequest {
+                user: "x".into(),
+                ..Default::default()
+            }
+            .encode_to_vec(),
         ),
-        ("Users.Delete", Permitted, v1::DeleteUserRequest { name: "x".into() }.encode_to_vec()),
+        (
+            "Users.Delete",
+            Permitted,
+            v1::DeleteUserRequest { name: "x".into() }.encode_to_vec(),
+        ),
         ("Users.List", Permitted, Vec::new()),
         (
             "Users.RevokeToken",
             Permitted,
-            v1::RevokeTokenRequest { user: "x".into(), name: "t".into() }.encode_to_vec(),
+            v1::RevokeTokenRequest {
+                user: "x".into(),
+                name: "t".into(),
+            }
+            .encode_to_vec(),
         ),
         (
             "Users.Update",
             Permitted,
-            v1::UpdateUserRequest { name: "x".into(), ..Default::default() }.encode_to_vec(),
+            v1::UpdateUserRequest {
+                name: "x".into(),
+                ..Default::default()
+            }
+            .encode_to_vec(),
         ),
         ("Users.WhoAmI", Users, Vec::new()),
     ]
@@ -292,21 +559,42 @@ fn of_users() -> Vec<Call> {
 #[test]
 fn permissions_granted_in_a_namespace_apply_to_all_its_partitions() {
     let cluster = Cluster::start(1, &[]);
-    let user =
-        |grant| NewUser { password: Some("correct horse".into()), grants: vec![grant], ..NewUser::default() };
+    let user = |grant| NewUser {
+        password: Some("correct horse".into()),
+        grants: vec![grant],
+        ..NewUser::default()
+    };
     let login = |name| {
-        let builder = Client::builder().endpoints(cluster.endpoints().split(',')).timeout(s(60));
-        builder.password(name, "correct horse").build().expect("a client")
+        let builder = Client::builder()
+            .endpoints(cluster.endpoints().split(','))
+            .timeout(s(60));
+        builder
+            .password(name, "correct horse")
+            .build()
+            .expect("a client")
     };
     let publish = async |client: &Client, queue: &str| {
         let message = Message::new(1).partition(0);
-        client.transaction().publish(&client.queue::<u32>(queue), message).commit().await.map(drop)
+        client
+            .transaction()
+            .publish(&client.queue::<u32>(queue), message)
+            .commit()
+            .await
+            .map(drop)
     };
     runtime().block_on(async {
-        cluster.client(s(60)).users().create("ada", user(Grant::admin())).await.expect("the first user");
+        cluster
+            .client(s(60))
+            .users()
+            .create("ada", user(Grant::admin()))
+            .await
+            .expect("the first user");
         let ada = login("ada");
         let ben = login("ben");
-        ada.namespaces().create("shop", Default::default()).await.expect("a namespace");
+        ada.namespaces()
+            .create("shop", Default::default())
+            .await
+            .expect("a namespace");
         for (namespace, queue) in [("default", "q"), ("default", "other"), ("shop", "q")] {
             let queues = ada.in_namespace(namespace).queues();
             queues
@@ -314,7 +602,10 @@ fn permissions_granted_in_a_namespace_apply_to_all_its_partitions() {
                 .await
                 .expect("a queue");
         }
-        ada.users().create("ben", user(Grant::queue("q", [Permission::Publish]))).await.expect("a user");
+        ada.users()
+            .create("ben", user(Grant::queue("q", [Permission::Publish])))
+            .await
+            .expect("a user");
         for partition in 0..2 {
             let own = ben.partition(partition);
             let foreign = ben.in_namespace("shop").partition(partition);
@@ -329,11 +620,18 @@ fn permissions_granted_in_a_namespace_apply_to_all_its_partitions() {
             ];
             for (nth, result) in refused.iter().enumerate() {
                 let reason = result.as_ref().err().and_then(|error| error.reason());
-                assert_eq!(reason, Some(&Reason::PermissionDenied), "call {nth} in partition {partition}");
+                assert_eq!(
+                    reason,
+                    Some(&Reason::PermissionDenied),
+                    "call {nth} in partition {partition}"
+                );
             }
         }
-        let more =
-            ben.namespaces().add_partitions("default", 3, 0).await.expect_err("it needs an administrator");
+        let more = ben
+            .namespaces()
+            .add_partitions("default", 3, 0)
+            .await
+            .expect_err("it needs an administrator");
         assert_eq!(more.reason(), Some(&Reason::PermissionDenied));
     });
 }

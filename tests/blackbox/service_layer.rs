@@ -58,7 +58,12 @@ impl Listener for Nowhere {
 struct Garbled;
 
 fn message(body: &'static str) -> Bytes {
-    Message { body: Bytes::from_static(body.as_bytes()), ..Message::default() }.encode_to_vec().into()
+    Message {
+        body: Bytes::from_static(body.as_bytes()),
+        ..Message::default()
+    }
+    .encode_to_vec()
+    .into()
 }
 
 async fn start(dir: &std::path::Path) -> Node {
@@ -72,44 +77,104 @@ async fn start_with(dir: &std::path::Path, clock: Arc<dyn Clock>) -> Node {
         disk_reserve_bytes: 16 << 20,
         ..Config::new("n1", dir)
     };
-    Node::start(config, Components { transport: Arc::new(Nowhere), clock, ..Components::system() })
-        .await
-        .expect("a node that needs no others")
+    Node::start(
+        config,
+        Components {
+            transport: Arc::new(Nowhere),
+            clock,
+            ..Components::system()
+        },
+    )
+    .await
+    .expect("a node that needs no others")
 }
 
 /// Publishes two batches, of which the second is to a queue that does not exist, and then says something
 /// garbled.
 async fn publish(service: &Service, context: &Context) {
-    let open =
-        OpenProducer { session: "orders".into(), holder: vec![7; 16].into(), ..OpenProducer::default() };
+    let open = OpenProducer {
+        session: "orders".into(),
+        holder: vec![7; 16].into(),
+        ..OpenProducer::default()
+    };
     let batch = |queue: &str, first_seq, bodies: &[&'static str]| {
         let messages = bodies.iter().map(|body| message(body)).collect();
-        Ok(Batch { queue: queue.into(), first_seq, messages, ..Batch::default() })
+        Ok(Batch {
+            queue: queue.into(),
+            first_seq,
+            messages,
+            ..Batch::default()
+        })
     };
-    let batches = stream::iter([batch("jobs", 1, &["a", "b"]), batch("nowhere", 3, &["c"]), Err(Garbled)]);
-    let (opened, mut answers) = service.produce(context, open, batches).await.expect("a session");
+    let batches = stream::iter([
+        batch("jobs", 1, &["a", "b"]),
+        batch("nowhere", 3, &["c"]),
+        Err(Garbled),
+    ]);
+    let (opened, mut answers) = service
+        .produce(context, open, batches)
+        .await
+        .expect("a session");
     assert_eq!(opened.last_seq, 0);
-    let first = answers.next().await.expect("an answer").expect("it goes on");
+    let first = answers
+        .next()
+        .await
+        .expect("an answer")
+        .expect("it goes on");
     let positions = first.outcome.expect("positions");
-    assert_eq!((first.first_seq, positions[0].first_position, positions[0].count), (1, 1, 2));
-    let second = answers.next().await.expect("an answer").expect("it goes on");
+    assert_eq!(
+        (
+            first.first_seq,
+            positions[0].first_position,
+            positions[0].count
+        ),
+        (1, 1, 2)
+    );
+    let second = answers
+        .next()
+        .await
+        .expect("an answer")
+        .expect("it goes on");
     let nowhere = CommandError::Refused(Refusal::UnknownQueue("nowhere".into()));
     assert_eq!((second.first_seq, second.outcome), (3, Err(nowhere)));
-    let last = answers.next().await.expect("an end").expect_err("no answer");
-    assert_eq!(last, Ended::Requests(Garbled), "an edge gets its own error back, in its turn");
+    let last = answers
+        .next()
+        .await
+        .expect("an end")
+        .expect_err("no answer");
+    assert_eq!(
+        last,
+        Ended::Requests(Garbled),
+        "an edge gets its own error back, in its turn"
+    );
     assert!(answers.next().await.is_none());
 }
 
 /// Receives both messages, acknowledges the first, and takes the second into a transaction.
 async fn consume(service: &Service, context: &Context) {
     let (ask, requests) = mpsc::unbounded_channel::<Result<Request, Garbled>>();
-    let attach = Attach { queue: "jobs".into(), session: vec![9; 16].into(), credit: 8, ..Attach::default() };
-    let events = service.consume(context, attach, UnboundedReceiverStream::new(requests)).await;
+    let attach = Attach {
+        queue: "jobs".into(),
+        session: vec![9; 16].into(),
+        credit: 8,
+        ..Attach::default()
+    };
+    let events = service
+        .consume(context, attach, UnboundedReceiverStream::new(requests))
+        .await;
     let mut events = events.expect("a session");
     let attached = events.next().await.expect("an event");
-    assert!(matches!(attached, Ok(Event::Attached { resumed: false, .. })), "{attached:?}");
-    let Some(Ok(Event::Deliveries { deliveries, .. })) = events.next().await else { panic!("nothing comes") };
-    let places: Vec<u64> = deliveries.iter().map(|delivery| delivery.position).collect();
+    assert!(
+        matches!(attached, Ok(Event::Attached { resumed: false, .. })),
+        "{attached:?}"
+    );
+    let Some(Ok(Event::Deliveries { deliveries, .. })) = events.next().await else {
+        panic!("nothing comes")
+    };
+    let places: Vec<u64> = deliveries
+        .iter()
+        .map(|delivery| delivery.position)
+        .collect();
     assert_eq!(places, [1, 2]);
     let range = |at: usize| Range {
         first_position: deliveries[at].position,
@@ -118,26 +183,51 @@ async fn consume(service: &Service, context: &Context) {
         outcome: Outcome::Ack,
         ..Range::default()
     };
-    ask.send(Ok(Request::Settle { id: 4, ranges: vec![range(0)], urgency: Urgency::AtOnce }))
-        .expect("it listens");
-    let Some(Ok(Event::Settled { id: 4, settled, .. })) = events.next().await else { panic!("no answer") };
+    ask.send(Ok(Request::Settle {
+        id: 4,
+        ranges: vec![range(0)],
+        urgency: Urgency::AtOnce,
+    }))
+    .expect("it listens");
+    let Some(Ok(Event::Settled { id: 4, settled, .. })) = events.next().await else {
+        panic!("no answer")
+    };
     assert!(settled.refused.is_empty(), "{settled:?}");
 
-    let open =
-        OpenProducer { session: "steps".into(), holder: vec![8; 16].into(), ..OpenProducer::default() };
-    let opened = service.open_producer(context, open).await.expect("a session");
+    let open = OpenProducer {
+        session: "steps".into(),
+        holder: vec![8; 16].into(),
+        ..OpenProducer::default()
+    };
+    let opened = service
+        .open_producer(context, open)
+        .await
+        .expect("a session");
     let step = Transaction {
         producer: opened.producer,
         epoch: opened.epoch,
         seq: 1,
         settle: vec![("jobs".into(), String::new(), range(1))],
         publish: vec![("jobs".into(), vec![message("next")])],
-        put: vec![Put { key: "order/7".into(), value: "charged".into(), ..Put::default() }],
+        put: vec![Put {
+            key: "order/7".into(),
+            value: "charged".into(),
+            ..Put::default()
+        }],
         ..Transaction::default()
     };
-    let done = service.transact(context, step.clone()).await.expect("it is carried out");
+    let done = service
+        .transact(context, step.clone())
+        .await
+        .expect("it is carried out");
     assert_eq!((done.versions.len(), done.duplicate), (1, false));
-    assert!(service.transact(context, step).await.expect("the same answer").duplicate);
+    assert!(
+        service
+            .transact(context, step)
+            .await
+            .expect("the same answer")
+            .duplicate
+    );
     ask.send(Ok(Request::Detach)).expect("it listens");
     let rest: Vec<_> = events.collect().await;
     assert!(matches!(rest.last(), Some(Ok(Event::Detached))), "{rest:?}");
@@ -149,9 +239,18 @@ fn service_layer_can_be_called_in_process_without_grpc_or_http() {
     let all = async {
         let node = start(dir.path()).await;
         let service = node.service().clone();
-        let context = service.admit(&Credentials::None, String::new()).await.expect("it is a member");
-        assert_eq!((context.namespace(), context.principal()), ("default", &Principal::Anyone));
-        let queue = || CreateQueue { name: "jobs".into(), ..CreateQueue::default() };
+        let context = service
+            .admit(&Credentials::None, String::new())
+            .await
+            .expect("it is a member");
+        assert_eq!(
+            (context.namespace(), context.principal()),
+            ("default", &Principal::Anyone)
+        );
+        let queue = || CreateQueue {
+            name: "jobs".into(),
+            ..CreateQueue::default()
+        };
         let created = loop {
             match service.create_queue(&context, queue()).await {
                 Err(CommandError::Unavailable(_)) => {} // nobody leads yet
@@ -161,18 +260,45 @@ fn service_layer_can_be_called_in_process_without_grpc_or_http() {
         assert!(created.expect("a queue").1);
         publish(&service, &context).await;
         consume(&service, &context).await;
-        let (found, applied) = service.keys(&context, &["order/7".into()]).await.expect("a state");
-        assert_eq!((found[0].value.as_ref(), applied > 0), (&b"charged"[..], true));
-        let wanted = Wanted { queue: "jobs".into(), ..Wanted::default() };
-        let pages: Vec<_> = service.read(&context, wanted).await.expect("pages").collect().await;
-        let read: usize = pages.iter().map(|page| page.as_ref().expect("a page").messages.len()).sum();
+        let (found, applied) = service
+            .keys(&context, &["order/7".into()])
+            .await
+            .expect("a state");
+        assert_eq!(
+            (found[0].value.as_ref(), applied > 0),
+            (&b"charged"[..], true)
+        );
+        let wanted = Wanted {
+            queue: "jobs".into(),
+            ..Wanted::default()
+        };
+        let pages: Vec<_> = service
+            .read(&context, wanted)
+            .await
+            .expect("pages")
+            .collect()
+            .await;
+        let read: usize = pages
+            .iter()
+            .map(|page| page.as_ref().expect("a page").messages.len())
+            .sum();
         assert_eq!(read, 1, "what is left");
         let account = service.accounts(&context).await.expect("its own");
         assert_eq!(account[0].replicas.as_ref().map(Vec::len), Some(1));
         node.shutdown().await;
-        assert!(service.admit(&Credentials::None, String::new()).await.is_err(), "it is shutting down");
+        assert!(
+            service
+                .admit(&Credentials::None, String::new())
+                .await
+                .is_err(),
+            "it is shutting down"
+        );
     };
-    let in_time = async { tokio::time::timeout(s(60), all).await.expect("it does not stand still") };
+    let in_time = async {
+        tokio::time::timeout(s(60), all)
+            .await
+            .expect("it does not stand still")
+    };
     crate::harness::runtime().block_on(in_time);
 }
 
@@ -180,29 +306,54 @@ fn service_layer_can_be_called_in_process_without_grpc_or_http() {
 #[test]
 fn consumer_attaching_right_after_a_node_restart_gets_an_up_to_date_timestamp() {
     let dir = tempfile::TempDir::new().expect("a directory");
-    let context = |node: &Node| node.service().admit_node(String::new()).expect("it is a member");
+    let context = |node: &Node| {
+        node.service()
+            .admit_node(String::new())
+            .expect("it is a member")
+    };
     let all = async {
         let node = start(dir.path()).await;
-        let queue = || CreateQueue { name: "jobs".into(), ..CreateQueue::default() };
-        while node.service().create_queue(&context(&node), queue()).await.is_err() {}
+        let queue = || CreateQueue {
+            name: "jobs".into(),
+            ..CreateQueue::default()
+        };
+        while node
+            .service()
+            .create_queue(&context(&node), queue())
+            .await
+            .is_err()
+        {}
         node.shutdown().await;
         tokio::time::sleep(s(2)).await;
         let node = start(dir.path()).await;
         let asked_ms = SystemClock.now_ms();
         let context = context(&node);
         let mut events = loop {
-            let attach = Attach { queue: "jobs".into(), session: vec![9; 16].into(), ..Attach::default() };
+            let attach = Attach {
+                queue: "jobs".into(),
+                session: vec![9; 16].into(),
+                ..Attach::default()
+            };
             let requests = stream::pending::<Result<Request, Garbled>>();
             if let Ok(events) = node.service().consume(&context, attach, requests).await {
                 break events;
             }
         };
-        let Some(Ok(Event::Attached { now_ms, .. })) = events.next().await else { panic!("not attached") };
-        assert!(now_ms + 500 > asked_ms, "asked at {asked_ms}, and it is said to be {now_ms}");
+        let Some(Ok(Event::Attached { now_ms, .. })) = events.next().await else {
+            panic!("not attached")
+        };
+        assert!(
+            now_ms + 500 > asked_ms,
+            "asked at {asked_ms}, and it is said to be {now_ms}"
+        );
         drop(events);
         node.shutdown().await;
     };
-    let in_time = async { tokio::time::timeout(s(60), all).await.expect("it does not stand still") };
+    let in_time = async {
+        tokio::time::timeout(s(60), all)
+            .await
+            .expect("it does not stand still")
+    };
     crate::harness::runtime().block_on(in_time);
 }
 
@@ -229,23 +380,47 @@ fn key_expiry_and_message_age_reflect_a_forward_clock_jump_immediately() {
         let node = start_with(dir.path(), clock.clone()).await;
         let service = node.service().clone();
         let context = service.admit_node(String::new()).expect("it is a member");
-        let queue = || CreateQueue { name: "jobs".into(), ..CreateQueue::default() };
+        let queue = || CreateQueue {
+            name: "jobs".into(),
+            ..CreateQueue::default()
+        };
         while service.create_queue(&context, queue()).await.is_err() {}
         let both = Transaction {
             publish: vec![("jobs".into(), vec![message("old")])],
-            put: vec![Put { key: "lock".into(), value: "mine".into(), ttl_ms: 600_000, ..Put::default() }],
+            put: vec![Put {
+                key: "lock".into(),
+                value: "mine".into(),
+                ttl_ms: 600_000,
+                ..Put::default()
+            }],
             ..Transaction::default()
         };
-        service.transact(&context, both).await.expect("it is carried out");
+        service
+            .transact(&context, both)
+            .await
+            .expect("it is carried out");
         tokio::time::sleep(s(1) / 10).await; // the ticker has seen the deadline, and sleeps
         clock.0.store(3600, Ordering::Relaxed);
-        let (found, _) = service.keys(&context, &["lock".into()]).await.expect("a state");
-        assert!(found.iter().all(|entry| entry.version == 0), "expired 50 minutes ago: {found:?}");
+        let (found, _) = service
+            .keys(&context, &["lock".into()])
+            .await
+            .expect("a state");
+        assert!(
+            found.iter().all(|entry| entry.version == 0),
+            "expired 50 minutes ago: {found:?}"
+        );
         clock.0.store(7200, Ordering::Relaxed);
-        let (stat, _) = service.stat(&context, "jobs", String::new()).await.expect("a state");
+        let (stat, _) = service
+            .stat(&context, "jobs", String::new())
+            .await
+            .expect("a state");
         assert_eq!(stat.oldest_age_ms / 60_000, 120);
         node.shutdown().await;
     };
-    let in_time = async { tokio::time::timeout(s(60), all).await.expect("it does not stand still") };
+    let in_time = async {
+        tokio::time::timeout(s(60), all)
+            .await
+            .expect("it does not stand still")
+    };
     crate::harness::runtime().block_on(in_time);
 }

@@ -19,18 +19,29 @@ pub fn body(round: u64, number: u64) -> String {
 /// Publishes with a full window, kills every process at once when about a thousand receipts have come, and
 /// gives up the producer. Returns what was confirmed, with its position, in the order of publishing, and
 /// whether a message was in flight. None is if this thread had to wait for a core just before the kill.
-pub fn publish_until_killed(cluster: &mut Cluster, queue: &str, round: u64) -> (Vec<(String, u64)>, bool) {
+pub fn publish_until_killed(
+    cluster: &mut Cluster,
+    queue: &str,
+    round: u64,
+) -> (Vec<(String, u64)>, bool) {
     const RECEIPTS: usize = 1_000;
     const SENT_MAX: u64 = 50_000;
     let client = cluster.client(s(60));
     runtime().block_on(async {
-        let builder = client.raw_queue(queue).producer().window(512).batch_messages(16);
+        let builder = client
+            .raw_queue(queue)
+            .producer()
+            .window(512)
+            .batch_messages(16);
         let producer = builder.open().await.expect("a session");
         let mut pending: Vec<(String, Pending)> = Vec::new();
         let mut receipts = Vec::new();
         for number in 1..=SENT_MAX {
             let text = body(round, number);
-            let sent = producer.send(Bytes::from(text.clone())).await.expect("room in the window");
+            let sent = producer
+                .send(Bytes::from(text.clone()))
+                .await
+                .expect("room in the window");
             pending.push((text, sent));
             if number % 64 == 0 {
                 take_receipts(&mut pending, &mut receipts);
@@ -49,8 +60,13 @@ pub fn publish_until_killed(cluster: &mut Cluster, queue: &str, round: u64) -> (
 fn take_receipts(pending: &mut Vec<(String, Pending)>, receipts: &mut Vec<(String, u64)>) {
     let mut done = 0;
     for (text, answer) in pending.iter_mut() {
-        let Some(answer) = answer.now_or_never() else { break };
-        receipts.push((text.clone(), answer.expect("nothing is refused here").position));
+        let Some(answer) = answer.now_or_never() else {
+            break;
+        };
+        receipts.push((
+            text.clone(),
+            answer.expect("nothing is refused here").position,
+        ));
         done += 1;
     }
     pending.drain(..done);
@@ -61,11 +77,21 @@ pub fn peek_all(cluster: &Cluster, queue: &str) -> Vec<(u64, String)> {
     let client = cluster.client(s(30));
     runtime().block_on(async {
         let mut all = Vec::new();
-        let mut what = Peek { count: 1000, ..Peek::default() };
+        let mut what = Peek {
+            count: 1000,
+            ..Peek::default()
+        };
         loop {
-            let page = client.queues().peek(queue, &what).await.expect("a look into the queue");
+            let page = client
+                .queues()
+                .peek(queue, &what)
+                .await
+                .expect("a look into the queue");
             all.extend(page.messages.into_iter().map(|peeked| {
-                (peeked.position, String::from_utf8(peeked.body.to_vec()).expect("texts were published"))
+                (
+                    peeked.position,
+                    String::from_utf8(peeked.body.to_vec()).expect("texts were published"),
+                )
             }));
             if page.next_position <= what.from_position {
                 return all;
@@ -86,7 +112,10 @@ fn reopening_a_producer_session_resumes_its_sequence_and_fences_the_old_producer
         let former = open().await.expect("a session");
         assert_eq!(former.last_seq(), 0);
         for number in 1..=3 {
-            let pending = former.send(Bytes::from(format!("m{number}"))).await.expect("room");
+            let pending = former
+                .send(Bytes::from(format!("m{number}")))
+                .await
+                .expect("room");
             assert_eq!(pending.await.expect("a receipt").position, number);
         }
         let latter = open().await.expect("the session again");
@@ -99,7 +128,10 @@ fn reopening_a_producer_session_resumes_its_sequence_and_fences_the_old_producer
         };
         assert_eq!(refused.reason(), Some(&Reason::ProducerFenced), "{refused}");
     });
-    let texts: Vec<String> = peek_all(&cluster, "q").into_iter().map(|(_, text)| text).collect();
+    let texts: Vec<String> = peek_all(&cluster, "q")
+        .into_iter()
+        .map(|(_, text)| text)
+        .collect();
     assert_eq!(texts, ["m1", "m2", "m3", "m4"]);
 }
 
@@ -107,7 +139,9 @@ fn reopening_a_producer_session_resumes_its_sequence_and_fences_the_old_producer
 #[test]
 fn ack_with_an_expired_lease_is_rejected_after_the_message_is_redelivered() {
     let cluster = Cluster::start(1, &[]);
-    cluster.quorate(&["queue", "create", "q", "--lease", "2s"]).ok();
+    cluster
+        .quorate(&["queue", "create", "q", "--lease", "2s"])
+        .ok();
     cluster.quorate(&["publish", "q", "work"]).ok();
     let client = cluster.client(s(10));
     runtime().block_on(async {
@@ -115,17 +149,41 @@ fn ack_with_an_expired_lease_is_rejected_after_the_message_is_redelivered() {
         let mut first = attach().await.expect("a consumer");
         let stale = first.next().await.expect("a delivery").expect("a delivery");
         first.set_credit(0);
-        until("the end of the lease", s(10), || (cluster.stat("q", "leased") == 0).then_some(()));
+        until("the end of the lease", s(10), || {
+            (cluster.stat("q", "leased") == 0).then_some(())
+        });
         let mut second = attach().await.expect("a second consumer");
-        let fresh = second.next().await.expect("a delivery").expect("a delivery");
+        let fresh = second
+            .next()
+            .await
+            .expect("a delivery")
+            .expect("a delivery");
         assert_eq!((fresh.position, stale.position), (1, 1));
-        assert!(fresh.token > stale.token, "tokens only grow: {} then {}", stale.token, fresh.token);
+        assert!(
+            fresh.token > stale.token,
+            "tokens only grow: {} then {}",
+            stale.token,
+            fresh.token
+        );
         let before = cluster.json(&["stat", "q"])["length"].clone();
-        let refused = stale.ack().await.expect_err("the lease is another's by now");
-        assert!(matches!(refused, Error::StaleLease { position: 1 }), "{refused:?}");
+        let refused = stale
+            .ack()
+            .await
+            .expect_err("the lease is another's by now");
+        assert!(
+            matches!(refused, Error::StaleLease { position: 1 }),
+            "{refused:?}"
+        );
         assert_eq!(refused.reason(), Some(&Reason::StaleLease));
-        assert_eq!(cluster.json(&["stat", "q"])["length"], before, "a refusal changes nothing");
-        fresh.extend(Some(Duration::from_secs(30))).await.expect("the holder may extend");
+        assert_eq!(
+            cluster.json(&["stat", "q"])["length"],
+            before,
+            "a refusal changes nothing"
+        );
+        fresh
+            .extend(Some(Duration::from_secs(30)))
+            .await
+            .expect("the holder may extend");
         fresh.ack().await.expect("the holder may settle");
     });
     assert_eq!(cluster.stat("q", "length"), 0);
@@ -138,17 +196,40 @@ fn consumer_prefetch_exceeds_the_byte_limit_by_at_most_one_message() {
     cluster.quorate(&["queue", "create", "q"]).ok();
     let client = cluster.client(s(10));
     runtime().block_on(async {
-        let producer = client.raw_queue("q").producer().open().await.expect("a producer");
+        let producer = client
+            .raw_queue("q")
+            .producer()
+            .open()
+            .await
+            .expect("a producer");
         for _ in 0..8 {
-            producer.send(bytes::Bytes::from(vec![7; 100_000])).await.expect("sent").await.expect("stored");
+            producer
+                .send(bytes::Bytes::from(vec![7; 100_000]))
+                .await
+                .expect("sent")
+                .await
+                .expect("stored");
         }
-        let attaching = client.raw_queue("q").consumer().credit(8).credit_bytes(250_000).attach();
+        let attaching = client
+            .raw_queue("q")
+            .consumer()
+            .credit(8)
+            .credit_bytes(250_000)
+            .attach();
         let mut consumer = attaching.await.expect("a consumer");
         for position in 1..=8 {
-            let next = consumer.next().await.expect("a delivery").expect("a delivery");
+            let next = consumer
+                .next()
+                .await
+                .expect("a delivery")
+                .expect("a delivery");
             assert_eq!(next.position, position);
             let left = 9 - position;
-            assert_eq!(cluster.stat("q", "leased"), left.min(3), "two are less than it asked for");
+            assert_eq!(
+                cluster.stat("q", "leased"),
+                left.min(3),
+                "two are less than it asked for"
+            );
             next.ack().await.expect("it holds it");
         }
     });
@@ -158,23 +239,53 @@ fn consumer_prefetch_exceeds_the_byte_limit_by_at_most_one_message() {
 #[test]
 fn totally_ordered_queue_redelivers_a_requeued_message_first() {
     let cluster = Cluster::start(1, &[]);
-    cluster.quorate(&["queue", "create", "q", "--order", "total", "--backoff", "100ms..100ms"]).ok();
-    cluster.command(&["publish", "q", "--file", "-"]).stdin(b"a\nb\nc\n").run().ok();
+    cluster
+        .quorate(&[
+            "queue",
+            "create",
+            "q",
+            "--order",
+            "total",
+            "--backoff",
+            "100ms..100ms",
+        ])
+        .ok();
+    cluster
+        .command(&["publish", "q", "--file", "-"])
+        .stdin(b"a\nb\nc\n")
+        .run()
+        .ok();
     let client = cluster.client(s(10));
     let seen = runtime().block_on(async {
-        let mut consumer = client.raw_queue("q").consumer().credit(8).attach().await.expect("a consumer");
+        let mut consumer = client
+            .raw_queue("q")
+            .consumer()
+            .credit(8)
+            .attach()
+            .await
+            .expect("a consumer");
         let mut seen = Vec::new();
-        let first = consumer.next().await.expect("a delivery").expect("a delivery");
+        let first = consumer
+            .next()
+            .await
+            .expect("a delivery")
+            .expect("a delivery");
         assert_eq!((&first.value[..], first.attempt), (&b"a"[..], 1));
         first.retry().await.expect("a retry");
         while seen.len() < 3 {
-            let next = consumer.next().await.expect("a delivery").expect("a delivery");
+            let next = consumer
+                .next()
+                .await
+                .expect("a delivery")
+                .expect("a delivery");
             let text = String::from_utf8(next.value.to_vec()).expect("text");
             let attempt = next.attempt;
             match next.ack().await {
                 Ok(()) => seen.push((text, attempt)),
                 // Leased before the retry of `a` and revoked by it: it comes again after `a`.
-                Err(Error::StaleLease { .. }) => assert!(text != "a" && seen.is_empty(), "{text} {seen:?}"),
+                Err(Error::StaleLease { .. }) => {
+                    assert!(text != "a" && seen.is_empty(), "{text} {seen:?}")
+                }
                 Err(error) => panic!("{text}: {error}"),
             }
         }
@@ -192,13 +303,35 @@ fn a_message_keeps_id_key_subject_and_headers() {
     cluster.quorate(&["queue", "create", "q"]).ok();
     let client = cluster.client(s(10));
     runtime().block_on(async {
-        let producer = client.raw_queue("q").producer().open().await.expect("a session");
-        let message = Message::new(Bytes::from_static(&[0xff, 0, 0xfe])).id("i").key("k").subject("s.t");
+        let producer = client
+            .raw_queue("q")
+            .producer()
+            .open()
+            .await
+            .expect("a session");
+        let message = Message::new(Bytes::from_static(&[0xff, 0, 0xfe]))
+            .id("i")
+            .key("k")
+            .subject("s.t");
         let message = message.header("one", "1").header("two", &b"\xff"[..]);
         let meta = message.meta.clone();
-        producer.send(message).await.expect("room").await.expect("a receipt");
-        let mut consumer = client.raw_queue("q").consumer().attach().await.expect("a consumer");
-        let delivery = consumer.next().await.expect("a delivery").expect("a delivery");
+        producer
+            .send(message)
+            .await
+            .expect("room")
+            .await
+            .expect("a receipt");
+        let mut consumer = client
+            .raw_queue("q")
+            .consumer()
+            .attach()
+            .await
+            .expect("a consumer");
+        let delivery = consumer
+            .next()
+            .await
+            .expect("a delivery")
+            .expect("a delivery");
         assert_eq!(delivery.meta, meta);
         assert_eq!(&delivery.value[..], [0xff, 0, 0xfe]);
         delivery.ack().await.expect("an acknowledgement");
@@ -214,18 +347,33 @@ fn tailing_reader_continues_without_gaps_across_a_leader_change() {
     let runtime = runtime();
     let leader = cluster.leader();
     let producer = runtime.block_on(async {
-        let producer = client.raw_queue("log").producer().session("billing").open().await.expect("a session");
+        let producer = client
+            .raw_queue("log")
+            .producer()
+            .session("billing")
+            .open()
+            .await
+            .expect("a session");
         for number in 1..=50 {
-            producer.send(Bytes::from(number.to_string())).await.expect("room").await.expect("a receipt");
+            producer
+                .send(Bytes::from(number.to_string()))
+                .await
+                .expect("room")
+                .await
+                .expect("a receipt");
         }
         producer
     });
-    let mut reader = client.queues().read("log", quorate_client::Start::Position(11), 0, true);
+    let mut reader = client
+        .queues()
+        .read("log", quorate_client::Start::Position(11), 0, true);
     let read = |reader: &mut quorate_client::Reader, count: u64| {
         runtime.block_on(async {
             let mut bodies = Vec::new();
             for _ in 0..count {
-                let stored = tokio::time::timeout(s(30), reader.next()).await.expect("in time");
+                let stored = tokio::time::timeout(s(30), reader.next())
+                    .await
+                    .expect("in time");
                 let stored = stored.expect("it follows").expect("no error that lasts");
                 assert_eq!(stored.missing, []);
                 bodies.push(String::from_utf8(stored.body.to_vec()).expect("a number"));
@@ -233,40 +381,69 @@ fn tailing_reader_continues_without_gaps_across_a_leader_change() {
             bodies
         })
     };
-    let numbers = |from: u64, to: u64| (from..=to).map(|number| number.to_string()).collect::<Vec<_>>();
+    let numbers = |from: u64, to: u64| {
+        (from..=to)
+            .map(|number| number.to_string())
+            .collect::<Vec<_>>()
+    };
     assert_eq!(read(&mut reader, 40), numbers(11, 50));
     cluster.kill(leader);
     runtime.block_on(async {
         for number in 51..=60 {
-            producer.send(Bytes::from(number.to_string())).await.expect("room").await.expect("a receipt");
+            producer
+                .send(Bytes::from(number.to_string()))
+                .await
+                .expect("room")
+                .await
+                .expect("a receipt");
         }
     });
     assert_eq!(read(&mut reader, 10), numbers(51, 60));
     let listed = cluster.quorate(&["producers", "-o", "json"]).ok().lines();
-    let billing = listed.iter().find(|session| session["name"] == "billing").expect("it is listed");
-    assert_eq!((&billing["last_seq"], &billing["ttl_ms"]), (&60.into(), &3_600_000.into()));
+    let billing = listed
+        .iter()
+        .find(|session| session["name"] == "billing")
+        .expect("it is listed");
+    assert_eq!(
+        (&billing["last_seq"], &billing["ttl_ms"]),
+        (&60.into(), &3_600_000.into())
+    );
 }
 
 #[test]
 fn reader_that_falls_behind_retention_is_notified_of_the_deleted_range() {
     let cluster = Cluster::start(1, &[]);
-    cluster.quorate(&["queue", "create", "log", "--retain", "count:5"]).ok();
+    cluster
+        .quorate(&["queue", "create", "log", "--retain", "count:5"])
+        .ok();
     let client = cluster.client(s(60));
     let runtime = runtime();
     let publish = |count: usize| {
         runtime.block_on(async {
-            let producer = client.raw_queue("log").producer().open().await.expect("a session");
+            let producer = client
+                .raw_queue("log")
+                .producer()
+                .open()
+                .await
+                .expect("a session");
             for _ in 0..count {
-                let sent = producer.send(Bytes::from(vec![7; 1 << 20])).await.expect("room");
+                let sent = producer
+                    .send(Bytes::from(vec![7; 1 << 20]))
+                    .await
+                    .expect("room");
                 sent.await.expect("a receipt");
             }
         });
     };
     publish(3);
-    let mut reader = client.queues().read("log", quorate_client::Start::Position(1), 0, true);
+    let mut reader = client
+        .queues()
+        .read("log", quorate_client::Start::Position(1), 0, true);
     let next = |reader: &mut quorate_client::Reader| {
         let next = runtime.block_on(async { tokio::time::timeout(s(30), reader.next()).await });
-        next.expect("in time").expect("it follows").expect("no error that lasts")
+        next.expect("in time")
+            .expect("it follows")
+            .expect("no error that lasts")
     };
     assert_eq!(next(&mut reader).position, 1);
     // More than the windows of the stream hold: the reader is not there for it.
@@ -280,7 +457,10 @@ fn reader_that_falls_behind_retention_is_notified_of_the_deleted_range() {
             expected = range.end;
             missed = missed + range.end - range.start;
         }
-        assert_eq!(stored.position, expected, "every position is read or told of");
+        assert_eq!(
+            stored.position, expected,
+            "every position is read or told of"
+        );
         expected += 1;
     }
     assert!((1..=57).contains(&missed), "{missed} are missing");

@@ -47,10 +47,27 @@ type Pinned = (&'static str, String, &'static [&'static str]);
 
 fn verbs() -> Vec<Pinned> {
     // From the first user on only its token is let in, so they come last.
-    let before = [of_queues(), of_subscriptions(), of_messages(), of_some_messages(), of_the_rest()].concat();
-    let mut all = [before, of_operations(), of_exchanges(), of_namespaces(), of_users()].concat();
+    let before = [
+        of_queues(),
+        of_subscriptions(),
+        of_messages(),
+        of_some_messages(),
+        of_the_rest(),
+    ]
+    .concat();
+    let mut all = [
+        before,
+        of_operations(),
+        of_exchanges(),
+        of_namespaces(),
+        of_users(),
+    ]
+    .concat();
     for (verb, keys, _) in PARTITIONED {
-        let (_, shape, _) = all.iter_mut().find(|(known, ..)| known == verb).expect("a pinned verb");
+        let (_, shape, _) = all
+            .iter_mut()
+            .find(|(known, ..)| known == verb)
+            .expect("a pinned verb");
         *shape = text(&[shape, keys]);
     }
     all
@@ -58,7 +75,9 @@ fn verbs() -> Vec<Pinned> {
 
 #[test]
 fn json_output_keeps_every_key_from_earlier_releases() {
-    let lines = verbs().into_iter().flat_map(|(verb, shape, _)| Shape::read(&shape).lines(verb));
+    let lines = verbs()
+        .into_iter()
+        .flat_map(|(verb, shape, _)| Shape::read(&shape).lines(verb));
     released::assert_kept("json", lines);
 }
 
@@ -77,7 +96,11 @@ fn of_queues() -> Vec<Pinned> {
                 "queue create full --order key --max-attempts 3 --max-lag 9 --filter a.> --filter-header a=b --forward exhausted,parked,expired,dropped=plain",
             ],
         ),
-        ("queue list", text(&[SETTINGS, QUEUE, "stat?:@stat"]), &["queue list"]),
+        (
+            "queue list",
+            text(&[SETTINGS, QUEUE, "stat?:@stat"]),
+            &["queue list"],
+        ),
         (
             "queue show",
             text(&[
@@ -86,11 +109,28 @@ fn of_queues() -> Vec<Pinned> {
                 LIMITS,
                 "stat:@stat consumers:number compression:text options?:@options",
             ]),
-            &["queue show newest", "queue show orders", "queue show full", "queue show limited"],
+            &[
+                "queue show newest",
+                "queue show orders",
+                "queue show full",
+                "queue show limited",
+            ],
         ),
-        ("queue update", "name:text updated:bool".into(), &["queue update orders --ttl 1h"]),
-        ("queue purge", "name:text purged:bool".into(), &["queue purge payments"]),
-        ("queue delete", "name:text deleted:bool".into(), &["queue delete shipping"]),
+        (
+            "queue update",
+            "name:text updated:bool".into(),
+            &["queue update orders --ttl 1h"],
+        ),
+        (
+            "queue purge",
+            "name:text purged:bool".into(),
+            &["queue purge payments"],
+        ),
+        (
+            "queue delete",
+            "name:text deleted:bool".into(),
+            &["queue delete shipping"],
+        ),
     ]
 }
 
@@ -116,17 +156,37 @@ fn of_subscriptions() -> Vec<Pinned> {
                 LIMITS,
                 "name:text paused:bool revision:number stat:@stat consumers:number acknowledged:number failed:number expired:number discarded:number dropped:number forwarded:number not_forwarded:number",
             ]),
-            &["sub show orders billing", "sub show orders full", "sub show limited default"],
+            &[
+                "sub show orders billing",
+                "sub show orders full",
+                "sub show limited default",
+            ],
         ),
         (
             "sub update",
             "queue:text name:text revision:number".into(),
             &["sub update orders plain --lease 1m"],
         ),
-        ("sub pause", "queue:text name:text paused:bool".into(), &["sub pause orders plain"]),
-        ("sub resume", "queue:text name:text resumed:bool".into(), &["sub resume orders plain"]),
-        ("sub seek", "queue:text name:text position:number".into(), &["sub seek orders plain --to 3"]),
-        ("sub delete", "queue:text name:text deleted:bool".into(), &["sub delete orders plain"]),
+        (
+            "sub pause",
+            "queue:text name:text paused:bool".into(),
+            &["sub pause orders plain"],
+        ),
+        (
+            "sub resume",
+            "queue:text name:text resumed:bool".into(),
+            &["sub resume orders plain"],
+        ),
+        (
+            "sub seek",
+            "queue:text name:text position:number".into(),
+            &["sub seek orders plain --to 3"],
+        ),
+        (
+            "sub delete",
+            "queue:text name:text deleted:bool".into(),
+            &["sub delete orders plain"],
+        ),
     ]
 }
 
@@ -329,28 +389,59 @@ fn of_operations() -> Vec<Pinned> {
 fn of_exchanges() -> Vec<Pinned> {
     let imported = "exchanges:number queues:number bindings:number policies:number";
     let policy = "name:text pattern:text apply-to:text priority:number definition:object";
-    let exchange =
-        "name:text kind:text auto_delete:bool internal:bool delays:bool alternate:text|null labels:texts";
+    let exchange = "name:text kind:text auto_delete:bool internal:bool delays:bool alternate:text|null labels:texts";
     vec![
         ("amqp import", imported.into(), &["amqp import {dir}/amqp"]),
         ("amqp policies", policy.into(), &["amqp policies"]),
-        ("amqp delete-policy", "name:text changed:number".into(), &["amqp delete-policy short"]),
-        ("exchange create", "name:text".into(), &["exchange create x"]),
+        (
+            "amqp delete-policy",
+            "name:text changed:number".into(),
+            &["amqp delete-policy short"],
+        ),
+        (
+            "exchange create",
+            "name:text".into(),
+            &["exchange create x"],
+        ),
         ("exchange list", exchange.into(), &["exchange list"]),
-        ("exchange bind", "name:text".into(), &["exchange bind x mail"]),
+        (
+            "exchange bind",
+            "name:text".into(),
+            &["exchange bind x mail"],
+        ),
         ("exchange show", BINDING.into(), &["exchange show x"]),
-        ("exchange unbind", "name:text".into(), &["exchange unbind x mail"]),
-        ("exchange delete", "name:text".into(), &["exchange delete x"]),
+        (
+            "exchange unbind",
+            "name:text".into(),
+            &["exchange unbind x mail"],
+        ),
+        (
+            "exchange delete",
+            "name:text".into(),
+            &["exchange delete x"],
+        ),
     ]
 }
 
 fn of_namespaces() -> Vec<Pinned> {
     vec![
-        ("namespace create", "name:text".into(), &["namespace create shop --max-queues 9"]),
-        ("namespace update", "name:text".into(), &["namespace update shop --max-bytes 1GiB"]),
+        (
+            "namespace create",
+            "name:text".into(),
+            &["namespace create shop --max-queues 9"],
+        ),
+        (
+            "namespace update",
+            "name:text".into(),
+            &["namespace update shop --max-bytes 1GiB"],
+        ),
         ("namespace show", NAMESPACE.into(), &["namespace show shop"]),
         ("namespace list", NAMESPACE.into(), &["namespace list"]),
-        ("namespace delete", "name:text".into(), &["namespace delete shop"]),
+        (
+            "namespace delete",
+            "name:text".into(),
+            &["namespace delete shop"],
+        ),
     ]
 }
 
@@ -410,8 +501,14 @@ fn of_users() -> Vec<Pinned> {
 /// A verb whose output is not pinned here is told, and so is a verb that is gone.
 #[test]
 fn every_json_command_has_a_pinned_schema() {
-    let found: BTreeSet<String> = pages_with("output").iter().map(|page| page.verb.join(" ")).collect();
-    let mut pinned: BTreeSet<String> = verbs().iter().map(|(verb, _, _)| (*verb).to_owned()).collect();
+    let found: BTreeSet<String> = pages_with("output")
+        .iter()
+        .map(|page| page.verb.join(" "))
+        .collect();
+    let mut pinned: BTreeSet<String> = verbs()
+        .iter()
+        .map(|(verb, _, _)| (*verb).to_owned())
+        .collect();
     // A cluster that works refuses it: `lost_majority.rs` has its shape.
     pinned.insert("cluster recover apply".into());
     // `shard show` prints what `cluster status` does. `shards/` has the shapes of the other two.
@@ -453,7 +550,10 @@ fn json_output_matches_the_pinned_keys_and_types() {
                 Some(token) => asked.env("QUORATE_TOKEN_FILE", token).run().ok().lines(),
                 None => asked.run().ok().lines(),
             };
-            if let (None, Some(first)) = (&token, lines.first().and_then(|line| line["token"].as_str())) {
+            if let (None, Some(first)) = (
+                &token,
+                lines.first().and_then(|line| line["token"].as_str()),
+            ) {
                 let path = cluster.dir().join("ada.token");
                 fs::write(&path, first).expect("a file");
                 fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).expect("a mode");
@@ -463,9 +563,16 @@ fn json_output_matches_the_pinned_keys_and_types() {
                 wrong.push(format!("{command}: no object"));
             }
             for line in &lines {
-                seen.extend(line.as_object().into_iter().flat_map(|object| object.keys().cloned()));
+                seen.extend(
+                    line.as_object()
+                        .into_iter()
+                        .flat_map(|object| object.keys().cloned()),
+                );
                 wrong.extend(
-                    shape.problems(line).into_iter().map(|problem| format!("{command}: {problem}: {line}")),
+                    shape
+                        .problems(line)
+                        .into_iter()
+                        .map(|problem| format!("{command}: {problem}: {line}")),
                 );
             }
         }

@@ -20,7 +20,9 @@ fn completion_scripts_list_subcommands_for_every_shell() {
         }
         assert!(!script.contains('\x1b'), "{shell}: no colours in a script");
     }
-    Command::new("", &["completions", "tcsh"]).run().fails(2, &["tcsh", "bash"]);
+    Command::new("", &["completions", "tcsh"])
+        .run()
+        .fails(2, &["tcsh", "bash"]);
 }
 
 #[test]
@@ -34,11 +36,20 @@ fn bash_completes_subcommands_options_and_values() {
         ("quorate que", "que", &["queue"][..]),
         ("quorate queue c", "c", &["create"]),
         ("quorate stat --wat", "--wat", &["--watch"]),
-        ("quorate queue create q --order ", "", &["key", "none", "total"]),
+        (
+            "quorate queue create q --order ",
+            "",
+            &["key", "none", "total"],
+        ),
         ("quorate completions z", "z", &["zsh"]),
     ] {
         // As bash calls it: the words, which one the cursor is in, what there is of it, and the word before.
-        let before = line.strip_suffix(last).unwrap_or(line).split_whitespace().last().unwrap_or_default();
+        let before = line
+            .strip_suffix(last)
+            .unwrap_or(line)
+            .split_whitespace()
+            .last()
+            .unwrap_or_default();
         let drive = format!(
             "source {script}; COMP_WORDS=({line} {}); COMP_CWORD=$((${{#COMP_WORDS[@]}} - 1)); \
              _quorate quorate '{last}' '{before}'; printf '%s\\n' \"${{COMPREPLY[@]}}\" | sort",
@@ -56,17 +67,32 @@ fn every_subcommand_has_a_valid_man_page() {
     let dir = scratch.path().join("man1");
     let said = quorate(&["man", "--dir", dir.to_str().expect("a path in UTF-8")]);
     let pages = pages();
-    assert!(said.starts_with(&format!("{} pages written", pages.len())), "one a verb: {said}");
-    assert_eq!(fs::read_dir(&dir).expect("the directory").count(), pages.len());
+    assert!(
+        said.starts_with(&format!("{} pages written", pages.len())),
+        "one a verb: {said}"
+    );
+    assert_eq!(
+        fs::read_dir(&dir).expect("the directory").count(),
+        pages.len()
+    );
     for page in pages {
         let name = page.name().replace(' ', "-");
         let text = fs::read_to_string(dir.join(format!("{name}.1"))).expect(&name);
         for section in ["NAME", "SYNOPSIS", "OPTIONS", "EXAMPLES"] {
-            assert!(text.contains(&format!("\n.SH {section}\n")), "{name}: {section}");
+            assert!(
+                text.contains(&format!("\n.SH {section}\n")),
+                "{name}: {section}"
+            );
         }
-        assert!(text.contains(&format!(".TH {name} 1 ")), "{name}: its title");
+        assert!(
+            text.contains(&format!(".TH {name} 1 ")),
+            "{name}: its title"
+        );
         assert!(!text.contains('\x1b'), "{name}: no colours in a page");
-        let args: Vec<&str> = ["man"].into_iter().chain(page.verb.iter().map(String::as_str)).collect();
+        let args: Vec<&str> = ["man"]
+            .into_iter()
+            .chain(page.verb.iter().map(String::as_str))
+            .collect();
         assert_eq!(
             quorate(&args),
             text.trim_end().to_owned() + "\n",
@@ -74,7 +100,9 @@ fn every_subcommand_has_a_valid_man_page() {
         );
         shown(&dir.join(format!("{name}.1")), &page.examples());
     }
-    Command::new("", &["man", "queue", "mkae"]).run().fails(2, &["mkae", "quorate queue", "what to do:"]);
+    Command::new("", &["man", "queue", "mkae"])
+        .run()
+        .fails(2, &["mkae", "quorate queue", "what to do:"]);
 }
 
 /// Where there is `man`, it shows the page without a warning, and the examples in it as they are typed.
@@ -82,22 +110,38 @@ fn shown(page: &Path, examples: &[String]) {
     if Command::of("sh", "", &["-c", "command -v man"]).run().code != 0 {
         return;
     }
-    let shown =
-        Command::of("man", "", &["--warnings", "-E", "UTF-8", "-l", page.to_str().expect("a path in UTF-8")])
-            .env("MANWIDTH", Path::new("120"))
-            .env("LC_ALL", Path::new("C.UTF-8"))
-            .run()
-            .ok();
+    let shown = Command::of(
+        "man",
+        "",
+        &[
+            "--warnings",
+            "-E",
+            "UTF-8",
+            "-l",
+            page.to_str().expect("a path in UTF-8"),
+        ],
+    )
+    .env("MANWIDTH", Path::new("120"))
+    .env("LC_ALL", Path::new("C.UTF-8"))
+    .run()
+    .ok();
     assert_eq!(shown.stderr, "", "{}", page.display());
     let flat = |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ");
     let text = flat(&shown.stdout);
     for example in examples {
-        assert!(text.contains(&flat(example)), "{}: {example:?} in {}", page.display(), shown.stdout);
+        assert!(
+            text.contains(&flat(example)),
+            "{}: {example:?} in {}",
+            page.display(),
+            shown.stdout
+        );
     }
 }
 
 #[test]
 fn man_command_reports_an_unwritable_output_directory() {
     let taken = QUORATE;
-    Command::new("", &["man", "--dir", taken]).run().fails(1, &[taken, "what to do:"]);
+    Command::new("", &["man", "--dir", taken])
+        .run()
+        .fails(1, &[taken, "what to do:"]);
 }

@@ -8,14 +8,20 @@ use crate::harness::{Cluster, Node, s, until};
 
 fn workers(node: &Node) -> usize {
     let threads = fs::read_dir(format!("/proc/{}/task", node.pid())).expect("its threads");
-    let names = threads.flatten().filter_map(|thread| fs::read_to_string(thread.path().join("comm")).ok());
+    let names = threads
+        .flatten()
+        .filter_map(|thread| fs::read_to_string(thread.path().join("comm")).ok());
     names.filter(|name| name.starts_with("tokio")).count()
 }
 
 #[test]
 fn single_threaded_nodes_serve_requests_and_fail_over() {
     let mut cluster = Cluster::start(3, &["--threads", "1"]);
-    assert_eq!(workers(&cluster.nodes()[0]), 0, "the main thread does the work");
+    assert_eq!(
+        workers(&cluster.nodes()[0]),
+        0,
+        "the main thread does the work"
+    );
     cluster.quorate(&["queue", "create", "q"]).ok();
     cluster.quorate(&["publish", "q", "before"]).ok();
     let leader = cluster.leader();
@@ -24,7 +30,13 @@ fn single_threaded_nodes_serve_requests_and_fail_over() {
     assert_eq!(cluster.stat("q", "length"), 2);
 
     cluster.set_flags(&["--threads", "1025"]);
-    assert!(cluster.node(leader).start_in_vain().stderr.contains("0 to 1024"));
+    assert!(
+        cluster
+            .node(leader)
+            .start_in_vain()
+            .stderr
+            .contains("0 to 1024")
+    );
     cluster.set_flags(&["--threads", "5"]);
     cluster.restart(leader);
     cluster.converge();
@@ -42,6 +54,8 @@ fn single_threaded_node_hung_in_a_read_exits_on_sigterm() {
     mkfifoat(CWD, &file, Mode::RWXU).expect("a pipe");
     node.start();
     let flags = OFlags::WRONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
-    let _silent = until("the node's read", s(30), || open(&file, flags, Mode::empty()).ok());
+    let _silent = until("the node's read", s(30), || {
+        open(&file, flags, Mode::empty()).ok()
+    });
     assert_eq!(node.stop(), 6);
 }

@@ -20,7 +20,9 @@ struct Secured {
 /// Runs `quorate tls`.
 fn tls(dir: &Path, args: &[&str]) {
     let dir = dir.to_str().expect("a path in UTF-8");
-    Command::new("", &[&["tls"], args, &["--dir", dir]].concat()).run().ok();
+    Command::new("", &[&["tls"], args, &["--dir", dir]].concat())
+        .run()
+        .ok();
 }
 
 impl Secured {
@@ -35,7 +37,11 @@ impl Secured {
         tls(&dir, &["issue", "app", "--client"]);
         // Whom nodes trust stands in a file of its own, which gets longer.
         fs::copy(dir.join("ca.crt"), dir.join("trusted.crt")).expect("a copy");
-        let names: Vec<String> = cluster.nodes().iter().map(|node| node.name.clone()).collect();
+        let names: Vec<String> = cluster
+            .nodes()
+            .iter()
+            .map(|node| node.name.clone())
+            .collect();
         for (index, name) in names.iter().enumerate() {
             tls(&dir, &["issue", name]);
             let flags = [cluster.nodes()[index].flags(), &flags(&dir, name)].concat();
@@ -49,7 +55,10 @@ impl Secured {
     /// Polls, because a node is listed as unreachable until its first TLS handshake completes.
     fn follower(&self) -> &Node {
         until("a follower", s(30), || {
-            let status = self.quorate(&["cluster", "status", "-o", "json"]).ok().lines();
+            let status = self
+                .quorate(&["cluster", "status", "-o", "json"])
+                .ok()
+                .lines();
             let name = &status.iter().find(|node| node["role"] == "follower")?["name"];
             self.cluster.nodes().iter().find(|node| name == &node.name)
         })
@@ -62,8 +71,8 @@ impl Secured {
     /// A command with the certificates of these names: whom it trusts, and who it is.
     fn command(&self, trusted: &str, own: Option<&str>, args: &[&str]) -> Command {
         let file = |name: String| self.dir.join(name);
-        let command =
-            Command::new(&self.endpoints(), args).env("QUORATE_CA_CERT", &file(format!("{trusted}.crt")));
+        let command = Command::new(&self.endpoints(), args)
+            .env("QUORATE_CA_CERT", &file(format!("{trusted}.crt")));
         match own {
             None => command,
             Some(own) => command
@@ -77,7 +86,10 @@ impl Secured {
     }
 
     fn members(&self) -> usize {
-        self.quorate(&["cluster", "status", "-o", "json"]).ok().lines().len()
+        self.quorate(&["cluster", "status", "-o", "json"])
+            .ok()
+            .lines()
+            .len()
     }
 }
 
@@ -86,24 +98,43 @@ fn flags(dir: &Path, name: &str) -> Vec<String> {
     let cert = file(format!("{name}.crt"));
     let key = file(format!("{name}.key"));
     let trusted = file("trusted.crt".into());
-    ["--tls-cert", &cert, "--tls-key", &key, "--tls-peer-ca", &trusted, "--tls-client-ca", &trusted]
-        .map(str::to_owned)
-        .to_vec()
+    [
+        "--tls-cert",
+        &cert,
+        "--tls-key",
+        &key,
+        "--tls-peer-ca",
+        &trusted,
+        "--tls-client-ca",
+        &trusted,
+    ]
+    .map(str::to_owned)
+    .to_vec()
 }
 
 /// Probes and Prometheus have no certificate. Where clients need one and there are no users yet, they see how
 /// a node is, and no queue.
 #[test]
 fn metrics_hide_queue_names_from_clients_without_a_certificate() {
-    assert_eq!(Command::of("sh", "", &["-c", "command -v curl"]).run().code, 0, "this test needs curl");
+    assert_eq!(
+        Command::of("sh", "", &["-c", "command -v curl"]).run().code,
+        0,
+        "this test needs curl"
+    );
     let secured = Secured::start();
     secured.quorate(&["queue", "create", "secret"]).ok();
     let ca = secured.dir.join("ca.crt");
     for node in secured.cluster.nodes() {
         let address = format!("https://{}/metrics", node.http_addr);
         let ca = ca.to_str().expect("a path in UTF-8");
-        let page = Command::of("curl", "", &["--silent", "--cacert", ca, &address]).run().ok().stdout;
-        assert!(page.contains("quorate_ready") && !page.contains("secret"), "{page}");
+        let page = Command::of("curl", "", &["--silent", "--cacert", ca, &address])
+            .run()
+            .ok()
+            .stdout;
+        assert!(
+            page.contains("quorate_ready") && !page.contains("secret"),
+            "{page}"
+        );
     }
 }
 
@@ -112,20 +143,42 @@ fn clients_and_peers_need_a_certificate_signed_by_the_cluster_ca() {
     let secured = Secured::start();
     secured.quorate(&["queue", "create", "q"]).ok();
     secured.quorate(&["publish", "q", "hello"]).ok();
-    assert_eq!(secured.quorate(&["receive", "q", "--count", "1", "--body"]).ok().stdout, "hello\n");
+    assert_eq!(
+        secured
+            .quorate(&["receive", "q", "--count", "1", "--body"])
+            .ok()
+            .stdout,
+        "hello\n"
+    );
 
     let ask = ["queue", "list", "--timeout", "2s"];
     // Whether a node is heard out depends on who closes first.
-    secured.command("ca", None, &ask).run().fails(4, &["is unreachable"]);
+    secured
+        .command("ca", None, &ask)
+        .run()
+        .fails(4, &["is unreachable"]);
     let others = secured.dir.join("others");
     tls(&others, &["init"]);
     tls(&others, &["issue", "app", "--client"]);
-    secured.command("ca", Some("others/app"), &ask).run().fails(4, &["is unreachable"]);
-    secured.command("others/ca", Some("app"), &ask).run().fails(4, &["an untrusted certificate authority"]);
-    Command::new(&secured.cluster.endpoints(), &ask).run().fails(4, &["what to do:"]);
+    secured
+        .command("ca", Some("others/app"), &ask)
+        .run()
+        .fails(4, &["is unreachable"]);
+    secured
+        .command("others/ca", Some("app"), &ask)
+        .run()
+        .fails(4, &["an untrusted certificate authority"]);
+    Command::new(&secured.cluster.endpoints(), &ask)
+        .run()
+        .fails(4, &["what to do:"]);
 
     // A node that is none of them: without certificates, and with those of another authority.
-    let seeds: Vec<String> = secured.cluster.nodes().iter().map(|node| node.peer_addr.clone()).collect();
+    let seeds: Vec<String> = secured
+        .cluster
+        .nodes()
+        .iter()
+        .map(|node| node.peer_addr.clone())
+        .collect();
     let join = vec!["--join".to_owned(), seeds.join(",")];
     tls(&others, &["issue", "n4"]);
     fs::copy(others.join("ca.crt"), others.join("trusted.crt")).expect("a copy");
@@ -140,7 +193,10 @@ fn clients_and_peers_need_a_certificate_signed_by_the_cluster_ca() {
     // A certificate of the cluster for another purpose: it says so before it asks anybody.
     let mut stranger = Node::new("n4", &others);
     stranger.set_flags([join.clone(), flags(&secured.dir, "app")].concat());
-    stranger.start_in_vain().fails(2, &["does not identify this node", "quorate://CLUSTER/node/n4"]);
+    stranger.start_in_vain().fails(
+        2,
+        &["does not identify this node", "quorate://CLUSTER/node/n4"],
+    );
     tls(&secured.dir, &["issue", "n4"]);
     let mut fourth = Node::new("n4", &others);
     fourth.set_flags([join, flags(&secured.dir, "n4")].concat());
@@ -155,22 +211,46 @@ fn client_certificate_authenticates_the_user_named_in_the_certificate() {
     tls(&secured.dir, &["issue", "other", "--client"]);
     let token = secured.dir.join("ada.token");
     let to = token.to_str().expect("a path in UTF-8");
-    secured.quorate(&["user", "create", "ada", "--admin", "--token", "t", "--to", to]).ok();
+    secured
+        .quorate(&[
+            "user", "create", "ada", "--admin", "--token", "t", "--to", to,
+        ])
+        .ok();
     let whoami = || secured.quorate(&["whoami"]);
     whoami().fails(1, &["UNAUTHENTICATED"]);
-    for line in [&["user", "create", "app"][..], &["grant", "add", "app", "manage", "app-*"]] {
-        secured.command("ca", Some("app"), line).env("QUORATE_TOKEN_FILE", &token).run().ok();
+    for line in [
+        &["user", "create", "app"][..],
+        &["grant", "add", "app", "manage", "app-*"],
+    ] {
+        secured
+            .command("ca", Some("app"), line)
+            .env("QUORATE_TOKEN_FILE", &token)
+            .run()
+            .ok();
     }
-    assert!(whoami().ok().stdout.starts_with("app, authenticated with a client certificate"));
+    assert!(
+        whoami()
+            .ok()
+            .stdout
+            .starts_with("app, authenticated with a client certificate")
+    );
     secured.quorate(&["queue", "create", "app-1"]).ok();
-    secured.quorate(&["queue", "create", "other"]).fails(1, &["PERMISSION_DENIED"]);
-    secured.command("ca", Some("other"), &["whoami"]).run().fails(1, &["UNAUTHENTICATED"]);
+    secured
+        .quorate(&["queue", "create", "other"])
+        .fails(1, &["PERMISSION_DENIED"]);
+    secured
+        .command("ca", Some("other"), &["whoami"])
+        .run()
+        .fails(1, &["UNAUTHENTICATED"]);
 }
 
 #[test]
 fn request_forwarded_by_a_follower_runs_as_the_client_certificates_user() {
     // Nothing listens at the advertised address, so a redirect leads nowhere.
-    let secured = Secured::start_with(&["--advertise-client-addr", &format!("127.0.0.1:{}", ports::free())]);
+    let secured = Secured::start_with(&[
+        "--advertise-client-addr",
+        &format!("127.0.0.1:{}", ports::free()),
+    ]);
     tls(&secured.dir, &["issue", "other", "--client"]);
     let follower = secured.follower();
     let endpoint = format!("https://{}", follower.client_addr);
@@ -179,15 +259,35 @@ fn request_forwarded_by_a_follower_runs_as_the_client_certificates_user() {
         secured.command("ca", Some(own), &args).run()
     };
     let token = secured.dir.join("ada.token").display().to_string();
-    run("app", &format!("user create ada --admin --token t --to {token}")).ok();
+    run(
+        "app",
+        &format!("user create ada --admin --token t --to {token}"),
+    )
+    .ok();
     run("app", &format!("user create app --token-file {token}")).ok();
-    run("app", &format!("grant add app manage app-* --token-file {token}")).ok();
-    assert!(run("app", "whoami").ok().stdout.starts_with("app, authenticated with a client certificate"));
+    run(
+        "app",
+        &format!("grant add app manage app-* --token-file {token}"),
+    )
+    .ok();
+    assert!(
+        run("app", "whoami")
+            .ok()
+            .stdout
+            .starts_with("app, authenticated with a client certificate")
+    );
     run("app", "queue create app-1").ok();
     run("app", "queue create other").fails(1, &["PERMISSION_DENIED"]);
     run("other", "queue create app-2").fails(1, &["UNAUTHENTICATED"]);
-    let audit = run("app", &format!("audit -o json --token-file {token}")).ok().lines();
-    assert!(audit.iter().any(|record| record["subject"] == "app-1" && record["user"] == "app"), "{audit:?}");
+    let audit = run("app", &format!("audit -o json --token-file {token}"))
+        .ok()
+        .lines();
+    assert!(
+        audit
+            .iter()
+            .any(|record| record["subject"] == "app-1" && record["user"] == "app"),
+        "{audit:?}"
+    );
 }
 
 #[test]
@@ -195,23 +295,48 @@ fn http_api_authenticates_by_client_certificate_through_a_follower() {
     let secured = Secured::start();
     let follower = secured.follower();
     let file = |name: &str| secured.dir.join(name).display().to_string();
-    let anyone = Curl::new(&format!("https://{}", follower.http_addr)).with(&["--cacert", &file("ca.crt")]);
+    let anyone =
+        Curl::new(&format!("https://{}", follower.http_addr)).with(&["--cacert", &file("ca.crt")]);
     let app = anyone.with(&["--cert", &file("app.crt"), "--key", &file("app.key")]);
-    anyone.call("GET /v1/queues", "").fails(401, "client certificate");
+    anyone
+        .call("GET /v1/queues", "")
+        .fails(401, "client certificate");
     let grants = r#""grants":[{"namespace":"*","pattern":"*","permissions":["admin"]}]"#;
-    app.ok("PUT /v1/users/app", format!(r#"{{"password":"long enough",{grants}}}"#));
+    app.ok(
+        "PUT /v1/users/app",
+        format!(r#"{{"password":"long enough",{grants}}}"#),
+    );
     assert_eq!(app.get("/v1/session")["authenticated_by"], "certificate");
-    anyone.with(&["-u", "app:long enough"]).call("GET /v1/queues", "").fails(401, "client certificate");
-    assert!(app.with(&["-u", "app:long enough"]).call("POST /v1/session", "").head.contains("; secure"));
+    anyone
+        .with(&["-u", "app:long enough"])
+        .call("GET /v1/queues", "")
+        .fails(401, "client certificate");
+    assert!(
+        app.with(&["-u", "app:long enough"])
+            .call("POST /v1/session", "")
+            .head
+            .contains("; secure")
+    );
 }
 
 #[test]
 fn stalled_tls_handshakes_are_evicted_instead_of_blocking_new_clients() {
     let secured = Secured::start();
     let addr = secured.cluster.nodes()[0].client_addr.clone();
-    let silent: Vec<TcpStream> = (0..300).map(|_| TcpStream::connect(&addr).expect("a connection")).collect();
+    let silent: Vec<TcpStream> = (0..300)
+        .map(|_| TcpStream::connect(&addr).expect("a connection"))
+        .collect();
     let endpoint = format!("https://{addr}");
-    secured.quorate(&["cluster", "status", "--timeout", "3s", "--endpoint", &endpoint]).ok();
+    secured
+        .quorate(&[
+            "cluster",
+            "status",
+            "--timeout",
+            "3s",
+            "--endpoint",
+            &endpoint,
+        ])
+        .ok();
     // The first one goes long before its five seconds are over.
     silent[0].set_read_timeout(Some(s(2))).expect("a timeout");
     let is_closed = match (&silent[0]).read(&mut [0]) {
@@ -234,10 +359,16 @@ fn tls_handshake_times_out() {
         connection.set_read_timeout(Some(s(60))).expect("a timeout");
         let ended = connection.read(&mut [0; 8]);
         assert!(
-            ended.as_ref().map_or_else(|e| e.kind() != std::io::ErrorKind::WouldBlock, |read| *read == 0),
+            ended.as_ref().map_or_else(
+                |e| e.kind() != std::io::ErrorKind::WouldBlock,
+                |read| *read == 0
+            ),
             "{ended:?}"
         );
-        assert!(begun.elapsed() > s(4), "closed before the handshake timeout");
+        assert!(
+            begun.elapsed() > s(4),
+            "closed before the handshake timeout"
+        );
     }
 }
 
@@ -245,12 +376,24 @@ fn tls_handshake_times_out() {
 #[test]
 fn certificate_rotation_fails_no_requests() {
     let secured = Secured::start();
-    let bench = ["bench", "publish", "--producers", "4", "--rate", "500", "--seconds", "8", "-o", "json"];
+    let bench = [
+        "bench",
+        "publish",
+        "--producers",
+        "4",
+        "--rate",
+        "500",
+        "--seconds",
+        "8",
+        "-o",
+        "json",
+    ];
     let load = secured.command("ca", Some("app"), &bench).start();
     let next = secured.dir.join("next");
     tls(&next, &["init"]);
     tls(&next, &["issue", "app", "--client"]);
-    let both = ["ca.crt", "next/ca.crt"].map(|name| fs::read(secured.dir.join(name)).expect("a certificate"));
+    let both = ["ca.crt", "next/ca.crt"]
+        .map(|name| fs::read(secured.dir.join(name)).expect("a certificate"));
     fs::write(secured.dir.join("trusted.crt"), both.concat()).expect("written");
     std::thread::sleep(Duration::from_millis(1500));
     for name in ["n1", "n2", "n3"] {
@@ -264,11 +407,24 @@ fn certificate_rotation_fails_no_requests() {
     let status = ["cluster", "status", "-o", "json", "--timeout", "2s"];
     until("the new certificates", s(20), || {
         let seen = secured.command("next/ca", Some("next/app"), &status).run();
-        let members = if seen.code == 0 { seen.lines() } else { Vec::new() };
-        (members.iter().filter(|line| line["role"] != "unreachable").count() == 3).then_some(())
+        let members = if seen.code == 0 {
+            seen.lines()
+        } else {
+            Vec::new()
+        };
+        (members
+            .iter()
+            .filter(|line| line["role"] != "unreachable")
+            .count()
+            == 3)
+            .then_some(())
     });
     let report = load.wait().ok().json();
-    assert_eq!((report["errors"].as_u64(), report["verified"].as_bool()), (Some(0), Some(true)), "{report}");
+    assert_eq!(
+        (report["errors"].as_u64(), report["verified"].as_bool()),
+        (Some(0), Some(true)),
+        "{report}"
+    );
 }
 
 #[test]
@@ -278,7 +434,10 @@ fn listening_on_a_public_address_without_tls_requires_the_insecure_flag() {
     node.client_addr = node.client_addr.replace("127.0.0.1", "0.0.0.0");
     let alone = vec!["--bootstrap".to_owned(), format!("n1={}", node.peer_addr)];
     node.set_flags(alone.clone());
-    node.start_in_vain().fails(2, &["without TLS and authentication", "--tls-cert", "--insecure"]);
+    node.start_in_vain().fails(
+        2,
+        &["without TLS and authentication", "--tls-cert", "--insecure"],
+    );
     node.set_flags([alone, vec!["--insecure".to_owned()]].concat());
     node.start();
     node.wait_ready();
@@ -287,11 +446,22 @@ fn listening_on_a_public_address_without_tls_requires_the_insecure_flag() {
 #[test]
 fn documented_security_commands_work() {
     let scratch = tempfile::tempdir().expect("a temporary directory");
-    let path = format!("{}:{}", bin(scratch.path()).display(), std::env::var("PATH").unwrap_or_default());
+    let path = format!(
+        "{}:{}",
+        bin(scratch.path()).display(),
+        std::env::var("PATH").unwrap_or_default()
+    );
     let page = fs::read_to_string(root().join("docs/security.md")).expect("the page");
-    let (page, _) = page.split_once("\n## Users\n").expect("that has a test of its own");
-    let commands: Vec<String> = blocks(page).into_iter().map(|block| block.commands).collect();
-    let [makes, serves, asks] = &commands[..] else { panic!("three blocks: {commands:?}") };
+    let (page, _) = page
+        .split_once("\n## Users\n")
+        .expect("that has a test of its own");
+    let commands: Vec<String> = blocks(page)
+        .into_iter()
+        .map(|block| block.commands)
+        .collect();
+    let [makes, serves, asks] = &commands[..] else {
+        panic!("three blocks: {commands:?}")
+    };
     let run = |line: &str| {
         let command = Command::of("sh", "", &["-e", "-c", line]).current_dir(scratch.path());
         command.env("PATH", Path::new(&path)).timeout(s(120))
@@ -303,9 +473,13 @@ fn documented_security_commands_work() {
     let peer = own(1);
     let http = own(2);
     let serves = serves.replace("127.0.0.1:7401", &peer);
-    let _node =
-        run(&format!("exec {serves} --client-addr {client} --peer-addr {peer} --http-addr {http}")).start();
+    let _node = run(&format!(
+        "exec {serves} --client-addr {client} --peer-addr {peer} --http-addr {http}"
+    ))
+    .start();
     let asks = asks.replace("localhost:7400", &format!("localhost:{port}"));
-    let listed = until("an answer", s(60), || Some(run(&asks).run()).filter(|answer| answer.code == 0));
+    let listed = until("an answer", s(60), || {
+        Some(run(&asks).run()).filter(|answer| answer.code == 0)
+    });
     assert!(listed.stdout.contains("safe"), "{}", listed.stdout);
 }

@@ -39,7 +39,11 @@ impl TraceService for Collector {
         &self,
         request: Request<ExportTraceServiceRequest>,
     ) -> Result<Response<ExportTraceServiceResponse>, Status> {
-        let scopes = request.into_inner().resource_spans.into_iter().flat_map(|spans| spans.scope_spans);
+        let scopes = request
+            .into_inner()
+            .resource_spans
+            .into_iter()
+            .flat_map(|spans| spans.scope_spans);
         self.0.lock().extend(scopes.flat_map(|scope| scope.spans));
         Ok(Response::new(ExportTraceServiceResponse::default()))
     }
@@ -47,15 +51,28 @@ impl TraceService for Collector {
 
 /// Publishes a message within a span, and has a worker pass it on in a transaction and another settle it.
 async fn work(client: &Client) {
-    let producer = client.raw_queue("orders").producer().open().await.expect("a session");
+    let producer = client
+        .raw_queue("orders")
+        .producer()
+        .open()
+        .await
+        .expect("a session");
     let root = tracing::info_span!("request");
-    let sent = async { producer.send(Bytes::from_static(b"m")).await.expect("room").await };
+    let sent = async {
+        producer
+            .send(Bytes::from_static(b"m"))
+            .await
+            .expect("room")
+            .await
+    };
     sent.instrument(root).await.expect("a receipt");
     let (done, mut finished) = mpsc::channel::<()>(1);
     let last = client.raw_queue("shipped");
     let pass_on = move |job: Job<Bytes>| {
         let last = last.clone();
-        async move { Ok::<_, quorate_client::Error>(job.transaction().publish(&last, job.value.clone())) }
+        async move {
+            Ok::<_, quorate_client::Error>(job.transaction().publish(&last, job.value.clone()))
+        }
     };
     let settle = move |_: Job<Bytes>| {
         let done = done.clone();
@@ -69,8 +86,14 @@ async fn work(client: &Client) {
         let mut stopped = stopped.clone();
         async move { drop(stopped.wait_for(|stopped| *stopped).await) }
     };
-    let passes = client.raw_queue("orders").worker().run_until(until_stopped(), pass_on);
-    let settles = client.raw_queue("shipped").worker().run_until(until_stopped(), settle);
+    let passes = client
+        .raw_queue("orders")
+        .worker()
+        .run_until(until_stopped(), pass_on);
+    let settles = client
+        .raw_queue("shipped")
+        .worker()
+        .run_until(until_stopped(), settle);
     let ends = async {
         finished.recv().await.expect("the second worker has it");
         stop.send_replace(true);
@@ -83,32 +106,57 @@ async fn work(client: &Client) {
 fn exported_spans_form_one_trace_tree() {
     let runtime = runtime();
     let collector = Collector::default();
-    let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).expect("a port");
+    let listener = runtime
+        .block_on(TcpListener::bind("127.0.0.1:0"))
+        .expect("a port");
     let endpoint = format!("http://{}", listener.local_addr().expect("an address"));
     let incoming = tokio_stream::wrappers::TcpListenerStream::new(listener);
     let service = TraceServiceServer::new(collector.clone());
-    runtime.spawn(tonic::transport::Server::builder().add_service(service).serve_with_incoming(incoming));
+    runtime.spawn(
+        tonic::transport::Server::builder()
+            .add_service(service)
+            .serve_with_incoming(incoming),
+    );
 
     let mut cluster = Cluster::start(3, &["--otlp-endpoint", &endpoint]);
     for queue in ["orders", "shipped"] {
         cluster.quorate(&["queue", "create", queue]).ok();
     }
-    let endpoints = cluster.nodes().iter().map(|node| format!("http://{}", node.client_addr));
-    let client = Client::builder().endpoints(endpoints).tracer(otel::Otel).build().expect("a client");
+    let endpoints = cluster
+        .nodes()
+        .iter()
+        .map(|node| format!("http://{}", node.client_addr));
+    let client = Client::builder()
+        .endpoints(endpoints)
+        .tracer(otel::Otel)
+        .build()
+        .expect("a client");
     let provider = runtime.block_on(async {
-        let exporter = SpanExporter::builder().with_tonic().with_endpoint(&endpoint).build();
+        let exporter = SpanExporter::builder()
+            .with_tonic()
+            .with_endpoint(&endpoint)
+            .build();
         let exporter = exporter.expect("an exporter");
-        SdkTracerProvider::builder().with_batch_exporter(exporter).build()
+        SdkTracerProvider::builder()
+            .with_batch_exporter(exporter)
+            .build()
     });
     // What the libraries below the client do is not asked for.
     let ours = filter_fn(|span| {
-        let is_ours = ["quorate_client", "blackbox"].iter().any(|name| span.target().starts_with(name));
+        let is_ours = ["quorate_client", "blackbox"]
+            .iter()
+            .any(|name| span.target().starts_with(name));
         is_ours && *span.level() <= tracing::Level::INFO
     });
-    let layer = tracing_opentelemetry::layer().with_tracer(provider.tracer("test")).with_filter(ours);
+    let layer = tracing_opentelemetry::layer()
+        .with_tracer(provider.tracer("test"))
+        .with_filter(ours);
     {
         let _guard = tracing::subscriber::set_default(tracing_subscriber::registry().with(layer));
-        let local = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+        let local = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .expect("a runtime");
         local.block_on(work(&client));
     }
     provider.shutdown().expect("the spans are sent");
@@ -116,10 +164,21 @@ fn exported_spans_form_one_trace_tree() {
 
     let spans = until("all spans", s(10), || {
         let spans = collector.0.lock().clone();
-        (spans.iter().filter(|span| span.name.starts_with("settle")).count() == 2).then_some(spans)
+        (spans
+            .iter()
+            .filter(|span| span.name.starts_with("settle"))
+            .count()
+            == 2)
+            .then_some(spans)
     });
-    let by_id: BTreeMap<_, _> = spans.iter().map(|span| (span.span_id.clone(), span)).collect();
-    let roots: Vec<&Span> = spans.iter().filter(|span| span.parent_span_id.is_empty()).collect();
+    let by_id: BTreeMap<_, _> = spans
+        .iter()
+        .map(|span| (span.span_id.clone(), span))
+        .collect();
+    let roots: Vec<&Span> = spans
+        .iter()
+        .filter(|span| span.parent_span_id.is_empty())
+        .collect();
     assert_eq!(roots.len(), 1, "{spans:#?}");
     assert_eq!(roots[0].name, "request");
     let mut paths: Vec<String> = spans.iter().map(|span| path(span, &by_id)).collect();
@@ -137,7 +196,11 @@ fn exported_spans_form_one_trace_tree() {
     ];
     assert_eq!(paths, expected);
     assert!(spans.iter().all(|span| span.trace_id == roots[0].trace_id));
-    assert!(spans.iter().all(|span| span.start_time_unix_nano <= span.end_time_unix_nano));
+    assert!(
+        spans
+            .iter()
+            .all(|span| span.start_time_unix_nano <= span.end_time_unix_nano)
+    );
 }
 
 /// The names of a span and of those above it.

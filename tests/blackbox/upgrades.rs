@@ -10,7 +10,9 @@ use crate::harness::root;
 use crate::harness::{Cluster, Load, QUORATE, s, until};
 
 fn until_state(cluster: &Cluster, state: &str) {
-    until(state, s(60), || (cluster.json(&["cluster", "upgrade", "status"])["state"] == state).then_some(()));
+    until(state, s(60), || {
+        (cluster.json(&["cluster", "upgrade", "status"])["state"] == state).then_some(())
+    });
 }
 
 #[test]
@@ -23,13 +25,19 @@ fn upgrade_under_load_can_be_rolled_back_until_it_is_finalized() {
         cluster.node(node).set_program(&[program]);
         cluster.node(node).set_flags(Vec::new());
     };
-    for (program, state) in [(next.as_str(), "ready"), (QUORATE, "done"), (&next, "ready")] {
+    for (program, state) in [
+        (next.as_str(), "ready"),
+        (QUORATE, "done"),
+        (&next, "ready"),
+    ] {
         for node in 0..3 {
             install(&mut cluster, node, program);
             load.gap(|| cluster.restart(node));
             if node == 0 {
                 until_state(&cluster, "rolling");
-                cluster.quorate(&["cluster", "upgrade", "finalize"]).fails(1, &["VERSION_NOT_READ"]);
+                cluster
+                    .quorate(&["cluster", "upgrade", "finalize"])
+                    .fails(1, &["VERSION_NOT_READ"]);
             }
         }
         until_state(&cluster, state);
@@ -37,7 +45,10 @@ fn upgrade_under_load_can_be_rolled_back_until_it_is_finalized() {
     load.gap(|| drop(cluster.quorate(&["cluster", "upgrade", "finalize"]).ok()));
     until_state(&cluster, "done");
     install(&mut cluster, 0, QUORATE);
-    cluster.node(0).start_in_vain().fails(7, &[&format!("version {}", Versions::OWN.writes + 1)]);
+    cluster
+        .node(0)
+        .start_in_vain()
+        .fails(7, &[&format!("version {}", Versions::OWN.writes + 1)]);
     cluster.node(0).set_program(&[&next]);
     load.gap(|| cluster.restart(0));
     load.judge(&cluster);
@@ -49,15 +60,30 @@ fn upgrade_under_load_can_be_rolled_back_until_it_is_finalized() {
 fn node_starts_from_data_of_every_supported_version() {
     for version in Versions::OWN.reads_from..=Versions::OWN.reads_to {
         let archive = root().join(format!("tests/blackbox/golden/v{version}.data.tar.gz"));
-        let backup = root().join(format!("tests/blackbox/golden/v{version}.backup")).display().to_string();
+        let backup = root()
+            .join(format!("tests/blackbox/golden/v{version}.backup"))
+            .display()
+            .to_string();
         let mut cluster = Cluster::prepare(1, &[]);
         let tar = |cluster: &Cluster, how: &[&str]| {
-            let done =
-                Command::new("tar").args(how).arg(&archive).arg("n1").current_dir(cluster.dir()).status();
-            assert!(done.is_ok_and(|status| status.success()), "{}", archive.display());
+            let done = Command::new("tar")
+                .args(how)
+                .arg(&archive)
+                .arg("n1")
+                .current_dir(cluster.dir())
+                .status();
+            assert!(
+                done.is_ok_and(|status| status.success()),
+                "{}",
+                archive.display()
+            );
         };
-        let run =
-            |cluster: &Cluster, line: &str| cluster.quorate(&line.split(' ').collect::<Vec<_>>()).ok().stdout;
+        let run = |cluster: &Cluster, line: &str| {
+            cluster
+                .quorate(&line.split(' ').collect::<Vec<_>>())
+                .ok()
+                .stdout
+        };
         if !archive.exists() && std::env::var("QUORATE_GOLDEN").is_ok_and(|what| what == "write") {
             cluster.start_all();
             for line in [
@@ -80,17 +106,38 @@ fn node_starts_from_data_of_every_supported_version() {
         cluster.start_all();
         run(&cluster, "cluster scrub");
         run(&cluster, "publish q new");
-        assert_eq!(run(&cluster, "receive q --count 3 --body"), "flushed\nlogged\nnew\n");
-        assert!(
-            run(&cluster, "parked list q").contains("broken") && run(&cluster, "kv get k").contains("kept")
+        assert_eq!(
+            run(&cluster, "receive q --count 3 --body"),
+            "flushed\nlogged\nnew\n"
         );
-        assert_eq!(cluster.quorate(&["cluster", "version", "-o", "json"]).ok().json()["active"], version);
+        assert!(
+            run(&cluster, "parked list q").contains("broken")
+                && run(&cluster, "kv get k").contains("kept")
+        );
+        assert_eq!(
+            cluster
+                .quorate(&["cluster", "version", "-o", "json"])
+                .ok()
+                .json()["active"],
+            version
+        );
         // The backup of version 1 has other contents: see `backups.rs`.
         if version > 1 {
             let mut cluster = Cluster::prepare(1, &[]);
-            cluster.quorate(&["cluster", "restore", &backup, "--data-dir", &cluster.path("n1")]).ok();
+            cluster
+                .quorate(&[
+                    "cluster",
+                    "restore",
+                    &backup,
+                    "--data-dir",
+                    &cluster.path("n1"),
+                ])
+                .ok();
             cluster.start_all();
-            assert_eq!(run(&cluster, "receive q --count 2 --body"), "flushed\nlogged\n");
+            assert_eq!(
+                run(&cluster, "receive q --count 2 --body"),
+                "flushed\nlogged\n"
+            );
         }
     }
 }
@@ -106,9 +153,15 @@ fn released(commit: &str) -> String {
     let lock = std::fs::File::create(dir.with_extension("lock")).expect("a lock file");
     lock.lock().expect("the lock");
     if !program.exists() {
-        let built =
-            Command::new("sh").args(["-c", script, "sh", commit]).arg(&dir).current_dir(root()).status();
-        assert!(built.is_ok_and(|status| status.success()), "building {commit} needs the git history");
+        let built = Command::new("sh")
+            .args(["-c", script, "sh", commit])
+            .arg(&dir)
+            .current_dir(root())
+            .status();
+        assert!(
+            built.is_ok_and(|status| status.success()),
+            "building {commit} needs the git history"
+        );
     }
     program.display().to_string()
 }
@@ -122,8 +175,16 @@ fn cluster_upgrades_under_load_from_the_first_release_with_a_segmented_log() {
     cluster.start_all();
     let run = |cluster: &Cluster, line: &str| cluster.quorate(&line.split(' ').collect::<Vec<_>>());
     run(&cluster, "queue create dead").ok();
-    run(&cluster, "queue create ring --max-length 1 --on-full drop-oldest --forward dropped=dead").ok();
-    run(&cluster, "schedule create often ring tick --cron *\t*\t*\t*\t*\t*").ok();
+    run(
+        &cluster,
+        "queue create ring --max-length 1 --on-full drop-oldest --forward dropped=dead",
+    )
+    .ok();
+    run(
+        &cluster,
+        "schedule create often ring tick --cron *\t*\t*\t*\t*\t*",
+    )
+    .ok();
     let load = Load::start(&cluster, &cluster.endpoints());
     for (program, state) in [(QUORATE, "ready"), (&old, "done"), (QUORATE, "ready")] {
         for node in 0..3 {
@@ -144,7 +205,9 @@ fn cluster_upgrades_under_load_from_the_first_release_with_a_segmented_log() {
     });
     run(&cluster, "schedule delete often").ok();
     load.judge(&cluster);
-    crate::harness::Command::of(&old, &cluster.endpoints(), &["queue", "show", "ring"]).run().ok();
+    crate::harness::Command::of(&old, &cluster.endpoints(), &["queue", "show", "ring"])
+        .run()
+        .ok();
 }
 
 #[test]
@@ -155,8 +218,9 @@ fn dead_letters_of_format_version_5_survive_an_upgrade_under_load() {
     let mut cluster = Cluster::prepare(3, &[]);
     (0..3).for_each(|node| cluster.node(node).set_program(&[&old]));
     cluster.start_all();
-    let run =
-        |cluster: &Cluster, line: &str| drop(cluster.quorate(&line.split(' ').collect::<Vec<_>>()).ok());
+    let run = |cluster: &Cluster, line: &str| {
+        drop(cluster.quorate(&line.split(' ').collect::<Vec<_>>()).ok())
+    };
     let targets = ["dead-a", "dead-b", "dead-c"];
     for target in targets {
         run(&cluster, &format!("queue create {target}"));
@@ -167,9 +231,15 @@ fn dead_letters_of_format_version_5_survive_an_upgrade_under_load() {
     let load = Load::start(&cluster, &cluster.endpoints());
     // Each step begins as a whole queue turns into dead letters, which takes many entries.
     for step in 0..4 {
-        run(&cluster, &format!("queue create source-{step} --dead-letter-exchange amq.fanout"));
+        run(
+            &cluster,
+            &format!("queue create source-{step} --dead-letter-exchange amq.fanout"),
+        );
         run(&cluster, &format!("publish source-{step} --file {lines}"));
-        run(&cluster, &format!("queue update source-{step} --max-length 1 --on-full drop-oldest"));
+        run(
+            &cluster,
+            &format!("queue update source-{step} --max-length 1 --on-full drop-oldest"),
+        );
         run(&cluster, &format!("publish source-{step} last"));
         if step < 3 {
             cluster.kill(step);
@@ -180,7 +250,9 @@ fn dead_letters_of_format_version_5_survive_an_upgrade_under_load() {
         }
     }
     for target in targets {
-        until("all dead letters", s(120), || (cluster.stat(target, "length") >= 4 * MESSAGES).then_some(()));
+        until("all dead letters", s(120), || {
+            (cluster.stat(target, "length") >= 4 * MESSAGES).then_some(())
+        });
         assert_eq!(cluster.stat(target, "length"), 4 * MESSAGES);
     }
     until_state(&cluster, "done");
@@ -199,48 +271,100 @@ fn cluster_of_format_version_5_gains_shards_while_its_clients_keep_working() {
     (0..3).for_each(|node| cluster.node(node).set_program(&[&old]));
     cluster.start_all();
     let endpoints = cluster.endpoints();
-    let old_client =
-        |line: &str| crate::harness::Command::of(&old, &endpoints, &line.split(' ').collect::<Vec<_>>());
-    let token = cluster.file("token", old_client("user create root --admin --token t").run().ok().stdout);
+    let old_client = |line: &str| {
+        crate::harness::Command::of(&old, &endpoints, &line.split(' ').collect::<Vec<_>>())
+    };
+    let token = cluster.file(
+        "token",
+        old_client("user create root --admin --token t")
+            .run()
+            .ok()
+            .stdout,
+    );
     std::fs::set_permissions(&token, std::fs::Permissions::from_mode(0o600)).expect("a file");
     let root = format!("--token-file {token} --timeout 60s");
-    let lines = cluster.file("lines", (0..5000).map(|n| format!("{n}\n")).collect::<String>());
-    old_client(&format!("queue create backlog --order total {root}")).run().ok();
-    old_client(&format!("publish backlog --file {lines} {root}")).run().ok();
+    let lines = cluster.file(
+        "lines",
+        (0..5000).map(|n| format!("{n}\n")).collect::<String>(),
+    );
+    old_client(&format!("queue create backlog --order total {root}"))
+        .run()
+        .ok();
+    old_client(&format!("publish backlog --file {lines} {root}"))
+        .run()
+        .ok();
     let bench = format!("bench pipeline --rate 200 --seconds 60 {root}");
     let mut load = old_client(&bench).timeout(s(200)).start();
     for node in 0..3 {
         assert_eq!(cluster.node(node).stop(), 0);
         cluster.node(node).set_program(&[QUORATE]);
         cluster.restart(node);
-        until("the node is ready", s(60), || (cluster.nodes()[node].get("/readyz").0 == 200).then_some(()));
+        until("the node is ready", s(60), || {
+            (cluster.nodes()[node].get("/readyz").0 == 200).then_some(())
+        });
     }
     let create = format!("namespace create shop --partitions 1 {root}");
-    until("a refusal", s(30), || run(&cluster, &create).stderr.contains("finalize").then_some(()));
+    until("a refusal", s(30), || {
+        run(&cluster, &create)
+            .stderr
+            .contains("finalize")
+            .then_some(())
+    });
     run(&cluster, &format!("cluster upgrade finalize {root}")).ok();
     run(&cluster, &create).ok();
     run(&cluster, &format!("queue create q --namespace shop {root}")).ok();
     run(&cluster, "publish q x --namespace shop").fails(1, &["UNAUTHENTICATED"]);
-    run(&cluster, &format!("queue create wide --order key --partitions 4 {root}")).ok();
-    assert!(load.is_running(), "the load ended too early: {}", load.complained());
+    run(
+        &cluster,
+        &format!("queue create wide --order key --partitions 4 {root}"),
+    )
+    .ok();
+    assert!(
+        load.is_running(),
+        "the load ended too early: {}",
+        load.complained()
+    );
     // It verifies that nothing was lost, repeated or reordered.
     load.wait().ok();
-    old_client(&format!("publish q x --namespace shop {root}")).run().fails(1, &["CLIENT_TOO_OLD"]);
-    old_client(&format!("cluster backup {} {root}", cluster.path("b"))).run().fails(1, &["CLIENT_TOO_OLD"]);
-    assert_eq!(old_client(&format!("cluster status -o json {root}")).run().ok().lines().len(), 3);
+    old_client(&format!("publish q x --namespace shop {root}"))
+        .run()
+        .fails(1, &["CLIENT_TOO_OLD"]);
+    old_client(&format!("cluster backup {} {root}", cluster.path("b")))
+        .run()
+        .fails(1, &["CLIENT_TOO_OLD"]);
+    assert_eq!(
+        old_client(&format!("cluster status -o json {root}"))
+            .run()
+            .ok()
+            .lines()
+            .len(),
+        3
+    );
     // The released client knows no partitions, so partition 0 relays its messages.
     for key in ["a", "b", "c", "d", "e", "f"] {
-        old_client(&format!("publish wide {key} --key {key} {root}")).run().ok();
+        old_client(&format!("publish wide {key} --key {key} {root}"))
+            .run()
+            .ok();
         let home = quorate_client::partition_of(key.as_bytes(), 4);
-        let received = run(&cluster, &format!("receive wide --count 1 --body --partition {home} {root}"));
+        let received = run(
+            &cluster,
+            &format!("receive wide --count 1 --body --partition {home} {root}"),
+        );
         assert_eq!(received.ok().stdout, format!("{key}\n"));
     }
     for line in ["receive wide --count 1", "stat wide"] {
-        old_client(&format!("{line} {root}")).run().fails(1, &["CLIENT_TOO_OLD"]);
+        old_client(&format!("{line} {root}"))
+            .run()
+            .fails(1, &["CLIENT_TOO_OLD"]);
     }
-    let received =
-        old_client(&format!("receive backlog --count 5000 --body {root}")).timeout(s(120)).run().ok();
-    assert_eq!(received.stdout, std::fs::read_to_string(lines).expect("the file"));
+    let received = old_client(&format!("receive backlog --count 5000 --body {root}"))
+        .timeout(s(120))
+        .run()
+        .ok();
+    assert_eq!(
+        received.stdout,
+        std::fs::read_to_string(lines).expect("the file")
+    );
 }
 
 #[test]
@@ -264,11 +388,24 @@ fn relays_fan_ins_and_events_of_format_version_6_finish_after_an_upgrade_under_l
             joins::begin_as_before_version_7(&client, partition).await;
         }
         // Until version 7 is active, a new client finds the old records, and starts none outside partition 0.
-        let (_, outcomes) =
-            client.transaction().signal("paid-1", &1).commit_with_outcomes().await.expect("a commit");
+        let (_, outcomes) = client
+            .transaction()
+            .signal("paid-1", &1)
+            .commit_with_outcomes()
+            .await
+            .expect("a commit");
         assert_eq!(outcomes, [StepOutcome::Delivered]);
-        let child = client.partition(2).transaction().fan_in("new", (0, 2), &client.queue::<u32>("then"), 0);
-        let refused = child.ack_lease("then", "", 1, 1).commit().await.expect_err("a new name");
+        let child = client.partition(2).transaction().fan_in(
+            "new",
+            (0, 2),
+            &client.queue::<u32>("then"),
+            0,
+        );
+        let refused = child
+            .ack_lease("then", "", 1, 1)
+            .commit()
+            .await
+            .expect_err("a new name");
         assert_eq!(refused.reason(), Some(&Reason::CrossPartition));
     });
     // Partition 2 lacks this queue, so its messages wait both there and in partition 0.
@@ -278,11 +415,20 @@ fn relays_fan_ins_and_events_of_format_version_6_finish_after_an_upgrade_under_l
     for (from, to, body) in [(2, 1, "passed"), (2, 0, "taken"), (0, 1, "direct")] {
         let publish = serde_json::json!({ "publish": [{ "queue": "mail", "message": { "body": body, "partition": to } }] });
         assert_eq!(
-            http.call(&format!("POST /v1/transact?partition={from}"), publish.to_string()).status,
+            http.call(
+                &format!("POST /v1/transact?partition={from}"),
+                publish.to_string()
+            )
+            .status,
             202
         );
     }
-    assert_eq!(run(&cluster, "receive mail --partition 0 --count 1 --body").ok().stdout, "taken\n");
+    assert_eq!(
+        run(&cluster, "receive mail --partition 0 --count 1 --body")
+            .ok()
+            .stdout,
+        "taken\n"
+    );
 
     let load = Load::start(&cluster, &cluster.endpoints());
     for node in 0..3 {
@@ -302,7 +448,13 @@ fn relays_fan_ins_and_events_of_format_version_6_finish_after_an_upgrade_under_l
     });
     let received = run(&cluster, "receive mail --count 3 --body").ok().stdout;
     assert_eq!(received, "full\npassed\ndirect\n");
-    assert_eq!([cluster.stat("mail", "length"), cluster.stat("then", "length")], [0, 0]);
+    assert_eq!(
+        [
+            cluster.stat("mail", "length"),
+            cluster.stat("then", "length")
+        ],
+        [0, 0]
+    );
     load.judge(&cluster);
 }
 

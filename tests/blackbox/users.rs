@@ -58,14 +58,20 @@ impl Decoder for Plain {
 /// The code with which a call ends, or its first answer comes. Streams are called as calls with one message,
 /// which looks the same.
 pub async fn code(endpoint: &str, call: &str, request: &[u8], who: Option<&str>) -> Code {
-    let channel = Endpoint::from_shared(endpoint.to_owned()).expect("an endpoint").connect_lazy();
+    let channel = Endpoint::from_shared(endpoint.to_owned())
+        .expect("an endpoint")
+        .connect_lazy();
     let mut grpc = tonic::client::Grpc::new(channel);
     grpc.ready().await.expect("it connects");
     let mut asked = Request::new(tokio_stream::once(Bytes::copy_from_slice(request)));
     if let Some(who) = who {
-        asked.metadata_mut().insert("authorization", who.parse().expect("ASCII"));
+        asked
+            .metadata_mut()
+            .insert("authorization", who.parse().expect("ASCII"));
     }
-    let path = format!("/quorate.v1.{}", call.replace('.', "/")).parse().expect("a path");
+    let path = format!("/quorate.v1.{}", call.replace('.', "/"))
+        .parse()
+        .expect("a path");
     match grpc.streaming(asked, path, Plain).await {
         Err(status) => status.code(),
         Ok(response) => match response.into_inner().message().await {
@@ -95,30 +101,53 @@ async fn admin(cluster: &Cluster) -> (Client, String) {
     let users = cluster.client(s(30)).users();
     let token = users.new_token("ada");
     let first = Some(("t".to_owned(), token.clone()));
-    let admin = NewUser { token: first, grants: vec![Grant::admin()], ..NewUser::default() };
+    let admin = NewUser {
+        token: first,
+        grants: vec![Grant::admin()],
+        ..NewUser::default()
+    };
     users.create("ada", admin).await.expect("the first");
     let token = token.as_str().to_owned();
     (with_token(cluster, &token), token)
 }
 
-async fn token(users: &quorate_client::Users, user: &str, name: &str, ttl: Option<Duration>) -> String {
+async fn token(
+    users: &quorate_client::Users,
+    user: &str,
+    name: &str,
+    ttl: Option<Duration>,
+) -> String {
     let token = users.new_token(user);
-    users.add_token(user, name, &token, ttl).await.expect("it is added");
+    users
+        .add_token(user, name, &token, ttl)
+        .await
+        .expect("it is added");
     token.as_str().to_owned()
 }
 
 fn with_token(cluster: &Cluster, token: &str) -> Client {
     let endpoints = cluster.endpoints();
-    Client::builder().endpoints(endpoints.split(',')).timeout(s(30)).token(token).build().expect("a client")
+    Client::builder()
+        .endpoints(endpoints.split(','))
+        .timeout(s(30))
+        .token(token)
+        .build()
+        .expect("a client")
 }
 
 #[test]
 fn every_rpc_enforces_permissions() {
     let wire = fs::read_to_string(root().join("proto/descriptors.txt")).expect("the wire as text");
-    let offered = wire.lines().filter_map(|line| line.strip_prefix("call quorate.v1."));
-    let offered: BTreeSet<String> =
-        offered.map(|call| call.split(' ').next().expect("a name").replace('/', ".")).collect();
-    let known: BTreeSet<String> = calls().iter().map(|(call, ..)| (*call).to_owned()).collect();
+    let offered = wire
+        .lines()
+        .filter_map(|line| line.strip_prefix("call quorate.v1."));
+    let offered: BTreeSet<String> = offered
+        .map(|call| call.split(' ').next().expect("a name").replace('/', "."))
+        .collect();
+    let known: BTreeSet<String> = calls()
+        .iter()
+        .map(|(call, ..)| (*call).to_owned())
+        .collect();
     assert_eq!(
         offered, known,
         "left: the calls of the wire; right: those of which this test knows who may make them"
@@ -130,13 +159,22 @@ fn every_rpc_enforces_permissions() {
         let (ada, admin) = admin(&cluster).await;
         let users = ada.users();
         users
-            .create("ben", NewUser { password: Some("correct horse".into()), ..NewUser::default() })
+            .create(
+                "ben",
+                NewUser {
+                    password: Some("correct horse".into()),
+                    ..NewUser::default()
+                },
+            )
             .await
             .expect("ben");
         let ben = token(&users, "ben", "t", None).await;
         let expired = token(&users, "ada", "over", Some(Duration::from_millis(1))).await;
         let revoked = token(&users, "ada", "revoked", None).await;
-        users.revoke_token("ada", "revoked").await.expect("it is there");
+        users
+            .revoke_token("ada", "revoked")
+            .await
+            .expect("it is there");
         let guessed = format!("qrt_{}_ada", "0".repeat(64));
         let bearer = |token: &str| Some(format!("Bearer {token}"));
         let strangers = [
@@ -161,7 +199,10 @@ fn every_rpc_enforces_permissions() {
                 wrong.push(format!("{call} by a user without permissions: {got:?}"));
             }
             let got = code(&endpoint, call, &request, bearer(&admin).as_deref()).await;
-            if matches!(got, Code::Unauthenticated | Code::PermissionDenied | Code::Unimplemented) {
+            if matches!(
+                got,
+                Code::Unauthenticated | Code::PermissionDenied | Code::Unimplemented
+            ) {
                 wrong.push(format!("{call} by an administrator: {got:?}"));
             }
         }
@@ -177,38 +218,78 @@ fn revoking_a_token_closes_its_streams() {
     let runtime = runtime();
     let (ada, tokens) = runtime.block_on(async {
         let (ada, _) = admin(&cluster).await;
-        ada.queues().create("q", quorate_client::QueueSettings::default()).await.expect("a queue");
+        ada.queues()
+            .create("q", quorate_client::QueueSettings::default())
+            .await
+            .expect("a queue");
         let users = ada.users();
         let both = [Permission::Consume, Permission::Publish];
-        let ben = NewUser { grants: vec![Grant::queue("q", both)], ..NewUser::default() };
+        let ben = NewUser {
+            grants: vec![Grant::queue("q", both)],
+            ..NewUser::default()
+        };
         users.create("ben", ben).await.expect("ben");
         let first = token(&users, "ben", "first", None).await;
         let second = token(&users, "ben", "second", None).await;
         (ada, [first, second])
     });
     let token_file = |name: &str, token: &str| write(cluster.dir(), name, token);
-    let files = [token_file("first", &tokens[0]), token_file("second", &tokens[1])];
+    let files = [
+        token_file("first", &tokens[0]),
+        token_file("second", &tokens[1]),
+    ];
     let receive = |file: &Path| {
         let args = ["receive", "q", "--follow", "--body", "--timeout", "10s"];
-        Command::new(&cluster.endpoints(), &args).env("QUORATE_TOKEN_FILE", file).start()
+        Command::new(&cluster.endpoints(), &args)
+            .env("QUORATE_TOKEN_FILE", file)
+            .start()
     };
     let first = receive(&files[0]);
     let second = receive(&files[1]);
-    let consumers = || runtime.block_on(ada.queues().stat("q", "default")).expect("a stat").consumers;
+    let consumers = || {
+        runtime
+            .block_on(ada.queues().stat("q", "default"))
+            .expect("a stat")
+            .consumers
+    };
     until("both receive", s(20), || (consumers() == 2).then_some(()));
-    runtime.block_on(ada.users().revoke_token("ben", "first")).expect("it is there");
+    runtime
+        .block_on(ada.users().revoke_token("ben", "first"))
+        .expect("it is there");
     first.wait().fails(1, &["UNAUTHENTICATED"]);
     // The other one has come again, and goes on under the next leader, where the first is nobody, either.
-    let seen = runtime.block_on(ada.cluster().members()).expect("the members");
-    let leads = seen.members.iter().find(|member| Some(member.id) == seen.leader_id).expect("a leader");
-    let leader = cluster.nodes().iter().position(|node| node.name == leads.name).expect("one of them");
+    let seen = runtime
+        .block_on(ada.cluster().members())
+        .expect("the members");
+    let leads = seen
+        .members
+        .iter()
+        .find(|member| Some(member.id) == seen.leader_id)
+        .expect("a leader");
+    let leader = cluster
+        .nodes()
+        .iter()
+        .position(|node| node.name == leads.name)
+        .expect("one of them");
     cluster.node(leader).kill();
     runtime.block_on(async {
         let ben = with_token(&cluster, &tokens[1]);
-        let producer = ben.raw_queue("q").producer().open().await.expect("it is permitted");
-        producer.send(Bytes::from("hello")).await.expect("room").await.expect("a receipt");
+        let producer = ben
+            .raw_queue("q")
+            .producer()
+            .open()
+            .await
+            .expect("it is permitted");
+        producer
+            .send(Bytes::from("hello"))
+            .await
+            .expect("room")
+            .await
+            .expect("a receipt");
     });
-    until("what was published comes", s(20), || second.said().contains("hello").then_some(()));
+    until("what was published comes", s(20), || {
+        second.said().contains("hello").then_some(())
+    });
     let stat = ["queue", "list", "--timeout", "5s"];
     Command::new(&cluster.endpoints(), &stat)
         .env("QUORATE_TOKEN_FILE", &files[0])
@@ -229,7 +310,11 @@ fn bootstrap_token_protects_the_cluster_until_the_first_user_exists() {
     let dir = cluster.dir().to_owned();
     let first = write(&dir, "first.token", "a-token-of-at-least-32-characters\n");
     let file = first.to_str().expect("a path in UTF-8").to_owned();
-    let flags = [cluster.nodes()[0].flags(), &["--first-token-file".to_owned(), file]].concat();
+    let flags = [
+        cluster.nodes()[0].flags(),
+        &["--first-token-file".to_owned(), file],
+    ]
+    .concat();
     cluster.node(0).set_flags(flags);
     cluster.node(0).start();
     cluster.node(0).wait_ready();
@@ -241,12 +326,28 @@ fn bootstrap_token_protects_the_cluster_until_the_first_user_exists() {
         )
         .run()
     };
-    run(None, &["queue", "list"]).fails(1, &["authentication required", "UNAUTHENTICATED", "--token-file"]);
+    run(None, &["queue", "list"]).fails(
+        1,
+        &["authentication required", "UNAUTHENTICATED", "--token-file"],
+    );
     run(Some(&first), &["user", "create", "ben"]).fails(1, &["LAST_ADMIN"]);
     let ada = dir.join("ada.token");
     let to = ada.to_str().expect("a path in UTF-8");
-    run(Some(&first), &["user", "create", "ada", "--admin", "--token", "t", "--to", to]).ok();
-    assert_eq!(fs::metadata(&ada).expect("it is written").permissions().mode() & 0o777, 0o600);
+    run(
+        Some(&first),
+        &[
+            "user", "create", "ada", "--admin", "--token", "t", "--to", to,
+        ],
+    )
+    .ok();
+    assert_eq!(
+        fs::metadata(&ada)
+            .expect("it is written")
+            .permissions()
+            .mode()
+            & 0o777,
+        0o600
+    );
     // It has made the first user, and is worth nothing any more.
     run(Some(&first), &["queue", "list"]).fails(1, &["UNAUTHENTICATED"]);
     run(Some(&ada), &["queue", "create", "q"]).ok();
@@ -262,9 +363,17 @@ fn documented_user_management_commands_work() {
     let (_, users) = page.split_once("\n## Users\n").expect("a chapter");
     let (users, _) = users.split_once("\n## ").expect("another one after it");
     for block in blocks(users) {
-        let path = format!("{}:{}", path.display(), std::env::var("PATH").unwrap_or_default());
+        let path = format!(
+            "{}:{}",
+            path.display(),
+            std::env::var("PATH").unwrap_or_default()
+        );
         let shell = Command::of("sh", &cluster.endpoints(), &["-e", "-c", &block.commands]);
-        shell.env("PATH", Path::new(&path)).current_dir(cluster.dir()).run().ok();
+        shell
+            .env("PATH", Path::new(&path))
+            .current_dir(cluster.dir())
+            .run()
+            .ok();
     }
 }
 
@@ -272,25 +381,46 @@ fn documented_user_management_commands_work() {
 fn secured_dev_cluster_prints_usage_instructions() {
     let scratch = tempfile::tempdir().expect("a temporary directory");
     let data = scratch.path().join("data");
-    let dev =
-        Dev::start(3, &["--secure", "--data-dir", data.to_str().expect("a path in UTF-8")], scratch.path());
+    let dev = Dev::start(
+        3,
+        &[
+            "--secure",
+            "--data-dir",
+            data.to_str().expect("a path in UTF-8"),
+        ],
+        scratch.path(),
+    );
     let told = until("what to do with it", s(10), || {
         let said = dev.said();
         said.contains("queue create").then_some(said)
     });
-    let commands: Vec<&str> = told.lines().filter_map(|line| line.strip_prefix("  ")).collect();
+    let commands: Vec<&str> = told
+        .lines()
+        .filter_map(|line| line.strip_prefix("  "))
+        .collect();
     assert_eq!(commands.len(), 3, "{told}");
     let page = fs::read_to_string(root().join("docs/security.md")).expect("the page");
-    let (_, chapter) = page.split_once("\n## A secure development cluster\n").expect("a chapter");
+    let (_, chapter) = page
+        .split_once("\n## A secure development cluster\n")
+        .expect("a chapter");
     let (chapter, _) = chapter.split_once("\n## ").expect("another one after it");
-    let [starts, uses] = &blocks(chapter)[..] else { panic!("two blocks") };
+    let [starts, uses] = &blocks(chapter)[..] else {
+        panic!("two blocks")
+    };
     assert_eq!(starts.commands, "quorate dev --secure");
     let script = format!("{}\n{}", commands.join("\n"), uses.commands);
-    let path = format!("{}:{}", bin(scratch.path()).display(), std::env::var("PATH").unwrap_or_default());
+    let path = format!(
+        "{}:{}",
+        bin(scratch.path()).display(),
+        std::env::var("PATH").unwrap_or_default()
+    );
     let shell = Command::of("sh", "", &["-e", "-c", &script]).env("PATH", Path::new(&path));
     let output = shell.current_dir(scratch.path()).run().ok();
     assert!(
-        output.stdout.contains("admin, authenticated with the token dev") && output.stdout.contains("hello"),
+        output
+            .stdout
+            .contains("admin, authenticated with the token dev")
+            && output.stdout.contains("hello"),
         "{}",
         output.stdout
     );
@@ -306,20 +436,39 @@ fn saved_cli_context_supplies_the_endpoint_and_credentials() {
     let cluster = Cluster::start(1, &[]);
     let pw = write(cluster.dir(), "pw", "correct horse\n");
     let pw = pw.to_str().expect("a path in UTF-8");
-    let run = |args: &[&str]| Command::new("", args).env("XDG_CONFIG_HOME", cluster.dir()).run();
+    let run = |args: &[&str]| {
+        Command::new("", args)
+            .env("XDG_CONFIG_HOME", cluster.dir())
+            .run()
+    };
     run(&["queue", "list", "--timeout", "1s"]).fails(4, &["127.0.0.1:7400"]);
     run(&["context", "add", "here", "--endpoint", &cluster.endpoints()]).ok();
     run(&["user", "create", "ada", "--admin", "--new-password", pw]).ok();
     run(&["queue", "list"]).fails(1, &["UNAUTHENTICATED"]);
     run(&["login", "--user", "ada", "--password-file", pw]).ok();
-    assert!(run(&["whoami"]).ok().stdout.starts_with("ada, authenticated with the token login-"));
+    assert!(
+        run(&["whoami"])
+            .ok()
+            .stdout
+            .starts_with("ada, authenticated with the token login-")
+    );
     run(&["queue", "create", "q"]).ok();
     // The token before it is of no use any more, and its file is gone.
     run(&["login", "--user", "ada", "--password-file", pw]).ok();
-    let files = fs::read_dir(cluster.dir().join("quorate")).expect("the directory").count();
+    let files = fs::read_dir(cluster.dir().join("quorate"))
+        .expect("the directory")
+        .count();
     assert_eq!(files, 2, "the contexts and one token");
     run(&["queue", "list", "--context", "nowhere"]).fails(2, &["\"nowhere\" does not exist"]);
-    run(&["queue", "list", "--endpoint", "http://127.0.0.1:1", "--timeout", "1s"]).fails(4, &["127.0.0.1:1"]);
+    run(&[
+        "queue",
+        "list",
+        "--endpoint",
+        "http://127.0.0.1:1",
+        "--timeout",
+        "1s",
+    ])
+    .fails(4, &["127.0.0.1:1"]);
     run(&["login", "--user", "ada"]).fails(2, &["--password-file"]);
 }
 
@@ -329,19 +478,31 @@ fn leaderless_node_rejects_a_token_that_expired_during_downtime() {
     let mut cluster = Cluster::start(3, &[]);
     let (lasting, expiring) = runtime().block_on(async {
         let (ada, lasting) = admin(&cluster).await;
-        (lasting, token(&ada.users(), "ada", "short", Some(s(6))).await)
+        (
+            lasting,
+            token(&ada.users(), "ada", "short", Some(s(6))).await,
+        )
     });
     let over = Instant::now() + s(6);
     let stopped: Vec<_> = (0..3).map(|index| cluster.node(index).stop()).collect();
     assert_eq!(stopped, [0; 3]);
-    until("the end of the token", s(60), || (Instant::now() > over).then_some(()));
+    until("the end of the token", s(60), || {
+        (Instant::now() > over).then_some(())
+    });
     cluster.node(0).start();
     let endpoints = cluster.endpoints();
     let first = endpoints.split(',').next().expect("three of them");
     let status = |token: &str| {
         std::net::TcpStream::connect(first.trim_start_matches("http://")).ok()?;
-        Some(runtime().block_on(code(first, "Cluster.Status", &[], Some(&format!("Bearer {token}")))))
+        Some(runtime().block_on(code(
+            first,
+            "Cluster.Status",
+            &[],
+            Some(&format!("Bearer {token}")),
+        )))
     };
-    until("an answer for a valid token", s(60), || status(&lasting).filter(|code| *code == Code::Ok));
+    until("an answer for a valid token", s(60), || {
+        status(&lasting).filter(|code| *code == Code::Ok)
+    });
     assert_ne!(status(&expiring), Some(Code::Ok));
 }

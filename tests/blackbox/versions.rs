@@ -39,7 +39,10 @@ impl StandIn {
         for index in (0..cluster.nodes().len()).filter(|index| *index != follower) {
             cluster.kill(index);
         }
-        (Self::to(&cluster.nodes()[follower].peer_addr, &name, 50), follower)
+        (
+            Self::to(&cluster.nodes()[follower].peer_addr, &name, 50),
+            follower,
+        )
     }
 
     fn to(addr: &str, leader: &str, term: u64) -> Self {
@@ -47,14 +50,28 @@ impl StandIn {
         let transport: Arc<dyn Transport> = Arc::new(Tcp);
         let (peer, hello) = runtime.block_on(async {
             let mut peer = peers::client(&transport, addr);
-            let hello =
-                peer.hello(wire::HelloRequest::default()).await.expect("it says who it is").into_inner();
+            let hello = peer
+                .hello(wire::HelloRequest::default())
+                .await
+                .expect("it says who it is")
+                .into_inner();
             (peer, hello)
         });
-        let member = hello.members.iter().find(|member| member.name == leader).expect("it knows its leader");
+        let member = hello
+            .members
+            .iter()
+            .find(|member| member.name == leader)
+            .expect("it knows its leader");
         let leader = member.clone();
         let last = hello.tails[0].last.expect("it has a log");
-        Self { runtime, peer, hello, leader, last, term }
+        Self {
+            runtime,
+            peer,
+            hello,
+            leader,
+            last,
+            term,
+        }
     }
 
     fn heartbeat(&self) -> wire::AppendRequest {
@@ -66,7 +83,11 @@ impl StandIn {
                 to: self.hello.node_id,
                 shard: 0,
             }),
-            vote: Some(wire::Vote { term: self.term, node: self.leader.id, committed: true }),
+            vote: Some(wire::Vote {
+                term: self.term,
+                node: self.leader.id,
+                committed: true,
+            }),
             prev: Some(self.last),
             ..wire::AppendRequest::default()
         }
@@ -74,13 +95,32 @@ impl StandIn {
 
     /// Sends one entry that follows what there is, as a committed one. Returns what became of it.
     fn send(&mut self, kind: u32, payload: impl Into<Bytes>) -> Result<(), tonic::Status> {
-        let id = wire::LogId { term: self.term, node: self.leader.id, index: self.last.index + 1 };
-        let entry = wire::Entry { id: Some(id), kind, payload: payload.into() };
-        let request = wire::AppendRequest { entries: vec![entry], committed: Some(id), ..self.heartbeat() };
+        let id = wire::LogId {
+            term: self.term,
+            node: self.leader.id,
+            index: self.last.index + 1,
+        };
+        let entry = wire::Entry {
+            id: Some(id),
+            kind,
+            payload: payload.into(),
+        };
+        let request = wire::AppendRequest {
+            entries: vec![entry],
+            committed: Some(id),
+            ..self.heartbeat()
+        };
         let appended = self.runtime.block_on(async {
-            let answers = self.peer.append(futures::stream::iter([request.clone()])).await?;
+            let answers = self
+                .peer
+                .append(futures::stream::iter([request.clone()]))
+                .await?;
             let answer = answers.into_inner().message().await?;
-            let heartbeat = wire::AppendRequest { entries: Vec::new(), prev: Some(id), ..request };
+            let heartbeat = wire::AppendRequest {
+                entries: Vec::new(),
+                prev: Some(id),
+                ..request
+            };
             let _ = self.peer.heartbeat(heartbeat).await; // it may be at its end already
             Ok(answer)
         });
@@ -102,7 +142,13 @@ impl StandIn {
 
 fn batch(format_version: u32, verbs: Vec<Op>) -> Vec<u8> {
     let commands = verbs.into_iter().map(Into::into).collect();
-    Batch { format_version, time_ms: 1, commands }.encode().to_vec()
+    Batch {
+        format_version,
+        time_ms: 1,
+        commands,
+    }
+    .encode()
+    .to_vec()
 }
 
 /// P10: an entry of a later version is not even stored, and the node says what it takes to read it.
@@ -125,18 +171,28 @@ fn follower_exits_instead_of_storing_a_log_entry_in_an_unknown_format() {
     for (term, (kind, payload, why)) in (first_term + 1..).zip(later) {
         stand_in.send(kind, payload).expect_err("it is not taken");
         let ended = cluster.node(follower).wait_end(s(30));
-        ended.fails(UNREADABLE, &["cannot be read", &first, why, "upgrade this node"]);
+        ended.fails(
+            UNREADABLE,
+            &["cannot be read", &first, why, "upgrade this node"],
+        );
         cluster.node(follower).start();
         let addr = cluster.nodes()[follower].peer_addr.clone();
         stand_in = until("the node is back with its log", s(30), || {
             let transport: Arc<dyn Transport> = Arc::new(Tcp);
             let hello = runtime().block_on(async {
-                peers::client(&transport, &addr).hello(wire::HelloRequest::default()).await.ok()
+                peers::client(&transport, &addr)
+                    .hello(wire::HelloRequest::default())
+                    .await
+                    .ok()
             });
             let there = hello.is_some_and(|hello| !hello.get_ref().tails.is_empty());
             there.then(|| StandIn::to(&addr, &leader, term))
         });
-        assert_eq!(format!("the entry at index {}", stand_in.last.index + 1), first, "nothing was stored");
+        assert_eq!(
+            format!("the entry at index {}", stand_in.last.index + 1),
+            first,
+            "nothing was stored"
+        );
     }
 }
 
@@ -145,15 +201,27 @@ fn follower_exits_instead_of_storing_a_log_entry_in_an_unknown_format() {
 fn node_exits_on_an_unknown_operation_instead_of_skipping_it() {
     let mut cluster = Cluster::start(3, &[]);
     let (mut stand_in, follower) = StandIn::of(&mut cluster);
-    stand_in.send(1, batch(1, vec![Op::Tick(Tick {})])).expect("it is taken");
+    stand_in
+        .send(1, batch(1, vec![Op::Tick(Tick {})]))
+        .expect("it is taken");
     let unknown = [batch(1, Vec::new()), b"\x1a\x03\x9a\x06\x00".to_vec()].concat();
     let _ = stand_in.send(1, unknown); // it is stored, and may be applied before the answer
     let ended = cluster.node(follower).wait_end(s(30));
     let at = format!(
         "the entry at index {}",
-        stand_in.last.index.max(stand_in.hello.tails[0].last.unwrap().index + 2)
+        stand_in
+            .last
+            .index
+            .max(stand_in.hello.tails[0].last.unwrap().index + 2)
     );
-    ended.fails(UNREADABLE, &["cannot be read", &at, "its command 0 has no operation known to this build"]);
+    ended.fails(
+        UNREADABLE,
+        &[
+            "cannot be read",
+            &at,
+            "its command 0 has no operation known to this build",
+        ],
+    );
 }
 
 /// P10: also where nothing is written, and so no 64th entry comes.
@@ -161,8 +229,13 @@ fn node_exits_on_an_unknown_operation_instead_of_skipping_it() {
 fn node_with_a_diverged_state_digest_exits_even_without_new_log_entries() {
     let mut cluster = Cluster::start(3, &[]);
     let (mut stand_in, follower) = StandIn::of(&mut cluster);
-    stand_in.send(1, batch(1, vec![Op::Tick(Tick {})])).expect("it is taken");
-    let theirs = Some(wire::Checkpoint { index: stand_in.last.index, digest: Bytes::from_static(&[7; 16]) });
+    stand_in
+        .send(1, batch(1, vec![Op::Tick(Tick {})]))
+        .expect("it is taken");
+    let theirs = Some(wire::Checkpoint {
+        index: stand_in.last.index,
+        digest: Bytes::from_static(&[7; 16]),
+    });
     let verdict = wire::AppendRequest {
         checkpoint: theirs.clone(),
         differs: theirs,
@@ -170,10 +243,15 @@ fn node_with_a_diverged_state_digest_exits_even_without_new_log_entries() {
         ..stand_in.heartbeat()
     };
     until("its end", s(30), || {
-        let _ = stand_in.runtime.block_on(stand_in.peer.heartbeat(verdict.clone())); // it may be at its end
+        let _ = stand_in
+            .runtime
+            .block_on(stand_in.peer.heartbeat(verdict.clone())); // it may be at its end
         (!cluster.node(follower).is_running()).then_some(())
     });
-    cluster.node(follower).wait_end(s(1)).fails(9, &["07070707"]);
+    cluster
+        .node(follower)
+        .wait_end(s(1))
+        .fails(9, &["07070707"]);
 }
 
 /// A version that this program does not read is raised without it: it ends there, and where it hears of it.
@@ -187,17 +265,25 @@ fn node_exits_on_an_unsupported_format_version() {
     let ended = cluster.node(follower).wait_end(s(30));
     ended.fails(
         UNREADABLE,
-        &["the cluster's data cannot be read", "it has format version 99", "upgrade this node"],
+        &[
+            "the cluster's data cannot be read",
+            "it has format version 99",
+            "upgrade this node",
+        ],
     );
     drop(cluster);
 
     let mut cluster = Cluster::start(3, &[]);
     let (mut stand_in, follower) = StandIn::of(&mut cluster);
-    let _ = stand_in.send(1, batch(1, vec![Op::RaiseVersion(RaiseVersion { to: OWN + 1 })]));
+    let _ = stand_in.send(
+        1,
+        batch(1, vec![Op::RaiseVersion(RaiseVersion { to: OWN + 1 })]),
+    );
     let ended = cluster.node(follower).wait_end(s(30));
     let next = OWN + 1;
-    let why =
-        format!("it raises the cluster to format version {next}, but this build supports versions 1 to");
+    let why = format!(
+        "it raises the cluster to format version {next}, but this build supports versions 1 to"
+    );
     ended.fails(UNREADABLE, &[&why]);
 }
 
@@ -205,23 +291,47 @@ fn node_exits_on_an_unsupported_format_version() {
 #[test]
 fn cluster_lists_members_format_versions_and_rejects_an_incompatible_joining_node() {
     let cluster = Cluster::start(3, &[]);
-    let shown = cluster.quorate(&["cluster", "version", "-o", "json"]).ok().lines();
-    let names: Vec<_> = shown.iter().map(|line| line["name"].as_str().unwrap_or_default()).collect();
+    let shown = cluster
+        .quorate(&["cluster", "version", "-o", "json"])
+        .ok()
+        .lines();
+    let names: Vec<_> = shown
+        .iter()
+        .map(|line| line["name"].as_str().unwrap_or_default())
+        .collect();
     assert_eq!(names, ["n1", "n2", "n3"]);
     for line in &shown {
         let figures = ["reads_from", "reads_to", "writes", "active"].map(|key| line[key].as_u64());
-        assert_eq!(figures, [1, OWN, OWN, OWN].map(|version| Some(version.into())));
+        assert_eq!(
+            figures,
+            [1, OWN, OWN, OWN].map(|version| Some(version.into()))
+        );
     }
     // There is nothing to raise to.
-    let raised = cluster.quorate(&["cluster", "version", "--raise"]).ok().stdout;
-    let lines: Vec<Vec<&str>> = raised.lines().map(|line| line.split_whitespace().collect()).collect();
+    let raised = cluster
+        .quorate(&["cluster", "version", "--raise"])
+        .ok()
+        .stdout;
+    let lines: Vec<Vec<&str>> = raised
+        .lines()
+        .map(|line| line.split_whitespace().collect())
+        .collect();
     assert_eq!(lines[0], ["NAME", "ID", "READS", "WRITES", "ACTIVE"]);
-    assert_eq!(lines[1], format!("n1 1 1 to {OWN} {OWN} {OWN}").split(' ').collect::<Vec<_>>());
+    assert_eq!(
+        lines[1],
+        format!("n1 1 1 to {OWN} {OWN} {OWN}")
+            .split(' ')
+            .collect::<Vec<_>>()
+    );
     let client = cluster.client(s(10));
     let runtime = runtime();
-    let refused =
-        runtime.block_on(client.cluster().raise_version(Some(OWN + 1))).expect_err("nobody reads it");
-    assert_eq!(refused.reason().map(|reason| reason.to_string()).as_deref(), Some("VERSION_NOT_READ"));
+    let refused = runtime
+        .block_on(client.cluster().raise_version(Some(OWN + 1)))
+        .expect_err("nobody reads it");
+    assert_eq!(
+        refused.reason().map(|reason| reason.to_string()).as_deref(),
+        Some("VERSION_NOT_READ")
+    );
 
     let transport: Arc<dyn Transport> = Arc::new(Tcp);
     let leader = cluster.nodes()[cluster.leader()].peer_addr.clone();
@@ -232,15 +342,19 @@ fn cluster_lists_members_format_versions_and_rejects_an_incompatible_joining_nod
         incarnation: Bytes::from_static(&[4; 16]),
         peer_addr: "127.0.0.1:1".into(),
         client_addr: "127.0.0.1:2".into(),
-        versions: Some(wire::Versions { reads_from: 98, reads_to: 99, writes: 99 }),
+        versions: Some(wire::Versions {
+            reads_from: 98,
+            reads_to: 99,
+            writes: 99,
+        }),
     };
     let answer = runtime.block_on(async { peers::client(&transport, &leader).join(request).await });
     let status = answer.expect_err("it is not taken in");
     assert_eq!(status.code(), tonic::Code::FailedPrecondition);
     assert!(
-        status
-            .message()
-            .contains(&format!("supports versions 98 to 99, but the cluster is at version {OWN}")),
+        status.message().contains(&format!(
+            "supports versions 98 to 99, but the cluster is at version {OWN}"
+        )),
         "{status}"
     );
 }

@@ -67,7 +67,9 @@ fn watch_refreshes_until_interrupted() {
         &["sub", "list", "q"],
         &["sub", "show", "q", "default"],
     ] {
-        let running = cluster.command(&[verb, &["--watch", "100ms"]].concat()).start();
+        let running = cluster
+            .command(&[verb, &["--watch", "100ms"]].concat())
+            .start();
         let said = wait_lines(&running, "every 100ms: quorate", 3);
         assert!(
             said.contains(&verb.join(" ")) && !said.contains('\x1b'),
@@ -83,30 +85,45 @@ fn json_watch_prints_one_line_per_object_on_each_refresh() {
     let cluster = Cluster::start(1, &[]);
     cluster.quorate(&["queue", "create", "a"]).ok();
     cluster.quorate(&["queue", "create", "b"]).ok();
-    let running = cluster.command(&["queue", "list", "-o", "json", "--watch", "100ms"]).start();
+    let running = cluster
+        .command(&["queue", "list", "-o", "json", "--watch", "100ms"])
+        .start();
     wait_lines(&running, "\"name\":\"b\"", 3);
     running.signal(Signal::INT);
     let lines = running.wait().ok().lines();
     let names: Vec<&Value> = lines.iter().map(|line| &line["name"]).collect();
-    assert!(names.len() >= 6 && names.len().is_multiple_of(2), "whole frames: {names:?}");
-    names.chunks(2).for_each(|frame| assert_eq!(frame, [&json!("a"), &json!("b")]));
+    assert!(
+        names.len() >= 6 && names.len().is_multiple_of(2),
+        "whole frames: {names:?}"
+    );
+    names
+        .chunks(2)
+        .for_each(|frame| assert_eq!(frame, [&json!("a"), &json!("b")]));
 }
 
 /// A key that is not there yet is what a watch waits for; a queue that is not there is refused.
 #[test]
 fn watch_rejects_unknown_queues_and_invalid_intervals() {
     let cluster = Cluster::start(1, &[]);
-    let running = cluster.command(&["kv", "get", "k", "-o", "json", "--watch", "100ms"]).start();
+    let running = cluster
+        .command(&["kv", "get", "k", "-o", "json", "--watch", "100ms"])
+        .start();
     wait_lines(&running, "\"version\":0", 1);
     cluster.quorate(&["kv", "put", "k", "v"]).ok();
     wait_lines(&running, "\"value\":\"v\"", 1);
     running.signal(Signal::INT);
     running.wait().ok();
-    cluster.quorate(&["stat", "nowhere", "--watch"]).fails(1, &["nowhere", "UNKNOWN_QUEUE", "what to do:"]);
+    cluster
+        .quorate(&["stat", "nowhere", "--watch"])
+        .fails(1, &["nowhere", "UNKNOWN_QUEUE", "what to do:"]);
     for wrong in ["99ms", "2h", "soon"] {
-        cluster.quorate(&["stat", "q", "--watch", wrong]).fails(2, &[wrong]);
+        cluster
+            .quorate(&["stat", "q", "--watch", wrong])
+            .fails(2, &[wrong]);
     }
-    cluster.quorate(&["stat", "--watch", "q"]).fails(2, &["put names before --watch"]);
+    cluster
+        .quorate(&["stat", "--watch", "q"])
+        .fails(2, &["put names before --watch"]);
 }
 
 /// The leader goes and comes back: the watch says so, and goes on.
@@ -114,9 +131,21 @@ fn watch_rejects_unknown_queues_and_invalid_intervals() {
 fn watch_survives_failover() {
     let mut cluster = Cluster::start(1, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
-    let people = cluster.command(&["stat", "q", "--watch", "100ms", "--timeout", "500ms"]).start();
-    let programs =
-        cluster.command(&["stat", "q", "-o", "json", "--watch", "100ms", "--timeout", "500ms"]).start();
+    let people = cluster
+        .command(&["stat", "q", "--watch", "100ms", "--timeout", "500ms"])
+        .start();
+    let programs = cluster
+        .command(&[
+            "stat",
+            "q",
+            "-o",
+            "json",
+            "--watch",
+            "100ms",
+            "--timeout",
+            "500ms",
+        ])
+        .start();
     wait_lines(&people, "LENGTH", 1);
     wait_lines(&programs, "\"length\":0", 1);
     cluster.kill(0);
@@ -126,12 +155,20 @@ fn watch_survives_failover() {
     cluster.quorate(&["publish", "q", "m"]).ok();
     wait_lines(&programs, "\"length\":1", 1);
     let said = people.said();
-    until("figures again", s(20), || people.said()[said.len()..].contains("LENGTH").then_some(()));
-    [&people, &programs].iter().for_each(|running| running.signal(Signal::INT));
+    until("figures again", s(20), || {
+        people.said()[said.len()..].contains("LENGTH").then_some(())
+    });
+    [&people, &programs]
+        .iter()
+        .for_each(|running| running.signal(Signal::INT));
     people.wait().ok();
     let ended = programs.wait().ok();
-    assert!(ended.lines().len() > before, "every line of standard output is an object");
-    let told: Value = serde_json::from_str(ended.stderr.lines().next().expect("an error")).expect("JSON");
+    assert!(
+        ended.lines().len() > before,
+        "every line of standard output is an object"
+    );
+    let told: Value =
+        serde_json::from_str(ended.stderr.lines().next().expect("an error")).expect("JSON");
     assert_eq!(told["exit"], json!(4), "{told}");
 }
 
@@ -144,9 +181,19 @@ fn frames(said: &str) -> Vec<(f64, f64)> {
         let names = lines.get(at + 2)?;
         let row = lines.get(at + 3)?;
         let at = names.find("PUBLISHED/S")?;
-        Some((seconds, row.get(at..).unwrap_or_default().trim().parse().unwrap_or(0.0)))
+        Some((
+            seconds,
+            row.get(at..)
+                .unwrap_or_default()
+                .trim()
+                .parse()
+                .unwrap_or(0.0),
+        ))
     };
-    (0..lines.len()).filter(|at| lines[*at].contains("every 1s")).filter_map(frame).collect()
+    (0..lines.len())
+        .filter(|at| lines[*at].contains("every 1s"))
+        .filter_map(frame)
+        .collect()
 }
 
 /// What is published between two looks, by its positions.
@@ -157,15 +204,32 @@ fn stat_shows_the_publish_rate() {
     let running = cluster.command(&["stat", "q", "--watch", "1s"]).start();
     wait_lines(&running, "PUBLISHED/S", 2);
     let lines: String = (0..100).map(|number| format!("{number}\n")).collect();
-    cluster.command(&["publish", "q", "--file", "-"]).stdin(lines.as_bytes()).run().ok();
+    cluster
+        .command(&["publish", "q", "--file", "-"])
+        .stdin(lines.as_bytes())
+        .run()
+        .ok();
     let said = wait_lines(&running, " 100 ", 2);
     running.signal(Signal::INT);
     running.wait().ok();
     let frames = frames(&said);
     // A rate counts for the time since the frame before, however long that was.
-    let published: f64 = frames.windows(2).map(|pair| pair[1].1 * (pair[1].0 - pair[0].0)).sum();
-    assert!((90.0..110.0).contains(&published), "100 messages, and not {published}: {frames:?} in {said}");
-    assert!(!cluster.quorate(&["stat", "q"]).ok().stdout.contains("PUBLISHED/S"), "one look has no rate");
+    let published: f64 = frames
+        .windows(2)
+        .map(|pair| pair[1].1 * (pair[1].0 - pair[0].0))
+        .sum();
+    assert!(
+        (90.0..110.0).contains(&published),
+        "100 messages, and not {published}: {frames:?} in {said}"
+    );
+    assert!(
+        !cluster
+            .quorate(&["stat", "q"])
+            .ok()
+            .stdout
+            .contains("PUBLISHED/S"),
+        "one look has no rate"
+    );
 }
 
 /// `quorate … --watch | head` leaves nothing running.
@@ -174,17 +238,24 @@ fn watch_exits_when_its_output_pipe_closes() {
     let cluster = Cluster::start(1, &[]);
     for verb in [&["cluster", "status"][..], &["queue", "list", "-o", "json"]] {
         let mut process = Process::new(QUORATE);
-        process.env("QUORATE_ENDPOINT", cluster.endpoints()).args(verb).args(["--watch", "100ms"]);
-        let mut child =
-            process.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().expect("the command starts");
+        process
+            .env("QUORATE_ENDPOINT", cluster.endpoints())
+            .args(verb)
+            .args(["--watch", "100ms"]);
+        let mut child = process
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .spawn()
+            .expect("the command starts");
         let mut stdout = child.stdout.take().expect("a pipe");
         if verb.contains(&"status") {
             stdout.read_exact(&mut [0; 8]).expect("a frame");
         }
         drop(stdout);
         // There is no queue: it notices though it has nothing to write.
-        let status =
-            until("the end of the watch", s(10), || child.try_wait().expect("a child can be waited for"));
+        let status = until("the end of the watch", s(10), || {
+            child.try_wait().expect("a child can be waited for")
+        });
         assert_eq!(status.code(), Some(0), "{verb:?}");
     }
 }
@@ -193,7 +264,9 @@ fn watch_exits_when_its_output_pipe_closes() {
 fn watch_redraws_and_clips_to_the_terminal_height() {
     let cluster = Cluster::start(1, &[]);
     for number in 0..20 {
-        cluster.quorate(&["queue", "create", &format!("queue-{number}")]).ok();
+        cluster
+            .quorate(&["queue", "create", &format!("queue-{number}")])
+            .ok();
     }
     let args = ["queue", "list", "--watch", "100ms"];
     let mut terminal = Terminal::start(&cluster.endpoints(), &args, 10, &[]);
@@ -202,11 +275,25 @@ fn watch_redraws_and_clips_to_the_terminal_height() {
         let said = terminal.said();
         (said.matches("\x1b[H").count() >= 4).then_some(said)
     });
-    assert!(said.starts_with("\x1b[2J\x1b[H"), "the terminal is cleared once: {said:?}");
-    assert_eq!(frames.matches("\x1b[2J").count(), 1, "and then written over, which does not flicker");
+    assert!(
+        said.starts_with("\x1b[2J\x1b[H"),
+        "the terminal is cleared once: {said:?}"
+    );
+    assert_eq!(
+        frames.matches("\x1b[2J").count(),
+        1,
+        "and then written over, which does not flicker"
+    );
     let frame = frames.split("\x1b[H").nth(2).expect("a second frame");
-    assert_eq!(frame.matches("\x1b[K").count(), 9, "ten rows, the last for the cursor: {frame:?}");
-    assert!(frame.contains("queue-0") && frame.contains("… 15 more lines"), "{frame:?}");
+    assert_eq!(
+        frame.matches("\x1b[K").count(),
+        9,
+        "ten rows, the last for the cursor: {frame:?}"
+    );
+    assert!(
+        frame.contains("queue-0") && frame.contains("… 15 more lines"),
+        "{frame:?}"
+    );
     terminal.interrupt();
     let (code, _) = terminal.end(s(10));
     assert_eq!(code, 0);

@@ -42,7 +42,11 @@ impl Mortal {
         let handled = handled.clone();
         let entered = runtime.enter();
         let worker = cluster.client(s(10)).queue::<u64>("payments").worker();
-        let worker = worker.name(&name).concurrency(4).prefetch(64).session_timeout(SESSION_TIMEOUT);
+        let worker = worker
+            .name(&name)
+            .concurrency(4)
+            .prefetch(64)
+            .session_timeout(SESSION_TIMEOUT);
         let _working = worker.start(move |job: Job<u64>| {
             let dying = dying.clone();
             let handled = handled.clone();
@@ -58,7 +62,12 @@ impl Mortal {
             }
         });
         drop(entered);
-        Self { name, runtime, is_dying, _working }
+        Self {
+            name,
+            runtime,
+            is_dying,
+            _working,
+        }
     }
 
     fn kill(self, killed: &mut Killed) {
@@ -68,7 +77,9 @@ impl Mortal {
 }
 
 fn now_ms() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970");
+    let since = SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .expect("after 1970");
     u64::try_from(since.as_millis()).expect("a time in this age")
 }
 
@@ -78,12 +89,29 @@ async fn longest(client: &Client, killed: &Killed) -> [Duration; 2] {
     let mut kept_ms = 0;
     let mut waited_ms = 0;
     for position in (1..=MESSAGES).filter(|position| *position != POISON) {
-        let events = client.queues().trace("payments", position).await.expect("a trace");
-        assert!(events.iter().any(|event| event.event == "leased"), "{position}: {events:?}");
-        assert!(events.iter().all(|event| event.event != "lease-expired"), "{position}: {events:?}");
-        for (nth, event) in events.iter().enumerate().filter(|(_, event)| event.event == "released") {
+        let events = client
+            .queues()
+            .trace("payments", position)
+            .await
+            .expect("a trace");
+        assert!(
+            events.iter().any(|event| event.event == "leased"),
+            "{position}: {events:?}"
+        );
+        assert!(
+            events.iter().all(|event| event.event != "lease-expired"),
+            "{position}: {events:?}"
+        );
+        for (nth, event) in events
+            .iter()
+            .enumerate()
+            .filter(|(_, event)| event.event == "released")
+        {
             kept_ms = kept_ms.max(event.time_ms.saturating_sub(killed[&event.name]));
-            let next = events[nth..].iter().find(|next| next.event == "leased").expect("another got it");
+            let next = events[nth..]
+                .iter()
+                .find(|next| next.event == "leased")
+                .expect("another got it");
             waited_ms = waited_ms.max(next.time_ms - event.time_ms);
         }
     }
@@ -107,25 +135,44 @@ fn worker_crashes_do_not_park_healthy_messages() {
         "--on-exhausted",
         "park-key",
     ];
-    cluster.quorate(&[&["queue", "create", "payments"], &settings[..]].concat()).ok();
+    cluster
+        .quorate(&[&["queue", "create", "payments"], &settings[..]].concat())
+        .ok();
     runtime().block_on(async {
         let client = cluster.client(s(10));
-        let producer = client.queue::<u64>("payments").producer().open().await.expect("a session");
+        let producer = client
+            .queue::<u64>("payments")
+            .producer()
+            .open()
+            .await
+            .expect("a session");
         for at in 1..=MESSAGES {
-            let key = if at == POISON { "poisoned".into() } else { format!("customer {}", at % 40) };
+            let key = if at == POISON {
+                "poisoned".into()
+            } else {
+                format!("customer {}", at % 40)
+            };
             let message = quorate_client::Message::new(at).key(key);
             drop(producer.send(message).await.expect("room"));
         }
         producer.flush().await.expect("receipts");
     });
     let handled = Handled::default();
-    let mut workers = [Mortal::start(&cluster, &handled), Mortal::start(&cluster, &handled)];
+    let mut workers = [
+        Mortal::start(&cluster, &handled),
+        Mortal::start(&cluster, &handled),
+    ];
     let began = Instant::now();
     let mut killed = Killed::new();
     let mut accidents = 0;
     let mut died = 0;
-    while accidents < 20 || cluster.stat("payments", "length") > cluster.stat("payments", "parked") {
-        assert!(began.elapsed() < s(120), "it does not get on: {}", cluster.json(&["stat", "payments"]));
+    while accidents < 20 || cluster.stat("payments", "length") > cluster.stat("payments", "parked")
+    {
+        assert!(
+            began.elapsed() < s(120),
+            "it does not get on: {}",
+            cluster.json(&["stat", "payments"])
+        );
         sleep(Duration::from_millis(250));
         for (at, worker) in workers.iter_mut().enumerate() {
             let by_accident = at == 0 && accidents < 20;
@@ -137,14 +184,19 @@ fn worker_crashes_do_not_park_healthy_messages() {
             }
         }
     }
-    workers.into_iter().for_each(|worker| worker.kill(&mut killed));
+    workers
+        .into_iter()
+        .for_each(|worker| worker.kill(&mut killed));
     let parked = cluster.json(&["parked", "list", "payments"]);
     assert_eq!(cluster.stat("payments", "parked"), 1, "{parked}");
     assert!(parked.to_string().contains("its consumer died"), "{parked}");
     assert!((3..=5).contains(&died), "{died} died of it");
     let handled = handled.lock();
     assert_eq!(handled.len() as u64, MESSAGES - 1);
-    let counted: Vec<_> = handled.iter().filter(|(_, (_, attempt))| *attempt > 1).collect();
+    let counted: Vec<_> = handled
+        .iter()
+        .filter(|(_, (_, attempt))| *attempt > 1)
+        .collect();
     assert!(counted.is_empty(), "nothing failed: {counted:?}");
     let [kept, waited] = runtime().block_on(longest(&cluster.client(s(10)), &killed));
     // The wait is only reported: suspects go out one at a time, so it grows with the machine's load.

@@ -7,8 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_client::{
-    Client, DeliveryOrder, Error, Job, Message, OnConflict, OnUndecodable, Outcome, Peek, PeekedMessage,
-    SubscriptionSettings,
+    Client, DeliveryOrder, Error, Job, Message, OnConflict, OnUndecodable, Outcome, Peek,
+    PeekedMessage, SubscriptionSettings,
 };
 use tokio::sync::Notify;
 
@@ -20,7 +20,12 @@ async fn create(client: &Client, queue: &str, subscription: SubscriptionSettings
 }
 
 async fn publish(client: &Client, queue: &str, values: impl IntoIterator<Item = u64>) {
-    let producer = client.queue::<u64>(queue).producer().open().await.expect("a session");
+    let producer = client
+        .queue::<u64>(queue)
+        .producer()
+        .open()
+        .await
+        .expect("a session");
     for value in values {
         drop(producer.send(value).await.expect("room"));
     }
@@ -29,10 +34,21 @@ async fn publish(client: &Client, queue: &str, values: impl IntoIterator<Item = 
 
 /// State and reason of each message of a queue, in the order of the positions.
 async fn looks(client: &Client, queue: &str) -> Vec<(String, String)> {
-    let what = Peek { count: 100, ..Peek::default() };
-    let page = client.queues().peek(queue, &what).await.expect("a look into the queue");
+    let what = Peek {
+        count: 100,
+        ..Peek::default()
+    };
+    let page = client
+        .queues()
+        .peek(queue, &what)
+        .await
+        .expect("a look into the queue");
     let look = |one: PeekedMessage| {
-        let reason = one.failures.last().map(|failure| failure.reason.clone()).unwrap_or_default();
+        let reason = one
+            .failures
+            .last()
+            .map(|failure| failure.reason.clone())
+            .unwrap_or_default();
         (format!("{:?}", one.state), reason)
     };
     page.messages.into_iter().map(look).collect()
@@ -57,27 +73,46 @@ fn the_handler_of_a_revoked_lease_is_cancelled() {
         publish(&client, "doomed", [1]).await;
         let over = Arc::new(AtomicBool::new(false));
         let flag = over.clone();
-        let worker = client.queue::<u64>("doomed").worker().start(move |_: Job<u64>| {
-            let over = Over(flag.clone());
-            async move {
-                let _over = over;
-                std::future::pending::<()>().await;
-            }
+        let worker = client
+            .queue::<u64>("doomed")
+            .worker()
+            .start(move |_: Job<u64>| {
+                let over = Over(flag.clone());
+                async move {
+                    let _over = over;
+                    std::future::pending::<()>().await;
+                }
+            });
+        until("the message to be leased", s(10), || {
+            (cluster.stat("doomed", "leased") == 1).then_some(())
         });
-        until("the message to be leased", s(10), || (cluster.stat("doomed", "leased") == 1).then_some(()));
         assert!(!over.load(Ordering::SeqCst));
-        cluster.quorate(&["sub", "seek", "doomed", "default", "--to", "2"]).ok();
-        until("the handler to be cancelled", s(5), || over.load(Ordering::SeqCst).then_some(()));
+        cluster
+            .quorate(&["sub", "seek", "doomed", "default", "--to", "2"])
+            .ok();
+        until("the handler to be cancelled", s(5), || {
+            over.load(Ordering::SeqCst).then_some(())
+        });
         worker.stop().await.expect("an orderly end");
 
         publish(&client, "doomed", [2]).await;
-        let mut consumer = client.queue::<u64>("doomed").consumer().attach().await.expect("a consumer");
+        let mut consumer = client
+            .queue::<u64>("doomed")
+            .consumer()
+            .attach()
+            .await
+            .expect("a consumer");
         let delivery = consumer.next().await.expect("no end").expect("a delivery");
         let work = delivery.while_held(std::future::pending::<()>());
         let seek = cluster.command(&["sub", "seek", "doomed", "default", "--to", "3"]);
         let seek = tokio::task::spawn_blocking(move || seek.run().ok());
-        let given_up = tokio::time::timeout(s(5), work).await.expect("it is given up");
-        assert!(matches!(given_up, Err(Error::StaleLease { position: 2 })), "{given_up:?}");
+        let given_up = tokio::time::timeout(s(5), work)
+            .await
+            .expect("it is given up");
+        assert!(
+            matches!(given_up, Err(Error::StaleLease { position: 2 })),
+            "{given_up:?}"
+        );
         seek.await.expect("it is done");
         delivery.leave();
     });
@@ -94,28 +129,73 @@ fn stopping_worker_finishes_running_jobs_and_releases_the_rest() {
         publish(&client, "jobs", 1..=5).await;
         let go = Arc::new(Notify::new());
         let waiting = go.clone();
-        let worker = client.queue::<u64>("jobs").worker().concurrency(1).prefetch(10);
+        let worker = client
+            .queue::<u64>("jobs")
+            .worker()
+            .concurrency(1)
+            .prefetch(10);
         let worker = worker.start(move |_: Job<u64>| {
             let go = waiting.clone();
             async move { go.notified().await }
         });
-        until("all to be leased", s(10), || (cluster.stat("jobs", "leased") == 5).then_some(()));
+        until("all to be leased", s(10), || {
+            (cluster.stat("jobs", "leased") == 5).then_some(())
+        });
         let stopping = tokio::spawn(worker.stop());
-        until("the others to be free", s(10), || (cluster.stat("jobs", "ready") == 4).then_some(()));
-        assert_eq!(cluster.stat("jobs", "leased"), 1, "the first is still worked on");
+        until("the others to be free", s(10), || {
+            (cluster.stat("jobs", "ready") == 4).then_some(())
+        });
+        assert_eq!(
+            cluster.stat("jobs", "leased"),
+            1,
+            "the first is still worked on"
+        );
         go.notify_one();
         stopping.await.expect("it stops").expect("an orderly end");
-        assert_eq!((cluster.stat("jobs", "length"), cluster.stat("jobs", "ready")), (4, 4));
+        assert_eq!(
+            (
+                cluster.stat("jobs", "length"),
+                cluster.stat("jobs", "ready")
+            ),
+            (4, 4)
+        );
 
-        let worker = client.queue::<u64>("jobs").worker().concurrency(1).grace(Duration::from_millis(300));
+        let worker = client
+            .queue::<u64>("jobs")
+            .worker()
+            .concurrency(1)
+            .grace(Duration::from_millis(300));
         let worker = worker.start(|_: Job<u64>| std::future::pending::<()>());
-        until("some to be leased", s(10), || (cluster.stat("jobs", "leased") > 0).then_some(()));
-        let stopped = tokio::time::timeout(s(5), worker.stop()).await.expect("no longer than the grace");
+        until("some to be leased", s(10), || {
+            (cluster.stat("jobs", "leased") > 0).then_some(())
+        });
+        let stopped = tokio::time::timeout(s(5), worker.stop())
+            .await
+            .expect("no longer than the grace");
         stopped.expect("an orderly end");
-        assert_eq!((cluster.stat("jobs", "length"), cluster.stat("jobs", "ready")), (4, 4), "cancelled");
-        let attempts =
-            client.queues().peek("jobs", &Peek { count: 9, ..Peek::default() }).await.expect("a look");
-        assert!(attempts.messages.iter().all(|one| one.attempt <= 1), "no failure was counted: {attempts:?}");
+        assert_eq!(
+            (
+                cluster.stat("jobs", "length"),
+                cluster.stat("jobs", "ready")
+            ),
+            (4, 4),
+            "cancelled"
+        );
+        let attempts = client
+            .queues()
+            .peek(
+                "jobs",
+                &Peek {
+                    count: 9,
+                    ..Peek::default()
+                },
+            )
+            .await
+            .expect("a look");
+        assert!(
+            attempts.messages.iter().all(|one| one.attempt <= 1),
+            "no failure was counted: {attempts:?}"
+        );
     });
 }
 
@@ -199,25 +279,43 @@ fn transaction_returned_by_a_handler_commits_atomically_with_the_ack() {
         }
         let second = client.queue::<u64>("second");
         // All of them count on one key, so that many are refused and read it again.
-        let worker = client.queue::<u64>("first").worker().concurrency(8).start(move |job: Job<u64>| {
-            let second = second.clone();
-            async move {
-                let seen = job.client().kv().get("count").await?;
-                let (count, version) = match &seen {
-                    Some(entry) => (entry.json::<u64>()?, entry.version),
-                    None => (0, 0),
-                };
-                let step = job.transaction().require_version("count", version);
-                Ok::<_, Error>(step.put_json("count", &(count + 1)).publish(&second, job.value))
-            }
-        });
+        let worker =
+            client
+                .queue::<u64>("first")
+                .worker()
+                .concurrency(8)
+                .start(move |job: Job<u64>| {
+                    let second = second.clone();
+                    async move {
+                        let seen = job.client().kv().get("count").await?;
+                        let (count, version) = match &seen {
+                            Some(entry) => (entry.json::<u64>()?, entry.version),
+                            None => (0, 0),
+                        };
+                        let step = job.transaction().require_version("count", version);
+                        Ok::<_, Error>(
+                            step.put_json("count", &(count + 1))
+                                .publish(&second, job.value),
+                        )
+                    }
+                });
         publish(&client, "first", 1..=ORDERS).await;
-        until("the first step of all", s(60), || (cluster.stat("first", "length") == 0).then_some(()));
+        until("the first step of all", s(60), || {
+            (cluster.stat("first", "length") == 0).then_some(())
+        });
         worker.stop().await.expect("an orderly end");
-        let count = client.kv().get("count").await.expect("a leader").expect("it was counted");
+        let count = client
+            .kv()
+            .get("count")
+            .await
+            .expect("a leader")
+            .expect("it was counted");
         assert_eq!(count.json::<u64>().expect("a number"), ORDERS);
         assert_eq!(
-            (cluster.stat("second", "length"), cluster.stat("second", "last_position")),
+            (
+                cluster.stat("second", "length"),
+                cluster.stat("second", "last_position")
+            ),
             (ORDERS, ORDERS)
         );
     });
@@ -238,10 +336,20 @@ fn handlers_for_the_same_key_run_sequentially() {
             ..Default::default()
         };
         create(&client, "keyed", keyed).await;
-        let producer = client.queue::<u64>("keyed").producer().open().await.expect("a session");
+        let producer = client
+            .queue::<u64>("keyed")
+            .producer()
+            .open()
+            .await
+            .expect("a session");
         for value in 0..KEYS * 25 {
             let key = format!("k{}", value % KEYS);
-            drop(producer.send(Message::new(value).key(key)).await.expect("room"));
+            drop(
+                producer
+                    .send(Message::new(value).key(key))
+                    .await
+                    .expect("room"),
+            );
         }
         producer.flush().await.expect("receipts");
         let done = Arc::new(Mutex::new(vec![Vec::new(); KEYS as usize]));
@@ -250,29 +358,39 @@ fn handlers_for_the_same_key_run_sequentially() {
         let list = done.clone();
         let busy = at_work.clone();
         let peak = most.clone();
-        let worker = client.queue::<u64>("keyed").worker().concurrency(32).start(move |job: Job<u64>| {
-            let list = list.clone();
-            let busy = busy.clone();
-            let peak = peak.clone();
-            async move {
-                let key = (job.value % KEYS) as usize;
-                let at_once = {
-                    let mut busy = busy.lock();
-                    assert!(!std::mem::replace(&mut busy[key], true), "two of one key at once");
-                    busy.iter().filter(|one| **one).count()
-                };
-                peak.fetch_max(at_once as u32, Ordering::SeqCst);
-                tokio::time::sleep(Duration::from_millis(2)).await;
-                busy.lock()[key] = false;
-                // Every tenth fails at first, with others of its key leased behind it.
-                if job.value.is_multiple_of(10) && job.attempt == 1 {
-                    return Outcome::retry();
-                }
-                list.lock()[key].push(job.value);
-                Outcome::Ack
-            }
+        let worker =
+            client
+                .queue::<u64>("keyed")
+                .worker()
+                .concurrency(32)
+                .start(move |job: Job<u64>| {
+                    let list = list.clone();
+                    let busy = busy.clone();
+                    let peak = peak.clone();
+                    async move {
+                        let key = (job.value % KEYS) as usize;
+                        let at_once = {
+                            let mut busy = busy.lock();
+                            assert!(
+                                !std::mem::replace(&mut busy[key], true),
+                                "two of one key at once"
+                            );
+                            busy.iter().filter(|one| **one).count()
+                        };
+                        peak.fetch_max(at_once as u32, Ordering::SeqCst);
+                        tokio::time::sleep(Duration::from_millis(2)).await;
+                        busy.lock()[key] = false;
+                        // Every tenth fails at first, with others of its key leased behind it.
+                        if job.value.is_multiple_of(10) && job.attempt == 1 {
+                            return Outcome::retry();
+                        }
+                        list.lock()[key].push(job.value);
+                        Outcome::Ack
+                    }
+                });
+        until("all to be done", s(30), || {
+            (cluster.stat("keyed", "length") == 0).then_some(())
         });
-        until("all to be done", s(30), || (cluster.stat("keyed", "length") == 0).then_some(()));
         worker.stop().await.expect("an orderly end");
         for (key, values) in done.lock().iter().enumerate() {
             let expected: Vec<u64> = (0..25).map(|i| i * KEYS + key as u64).collect();
@@ -288,18 +406,32 @@ fn transaction_conflict_does_not_count_as_a_failed_attempt_by_default() {
     let cluster = Cluster::start(1, &[]);
     let client = cluster.client(s(10));
     runtime().block_on(async {
-        let settings = SubscriptionSettings { max_attempts: Some(1), ..Default::default() };
+        let settings = SubscriptionSettings {
+            max_attempts: Some(1),
+            ..Default::default()
+        };
         create(&client, "orders", settings).await;
         publish(&client, "orders", 1..=200).await;
-        let worker = client.queue::<u64>("orders").worker().concurrency(16).start(async |job: Job<u64>| {
-            let seen = job.client().kv().get("sold").await?;
-            let sold: u64 = seen.as_ref().map_or(Ok(0), |seen| seen.json())?;
-            let done = job.transaction().require_unchanged("sold", seen.as_ref());
-            Ok::<_, Error>(done.put_json("sold", &(sold + 1)))
+        let worker = client
+            .queue::<u64>("orders")
+            .worker()
+            .concurrency(16)
+            .start(async |job: Job<u64>| {
+                let seen = job.client().kv().get("sold").await?;
+                let sold: u64 = seen.as_ref().map_or(Ok(0), |seen| seen.json())?;
+                let done = job.transaction().require_unchanged("sold", seen.as_ref());
+                Ok::<_, Error>(done.put_json("sold", &(sold + 1)))
+            });
+        until("all to be done", s(60), || {
+            (cluster.stat("orders", "length") == 0).then_some(())
         });
-        until("all to be done", s(60), || (cluster.stat("orders", "length") == 0).then_some(()));
         worker.stop().await.expect("an orderly end");
-        let sold = client.kv().get("sold").await.expect("a look").expect("it is there");
+        let sold = client
+            .kv()
+            .get("sold")
+            .await
+            .expect("a look")
+            .expect("it is there");
         assert_eq!(sold.json::<u64>().expect("a number"), 200);
     });
 }
@@ -310,15 +442,29 @@ fn transaction_conflict_counts_as_a_failed_attempt_when_on_conflict_is_retry() {
     let cluster = Cluster::start(1, &[]);
     let client = cluster.client(s(10));
     runtime().block_on(async {
-        let settings = SubscriptionSettings { max_attempts: Some(1), ..Default::default() };
+        let settings = SubscriptionSettings {
+            max_attempts: Some(1),
+            ..Default::default()
+        };
         create(&client, "orders", settings).await;
         publish(&client, "orders", [1]).await;
-        let worker = client.queue::<u64>("orders").worker().on_conflict(OnConflict::Retry);
-        let worker = worker.start(async |job: Job<u64>| job.transaction().require_version("order/1", 7));
-        until("it to be parked", s(10), || (cluster.stat("orders", "parked") == 1).then_some(()));
+        let worker = client
+            .queue::<u64>("orders")
+            .worker()
+            .on_conflict(OnConflict::Retry);
+        let worker =
+            worker.start(async |job: Job<u64>| job.transaction().require_version("order/1", 7));
+        until("it to be parked", s(10), || {
+            (cluster.stat("orders", "parked") == 1).then_some(())
+        });
         worker.stop().await.expect("an orderly end");
-        let [(_, reason)] = &looks(&client, "orders").await[..] else { panic!("one message") };
-        assert!(reason.contains("order/1") && reason.contains("is absent"), "{reason}");
+        let [(_, reason)] = &looks(&client, "orders").await[..] else {
+            panic!("one message")
+        };
+        assert!(
+            reason.contains("order/1") && reason.contains("is absent"),
+            "{reason}"
+        );
     });
 }
 
@@ -328,26 +474,44 @@ fn handler_timeout_counts_as_a_failed_attempt_but_snoozing_does_not() {
     let cluster = Cluster::start(1, &[]);
     let client = cluster.client(s(10));
     runtime().block_on(async {
-        let settings = SubscriptionSettings { max_attempts: Some(1), ..Default::default() };
+        let settings = SubscriptionSettings {
+            max_attempts: Some(1),
+            ..Default::default()
+        };
         create(&client, "early", settings).await;
         publish(&client, "early", [1, 2]).await;
         let seen = Arc::new(Mutex::new(Vec::new()));
         let list = seen.clone();
-        let worker = client.queue::<u64>("early").worker().timeout(s(1)).start(move |job: Job<u64>| {
-            let list = list.clone();
-            async move {
-                if job.value == 2 {
-                    return std::future::pending().await;
-                }
-                list.lock().push(job.attempt);
-                if list.lock().len() < 4 { Outcome::snooze(Duration::from_millis(50)) } else { Outcome::Ack }
-            }
+        let worker =
+            client
+                .queue::<u64>("early")
+                .worker()
+                .timeout(s(1))
+                .start(move |job: Job<u64>| {
+                    let list = list.clone();
+                    async move {
+                        if job.value == 2 {
+                            return std::future::pending().await;
+                        }
+                        list.lock().push(job.attempt);
+                        if list.lock().len() < 4 {
+                            Outcome::snooze(Duration::from_millis(50))
+                        } else {
+                            Outcome::Ack
+                        }
+                    }
+                });
+        until("one to be left", s(10), || {
+            (cluster.stat("early", "parked") == 1).then_some(())
         });
-        until("one to be left", s(10), || (cluster.stat("early", "parked") == 1).then_some(()));
-        until("the other to be done", s(10), || (cluster.stat("early", "length") == 1).then_some(()));
+        until("the other to be done", s(10), || {
+            (cluster.stat("early", "length") == 1).then_some(())
+        });
         worker.stop().await.expect("an orderly end");
         assert_eq!(*seen.lock(), [1; 4]);
-        let [(_, reason)] = &looks(&client, "early").await[..] else { panic!("one message") };
+        let [(_, reason)] = &looks(&client, "early").await[..] else {
+            panic!("one message")
+        };
         assert_eq!(reason, "the handler took longer than 1s");
     });
 }

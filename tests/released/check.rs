@@ -8,11 +8,20 @@ use std::path::Path;
 /// `QUORATE_GOLDEN=write` records them; nothing removes a line.
 pub fn assert_kept(name: &str, found: impl IntoIterator<Item = String>) {
     // Every package that includes this file is two folders below the root.
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../../tests/released/{name}.txt"));
-    let (found, released) =
-        (BTreeSet::from_iter(found), fs::read_to_string(&path).expect("the list is there"));
-    let gone: Vec<&str> = released.lines().filter(|line| !found.contains(*line)).collect();
-    assert!(gone.is_empty(), "released programs depend on these; keep them, or add an alias: {gone:#?}");
+    let path =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../../tests/released/{name}.txt"));
+    let (found, released) = (
+        BTreeSet::from_iter(found),
+        fs::read_to_string(&path).expect("the list is there"),
+    );
+    let gone: Vec<&str> = released
+        .lines()
+        .filter(|line| !found.contains(*line))
+        .collect();
+    assert!(
+        gone.is_empty(),
+        "released programs depend on these; keep them, or add an alias: {gone:#?}"
+    );
     if std::env::var("QUORATE_GOLDEN").as_deref() == Ok("write") {
         let lines: String = found.into_iter().map(|line| line + "\n").collect();
         fs::write(&path, lines).expect("the list can be written");

@@ -23,18 +23,24 @@ fn applying(c: &mut Criterion) {
                 criterion::BatchSize::SmallInput,
             );
         });
-        group.bench_function(format!("publish, lease and acknowledge {body_bytes} B"), |b| {
-            let mut store = memory(true);
-            let mut n = 0;
-            b.iter_batched(
-                || {
-                    n += 1;
-                    [entry(n, vec![publish(n - 1, body_bytes)]), entry(n, vec![ack(n - 1)])]
-                },
-                |entries| entries.iter().for_each(|entry| apply(&mut store, entry)),
-                criterion::BatchSize::SmallInput,
-            );
-        });
+        group.bench_function(
+            format!("publish, lease and acknowledge {body_bytes} B"),
+            |b| {
+                let mut store = memory(true);
+                let mut n = 0;
+                b.iter_batched(
+                    || {
+                        n += 1;
+                        [
+                            entry(n, vec![publish(n - 1, body_bytes)]),
+                            entry(n, vec![ack(n - 1)]),
+                        ]
+                    },
+                    |entries| entries.iter().for_each(|entry| apply(&mut store, entry)),
+                    criterion::BatchSize::SmallInput,
+                );
+            },
+        );
     }
     group.finish();
 }
@@ -45,7 +51,9 @@ fn codec(c: &mut Criterion) {
         let batch = Batch::new(1, vec![publish(0, body_bytes).into()]);
         let encoded = batch.encode();
         group.throughput(Throughput::Bytes(encoded.len() as u64));
-        group.bench_function(format!("encode an entry, {body_bytes} B"), |b| b.iter(|| batch.encode()));
+        group.bench_function(format!("encode an entry, {body_bytes} B"), |b| {
+            b.iter(|| batch.encode())
+        });
         group.bench_function(format!("decode an entry, {body_bytes} B"), |b| {
             b.iter(|| Batch::decode(black_box(encoded.clone())).expect("it was encoded"));
         });

@@ -39,15 +39,31 @@ impl Disk {
         let log = Log::open(&data, LogOptions::default(), &runner).expect("a log");
         let shard = log.shard(0).expect("a shard");
         let state = State::open(&data, &shard, StateOptions::default(), &runner).expect("a state");
-        Disk { log, shard, state, next: 0, _dir: dir }
+        Disk {
+            log,
+            shard,
+            state,
+            next: 0,
+            _dir: dir,
+        }
     }
 
     /// Appends an entry without waiting for it.
     fn append(&mut self, payload: &Bytes) -> LogId {
-        let id = LogId { term: 1, node: 1, index: self.next };
+        let id = LogId {
+            term: 1,
+            node: 1,
+            index: self.next,
+        };
         self.next += 1;
-        let record = Record { id, kind: Kind::Commands, payload: payload.clone() };
-        self.shard.append(vec![record], Box::new(|done| done.expect("the disk works"))).expect("it is taken");
+        let record = Record {
+            id,
+            kind: Kind::Commands,
+            payload: payload.clone(),
+        };
+        self.shard
+            .append(vec![record], Box::new(|done| done.expect("the disk works")))
+            .expect("it is taken");
         id
     }
 
@@ -66,13 +82,18 @@ impl Disk {
 }
 
 fn runtime() -> tokio::runtime::Runtime {
-    tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime")
+    tokio::runtime::Builder::new_current_thread()
+        .enable_time()
+        .build()
+        .expect("a runtime")
 }
 
 /// One entry at a time, synced: the floor of a confirmation; and as many as fit into one sync.
 fn appending(c: &mut Criterion) {
     let mut group = c.benchmark_group("log");
-    group.sample_size(20).measurement_time(Duration::from_secs(5));
+    group
+        .sample_size(20)
+        .measurement_time(Duration::from_secs(5));
     for (name, bytes, at_once) in [
         ("1 KiB, synced", 1 << 10, 1),
         ("256 KiB, synced", 256 << 10, 1),
@@ -87,9 +108,16 @@ fn appending(c: &mut Criterion) {
                     let began = Instant::now();
                     for _ in 0..rounds {
                         let last = (0..at_once).map(|_| disk.append(&payload)).last();
-                        disk.shard.wait_durable(last.map_or(0, |id| id.index)).await.expect("the disk works");
+                        disk.shard
+                            .wait_durable(last.map_or(0, |id| id.index))
+                            .await
+                            .expect("the disk works");
                         // Nobody needs it any more: its pages are used again.
-                        let _ = disk.shard.purge(LogId { term: 1, node: 1, index: disk.next - 1 });
+                        let _ = disk.shard.purge(LogId {
+                            term: 1,
+                            node: 1,
+                            index: disk.next - 1,
+                        });
                     }
                     let took = began.elapsed();
                     disk.close().await;
@@ -104,9 +132,15 @@ fn appending(c: &mut Criterion) {
 /// Entries through the machine into the overlay, with the flushes behind it.
 fn applying(c: &mut Criterion) {
     let mut group = c.benchmark_group("state");
-    group.sample_size(20).throughput(Throughput::Elements(u64::from(MESSAGES)));
+    group
+        .sample_size(20)
+        .throughput(Throughput::Elements(u64::from(MESSAGES)));
     for consumes in [false, true] {
-        let name = if consumes { "publish, lease and acknowledge 1 KiB" } else { "publish 1 KiB" };
+        let name = if consumes {
+            "publish, lease and acknowledge 1 KiB"
+        } else {
+            "publish 1 KiB"
+        };
         group.bench_function(name, |b| {
             b.iter_custom(|rounds| {
                 runtime().block_on(async {
@@ -135,27 +169,32 @@ fn applying(c: &mut Criterion) {
 fn applying_short_batches(c: &mut Criterion) {
     const EACH: u32 = 32;
     let mut group = c.benchmark_group("state");
-    group.sample_size(20).throughput(Throughput::Elements(PRODUCERS * u64::from(EACH)));
+    group
+        .sample_size(20)
+        .throughput(Throughput::Elements(PRODUCERS * u64::from(EACH)));
     for body_bytes in [100, 1024] {
-        group.bench_function(format!("publish {PRODUCERS} x {EACH} x {body_bytes} B"), |b| {
-            b.iter_custom(|rounds| {
-                runtime().block_on(async {
-                    let mut disk = Disk::new();
-                    disk.apply(&setup(false));
-                    let mut took = Duration::ZERO;
-                    for n in 0..rounds {
-                        let entry = entry(n, publish_all(n, EACH, body_bytes));
-                        disk.state.ready().await;
-                        disk.shard.ready().await;
-                        let began = Instant::now();
-                        disk.apply(&entry);
-                        took += began.elapsed();
-                    }
-                    disk.close().await;
-                    took
-                })
-            });
-        });
+        group.bench_function(
+            format!("publish {PRODUCERS} x {EACH} x {body_bytes} B"),
+            |b| {
+                b.iter_custom(|rounds| {
+                    runtime().block_on(async {
+                        let mut disk = Disk::new();
+                        disk.apply(&setup(false));
+                        let mut took = Duration::ZERO;
+                        for n in 0..rounds {
+                            let entry = entry(n, publish_all(n, EACH, body_bytes));
+                            disk.state.ready().await;
+                            disk.shard.ready().await;
+                            let began = Instant::now();
+                            disk.apply(&entry);
+                            took += began.elapsed();
+                        }
+                        disk.close().await;
+                        took
+                    })
+                });
+            },
+        );
     }
     group.finish();
 }

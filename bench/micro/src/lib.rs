@@ -4,7 +4,8 @@ use bytes::Bytes;
 use prost::Message as _;
 use quorate_machine::MemoryStore;
 use quorate_machine::command::{
-    Attach, Batch, CreateQueue, Op, OpenProducer, Order, Outcome, Publish, Settings, Settle, SettleRange,
+    Attach, Batch, CreateQueue, Op, OpenProducer, Order, Outcome, Publish, Settings, Settle,
+    SettleRange,
 };
 use quorate_machine::message::Message;
 use quorate_machine::store::Store;
@@ -24,15 +25,26 @@ pub fn entry(time_ms: u64, verbs: Vec<Op>) -> Bytes {
 /// Applies an entry that must succeed; for stores that cannot fail.
 pub fn apply(store: &mut impl Store, entry: &Bytes) {
     let applied = quorate_machine::apply(store, entry).expect("the store works");
-    assert!(applied.replies.iter().all(Result::is_ok), "{:?}", applied.replies);
+    assert!(
+        applied.replies.iter().all(Result::is_ok),
+        "{:?}",
+        applied.replies
+    );
 }
 
 /// A queue `q` with producer sessions, and a consumer if it is to deliver.
 pub fn setup(consumes: bool) -> Bytes {
     let namespace = "default".to_owned();
-    let settings = Settings { order: Order::None.into(), ..Settings::default() };
-    let queue =
-        CreateQueue { namespace: namespace.clone(), name: "q".into(), settings, ..CreateQueue::default() };
+    let settings = Settings {
+        order: Order::None.into(),
+        ..Settings::default()
+    };
+    let queue = CreateQueue {
+        namespace: namespace.clone(),
+        name: "q".into(),
+        settings,
+        ..CreateQueue::default()
+    };
     let mut verbs = vec![Op::CreateQueue(queue)];
     verbs.extend((1..=PRODUCERS).map(|producer| {
         Op::OpenProducer(OpenProducer {
@@ -64,13 +76,19 @@ pub fn publish(n: u64, body_bytes: usize) -> Op {
 
 /// The `n`th publish of every producer, each of so many messages: what a busy leader packs into an entry.
 pub fn publish_all(n: u64, messages: u32, body_bytes: usize) -> Vec<Op> {
-    (1..=PRODUCERS).map(|producer| publish_by(producer, n, messages, body_bytes)).collect()
+    (1..=PRODUCERS)
+        .map(|producer| publish_by(producer, n, messages, body_bytes))
+        .collect()
 }
 
 fn publish_by(producer: u64, n: u64, messages: u32, body_bytes: usize) -> Op {
     let first_seq = n * u64::from(messages) + 1;
     let body = Bytes::from(vec![n as u8; body_bytes]);
-    let message = Message { body, ..Message::default() }.encode_to_vec();
+    let message = Message {
+        body,
+        ..Message::default()
+    }
+    .encode_to_vec();
     let (lengths, messages) = Publish::pack(&vec![message; messages as usize]);
     Op::Publish(Publish {
         namespace: "default".into(),
@@ -96,7 +114,11 @@ pub fn ack(n: u64) -> Op {
         outcome,
         ..SettleRange::default()
     };
-    Op::Settle(Settle { consumer: CONSUMER, ranges: vec![range], ..Settle::default() })
+    Op::Settle(Settle {
+        consumer: CONSUMER,
+        ranges: vec![range],
+        ..Settle::default()
+    })
 }
 
 /// A store in memory after [`setup`].

@@ -21,7 +21,12 @@ impl Sample {
         for pid in servers {
             used += process(&pid.to_string())?;
         }
-        Ok(Self { at: Instant::now(), servers: used, own: process("self")?, machine: machine()? })
+        Ok(Self {
+            at: Instant::now(),
+            servers: used,
+            own: process("self")?,
+            machine: machine()?,
+        })
     }
 
     /// What so many messages cost between an earlier sample and this one.
@@ -50,16 +55,29 @@ fn process(pid: &str) -> Result<f64> {
     let path = format!("/proc/{pid}/stat");
     let text = fs::read_to_string(&path).with_context(|| format!("{path}: is the server gone?"))?;
     // The name of the program stands in brackets and may hold anything, brackets too.
-    let fields = text.rsplit_once(')').map(|(_, rest)| rest).unwrap_or_default();
-    ticks(fields.split_whitespace().skip(11).take(2)).with_context(|| format!("{path} reads {text:?}"))
+    let fields = text
+        .rsplit_once(')')
+        .map(|(_, rest)| rest)
+        .unwrap_or_default();
+    ticks(fields.split_whitespace().skip(11).take(2))
+        .with_context(|| format!("{path} reads {text:?}"))
 }
 
 /// Time in which the processors did something: user, nice, system, and the two kinds of interrupts.
 fn machine() -> Result<f64> {
     let text = fs::read_to_string("/proc/stat").context("/proc/stat")?;
-    let fields: Vec<&str> =
-        text.lines().next().unwrap_or_default().split_whitespace().skip(1).take(7).collect();
-    let busy = fields.iter().enumerate().filter(|(index, _)| ![3, 4].contains(index));
+    let fields: Vec<&str> = text
+        .lines()
+        .next()
+        .unwrap_or_default()
+        .split_whitespace()
+        .skip(1)
+        .take(7)
+        .collect();
+    let busy = fields
+        .iter()
+        .enumerate()
+        .filter(|(index, _)| ![3, 4].contains(index));
     ticks(busy.map(|(_, field)| *field)).context("/proc/stat")
 }
 
@@ -84,7 +102,10 @@ mod tests {
         }
         assert!(x != 0);
         let cost = Sample::take(&[]).unwrap().since(&before, 1_000_000);
-        assert!(cost["generator_seconds_per_million"].as_f64().unwrap() >= 0.04, "{cost}");
+        assert!(
+            cost["generator_seconds_per_million"].as_f64().unwrap() >= 0.04,
+            "{cost}"
+        );
         assert_eq!(cost["server_seconds"], 0.0);
     }
 }

@@ -21,11 +21,22 @@ const PAUSE: Duration = Duration::from_secs(1);
 pub async fn publish<C: Cluster>(cluster: &C, load: Load, pids: &[i32]) -> Result<Value> {
     let run = Run::publish(cluster, load).await?;
     let samples = measure(run.clock(), pids).await?;
-    let Outcome { published, findings, .. } = run.finish().await;
-    let missing = findings.confirmed.saturating_sub(stored(cluster, 0, findings.confirmed).await?);
+    let Outcome {
+        published,
+        findings,
+        ..
+    } = run.finish().await;
+    let missing = findings
+        .confirmed
+        .saturating_sub(stored(cluster, 0, findings.confirmed).await?);
     let mut report = json!({ "confirm_us": percentiles(&published) });
     verdict(&mut report, &[&published], missing, 0);
-    rates(&mut report, &load, published.messages, load.measured.as_secs_f64());
+    rates(
+        &mut report,
+        &load,
+        published.messages,
+        load.measured.as_secs_f64(),
+    );
     report["cpu"] = samples.1.since(&samples.0, published.messages);
     Ok(report)
 }
@@ -34,17 +45,36 @@ pub async fn publish<C: Cluster>(cluster: &C, load: Load, pids: &[i32]) -> Resul
 pub async fn pipeline<C: Cluster>(cluster: &C, load: Load, pids: &[i32]) -> Result<Value> {
     let run = Run::pipeline(cluster, load).await?;
     let samples = measure(run.clock(), pids).await?;
-    let Outcome { published, received, findings } = run.finish().await;
+    let Outcome {
+        published,
+        received,
+        findings,
+    } = run.finish().await;
     let mut report =
         json!({ "confirm_us": percentiles(&published), "end_to_end_us": percentiles(&received) });
-    verdict(&mut report, &[&published, &received], findings.missing, findings.repeated);
-    rates(&mut report, &load, received.messages, load.measured.as_secs_f64());
+    verdict(
+        &mut report,
+        &[&published, &received],
+        findings.missing,
+        findings.repeated,
+    );
+    rates(
+        &mut report,
+        &load,
+        received.messages,
+        load.measured.as_secs_f64(),
+    );
     report["cpu"] = samples.1.since(&samples.0, received.messages);
     Ok(report)
 }
 
 /// Makes a backlog, and then measures how fast consumers take it.
-pub async fn drain<C: Cluster>(cluster: &C, load: Load, messages: u64, pids: &[i32]) -> Result<Value> {
+pub async fn drain<C: Cluster>(
+    cluster: &C,
+    load: Load,
+    messages: u64,
+    pids: &[i32],
+) -> Result<Value> {
     let backlog = Backlog::make(cluster, load, messages).await?;
     sleep(PAUSE).await;
     // From before the consumers connect, since some brokers deliver from then on.
@@ -54,9 +84,18 @@ pub async fn drain<C: Cluster>(cluster: &C, load: Load, messages: u64, pids: &[i
     run.arrived().await;
     let seconds = began.elapsed().as_secs_f64();
     let after = Sample::take(pids)?;
-    let Outcome { published, received, findings } = run.finish().await;
+    let Outcome {
+        published,
+        received,
+        findings,
+    } = run.finish().await;
     let mut report = json!({});
-    verdict(&mut report, &[&published, &received], findings.missing, findings.repeated);
+    verdict(
+        &mut report,
+        &[&published, &received],
+        findings.missing,
+        findings.repeated,
+    );
     rates(&mut report, &load, received.messages, seconds);
     report["cpu"] = after.since(&before, received.messages);
     Ok(report)
@@ -94,9 +133,10 @@ pub fn verdict(report: &mut Value, tallies: &[&Tally], missing: u64, repeated: u
 
 /// Null where nothing was timed.
 pub fn percentiles(tally: &Tally) -> Value {
-    tally
-        .percentiles()
-        .map_or(Value::Null, |of| json!({ "p50": of.p50, "p99": of.p99, "p999": of.p999, "max": of.max }))
+    tally.percentiles().map_or(
+        Value::Null,
+        |of| json!({ "p50": of.p50, "p99": of.p99, "p999": of.p999, "max": of.max }),
+    )
 }
 
 /// Adds the count and the throughput to a report.

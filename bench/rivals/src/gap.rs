@@ -24,9 +24,16 @@ const WAIT_TIMEOUT: Duration = Duration::from_millis(500);
 const PAUSE: Duration = Duration::from_millis(10);
 
 /// One message in flight. The publisher is connected to a node that survives, where it has the choice.
-pub async fn run<C: Cluster>(cluster: &C, load: Load, pids: &[i32], signal: Signal) -> Result<Value> {
+pub async fn run<C: Cluster>(
+    cluster: &C,
+    load: Load,
+    pids: &[i32],
+    signal: Signal,
+) -> Result<Value> {
     let leader = cluster.leader().await?;
-    let pid = pids.get(leader).with_context(|| format!("no process of node {}", leader + 1))?;
+    let pid = pids
+        .get(leader)
+        .with_context(|| format!("no process of node {}", leader + 1))?;
     let victim = Pid::from_raw(*pid).context("a process id")?;
     let survivor = (leader + 1) % pids.len();
     let mut publisher = OneInFlight {
@@ -37,13 +44,27 @@ pub async fn run<C: Cluster>(cluster: &C, load: Load, pids: &[i32], signal: Sign
         confirmed: Vec::new(),
         tally: Tally::default(),
     };
-    publisher.work(|publisher| publisher.began.elapsed() >= BEFORE).await;
-    ensure!(!publisher.confirmed.is_empty(), "nothing was confirmed before the kill");
+    publisher
+        .work(|publisher| publisher.began.elapsed() >= BEFORE)
+        .await;
+    ensure!(
+        !publisher.confirmed.is_empty(),
+        "nothing was confirmed before the kill"
+    );
     kill_process(victim, signal).with_context(|| format!("killing process {pid}"))?;
     let killed = Instant::now();
-    publisher.work(|publisher| publisher.goes_again(killed) || killed.elapsed() >= RECOVERY_MAX).await;
-    let recovered = publisher.confirmed.last().is_some_and(|last| *last > killed);
-    ensure!(recovered, "nothing was confirmed within {} s after the kill", RECOVERY_MAX.as_secs());
+    publisher
+        .work(|publisher| publisher.goes_again(killed) || killed.elapsed() >= RECOVERY_MAX)
+        .await;
+    let recovered = publisher
+        .confirmed
+        .last()
+        .is_some_and(|last| *last > killed);
+    ensure!(
+        recovered,
+        "nothing was confirmed within {} s after the kill",
+        RECOVERY_MAX.as_secs()
+    );
     if signal == Signal::STOP {
         kill_process(victim, Signal::CONT).with_context(|| format!("waking process {pid}"))?;
         sleep(AFTER).await; // it has to learn what happened before it can be asked
@@ -78,10 +99,18 @@ struct OneInFlight<P> {
 impl<P: Producer> OneInFlight<P> {
     async fn work(&mut self, over: impl Fn(&Self) -> bool) {
         while !over(self) {
-            let payload = Payload { producer: 0, seq: self.sent, sent: self.began.elapsed() };
+            let payload = Payload {
+                producer: 0,
+                seq: self.sent,
+                sent: self.began.elapsed(),
+            };
             self.sent += 1;
             let body = payload.encode(self.size);
-            match timeout(WAIT_TIMEOUT, async { self.producer.send(body).await?.await }).await {
+            match timeout(WAIT_TIMEOUT, async {
+                self.producer.send(body).await?.await
+            })
+            .await
+            {
                 Ok(Ok(())) => self.confirmed.push(Instant::now()),
                 Ok(Err(error)) => {
                     self.tally.failed("publishing", &error);
@@ -94,13 +123,16 @@ impl<P: Producer> OneInFlight<P> {
 
     /// Whether confirmations came for a while after the longest gap so far.
     fn goes_again(&self, killed: Instant) -> bool {
-        let (Some(last), Some(end)) = (self.confirmed.last(), self.end_of_gap(killed)) else { return false };
+        let (Some(last), Some(end)) = (self.confirmed.last(), self.end_of_gap(killed)) else {
+            return false;
+        };
         end.elapsed() >= AFTER && last.elapsed() < WAIT_TIMEOUT
     }
 
     /// The longest time between two confirmations of which the later came after the kill.
     fn gap(&self, killed: Instant) -> Duration {
-        self.longest(killed).map_or(Duration::ZERO, |(before, after)| after - before)
+        self.longest(killed)
+            .map_or(Duration::ZERO, |(before, after)| after - before)
     }
 
     fn end_of_gap(&self, killed: Instant) -> Option<Instant> {
@@ -109,7 +141,9 @@ impl<P: Producer> OneInFlight<P> {
 
     fn longest(&self, killed: Instant) -> Option<(Instant, Instant)> {
         let after_kill = self.confirmed.partition_point(|at| *at <= killed).max(1);
-        let pairs = self.confirmed[after_kill - 1..].windows(2).map(|pair| (pair[0], pair[1]));
+        let pairs = self.confirmed[after_kill - 1..]
+            .windows(2)
+            .map(|pair| (pair[0], pair[1]));
         pairs.max_by_key(|(before, after)| *after - *before)
     }
 }

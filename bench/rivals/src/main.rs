@@ -25,20 +25,45 @@ use broker::Cluster;
 #[tokio::main]
 async fn main() -> Result<()> {
     let args = Args::parse();
-    ensure!(args.nodes.len() == args.pids.len(), "{} nodes, {} processes", args.nodes.len(), args.pids.len());
+    ensure!(
+        args.nodes.len() == args.pids.len(),
+        "{} nodes, {} processes",
+        args.nodes.len(),
+        args.pids.len()
+    );
     let nodes = args.nodes.clone();
     let queue = format!("compare-{}", std::process::id());
     let limit = Duration::from_secs(args.limit);
     let run = async {
         match args.broker {
-            Kind::Quorate => run(quorate::Quorate { nodes, queue, window: args.load.window }, &args).await,
+            Kind::Quorate => {
+                run(
+                    quorate::Quorate {
+                        nodes,
+                        queue,
+                        window: args.load.window,
+                    },
+                    &args,
+                )
+                .await
+            }
             Kind::Rabbitmq => run(rabbitmq::RabbitMq { nodes, queue }, &args).await,
             Kind::Nats => run(nats::Nats { nodes, queue }, &args).await,
         }
     };
-    let mut report = timeout(limit, run).await.with_context(|| format!("not done within {limit:?}"))??;
-    report["broker"] = json!(args.broker.to_possible_value().map(|kind| kind.get_name().to_owned()));
-    report["work"] = json!(args.work.to_possible_value().map(|work| work.get_name().to_owned()));
+    let mut report = timeout(limit, run)
+        .await
+        .with_context(|| format!("not done within {limit:?}"))??;
+    report["broker"] = json!(
+        args.broker
+            .to_possible_value()
+            .map(|kind| kind.get_name().to_owned())
+    );
+    report["work"] = json!(
+        args.work
+            .to_possible_value()
+            .map(|work| work.get_name().to_owned())
+    );
     println!("{report}");
     Ok(())
 }

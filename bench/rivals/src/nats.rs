@@ -92,7 +92,9 @@ impl Nats {
 
     async fn leader_of(&self, context: &Context) -> Result<String> {
         let info = context.get_stream(&self.queue).await?.get_info().await?;
-        info.cluster.and_then(|cluster| cluster.leader).context("the stream has no leader")
+        info.cluster
+            .and_then(|cluster| cluster.leader)
+            .context("the stream has no leader")
     }
 }
 
@@ -102,7 +104,10 @@ impl Broker for Nats {
     type Consumer = Subscriber;
 
     async fn producer(&self, node: usize) -> Result<Publisher> {
-        Ok(Publisher { context: self.connect(node).await?, subject: self.queue.clone() })
+        Ok(Publisher {
+            context: self.connect(node).await?,
+            subject: self.queue.clone(),
+        })
     }
 
     async fn consumer(&self, node: usize) -> Result<Subscriber> {
@@ -115,7 +120,10 @@ impl Broker for Nats {
             .expires(Duration::from_secs(30))
             .heartbeat(Duration::from_secs(10));
         let messages = stream.messages().await?;
-        Ok(Subscriber { context, messages: messages.ready_chunks(CHUNK) })
+        Ok(Subscriber {
+            context,
+            messages: messages.ready_chunks(CHUNK),
+        })
     }
 }
 
@@ -133,13 +141,22 @@ impl Cluster for Nats {
 
     async fn leader(&self) -> Result<usize> {
         let name = self.leader_of(&self.connect(0).await?).await?;
-        let number: usize = name.trim_start_matches('n').parse().with_context(|| format!("node {name}"))?;
+        let number: usize = name
+            .trim_start_matches('n')
+            .parse()
+            .with_context(|| format!("node {name}"))?;
         number.checked_sub(1).context("nodes are named from n1")
     }
 
     async fn stored(&self, node: usize) -> Result<u64> {
         let context = self.connect(node).await?;
-        Ok(context.get_stream(&self.queue).await?.get_info().await?.state.messages)
+        Ok(context
+            .get_stream(&self.queue)
+            .await?
+            .get_info()
+            .await?
+            .state
+            .messages)
     }
 
     async fn delete(&self) -> Result<()> {
@@ -160,8 +177,14 @@ impl Producer for Publisher {
 
     async fn send(&mut self, body: Bytes) -> Result<Confirm> {
         let message = PublishMessage::build().payload(body);
-        let answer = self.context.send_publish(self.subject.clone(), message).await?;
-        Ok(answer.into_future().map(|answer| answer.map(drop).map_err(Into::into)).boxed())
+        let answer = self
+            .context
+            .send_publish(self.subject.clone(), message)
+            .await?;
+        Ok(answer
+            .into_future()
+            .map(|answer| answer.map(drop).map_err(Into::into))
+            .boxed())
     }
 
     async fn finish(self) -> Result<()> {
@@ -180,7 +203,9 @@ impl Consumer for Subscriber {
     type Delivery = jetstream::Message;
 
     async fn next(&mut self, batch: &mut Vec<jetstream::Message>) -> Result<bool> {
-        let Some(chunk) = self.messages.next().await else { return Ok(false) };
+        let Some(chunk) = self.messages.next().await else {
+            return Ok(false);
+        };
         for message in chunk {
             batch.push(message?);
         }

@@ -29,10 +29,17 @@ pub struct Quorate {
 
 impl Quorate {
     fn client(&self, node: usize) -> Result<Client> {
-        let mut endpoints: Vec<String> = self.nodes.iter().map(|node| format!("http://{node}")).collect();
+        let mut endpoints: Vec<String> = self
+            .nodes
+            .iter()
+            .map(|node| format!("http://{node}"))
+            .collect();
         let count = endpoints.len();
         endpoints.rotate_left(node % count);
-        Ok(Client::builder().endpoints(endpoints).timeout(Duration::from_secs(30)).build()?)
+        Ok(Client::builder()
+            .endpoints(endpoints)
+            .timeout(Duration::from_secs(30))
+            .build()?)
     }
 }
 
@@ -43,7 +50,9 @@ impl Broker for Quorate {
 
     async fn producer(&self, node: usize) -> Result<Publisher> {
         let queue = self.client(node)?.raw_queue(&self.queue);
-        Ok(Publisher(queue.producer().window(self.window).open().await?))
+        Ok(Publisher(
+            queue.producer().window(self.window).open().await?,
+        ))
     }
 
     async fn consumer(&self, node: usize) -> Result<Subscriber> {
@@ -54,7 +63,10 @@ impl Broker for Quorate {
 
 impl Cluster for Quorate {
     async fn create(&self) -> Result<()> {
-        self.client(0)?.queues().create(&self.queue, QueueSettings::default()).await?;
+        self.client(0)?
+            .queues()
+            .create(&self.queue, QueueSettings::default())
+            .await?;
         Ok(())
     }
 
@@ -62,12 +74,20 @@ impl Cluster for Quorate {
         let replicas = self.client(0)?.cluster().status().await?;
         let leader = replicas.iter().find(|replica| replica.role == Role::Leader);
         let name = &leader.context("no node says that it leads")?.name;
-        let number: usize = name.trim_start_matches('n').parse().with_context(|| format!("node {name}"))?;
+        let number: usize = name
+            .trim_start_matches('n')
+            .parse()
+            .with_context(|| format!("node {name}"))?;
         number.checked_sub(1).context("nodes are named from n1")
     }
 
     async fn stored(&self, node: usize) -> Result<u64> {
-        Ok(self.client(node)?.queues().stat(&self.queue, "").await?.length)
+        Ok(self
+            .client(node)?
+            .queues()
+            .stat(&self.queue, "")
+            .await?
+            .length)
     }
 
     async fn delete(&self) -> Result<()> {
@@ -101,7 +121,9 @@ impl Consumer for Subscriber {
     type Delivery = Delivery<Bytes>;
 
     async fn next(&mut self, batch: &mut Vec<Delivery<Bytes>>) -> Result<bool> {
-        let Some(first) = self.0.next().await else { return Ok(false) };
+        let Some(first) = self.0.next().await else {
+            return Ok(false);
+        };
         batch.push(first?);
         while batch.len() < CHUNK
             && let Some(delivery) = self.0.try_next()

@@ -10,8 +10,8 @@ use futures::stream::ReadyChunks;
 use futures::{FutureExt as _, StreamExt as _, poll};
 use lapin::message::Delivery;
 use lapin::options::{
-    BasicAckOptions, BasicConsumeOptions, BasicPublishOptions, BasicQosOptions, ConfirmSelectOptions,
-    QueueDeclareOptions, QueueDeleteOptions,
+    BasicAckOptions, BasicConsumeOptions, BasicPublishOptions, BasicQosOptions,
+    ConfirmSelectOptions, QueueDeclareOptions, QueueDeleteOptions,
 };
 use lapin::types::{AMQPValue, FieldTable};
 use lapin::{BasicProperties, Channel, Confirmation, Connection, ConnectionProperties};
@@ -51,11 +51,19 @@ impl RabbitMq {
     /// Connects a consumer that takes up to `chunk` deliveries at once.
     pub async fn subscribe(&self, node: usize, prefetch: u16, chunk: usize) -> Result<Subscriber> {
         let (connection, channel) = self.connect(node).await?;
-        channel.basic_qos(prefetch, BasicQosOptions::default()).await?;
+        channel
+            .basic_qos(prefetch, BasicQosOptions::default())
+            .await?;
         let queue = self.queue.as_str().into();
         let options = BasicConsumeOptions::default();
-        let deliveries = channel.basic_consume(queue, "".into(), options, FieldTable::default()).await?;
-        Ok(Subscriber { connection, channel, deliveries: deliveries.ready_chunks(chunk) })
+        let deliveries = channel
+            .basic_consume(queue, "".into(), options, FieldTable::default())
+            .await?;
+        Ok(Subscriber {
+            connection,
+            channel,
+            deliveries: deliveries.ready_chunks(chunk),
+        })
     }
 }
 
@@ -66,8 +74,14 @@ impl Broker for RabbitMq {
 
     async fn producer(&self, node: usize) -> Result<Publisher> {
         let (connection, channel) = self.connect(node).await?;
-        channel.confirm_select(ConfirmSelectOptions::default()).await?;
-        Ok(Publisher { connection, channel, queue: self.queue.clone() })
+        channel
+            .confirm_select(ConfirmSelectOptions::default())
+            .await?;
+        Ok(Publisher {
+            connection,
+            channel,
+            queue: self.queue.clone(),
+        })
     }
 
     async fn consumer(&self, node: usize) -> Result<Subscriber> {
@@ -79,11 +93,22 @@ impl Cluster for RabbitMq {
     async fn create(&self) -> Result<()> {
         let (_connection, channel) = self.connect(HOME).await?;
         let mut arguments = FieldTable::default();
-        arguments.insert("x-queue-type".into(), AMQPValue::LongString("quorum".into()));
+        arguments.insert(
+            "x-queue-type".into(),
+            AMQPValue::LongString("quorum".into()),
+        );
         arguments.insert("x-quorum-initial-group-size".into(), AMQPValue::LongInt(3));
-        arguments.insert("x-queue-leader-locator".into(), AMQPValue::LongString("client-local".into()));
-        let options = QueueDeclareOptions { durable: true, ..QueueDeclareOptions::default() };
-        channel.queue_declare(self.queue.as_str().into(), options, arguments).await?;
+        arguments.insert(
+            "x-queue-leader-locator".into(),
+            AMQPValue::LongString("client-local".into()),
+        );
+        let options = QueueDeclareOptions {
+            durable: true,
+            ..QueueDeclareOptions::default()
+        };
+        channel
+            .queue_declare(self.queue.as_str().into(), options, arguments)
+            .await?;
         Ok(())
     }
 
@@ -93,8 +118,13 @@ impl Cluster for RabbitMq {
 
     async fn stored(&self, node: usize) -> Result<u64> {
         let (_connection, channel) = self.connect(node).await?;
-        let options = QueueDeclareOptions { passive: true, ..QueueDeclareOptions::default() };
-        let queue = channel.queue_declare(self.queue.as_str().into(), options, FieldTable::default()).await?;
+        let options = QueueDeclareOptions {
+            passive: true,
+            ..QueueDeclareOptions::default()
+        };
+        let queue = channel
+            .queue_declare(self.queue.as_str().into(), options, FieldTable::default())
+            .await?;
         Ok(queue.message_count().into())
     }
 
@@ -104,7 +134,9 @@ impl Cluster for RabbitMq {
 
     async fn delete(&self) -> Result<()> {
         let (_connection, channel) = self.connect(HOME).await?;
-        channel.queue_delete(self.queue.as_str().into(), QueueDeleteOptions::default()).await?;
+        channel
+            .queue_delete(self.queue.as_str().into(), QueueDeleteOptions::default())
+            .await?;
         Ok(())
     }
 }
@@ -126,7 +158,9 @@ impl Producer for Publisher {
         let mut publishing: Confirm = Box::pin(async move {
             let properties = BasicProperties::default().with_delivery_mode(PERSISTENT);
             let options = BasicPublishOptions::default();
-            let confirm = channel.basic_publish("".into(), queue, options, &body, properties).await?;
+            let confirm = channel
+                .basic_publish("".into(), queue, options, &body, properties)
+                .await?;
             match confirm.await? {
                 Confirmation::Ack(None) => Ok(()),
                 other => bail!("not confirmed: {other:?}"),
@@ -158,7 +192,9 @@ impl Consumer for Subscriber {
     type Delivery = Delivery;
 
     async fn next(&mut self, batch: &mut Vec<Delivery>) -> Result<bool> {
-        let Some(chunk) = self.deliveries.next().await else { return Ok(false) };
+        let Some(chunk) = self.deliveries.next().await else {
+            return Ok(false);
+        };
         for delivery in chunk {
             batch.push(delivery?);
         }
@@ -172,7 +208,8 @@ impl Consumer for Subscriber {
     async fn ack(&mut self, batch: &mut Vec<Delivery>) -> Result<()> {
         // Together, since each waits until its frame is written.
         let tags = batch.drain(..).map(|delivery| delivery.delivery_tag);
-        try_join_all(tags.map(|tag| self.channel.basic_ack(tag, BasicAckOptions::default()))).await?;
+        try_join_all(tags.map(|tag| self.channel.basic_ack(tag, BasicAckOptions::default())))
+            .await?;
         Ok(())
     }
 

@@ -19,27 +19,59 @@ const PREFETCH_MIN: u16 = 8;
 
 /// Runs producers, and workers that commit up to `batch` steps at a time.
 pub async fn run(jobs: &RabbitMq, load: Load, batch: u16, pids: &[i32]) -> Result<Value> {
-    let next = RabbitMq { nodes: jobs.nodes.clone(), queue: format!("{}-next", jobs.queue) };
+    let next = RabbitMq {
+        nodes: jobs.nodes.clone(),
+        queue: format!("{}-next", jobs.queue),
+    };
     next.create().await?;
     let prefetch = (4 * batch).max(PREFETCH_MIN);
     // A longer backlog would charge the steps for publishes that they never consume.
-    let load = Load { waiting: Some(2 * u32::from(prefetch) * load.consumers), ..load };
+    let load = Load {
+        waiting: Some(2 * u32::from(prefetch) * load.consumers),
+        ..load
+    };
     let (done, mut tallies) = mpsc::channel(load.consumers as usize);
     let (start, from) = watch::channel(None);
-    let run = Run::pipeline(&Workflow { jobs, next: &next.queue, batch, prefetch, from, done }, load).await?;
+    let run = Run::pipeline(
+        &Workflow {
+            jobs,
+            next: &next.queue,
+            batch,
+            prefetch,
+            from,
+            done,
+        },
+        load,
+    )
+    .await?;
     start.send_replace(Some(run.clock().from));
     let (before, after) = measure(run.clock(), pids).await?;
-    let Outcome { published, received, findings } = run.finish().await;
+    let Outcome {
+        published,
+        received,
+        findings,
+    } = run.finish().await;
     let mut commits = Tally::default();
     while let Ok(tally) = tallies.try_recv() {
         commits.add(tally);
     }
-    let lost = commits.messages.saturating_sub(stored(&next, 0, commits.messages).await?);
+    let lost = commits
+        .messages
+        .saturating_sub(stored(&next, 0, commits.messages).await?);
     next.delete().await?;
-    let mut report =
-        json!({ "commit_us": percentiles(&commits), "cpu": after.since(&before, received.messages) });
-    verdict(&mut report, &[&published, &received], findings.missing + lost, findings.repeated);
-    rates(&mut report, &load, received.messages, load.measured.as_secs_f64());
+    let mut report = json!({ "commit_us": percentiles(&commits), "cpu": after.since(&before, received.messages) });
+    verdict(
+        &mut report,
+        &[&published, &received],
+        findings.missing + lost,
+        findings.repeated,
+    );
+    rates(
+        &mut report,
+        &load,
+        received.messages,
+        load.measured.as_secs_f64(),
+    );
     Ok(report)
 }
 
@@ -63,11 +95,20 @@ impl Broker for Workflow<'_> {
     }
 
     async fn consumer(&self, index: usize) -> Result<Worker> {
-        let jobs = self.jobs.subscribe(index, self.prefetch, self.batch.into()).await?;
+        let jobs = self
+            .jobs
+            .subscribe(index, self.prefetch, self.batch.into())
+            .await?;
         jobs.channel.tx_select().await?;
         let from = self.from.clone();
         let done = self.done.clone();
-        Ok(Worker { jobs, next: self.next.to_owned(), from, done, commits: Tally::default() })
+        Ok(Worker {
+            jobs,
+            next: self.next.to_owned(),
+            from,
+            done,
+            commits: Tally::default(),
+        })
     }
 }
 
@@ -115,7 +156,13 @@ async fn step(channel: &Channel, next: &str, job: Delivery) -> Result<()> {
     let properties = BasicProperties::default().with_delivery_mode(PERSISTENT);
     tokio::try_join!(
         channel.basic_ack(job.delivery_tag, BasicAckOptions::default()),
-        channel.basic_publish("".into(), next.into(), BasicPublishOptions::default(), &job.data, properties),
+        channel.basic_publish(
+            "".into(),
+            next.into(),
+            BasicPublishOptions::default(),
+            &job.data,
+            properties
+        ),
     )?;
     Ok(())
 }

@@ -68,8 +68,16 @@ impl Engine {
         let until = closed.clone().cancelled_owned();
         let subscriber = logs.subscriber();
         let run = move || tracing::subscriber::with_default(subscriber, || runtime.block_on(until));
-        std::thread::Builder::new().name("quorate".into()).spawn(run).map_err(failed)?;
-        Ok(Self { state: Arc::new(State::new(client, logs)), runtime: handle, closed, calling })
+        std::thread::Builder::new()
+            .name("quorate".into())
+            .spawn(run)
+            .map_err(failed)?;
+        Ok(Self {
+            state: Arc::new(State::new(client, logs)),
+            runtime: handle,
+            closed,
+            calling,
+        })
     }
 
     /// Starts a call. It must not run at the same time as [`Engine::close`].
@@ -78,16 +86,18 @@ impl Engine {
             return Started::Done(closed());
         }
         let _entered = (self.runtime.enter(), self.calling.lock());
-        let finish = |result: Result<Reply, Error>| result.unwrap_or_else(|error| failure::reply(&error));
+        let finish =
+            |result: Result<Reply, Error>| result.unwrap_or_else(|error| failure::reply(&error));
         let mut call = match ops::start(self.state.clone(), op, arguments, data) {
             Ok(call) => call,
             Err(error) => return Started::Done(failure::reply(&error)),
         };
         match call.poll_unpin(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(result) => Started::Done(finish(result)),
-            Poll::Pending => {
-                Started::Waiting(Waiting { rest: call.map(finish).boxed(), runtime: self.runtime.clone() })
-            }
+            Poll::Pending => Started::Waiting(Waiting {
+                rest: call.map(finish).boxed(),
+                runtime: self.runtime.clone(),
+            }),
         }
     }
 
@@ -109,7 +119,9 @@ impl Waiting {
     /// engine closed.
     pub fn spawn(self, done: impl FnOnce(Reply) + Send + 'static) -> AbortHandle {
         let mut done = Once(Some(done));
-        self.runtime.spawn(self.rest.map(move |reply| done.call(|| reply))).abort_handle()
+        self.runtime
+            .spawn(self.rest.map(move |reply| done.call(|| reply)))
+            .abort_handle()
     }
 }
 
@@ -126,7 +138,11 @@ impl<F: FnOnce(Reply)> Once<F> {
 impl<F: FnOnce(Reply)> Drop for Once<F> {
     fn drop(&mut self) {
         // It had begun, so it may have taken effect.
-        self.call(|| failure::reply(&Error::Unknown { cause: Box::new(Error::Closed("client")) }));
+        self.call(|| {
+            failure::reply(&Error::Unknown {
+                cause: Box::new(Error::Closed("client")),
+            })
+        });
     }
 }
 

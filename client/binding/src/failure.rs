@@ -6,12 +6,20 @@ use serde_json::{Map, Value, json};
 use crate::wire::{Big, Reply};
 
 pub(crate) fn reply(error: &Error) -> Reply {
-    Reply { is_ok: false, ..Reply::of(&describe(error)) }
+    Reply {
+        is_ok: false,
+        ..Reply::of(&describe(error))
+    }
 }
 
 pub(crate) fn describe(error: &Error) -> Value {
-    let details = error.details().into_iter().flat_map(|details| details.iter());
-    let details: Map<_, _> = details.map(|(name, value)| (name.to_owned(), value.into())).collect();
+    let details = error
+        .details()
+        .into_iter()
+        .flat_map(|details| details.iter());
+    let details: Map<_, _> = details
+        .map(|(name, value)| (name.to_owned(), value.into()))
+        .collect();
     let (cause, unmet) = match error {
         Error::Unknown { cause } | Error::Behind { cause } => (Some(describe(cause)), None),
         Error::Refused(refusal) => (None, refusal.unmet.map(unmet)),
@@ -34,7 +42,9 @@ fn reason(error: &Error) -> &str {
     match error {
         _ if error.is_committed() => "IN_TRANSIT",
         Error::Refused(refusal) if refusal.reason != Reason::Unknown => refusal.reason.as_str(),
-        Error::Refused(_) | Error::Unknown { .. } | Error::SettleUnknown { .. } => "OUTCOME_UNKNOWN",
+        Error::Refused(_) | Error::Unknown { .. } | Error::SettleUnknown { .. } => {
+            "OUTCOME_UNKNOWN"
+        }
         Error::Config(_) => "CONFIG",
         Error::NoLeader { .. } => "NO_LEADER",
         Error::OutOfTime { .. } => "TIMEOUT",

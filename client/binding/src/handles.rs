@@ -14,7 +14,10 @@ pub(crate) struct Handles<T> {
 
 impl<T> Handles<T> {
     pub(crate) fn new(kind: &'static str) -> Self {
-        Self { kind, open: Mutex::default() }
+        Self {
+            kind,
+            open: Mutex::default(),
+        }
     }
 
     pub(crate) fn insert(&self, id: u64, object: impl Into<Arc<T>>) {
@@ -22,7 +25,11 @@ impl<T> Handles<T> {
     }
 
     pub(crate) fn get(&self, id: u64) -> Result<Arc<T>, Error> {
-        self.open.lock().get(&id).cloned().ok_or(Error::Closed(self.kind))
+        self.open
+            .lock()
+            .get(&id)
+            .cloned()
+            .ok_or(Error::Closed(self.kind))
     }
 
     pub(crate) fn remove(&self, id: u64) -> Option<Arc<T>> {

@@ -19,12 +19,19 @@ pub(crate) struct Logs(Arc<(Mutex<VecDeque<String>>, Notify)>);
 impl Logs {
     pub(crate) fn subscriber(&self) -> impl Subscriber + use<> {
         let logs = self.clone();
-        let lines = tracing_subscriber::fmt().with_writer(move || logs.clone()).with_ansi(false);
+        let lines = tracing_subscriber::fmt()
+            .with_writer(move || logs.clone())
+            .with_ansi(false);
         // A handler's span names the message.
         let wanted = filter_fn(|of| {
             of.target().starts_with("quorate") && (of.is_span() || *of.level() <= Level::WARN)
         });
-        lines.without_time().with_level(false).with_target(false).finish().with(wanted)
+        lines
+            .without_time()
+            .with_level(false)
+            .with_target(false)
+            .finish()
+            .with(wanted)
     }
 
     pub(crate) fn take(&self) -> VecDeque<String> {

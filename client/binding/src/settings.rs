@@ -61,13 +61,43 @@ struct Retain {
 
 impl From<Queue> for client::QueueSettings {
     fn from(queue: Queue) -> Self {
-        let Queue { ttl_ms, priorities, max_length, max_bytes, on_full, retain, routes, trace_bytes, .. } =
-            queue;
-        let Retain { until_done, age_ms, bytes, count, latest_per_key } = retain;
-        let retain = client::Retain { until_done, age: duration(age_ms), bytes, count, latest_per_key };
+        let Queue {
+            ttl_ms,
+            priorities,
+            max_length,
+            max_bytes,
+            on_full,
+            retain,
+            routes,
+            trace_bytes,
+            ..
+        } = queue;
+        let Retain {
+            until_done,
+            age_ms,
+            bytes,
+            count,
+            latest_per_key,
+        } = retain;
+        let retain = client::Retain {
+            until_done,
+            age: duration(age_ms),
+            bytes,
+            count,
+            latest_per_key,
+        };
         let ttl = duration(ttl_ms);
         let on_full = on_full.map(Into::into);
-        Self { ttl, priorities, max_length, max_bytes, on_full, retain, routes, trace_bytes }
+        Self {
+            ttl,
+            priorities,
+            max_length,
+            max_bytes,
+            on_full,
+            retain,
+            routes,
+            trace_bytes,
+        }
     }
 }
 
@@ -122,8 +152,16 @@ impl Subscription {
             .limit_per(&self.limit_per)
     }
 
-    pub(crate) fn settings(self, data: &Bytes) -> Result<client::SubscriptionSettings, client::Error> {
-        let Forward { exhausted, parked, expired, dropped } = self.forward;
+    pub(crate) fn settings(
+        self,
+        data: &Bytes,
+    ) -> Result<client::SubscriptionSettings, client::Error> {
+        let Forward {
+            exhausted,
+            parked,
+            expired,
+            dropped,
+        } = self.forward;
         Ok(client::SubscriptionSettings {
             order: self.order.map(Into::into).unwrap_or_default(),
             lease: duration(self.lease_ms),
@@ -137,7 +175,12 @@ impl Subscription {
             max_lag: self.max_lag,
             on_lag: self.on_lag.map(Into::into),
             filter: self.filter.map(|filter| filter.filter(data)).transpose()?,
-            forward: client::Forward { exhausted, parked, expired, dropped },
+            forward: client::Forward {
+                exhausted,
+                parked,
+                expired,
+                dropped,
+            },
         })
     }
 }
@@ -165,7 +208,10 @@ impl Selector {
 
 impl Filter {
     fn filter(self, data: &Bytes) -> Result<client::Filter, client::Error> {
-        Ok(client::Filter { subject: self.subject, headers: headers(self.headers, data)? })
+        Ok(client::Filter {
+            subject: self.subject,
+            headers: headers(self.headers, data)?,
+        })
     }
 }
 

@@ -19,17 +19,29 @@ use crate::wire::{Blob, parse, snake_case};
 pub(crate) type Changes = Map<String, Value>;
 
 /// Settings that are valid only with another, and so go when that is removed. A new rate gets a new burst.
-const DEPENDENT: [(&str, &str); 4] =
-    [("max_attempts", "on_exhausted"), ("max_lag", "on_lag"), ("rate", "rate_period_ms"), ("rate", "burst")];
+const DEPENDENT: [(&str, &str); 4] = [
+    ("max_attempts", "on_exhausted"),
+    ("max_lag", "on_lag"),
+    ("rate", "rate_period_ms"),
+    ("rate", "burst"),
+];
 
 pub(crate) async fn queue(client: &Client, name: &str, changes: &Changes) -> Result<(), Error> {
     // Settings that were read can be written back, so they may have the current number of partitions.
     let changes = &mut changes.clone();
-    let wanted = changes.remove("partitions").map(|count| count.as_u64().unwrap_or(0));
+    let wanted = changes
+        .remove("partitions")
+        .map(|count| count.as_u64().unwrap_or(0));
     loop {
-        let QueueDetails { queue: current, partitions, .. } = client.queues().details(name).await?;
+        let QueueDetails {
+            queue: current,
+            partitions,
+            ..
+        } = client.queues().details(name).await?;
         if wanted.is_some_and(|wanted| wanted.max(1) != u64::from(partitions.max(1))) {
-            return Err(Error::Config("an update cannot change the partitions; use repartition".into()));
+            return Err(Error::Config(
+                "an update cannot change the partitions; use repartition".into(),
+            ));
         }
         let mut new = merged::<Queue>(of_queue(&current.settings), changes)?;
         let compression = new.take_compression().unwrap_or_default();
@@ -58,10 +70,16 @@ pub(crate) async fn subscription(
     let subs = client.subscriptions(queue);
     loop {
         // For an unknown name, the update gives the error.
-        let current = subs.list().await?.into_iter().find(|sub| sub.name == name).unwrap_or_default();
+        let current = subs
+            .list()
+            .await?
+            .into_iter()
+            .find(|sub| sub.name == name)
+            .unwrap_or_default();
         let old = subs.options().await?.remove(name).unwrap_or_default();
         let mut data = data.to_vec();
-        let new: Subscription = merged(of_subscription(&current.settings, &old, &mut data), changes)?;
+        let new: Subscription =
+            merged(of_subscription(&current.settings, &old, &mut data), changes)?;
         let mut options = new.options();
         let settings = new.settings(&Bytes::from(data))?;
         if options.rate == 0 && options.max_concurrency == 0 && !changes.contains_key("limit_per") {
@@ -73,7 +91,11 @@ pub(crate) async fn subscription(
                 done => done?,
             };
         }
-        return if options == old { Ok(()) } else { subs.set_options(name, &options).await };
+        return if options == old {
+            Ok(())
+        } else {
+            subs.set_options(name, &options).await
+        };
     }
 }
 
@@ -97,14 +119,27 @@ pub(crate) async fn on_create(
         wanted.rate_period
     };
     let differs = [
-        ("keep_status", ms(wanted.keep_status) != ms(current.keep_status)),
+        (
+            "keep_status",
+            ms(wanted.keep_status) != ms(current.keep_status),
+        ),
         ("rate", wanted.rate != current.rate),
-        ("rate_period", current.rate > 0 && ms(period) != ms(current.rate_period)),
+        (
+            "rate_period",
+            current.rate > 0 && ms(period) != ms(current.rate_period),
+        ),
         ("burst", wanted.burst != 0 && wanted.burst != current.burst),
-        ("max_concurrency", wanted.max_concurrency != current.max_concurrency),
+        (
+            "max_concurrency",
+            wanted.max_concurrency != current.max_concurrency,
+        ),
         ("limit_per", wanted.limit_per != current.limit_per),
     ];
-    let names = Vec::from_iter(differs.into_iter().filter_map(|(name, differs)| differs.then_some(name)));
+    let names = Vec::from_iter(
+        differs
+            .into_iter()
+            .filter_map(|(name, differs)| differs.then_some(name)),
+    );
     if names.is_empty() {
         return Ok(());
     }
@@ -127,8 +162,13 @@ pub(crate) async fn compression_on_create(
     name: &str,
     wanted: Compression,
 ) -> Result<(), Error> {
-    if [Compression::default(), wanted].contains(&client.queues().details(name).await?.compression) {
-        return client.queues().set_compression(name, wanted).await.map(drop);
+    if [Compression::default(), wanted].contains(&client.queues().details(name).await?.compression)
+    {
+        return client
+            .queues()
+            .set_compression(name, wanted)
+            .await
+            .map(drop);
     }
     Err(Error::Refused(Refusal {
         reason: Reason::QueueExists,
@@ -158,13 +198,18 @@ pub(crate) async fn current(
     }
     let sub = subs.list().await?.into_iter().find(|sub| sub.name == name);
     let options = subs.options().await?.remove(name).unwrap_or_default();
-    Ok(json!({ "queue": own, "subscription": sub.map(|sub| of_subscription(&sub.settings, &options, data)) }))
+    Ok(
+        json!({ "queue": own, "subscription": sub.map(|sub| of_subscription(&sub.settings, &options, data)) }),
+    )
 }
 
 fn merged<T: DeserializeOwned>(current: Value, changes: &Changes) -> Result<T, Error> {
     let mut all = current.as_object().cloned().unwrap_or_default();
     for (main, dependent) in DEPENDENT {
-        if changes.get(main).is_some_and(|value| value.is_null() || dependent == "burst") {
+        if changes
+            .get(main)
+            .is_some_and(|value| value.is_null() || dependent == "burst")
+        {
             all.remove(dependent);
         }
     }
@@ -178,8 +223,16 @@ fn ms(time: Duration) -> u64 {
 }
 
 fn of_queue(settings: &QueueSettings) -> Value {
-    let QueueSettings { ttl, priorities, max_length, max_bytes, on_full, retain, routes, trace_bytes } =
-        settings;
+    let QueueSettings {
+        ttl,
+        priorities,
+        max_length,
+        max_bytes,
+        on_full,
+        retain,
+        routes,
+        trace_bytes,
+    } = settings;
     json!({
         "ttl_ms": ttl.map(ms),
         "priorities": priorities,
@@ -204,10 +257,18 @@ fn of_subscription(
     data: &mut Vec<u8>,
 ) -> Value {
     let filter = settings.filter.as_ref().map(|filter| {
-        let headers = filter.headers.iter().map(|(name, value)| (name, Blob::text_or_span(value, data)));
+        let headers = filter
+            .headers
+            .iter()
+            .map(|(name, value)| (name, Blob::text_or_span(value, data)));
         json!({ "subject": filter.subject, "headers": Vec::from_iter(headers) })
     });
-    let quorate_client::Forward { exhausted, parked, expired, dropped } = &settings.forward;
+    let quorate_client::Forward {
+        exhausted,
+        parked,
+        expired,
+        dropped,
+    } = &settings.forward;
     json!({
         "order": snake_case(settings.order),
         "lease_ms": settings.lease.map(ms),

@@ -23,7 +23,11 @@ impl Reply {
     }
 
     pub(crate) fn with(value: &impl Serialize, data: Vec<u8>) -> Self {
-        Self { is_ok: true, json: serde_json::to_string(value).expect("replies have string keys"), data }
+        Self {
+            is_ok: true,
+            json: serde_json::to_string(value).expect("replies have string keys"),
+            data,
+        }
     }
 }
 
@@ -69,7 +73,9 @@ impl TryFrom<String> for Big {
     type Error = String;
 
     fn try_from(text: String) -> Result<Self, String> {
-        text.parse().map(Self).map_err(|_| format!("{text} is not an unsigned 64-bit integer"))
+        text.parse()
+            .map(Self)
+            .map_err(|_| format!("{text} is not an unsigned 64-bit integer"))
     }
 }
 
@@ -92,7 +98,9 @@ impl TryFrom<f64> for Millis {
         const MAX: f64 = 1000.0 * 365.0 * 86_400_000.0;
         match (0.0..=MAX).contains(&ms) {
             true => Ok(Self(Duration::from_micros((ms * 1000.0).round() as u64))),
-            false => Err(format!("a time must be between 0 and 1000 years, not {ms} ms")),
+            false => Err(format!(
+                "a time must be between 0 and 1000 years, not {ms} ms"
+            )),
         }
     }
 }
@@ -113,7 +121,9 @@ impl Blob {
     pub(crate) fn bytes(self, data: &Bytes) -> Result<Bytes, Error> {
         match self {
             Self::Text(text) => Ok(text.into()),
-            Self::Span(start, end) if start <= end && end <= data.len() => Ok(data.slice(start..end)),
+            Self::Span(start, end) if start <= end && end <= data.len() => {
+                Ok(data.slice(start..end))
+            }
             Self::Span(..) => Err(Error::Encode("its bytes are outside the buffer".into())),
         }
     }
@@ -124,12 +134,19 @@ impl Blob {
     }
 
     pub(crate) fn text_or_span(bytes: &[u8], data: &mut Vec<u8>) -> Self {
-        str::from_utf8(bytes).map_or_else(|_| Self::span(bytes, data), |text| Self::Text(text.into()))
+        str::from_utf8(bytes)
+            .map_or_else(|_| Self::span(bytes, data), |text| Self::Text(text.into()))
     }
 }
 
-pub(crate) fn headers(given: Vec<(String, Blob)>, data: &Bytes) -> Result<Vec<(String, Bytes)>, Error> {
-    given.into_iter().map(|(name, value)| Ok((name, value.bytes(data)?))).collect()
+pub(crate) fn headers(
+    given: Vec<(String, Blob)>,
+    data: &Bytes,
+) -> Result<Vec<(String, Bytes)>, Error> {
+    given
+        .into_iter()
+        .map(|(name, value)| Ok((name, value.bytes(data)?)))
+        .collect()
 }
 
 /// Labels bodies that the host has encoded.
@@ -170,7 +187,11 @@ impl Outgoing {
     pub(crate) fn message(self, data: &Bytes) -> Result<Message<Bytes>, Error> {
         let mut meta = Meta {
             id: self.id.unwrap_or_default(),
-            key: self.key.map(|key| key.bytes(data)).transpose()?.unwrap_or_default(),
+            key: self
+                .key
+                .map(|key| key.bytes(data))
+                .transpose()?
+                .unwrap_or_default(),
             subject: self.subject.unwrap_or_default(),
             headers: headers(self.headers.unwrap_or_default(), data)?,
             delay: duration(self.delay_ms),
@@ -181,7 +202,10 @@ impl Outgoing {
         if self.partition.is_some() {
             meta.set_partition(self.partition);
         }
-        Ok(Message { value: self.body.bytes(data)?, meta })
+        Ok(Message {
+            value: self.body.bytes(data)?,
+            meta,
+        })
     }
 }
 
@@ -205,9 +229,22 @@ pub(crate) struct Incoming<'a>(
 
 impl<'a> Incoming<'a> {
     pub(crate) fn of(delivery: &'a Delivery<Bytes>, data: &mut Vec<u8>) -> Self {
-        let Delivery { position, token, attempt, published_at_ms, meta, content_type, value, .. } = delivery;
-        Self::new((*position, *token, *attempt, *published_at_ms), (meta, content_type, value), data)
-            .in_partition(delivery.partition())
+        let Delivery {
+            position,
+            token,
+            attempt,
+            published_at_ms,
+            meta,
+            content_type,
+            value,
+            ..
+        } = delivery;
+        Self::new(
+            (*position, *token, *attempt, *published_at_ms),
+            (meta, content_type, value),
+            data,
+        )
+        .in_partition(delivery.partition())
     }
 
     pub(crate) fn in_partition(mut self, partition: Option<u32>) -> Self {
@@ -231,7 +268,10 @@ impl<'a> Incoming<'a> {
             &meta.id,
             Blob::text_or_span(&meta.key, data),
             &meta.subject,
-            meta.headers.iter().map(|(name, value)| (&**name, Blob::text_or_span(value, data))).collect(),
+            meta.headers
+                .iter()
+                .map(|(name, value)| (&**name, Blob::text_or_span(value, data)))
+                .collect(),
             meta.priority,
             None,
         )
@@ -262,11 +302,20 @@ impl From<Settlement> for Outcome {
     fn from(settlement: Settlement) -> Self {
         match settlement {
             Settlement::Ack => Self::Ack,
-            Settlement::Retry { after_ms, reason, stack } => {
-                let retry = Self::Retry { after: duration(after_ms), reason: reason.unwrap_or_default() };
+            Settlement::Retry {
+                after_ms,
+                reason,
+                stack,
+            } => {
+                let retry = Self::Retry {
+                    after: duration(after_ms),
+                    reason: reason.unwrap_or_default(),
+                };
                 retry.with_stack(&stack.unwrap_or_default())
             }
-            Settlement::Release { after_ms } => Self::Release { after: duration(after_ms) },
+            Settlement::Release { after_ms } => Self::Release {
+                after: duration(after_ms),
+            },
             Settlement::Park { reason, stack } => {
                 Self::Park { reason }.with_stack(&stack.unwrap_or_default())
             }

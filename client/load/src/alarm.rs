@@ -14,10 +14,16 @@ impl Alarms {
     /// Rings a producer's bell when its message of that number is due, in turn, until nobody holds them any
     /// more. The same `due` is waited for: a bell that rang a moment early would make its message a whole
     /// turn late.
-    pub(crate) fn start(producers: u32, due: impl Fn(u32, u64) -> Instant + Send + 'static) -> Self {
+    pub(crate) fn start(
+        producers: u32,
+        due: impl Fn(u32, u64) -> Instant + Send + 'static,
+    ) -> Self {
         let bells = Arc::new((0..producers).map(|_| Notify::new()).collect::<Vec<_>>());
         let held = Arc::downgrade(&bells);
-        #[expect(clippy::disallowed_methods, reason = "it measures real servers, which no simulation does")]
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "it measures real servers, which no simulation does"
+        )]
         std::thread::spawn(move || ring(&held, producers, due));
         Self(bells)
     }
@@ -31,7 +37,8 @@ impl Alarms {
 }
 
 fn ring(bells: &Weak<Vec<Notify>>, producers: u32, due: impl Fn(u32, u64) -> Instant) {
-    for (seq, producer) in (0..).flat_map(|seq| (0..producers).map(move |producer| (seq, producer))) {
+    for (seq, producer) in (0..).flat_map(|seq| (0..producers).map(move |producer| (seq, producer)))
+    {
         #[expect(
             clippy::disallowed_methods,
             reason = "a timer of the runtime would be late by up to a millisecond"

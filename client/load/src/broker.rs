@@ -16,10 +16,16 @@ pub trait Broker {
     type Consumer: Consumer<Error = Self::Error>;
 
     /// Connects the producer with this zero-based index.
-    fn producer(&self, index: usize) -> impl Future<Output = Result<Self::Producer, Self::Error>> + Send;
+    fn producer(
+        &self,
+        index: usize,
+    ) -> impl Future<Output = Result<Self::Producer, Self::Error>> + Send;
 
     /// Connects the consumer with this zero-based index.
-    fn consumer(&self, index: usize) -> impl Future<Output = Result<Self::Consumer, Self::Error>> + Send;
+    fn consumer(
+        &self,
+        index: usize,
+    ) -> impl Future<Output = Result<Self::Consumer, Self::Error>> + Send;
 }
 
 /// Publishes messages.
@@ -35,7 +41,10 @@ pub trait Producer: Send + 'static {
     }
 
     /// Sends a message without waiting for its confirmation. Not called again after an error.
-    fn send(&mut self, body: Bytes) -> impl Future<Output = Result<Self::Confirm, Self::Error>> + Send;
+    fn send(
+        &mut self,
+        body: Bytes,
+    ) -> impl Future<Output = Result<Self::Confirm, Self::Error>> + Send;
 
     /// Closes the producer after the last confirmation.
     fn finish(self) -> impl Future<Output = Result<(), Self::Error>> + Send;

@@ -27,7 +27,13 @@ pub(crate) struct Consumers {
 impl Consumers {
     pub(crate) fn start<C: Consumer>(&mut self, consumer: C, phase: Arc<Phase>) {
         let (over, ending) = oneshot::channel();
-        let one = One { consumer, phase, seen: Vec::new(), handed_in: 0, tally: Tally::default() };
+        let one = One {
+            consumer,
+            phase,
+            seen: Vec::new(),
+            handed_in: 0,
+            tally: Tally::default(),
+        };
         self.tasks.spawn(one.run(ending));
         self.over.push(over);
     }
@@ -104,7 +110,8 @@ impl<C: Consumer> One<C> {
                 Ok(true) => {}
                 Ok(false) => {
                     if self.tally.errors == 0 {
-                        self.tally.failed("receiving", &"the consumer ended unexpectedly");
+                        self.tally
+                            .failed("receiving", &"the consumer ended unexpectedly");
                     }
                     break;
                 }
@@ -136,24 +143,34 @@ impl<C: Consumer> One<C> {
     fn take(&mut self, delivery: &C::Delivery, now: Instant) -> bool {
         let phase = &*self.phase;
         let payload = Payload::decode(C::body(delivery));
-        let Some(payload) = payload.filter(|payload| payload.producer < phase.load.producers) else {
-            self.tally.failed("receiving", &"received a message that this run did not publish");
+        let Some(payload) = payload.filter(|payload| payload.producer < phase.load.producers)
+        else {
+            self.tally.failed(
+                "receiving",
+                &"received a message that this run did not publish",
+            );
             return false;
         };
         if !phase.tracker.received(payload.producer, payload.seq) {
             return false;
         }
         if let Some(position) = C::position(delivery) {
-            let seen = slot(slot(&mut self.seen, C::partition(delivery)), payload.producer);
+            let seen = slot(
+                slot(&mut self.seen, C::partition(delivery)),
+                payload.producer,
+            );
             if !seen.follows(position, payload.seq) {
                 phase.tracker.disordered(payload.producer);
             }
         }
         if let Some(key) = C::key(delivery) {
-            phase.tracker.received_with_key(payload.producer, key, payload.seq);
+            phase
+                .tracker
+                .received_with_key(payload.producer, key, payload.seq);
         }
         if phase.clock.counts(now) {
-            self.tally.record(now.saturating_duration_since(phase.clock.start + payload.sent));
+            self.tally
+                .record(now.saturating_duration_since(phase.clock.start + payload.sent));
         }
         true
     }

@@ -50,7 +50,10 @@ impl Run {
     pub async fn publish<B: Broker>(broker: &B, load: Load) -> Result<Self, B::Error> {
         let producers = producers(broker, load.producers).await?;
         // Everything is connected: only now does time count.
-        Ok(Self::of(Arc::new(Phase::new(load, Clock::timed(&load))), producers))
+        Ok(Self::of(
+            Arc::new(Phase::new(load, Clock::timed(&load))),
+            producers,
+        ))
     }
 
     /// Starts producers and consumers.
@@ -64,24 +67,40 @@ impl Run {
         }
         let producers = producers(broker, load.producers).await?;
         let waiting = load.waiting.map(|waiting| Semaphore::new(waiting as usize));
-        let phase = Arc::new(Phase { waiting, ..Phase::new(load, Clock::timed(&load)) });
+        let phase = Arc::new(Phase {
+            waiting,
+            ..Phase::new(load, Clock::timed(&load))
+        });
         let mut consumers = Consumers::default();
         for consumer in connected {
             consumers.start(consumer, phase.clone());
         }
-        Ok(Self { consumers: Some(consumers), ..Self::of(phase, producers) })
+        Ok(Self {
+            consumers: Some(consumers),
+            ..Self::of(phase, producers)
+        })
     }
 
     fn of<P: Producer>(phase: Arc<Phase>, producers: Vec<P>) -> Self {
-        let Load { rate, producers: count, .. } = phase.load;
+        let Load {
+            rate,
+            producers: count,
+            ..
+        } = phase.load;
         let start = phase.clock.start;
-        let alarms =
-            rate.map(|rate| Alarms::start(count, move |id, seq| due_at(start, rate, count, id, seq)));
+        let alarms = rate
+            .map(|rate| Alarms::start(count, move |id, seq| due_at(start, rate, count, id, seq)));
         let mut running = JoinSet::new();
         for (id, producer) in (0..).zip(producers) {
             running.spawn(produce::run(producer, id, phase.clone(), alarms.clone()));
         }
-        Self { phase, producers: running, published: Tally::default(), consumers: None, arrived: false }
+        Self {
+            phase,
+            producers: running,
+            published: Tally::default(),
+            consumers: None,
+            arrived: false,
+        }
     }
 
     /// The run's start time and measurement window.
@@ -91,7 +110,8 @@ impl Run {
 
     /// Waits until the producers finish and every confirmed message is received, or deliveries time out.
     pub async fn arrived(&mut self) {
-        self.published.add(join(std::mem::take(&mut self.producers)).await);
+        self.published
+            .add(join(std::mem::take(&mut self.producers)).await);
         if self.consumers.is_some() {
             self.all_received().await;
         }
@@ -122,7 +142,11 @@ impl Run {
             Some(consumers) => consumers.end().await,
             None => Tally::default(),
         };
-        Outcome { published: self.published, received, findings: self.phase.tracker.findings() }
+        Outcome {
+            published: self.published,
+            received,
+            findings: self.phase.tracker.findings(),
+        }
     }
 }
 
@@ -136,9 +160,13 @@ impl Backlog {
     /// Fails if a producer cannot connect.
     pub async fn make<B: Broker>(broker: &B, load: Load, messages: u64) -> Result<Self, B::Error> {
         let producers = producers(broker, load.producers).await?;
-        let phase = Phase { total: Some(messages), ..Phase::new(load, Clock::open_end()) };
+        let phase = Phase {
+            total: Some(messages),
+            ..Phase::new(load, Clock::open_end())
+        };
         let mut run = Run::of(Arc::new(phase), producers);
-        run.published.add(join(std::mem::take(&mut run.producers)).await);
+        run.published
+            .add(join(std::mem::take(&mut run.producers)).await);
         Ok(Self(run))
     }
 
@@ -152,7 +180,10 @@ impl Backlog {
         for index in 0..run.phase.load.consumers as usize {
             consumers.start(broker.consumer(index).await?, run.phase.clone());
         }
-        Ok(Run { consumers: Some(consumers), ..run })
+        Ok(Run {
+            consumers: Some(consumers),
+            ..run
+        })
     }
 }
 

@@ -121,7 +121,10 @@ impl Consumer for Memory {
 }
 
 fn of(fault: Fault) -> Memory {
-    Memory { fault: Some(fault), ..Memory::default() }
+    Memory {
+        fault: Some(fault),
+        ..Memory::default()
+    }
 }
 
 /// Over in a moment.
@@ -145,33 +148,80 @@ async fn load_generator_finds_no_violation_in_a_correct_queue() {
     let memory = Memory::default();
     let run = Run::pipeline(&memory, load()).await.unwrap();
     let outcome = run.finish().await;
-    assert_eq!((outcome.published.error, outcome.received.error), (None, None));
-    assert!(outcome.findings.exactly_once_in_order(0), "{:?}", outcome.findings);
+    assert_eq!(
+        (outcome.published.error, outcome.received.error),
+        (None, None)
+    );
+    assert!(
+        outcome.findings.exactly_once_in_order(0),
+        "{:?}",
+        outcome.findings
+    );
     let published = outcome.published.messages;
     let received = outcome.received.messages;
     assert!(published > 0 && received > 0 && outcome.findings.confirmed >= published.min(received));
-    assert!(memory.queue.lock().longest <= 8, "producers hold back: {}", memory.queue.lock().longest);
+    assert!(
+        memory.queue.lock().longest <= 8,
+        "producers hold back: {}",
+        memory.queue.lock().longest
+    );
 }
 
 #[tokio::test]
 async fn load_generator_detects_lost_duplicated_and_reordered_messages() {
     let found = async |fault| {
-        let outcome = Run::pipeline(&of(fault), load()).await.unwrap().finish().await;
+        let outcome = Run::pipeline(&of(fault), load())
+            .await
+            .unwrap()
+            .finish()
+            .await;
         assert_eq!((outcome.published.errors, outcome.received.errors), (0, 0));
-        Findings { confirmed: 0, ..outcome.findings }
+        Findings {
+            confirmed: 0,
+            ..outcome.findings
+        }
     };
-    assert_eq!(found(Fault::Lose).await, Findings { missing: 1, ..Findings::default() });
-    assert_eq!(found(Fault::Repeat).await, Findings { repeated: 1, ..Findings::default() });
+    assert_eq!(
+        found(Fault::Lose).await,
+        Findings {
+            missing: 1,
+            ..Findings::default()
+        }
+    );
+    assert_eq!(
+        found(Fault::Repeat).await,
+        Findings {
+            repeated: 1,
+            ..Findings::default()
+        }
+    );
     let swapped = found(Fault::Swap).await;
-    assert!(swapped.disordered > 0 && !swapped.exactly_once_in_order(0), "{swapped:?}");
+    assert!(
+        swapped.disordered > 0 && !swapped.exactly_once_in_order(0),
+        "{swapped:?}"
+    );
 }
 
 #[tokio::test]
 async fn load_generator_reports_rejected_publishes_and_ended_streams_as_errors() {
-    let outcome = Run::publish(&of(Fault::Refuse), load()).await.unwrap().finish().await;
-    assert_eq!((outcome.published.errors, outcome.published.error.as_deref()), (1, Some("publishing: full")));
-    let outcome = Run::pipeline(&of(Fault::End), load()).await.unwrap().finish().await;
-    assert_eq!(outcome.received.error.as_deref(), Some("receiving: the consumer ended unexpectedly"));
+    let outcome = Run::publish(&of(Fault::Refuse), load())
+        .await
+        .unwrap()
+        .finish()
+        .await;
+    assert_eq!(
+        (outcome.published.errors, outcome.published.error.as_deref()),
+        (1, Some("publishing: full"))
+    );
+    let outcome = Run::pipeline(&of(Fault::End), load())
+        .await
+        .unwrap()
+        .finish()
+        .await;
+    assert_eq!(
+        outcome.received.error.as_deref(),
+        Some("receiving: the consumer ended unexpectedly")
+    );
     assert!(outcome.findings.missing > 0);
 }
 
@@ -179,27 +229,52 @@ async fn load_generator_reports_rejected_publishes_and_ended_streams_as_errors()
 async fn backlog_reaches_the_requested_length_and_drains() {
     // Without a window of ours: the producers have their own.
     let memory = Memory::default();
-    let load = Load { window: None, producers: 3, ..load() };
+    let load = Load {
+        window: None,
+        producers: 3,
+        ..load()
+    };
     let backlog = Backlog::make(&memory, load, 1001).await.unwrap();
     assert_eq!(memory.queue.lock().messages.len(), 1001);
     let mut run = backlog.drain(&memory).await.unwrap();
     run.arrived().await;
     assert!(memory.queue.lock().messages.is_empty());
     let outcome = run.finish().await;
-    assert_eq!((outcome.published.messages, outcome.received.messages), (1001, 1001));
-    assert!(outcome.findings.exactly_once_in_order(0), "{:?}", outcome.findings);
+    assert_eq!(
+        (outcome.published.messages, outcome.received.messages),
+        (1001, 1001)
+    );
+    assert!(
+        outcome.findings.exactly_once_in_order(0),
+        "{:?}",
+        outcome.findings
+    );
 }
 
 #[tokio::test]
 async fn load_runs_at_the_requested_rate() {
     let memory = Memory::default();
-    let load = Load { rate: Some(1000), ..load() };
+    let load = Load {
+        rate: Some(1000),
+        ..load()
+    };
     let run = Run::publish(&memory, load).await.unwrap();
     let clock = run.clock();
-    assert_eq!((clock.from - clock.start, clock.to - clock.from), (load.warmup, load.measured));
+    assert_eq!(
+        (clock.from - clock.start, clock.to - clock.from),
+        (load.warmup, load.measured)
+    );
     let outcome = run.finish().await;
     let confirmed = outcome.findings.confirmed;
     // A machine that is busy comes too late with the last ones.
-    assert!((1..=110).contains(&confirmed), "110 were due within 110 ms: {confirmed}");
-    assert!(outcome.published.percentiles().is_some_and(|times| times.p50 >= 1));
+    assert!(
+        (1..=110).contains(&confirmed),
+        "110 were due within 110 ms: {confirmed}"
+    );
+    assert!(
+        outcome
+            .published
+            .percentiles()
+            .is_some_and(|times| times.p50 >= 1)
+    );
 }

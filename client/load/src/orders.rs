@@ -19,7 +19,8 @@ const NAMES: &str =
     "Anna Bert Chiara Dmitri Elif Farid Greta Hiro Ines Jonas Kofi Lucia Mei Noor Oskar Priya";
 const PLACES: &str =
     "Lyon Osaka Porto Leeds Austin Graz Pune Turku Cork Quito Perth Bergen Lagos Gdansk Bern Reno";
-const GOODS: &str = "lamp kettle novel cable jacket mug helmet blanket charger notebook pan tent drill vase";
+const GOODS: &str =
+    "lamp kettle novel cable jacket mug helmet blanket charger notebook pan tent drill vase";
 const KINDS: &str = "small large blue red steel cotton wooden wireless used deluxe";
 const WORDS: &str =
     "please leave the parcel at door with a neighbour call before noon gift wrap it fragile thanks";
@@ -37,7 +38,10 @@ impl Orders {
         let tail_bytes = size.max(ORDER_BYTES_MIN) - HEAD_BYTES;
         let mut noise = Noise::default();
         let tails = (0..POOL_BYTES.div_ceil(tail_bytes)).map(|_| tail(tail_bytes, &mut noise));
-        Self { tails: String::from_iter(tails).into_bytes(), tail_bytes }
+        Self {
+            tails: String::from_iter(tails).into_bytes(),
+            tail_bytes,
+        }
     }
 
     /// The body for a payload.
@@ -45,7 +49,9 @@ impl Orders {
         let mut body = BytesMut::with_capacity(HEAD_BYTES + self.tail_bytes);
         body.put_slice(OPENING);
         for byte in payload.header() {
-            body.put_slice(&[byte >> 4, byte & 15].map(|digit| b"0123456789abcdef"[usize::from(digit)]));
+            body.put_slice(
+                &[byte >> 4, byte & 15].map(|digit| b"0123456789abcdef"[usize::from(digit)]),
+            );
         }
         let nth = payload.place(self.tails.len() / self.tail_bytes);
         body.put_slice(&self.tails[nth * self.tail_bytes..][..self.tail_bytes]);
@@ -97,9 +103,14 @@ fn fields(noise: &mut Noise) -> [String; 6] {
     let [month, day, hour, minute, second] = [12, 28, 23, 59, 59].map(|end| 1 + noise.below(end));
     [
         format!(r#""id":"{:016x}","#, noise.next()),
-        format!(r#""status":"{}","#, noise.word("placed paid packed shipped returned")),
+        format!(
+            r#""status":"{}","#,
+            noise.word("placed paid packed shipped returned")
+        ),
         format!(r#""created_at":"2026-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}Z","#),
-        format!(r#""customer":{{"id":{number},"name":"{name}","email":"{name}{number}@example.com"}},"#),
+        format!(
+            r#""customer":{{"id":{number},"name":"{name}","email":"{name}{number}@example.com"}},"#
+        ),
         format!(
             r#""address":{{"street":"{} {} Street","city":"{}","postcode":"{:05}"}},"#,
             1 + noise.below(300),
@@ -151,7 +162,11 @@ mod tests {
             let orders = Orders::new(size);
             let mut ids = BTreeSet::new();
             for seq in 0..200 {
-                let payload = Payload { producer: 3, seq, sent: Duration::from_nanos(123_456_789) };
+                let payload = Payload {
+                    producer: 3,
+                    seq,
+                    sent: Duration::from_nanos(123_456_789),
+                };
                 let body = orders.encode(payload);
                 assert_eq!((body.len(), Payload::decode(&body)), (size, Some(payload)));
                 let order: serde_json::Value = serde_json::from_slice(&body).expect("it is JSON");

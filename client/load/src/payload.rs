@@ -15,7 +15,8 @@ pub(crate) const POOL_BYTES: usize = 4 << 20;
 static NOISE: LazyLock<Vec<u8>> = LazyLock::new(|| {
     let mut pool = vec![0; POOL_BYTES];
     let mut noise = Noise::default();
-    pool.chunks_exact_mut(8).for_each(|word| word.copy_from_slice(&noise.next().to_le_bytes()));
+    pool.chunks_exact_mut(8)
+        .for_each(|word| word.copy_from_slice(&noise.next().to_le_bytes()));
     pool
 });
 
@@ -100,7 +101,11 @@ mod tests {
 
     #[test]
     fn payload_round_trips_its_producer_sequence_number_and_send_time() {
-        let payload = Payload { producer: 3, seq: 1 << 40, sent: Duration::from_nanos(123_456_789) };
+        let payload = Payload {
+            producer: 3,
+            seq: 1 << 40,
+            sent: Duration::from_nanos(123_456_789),
+        };
         for size in [BYTES_MIN, 21, 100, 1024, 200_000] {
             let body = payload.encode(size);
             assert_eq!(body.len(), size);
@@ -113,8 +118,17 @@ mod tests {
     fn random_message_bodies_contain_no_repeated_byte_sequences() {
         let mut seen = std::collections::BTreeSet::new();
         for seq in 0..100 {
-            let body = Payload { producer: 0, seq, sent: Duration::ZERO }.encode(1024);
-            assert!(body[BYTES_MIN..].windows(8).all(|window| seen.insert(window.to_vec())));
+            let body = Payload {
+                producer: 0,
+                seq,
+                sent: Duration::ZERO,
+            }
+            .encode(1024);
+            assert!(
+                body[BYTES_MIN..]
+                    .windows(8)
+                    .all(|window| seen.insert(window.to_vec()))
+            );
         }
     }
 }

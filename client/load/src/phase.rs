@@ -52,14 +52,22 @@ impl Clock {
         crate::payload::prepare();
         let start = Instant::now();
         let from = start + load.warmup;
-        Self { start, from, to: from + load.measured }
+        Self {
+            start,
+            from,
+            to: from + load.measured,
+        }
     }
 
     /// Of a load that ends when it is done.
     pub(crate) fn open_end() -> Self {
         crate::payload::prepare();
         let start = Instant::now();
-        Self { start, from: start, to: start + FOR_EVER }
+        Self {
+            start,
+            from: start,
+            to: start + FOR_EVER,
+        }
     }
 
     /// Whether `at` is within the measurement window.
@@ -81,24 +89,40 @@ pub(crate) struct Phase {
 
 impl Phase {
     pub(crate) fn new(load: Load, clock: Clock) -> Self {
-        Self { load, clock, tracker: Tracker::new(load.producers), waiting: None, total: None }
+        Self {
+            load,
+            clock,
+            tracker: Tracker::new(load.producers),
+            waiting: None,
+            total: None,
+        }
     }
 
     /// How many messages a producer sends at most.
     pub(crate) fn share(&self, producer: u32) -> u64 {
         let producer = u64::from(producer);
         let producers = u64::from(self.load.producers);
-        self.total.map_or(u64::MAX, |total| total / producers + u64::from(producer < total % producers))
+        self.total.map_or(u64::MAX, |total| {
+            total / producers + u64::from(producer < total % producers)
+        })
     }
 
     /// When a message is due, where the load has a rate. Producers take turns rather than send together.
     pub(crate) fn due(&self, producer: u32, seq: u64) -> Option<Instant> {
-        self.load.rate.map(|rate| due_at(self.clock.start, rate, self.load.producers, producer, seq))
+        self.load
+            .rate
+            .map(|rate| due_at(self.clock.start, rate, self.load.producers, producer, seq))
     }
 }
 
 /// See [`Phase::due`].
-pub(crate) fn due_at(start: Instant, rate: u64, producers: u32, producer: u32, seq: u64) -> Instant {
+pub(crate) fn due_at(
+    start: Instant,
+    rate: u64,
+    producers: u32,
+    producer: u32,
+    seq: u64,
+) -> Instant {
     let turn = f64::from(producer) / f64::from(producers);
     start + Duration::from_secs_f64(f64::from(producers) / rate as f64 * (turn + seq as f64))
 }

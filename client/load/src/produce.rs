@@ -22,7 +22,10 @@ pub(crate) async fn run<P: Producer>(
     alarms: Option<Alarms>,
 ) -> Tally {
     let mut tally = Tally::default();
-    let window = phase.load.window.map(|window| Semaphore::new(window as usize));
+    let window = phase
+        .load
+        .window
+        .map(|window| Semaphore::new(window as usize));
     // Bounded by the window, since what has its confirmation is taken at once.
     #[expect(clippy::disallowed_methods, reason = "the window bounds what is sent")]
     let (sent, confirms) = mpsc::unbounded_channel();
@@ -74,7 +77,11 @@ async fn send<P: Producer>(
             return None;
         }
         let begun = due.unwrap_or(now);
-        let payload = Payload { producer: id, seq, sent: begun - phase.clock.start };
+        let payload = Payload {
+            producer: id,
+            seq,
+            sent: begun - phase.clock.start,
+        };
         let body = producer.body(payload, phase.load.size);
         let confirm = match producer.send(body).await {
             Ok(confirm) => confirm,
@@ -93,7 +100,10 @@ async fn send<P: Producer>(
 async fn take(room: &Semaphore, to: Instant) -> bool {
     let place = match room.try_acquire() {
         Ok(place) => Some(place),
-        Err(_) => timeout_at(to, room.acquire()).await.ok().and_then(Result::ok),
+        Err(_) => timeout_at(to, room.acquire())
+            .await
+            .ok()
+            .and_then(Result::ok),
     };
     place.map(|place| place.forget()).is_some()
 }
@@ -112,7 +122,9 @@ async fn confirm<F, E>(
 {
     let mut now = Instant::now();
     for seq in 0_u64.. {
-        let Some((from, confirm)) = timed(pin!(confirms.recv()), &mut now).await else { return };
+        let Some((from, confirm)) = timed(pin!(confirms.recv()), &mut now).await else {
+            return;
+        };
         let confirmed = timed(confirm, &mut now).await;
         if now < from {
             // It was handed in after the clock was read, and is confirmed already.

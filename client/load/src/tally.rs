@@ -37,20 +37,28 @@ impl Default for Tally {
         // Up to an hour, three digits.
         let times = Histogram::new_with_bounds(1, 3_600_000_000, 3)
             .expect("the bounds are in order and the digits in range");
-        Self { messages: 0, failed_settles: 0, errors: 0, error: None, times }
+        Self {
+            messages: 0,
+            failed_settles: 0,
+            errors: 0,
+            error: None,
+            times,
+        }
     }
 }
 
 impl Tally {
     /// Records a latency.
     pub fn record(&mut self, time: Duration) {
-        self.times.saturating_record(u64::try_from(time.as_micros()).unwrap_or(u64::MAX).max(1));
+        self.times
+            .saturating_record(u64::try_from(time.as_micros()).unwrap_or(u64::MAX).max(1));
     }
 
     /// Records an error and the operation that failed.
     pub fn failed(&mut self, doing: &str, error: &dyn Display) {
         self.errors += 1;
-        self.error.get_or_insert_with(|| format!("{doing}: {error:#}"));
+        self.error
+            .get_or_insert_with(|| format!("{doing}: {error:#}"));
     }
 
     /// Merges another tally into this one.
@@ -65,7 +73,12 @@ impl Tally {
     /// Latency percentiles of the measurement window; `None` if nothing was recorded.
     pub fn percentiles(&self) -> Option<Percentiles> {
         let at = |quantile| self.times.value_at_quantile(quantile);
-        let of = || Percentiles { p50: at(0.5), p99: at(0.99), p999: at(0.999), max: self.times.max() };
+        let of = || Percentiles {
+            p50: at(0.5),
+            p99: at(0.99),
+            p999: at(0.999),
+            max: self.times.max(),
+        };
         (!self.times.is_empty()).then(of)
     }
 }
@@ -85,7 +98,10 @@ mod tests {
         other.record(Duration::from_millis(2));
         total.record(Duration::ZERO);
         total.add(other);
-        assert_eq!((total.messages, total.errors, total.error.as_deref()), (3, 2, Some("closing: gone")));
+        assert_eq!(
+            (total.messages, total.errors, total.error.as_deref()),
+            (3, 2, Some("closing: gone"))
+        );
         let percentiles = total.percentiles().expect("two times");
         assert_eq!((percentiles.p50, percentiles.max), (1, 2000));
     }

@@ -57,13 +57,19 @@ impl Bits {
     /// How many bits are not set in `other`.
     fn without(&self, other: &Self) -> u64 {
         let other = other.words.iter().copied().chain(std::iter::repeat(0));
-        self.words.iter().zip(other).map(|(word, other)| u64::from((word & !other).count_ones())).sum()
+        self.words
+            .iter()
+            .zip(other)
+            .map(|(word, other)| u64::from((word & !other).count_ones()))
+            .sum()
     }
 }
 
 impl Tracker {
     pub(crate) fn new(producers: u32) -> Self {
-        Self { producers: (0..producers).map(|_| Mutex::default()).collect() }
+        Self {
+            producers: (0..producers).map(|_| Mutex::default()).collect(),
+        }
     }
 
     pub(crate) fn confirmed(&self, producer: u32, seq: u64) {
@@ -74,7 +80,9 @@ impl Tracker {
 
     /// Notes a delivery; true if it is the message's first.
     pub(crate) fn received(&self, producer: u32, seq: u64) -> bool {
-        let Some(one) = self.producers.get(producer as usize) else { return false };
+        let Some(one) = self.producers.get(producer as usize) else {
+            return false;
+        };
         let mut one = one.lock();
         let first = one.received.set(seq);
         one.repeated += u64::from(!first);
@@ -105,7 +113,10 @@ impl Tracker {
     }
 
     pub(crate) fn received_count(&self) -> u64 {
-        self.producers.iter().map(|one| one.lock().received.count).sum()
+        self.producers
+            .iter()
+            .map(|one| one.lock().received.count)
+            .sum()
     }
 
     pub(crate) fn findings(&self) -> Findings {
@@ -163,14 +174,26 @@ mod tests {
             }
         }
         assert!(!tracker.is_complete());
-        assert_eq!(tracker.findings(), Findings { confirmed: 200, missing: 1, ..Findings::default() });
+        assert_eq!(
+            tracker.findings(),
+            Findings {
+                confirmed: 200,
+                missing: 1,
+                ..Findings::default()
+            }
+        );
         assert!(tracker.received(1, 130));
         assert!(tracker.is_complete() && verdict(&tracker, 0));
         assert!(!tracker.received(1, 130));
         assert!(!verdict(&tracker, 0) && verdict(&tracker, 1));
         tracker.disordered(1);
         assert!(!verdict(&tracker, 1));
-        let found = Findings { confirmed: 200, missing: 0, repeated: 1, disordered: 1 };
+        let found = Findings {
+            confirmed: 200,
+            missing: 0,
+            repeated: 1,
+            disordered: 1,
+        };
         assert_eq!((tracker.findings(), tracker.received_count()), (found, 200));
     }
 
@@ -198,6 +221,9 @@ mod tests {
         tracker.received(0, 0);
         assert!(verdict(&tracker, 0));
         tracker.confirmed(0, 1);
-        assert!(!verdict(&tracker, 0), "as many were received as confirmed, but not the same");
+        assert!(
+            !verdict(&tracker, 0),
+            "as many were received as confirmed, but not the same"
+        );
     }
 }

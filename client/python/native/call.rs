@@ -52,13 +52,21 @@ impl Call {
 impl Call {
     /// Returns the reply, or `None` after `timeout` seconds. Signal handlers run meanwhile.
     #[pyo3(signature = (timeout=None))]
-    fn wait<'py>(&self, py: Python<'py>, timeout: Option<f64>) -> PyResult<Option<Bound<'py, PyAny>>> {
+    fn wait<'py>(
+        &self,
+        py: Python<'py>,
+        timeout: Option<f64>,
+    ) -> PyResult<Option<Bound<'py, PyAny>>> {
         let (slot, _) = self.0.get()?;
-        let timeout = timeout.and_then(|seconds| Duration::try_from_secs_f64(seconds.max(0.0)).ok());
+        let timeout =
+            timeout.and_then(|seconds| Duration::try_from_secs_f64(seconds.max(0.0)).ok());
         let mut left = timeout.unwrap_or(Duration::MAX);
         while slot.reply.get().is_none() && !left.is_zero() {
             let step = left.min(SIGNAL_CHECK);
-            let wait = |lock| slot.done.wait_timeout_while(lock, step, |()| slot.reply.get().is_none());
+            let wait = |lock| {
+                slot.done
+                    .wait_timeout_while(lock, step, |()| slot.reply.get().is_none())
+            };
             py.detach(|| drop(slot.lock.lock().map(wait)));
             left -= step;
             py.check_signals()?;
@@ -95,7 +103,10 @@ pub(crate) struct Inbox(OfProcess<Arc<Posted>>);
 impl Inbox {
     #[new]
     fn new() -> PyResult<Self> {
-        Ok(Self(OfProcess::new(Arc::new(Posted { tags: Vec::new().into(), sockets: UnixStream::pair()? }))))
+        Ok(Self(OfProcess::new(Arc::new(Posted {
+            tags: Vec::new().into(),
+            sockets: UnixStream::pair()?,
+        }))))
     }
 
     fn fileno(&self) -> PyResult<RawFd> {

@@ -20,8 +20,8 @@ impl Engine {
     /// Raises a `ValueError` whose message describes the error in JSON.
     #[new]
     fn new(options: &str) -> PyResult<Self> {
-        let engine =
-            quorate_binding::Engine::new(options).map_err(|failed| PyValueError::new_err(failed.json))?;
+        let engine = quorate_binding::Engine::new(options)
+            .map_err(|failed| PyValueError::new_err(failed.json))?;
         Ok(Self(OfProcess::new(engine)))
     }
 
@@ -36,7 +36,11 @@ impl Engine {
         inbox: Option<PyRef<'py, Inbox>>,
         tag: u64,
     ) -> PyResult<Bound<'py, PyAny>> {
-        match self.0.get()?.call(op, arguments, Bytes::copy_from_slice(data)) {
+        match self
+            .0
+            .get()?
+            .call(op, arguments, Bytes::copy_from_slice(data))
+        {
             Started::Done(reply) => tuple(py, &reply),
             Started::Waiting(call) => {
                 Ok(Bound::new(py, Call::spawn(call, inbox.as_deref(), tag)?)?.into_any())

@@ -3,7 +3,12 @@
 use pyo3::exceptions::PyRuntimeError;
 use pyo3::{PyResult, create_exception};
 
-create_exception!(quorate._native, Forked, PyRuntimeError, "The object belongs to the parent process.");
+create_exception!(
+    quorate._native,
+    Forked,
+    PyRuntimeError,
+    "The object belongs to the parent process."
+);
 
 /// A value that only the process that created it uses or drops.
 pub(crate) struct OfProcess<T> {
@@ -13,11 +18,17 @@ pub(crate) struct OfProcess<T> {
 
 impl<T> OfProcess<T> {
     pub(crate) fn new(value: T) -> Self {
-        Self { pid: std::process::id(), value: Some(value) }
+        Self {
+            pid: std::process::id(),
+            value: Some(value),
+        }
     }
 
     pub(crate) fn get(&self) -> PyResult<&T> {
-        self.value.as_ref().filter(|_| self.pid == std::process::id()).ok_or_else(|| Forked::new_err(()))
+        self.value
+            .as_ref()
+            .filter(|_| self.pid == std::process::id())
+            .ok_or_else(|| Forked::new_err(()))
     }
 }
 

@@ -59,8 +59,26 @@ pub struct Act {
 
 impl Act {
     pub(crate) fn from_wire(act: v1::Act) -> Self {
-        let v1::Act { number, time_ms, user, token, act, namespace, subject, done } = act;
-        Self { number, time_ms, user, token, act, namespace, subject, done }
+        let v1::Act {
+            number,
+            time_ms,
+            user,
+            token,
+            act,
+            namespace,
+            subject,
+            done,
+        } = act;
+        Self {
+            number,
+            time_ms,
+            user,
+            token,
+            act,
+            namespace,
+            subject,
+            done,
+        }
     }
 }
 
@@ -266,8 +284,20 @@ pub struct Survivor {
 
 impl Survivor {
     pub(crate) fn from_wire(wire: v1::Survivor) -> Self {
-        let v1::Survivor { id, name, voter, answers, last_term, last_index } = wire;
-        Self { id, name, voter, last: answers.then_some((last_term, last_index)) }
+        let v1::Survivor {
+            id,
+            name,
+            voter,
+            answers,
+            last_term,
+            last_index,
+        } = wire;
+        Self {
+            id,
+            name,
+            voter,
+            last: answers.then_some((last_term, last_index)),
+        }
     }
 }
 
@@ -317,16 +347,36 @@ pub struct MemberVersions {
 
 impl Members {
     pub(crate) fn from_wire(wire: v1::MembersResponse) -> Self {
-        let v1::MembersResponse { cluster_id, members, leader_id } = wire;
+        let v1::MembersResponse {
+            cluster_id,
+            members,
+            leader_id,
+        } = wire;
         let members = members.into_iter().map(Member::from_wire).collect();
-        Self { cluster_id, members, leader_id: (leader_id != 0).then_some(leader_id) }
+        Self {
+            cluster_id,
+            members,
+            leader_id: (leader_id != 0).then_some(leader_id),
+        }
     }
 }
 
 impl Member {
     fn from_wire(wire: v1::Member) -> Self {
-        let v1::Member { id, name, client_addr, peer_addr, voter } = wire;
-        Self { id, name, client_addr, peer_addr, voter }
+        let v1::Member {
+            id,
+            name,
+            client_addr,
+            peer_addr,
+            voter,
+        } = wire;
+        Self {
+            id,
+            name,
+            client_addr,
+            peer_addr,
+            voter,
+        }
     }
 }
 
@@ -392,9 +442,24 @@ impl ReplicaStatus {
 impl Versions {
     pub(crate) fn from_wire(wire: v1::VersionResponse) -> Self {
         let member = |wire: v1::MemberVersions| {
-            let v1::MemberVersions { id, name, reads_from, reads_to, writes } = wire;
-            MemberVersions { id, name, reads_from, reads_to, writes }
+            let v1::MemberVersions {
+                id,
+                name,
+                reads_from,
+                reads_to,
+                writes,
+            } = wire;
+            MemberVersions {
+                id,
+                name,
+                reads_from,
+                reads_to,
+                writes,
+            }
         };
-        Self { active: wire.active, members: wire.members.into_iter().map(member).collect() }
+        Self {
+            active: wire.active,
+            members: wire.members.into_iter().map(member).collect(),
+        }
     }
 }

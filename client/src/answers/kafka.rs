@@ -24,8 +24,22 @@ pub struct KafkaOffset {
 
 impl KafkaOffset {
     pub(crate) fn from_wire(wire: v1::KafkaOffset) -> Self {
-        let v1::KafkaOffset { group, topic, partition, offset, end, lag } = wire;
-        Self { group, topic, partition, offset, end, lag }
+        let v1::KafkaOffset {
+            group,
+            topic,
+            partition,
+            offset,
+            end,
+            lag,
+        } = wire;
+        Self {
+            group,
+            topic,
+            partition,
+            offset,
+            end,
+            lag,
+        }
     }
 }
 
@@ -47,7 +61,13 @@ pub struct KafkaTransaction {
 
 impl KafkaTransaction {
     pub(crate) fn from_wire(wire: v1::KafkaTransaction) -> Self {
-        let v1::KafkaTransaction { id, state, age_ms, timeout_ms, topics } = wire;
+        let v1::KafkaTransaction {
+            id,
+            state,
+            age_ms,
+            timeout_ms,
+            topics,
+        } = wire;
         Self {
             id,
             state,

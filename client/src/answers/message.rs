@@ -182,17 +182,44 @@ pub struct MessageEvent {
 
 impl MessageEvent {
     pub(crate) fn from_wire(wire: v1::MessageEvent) -> Self {
-        let v1::MessageEvent { time_ms, event, subscription, consumer, token, attempt, name, user, reason } =
-            wire;
-        Self { time_ms, event, subscription, consumer, token, attempt, name, user, reason }
+        let v1::MessageEvent {
+            time_ms,
+            event,
+            subscription,
+            consumer,
+            token,
+            attempt,
+            name,
+            user,
+            reason,
+        } = wire;
+        Self {
+            time_ms,
+            event,
+            subscription,
+            consumer,
+            token,
+            attempt,
+            name,
+            user,
+            reason,
+        }
     }
 }
 
 impl Peeked {
     pub(crate) fn from_wire(wire: v1::PeekResponse) -> Self {
-        let v1::PeekResponse { messages, next_position, applied_index } = wire;
+        let v1::PeekResponse {
+            messages,
+            next_position,
+            applied_index,
+        } = wire;
         let messages = messages.into_iter().map(PeekedMessage::from_wire).collect();
-        Self { messages, next_position, applied_index }
+        Self {
+            messages,
+            next_position,
+            applied_index,
+        }
     }
 }
 
@@ -200,8 +227,17 @@ impl PeekedMessage {
     pub(crate) fn from_wire(wire: v1::PeekedMessage) -> Self {
         let (meta, body, content_type) = message::from_wire(wire.message.unwrap_or_default());
         let failure = |failure: v1::MessageFailure| {
-            let v1::MessageFailure { time_ms, attempt, reason, stack: _ } = failure;
-            MessageFailure { failed_at_ms: time_ms, attempt, reason }
+            let v1::MessageFailure {
+                time_ms,
+                attempt,
+                reason,
+                stack: _,
+            } = failure;
+            MessageFailure {
+                failed_at_ms: time_ms,
+                attempt,
+                reason,
+            }
         };
         Self {
             position: wire.position,

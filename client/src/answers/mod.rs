@@ -10,7 +10,8 @@ mod shards;
 mod subscription;
 
 pub use cluster::{
-    Act, Diagnosis, DiskState, Member, MemberVersions, Members, ReplicaStatus, Role, Survivor, Versions,
+    Act, Diagnosis, DiskState, Member, MemberVersions, Members, ReplicaStatus, Role, Survivor,
+    Versions,
 };
 pub use kafka::{KafkaOffset, KafkaTransaction};
 pub use message::{MessageEvent, MessageFailure, MessageState, Peeked, PeekedMessage};

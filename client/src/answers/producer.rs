@@ -33,7 +33,21 @@ pub struct ProducerSession {
 
 impl ProducerSession {
     pub(crate) fn from_wire(wire: v1::ProducerSession) -> Self {
-        let v1::ProducerSession { name, epoch, last_seq, acked_seq, used_at_ms, ttl_ms } = wire;
-        Self { name, epoch, last_seq, acked_seq, used_at_ms, ttl: Duration::from_millis(ttl_ms) }
+        let v1::ProducerSession {
+            name,
+            epoch,
+            last_seq,
+            acked_seq,
+            used_at_ms,
+            ttl_ms,
+        } = wire;
+        Self {
+            name,
+            epoch,
+            last_seq,
+            acked_seq,
+            used_at_ms,
+            ttl: Duration::from_millis(ttl_ms),
+        }
     }
 }

@@ -159,7 +159,15 @@ pub struct QueueStat {
 
 impl QueueInfo {
     pub(crate) fn from_wire(wire: v1::Queue, applied_index: u64) -> Self {
-        let v1::Queue { name, default_subscription, created_at_ms, settings, revision, stat, .. } = wire;
+        let v1::Queue {
+            name,
+            default_subscription,
+            created_at_ms,
+            settings,
+            revision,
+            stat,
+            ..
+        } = wire;
         Self {
             name,
             settings: settings.map_or_else(QueueSettings::default, QueueSettings::from_wire),
@@ -206,13 +214,19 @@ impl QueueDetails {
 
     /// Fails unless every partition has responded.
     pub(crate) fn complete(self) -> Result<QueueInfo, Error> {
-        self.unavailable.into_iter().next().map_or(Ok(self.queue), |(_, error)| Err(error))
+        self.unavailable
+            .into_iter()
+            .next()
+            .map_or(Ok(self.queue), |(_, error)| Err(error))
     }
 }
 
 impl CreatedQueue {
     pub(crate) fn from_wire(wire: v1::CreateQueueResponse) -> Result<Self, Error> {
-        Ok(Self { queue: QueueInfo::expected(wire.queue, 0)?, created: wire.created })
+        Ok(Self {
+            queue: QueueInfo::expected(wire.queue, 0)?,
+            created: wire.created,
+        })
     }
 }
 
@@ -247,7 +261,10 @@ impl QueueStat {
 
     /// Figures in an answer that says for all of it what was looked at.
     pub(crate) fn of(self, applied_index: u64) -> Self {
-        Self { applied_index, ..self }
+        Self {
+            applied_index,
+            ..self
+        }
     }
 
     pub(crate) fn from_wire(wire: v1::StatResponse) -> Self {

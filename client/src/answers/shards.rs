@@ -103,7 +103,14 @@ impl ShardInfo {
 impl Layout {
     pub(crate) fn from_wire(wire: v1::ShardsResponse) -> Self {
         let some = |name: String| Some(name).filter(|name| !name.is_empty());
-        let node = |v1::NodeInfo { name, client_addr, zone, data_node, leaving, reachable }| NodeInfo {
+        let node = |v1::NodeInfo {
+                        name,
+                        client_addr,
+                        zone,
+                        data_node,
+                        leaving,
+                        reachable,
+                    }| NodeInfo {
             name,
             client_addr,
             zone: some(zone),
@@ -125,7 +132,12 @@ impl Layout {
             tolerance: it.tolerance,
             blocked: some(it.blocked),
         };
-        let step = |v1::PlannedMove { shard, from, to, leadership }| PlannedMove {
+        let step = |v1::PlannedMove {
+                        shard,
+                        from,
+                        to,
+                        leadership,
+                    }| PlannedMove {
             shard,
             from: some(from),
             to: some(to),

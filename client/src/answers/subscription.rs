@@ -288,26 +288,48 @@ pub enum Obstacle {
 
 impl SubscriptionInfo {
     pub(crate) fn from_wire(wire: v1::Subscription, applied_index: u64) -> Self {
-        let v1::Subscription { name, settings, revision, paused, stat, options: _ } = wire;
+        let v1::Subscription {
+            name,
+            settings,
+            revision,
+            paused,
+            stat,
+            options: _,
+        } = wire;
         let stat = QueueStat::from_wire(stat.unwrap_or_default()).of(applied_index);
-        Self { name, settings: told(settings), revision, paused, stat }
+        Self {
+            name,
+            settings: told(settings),
+            revision,
+            paused,
+            stat,
+        }
     }
 }
 
 impl CreatedSubscription {
     pub(crate) fn from_wire(wire: v1::CreateSubscriptionResponse) -> Self {
-        Self { settings: told(wire.settings), created: wire.created }
+        Self {
+            settings: told(wire.settings),
+            created: wire.created,
+        }
     }
 }
 
 /// What is absent on the wire is as if every setting were.
 fn told(settings: Option<v1::SubscriptionSettings>) -> SubscriptionSettings {
-    settings.map_or_else(SubscriptionSettings::default, SubscriptionSettings::from_wire)
+    settings.map_or_else(
+        SubscriptionSettings::default,
+        SubscriptionSettings::from_wire,
+    )
 }
 
 impl Unparked {
     pub(crate) fn from_wire(wire: v1::UnparkResponse) -> Self {
-        Self { messages: wire.messages, job: (wire.job != 0).then_some(wire.job) }
+        Self {
+            messages: wire.messages,
+            job: (wire.job != 0).then_some(wire.job),
+        }
     }
 }
 
@@ -332,51 +354,123 @@ impl Obstacle {
         if lists.len() == 1 {
             return lists.remove(0).into_iter().map(Self::from_wire).collect();
         }
-        let is_empty = lists.iter().all(|list| list.iter().any(|one| one.kind() == Kind::Empty));
+        let is_empty = lists
+            .iter()
+            .all(|list| list.iter().any(|one| one.kind() == Kind::Empty));
         let mut all: Vec<(usize, v1::Obstacle)> = Vec::new();
-        for (rank, one) in lists.into_iter().flat_map(|list| list.into_iter().enumerate()) {
+        for (rank, one) in lists
+            .into_iter()
+            .flat_map(|list| list.into_iter().enumerate())
+        {
             let same = all.iter_mut().find(|(_, known)| known.kind == one.kind);
             match (one.kind(), same) {
                 (Kind::Empty, _) if !is_empty => {}
                 (Kind::Paused | Kind::NoConsumer | Kind::NoCredit | Kind::Empty, Some(_)) => {}
-                (Kind::Looking | Kind::Delayed | Kind::Failed | Kind::Parked | Kind::Leased, Some(same)) => {
+                (
+                    Kind::Looking | Kind::Delayed | Kind::Failed | Kind::Parked | Kind::Leased,
+                    Some(same),
+                ) => {
                     same.1.count += one.count;
                 }
                 _ => all.push((rank, one)),
             }
         }
         all.sort_by_key(|(rank, _)| *rank);
-        all.into_iter().map(|(_, one)| Self::from_wire(one)).collect()
+        all.into_iter()
+            .map(|(_, one)| Self::from_wire(one))
+            .collect()
     }
 
     pub(crate) fn from_wire(wire: v1::Obstacle) -> Self {
         use v1::ObstacleKind as Kind;
         let kind = wire.kind();
-        let v1::Obstacle { position, key, consumer, until_ms, since_ms, count, header, limit, .. } = wire;
+        let v1::Obstacle {
+            position,
+            key,
+            consumer,
+            until_ms,
+            since_ms,
+            count,
+            header,
+            limit,
+            ..
+        } = wire;
         match kind {
             Kind::Paused => Self::Paused { since_ms },
             Kind::NoConsumer => Self::NoConsumer { since_ms },
-            Kind::Away => Self::Away { consumer, messages: count },
-            Kind::Active => Self::Active { consumer, messages: count },
+            Kind::Away => Self::Away {
+                consumer,
+                messages: count,
+            },
+            Kind::Active => Self::Active {
+                consumer,
+                messages: count,
+            },
             Kind::NoCredit => Self::NoCredit { consumers: count },
             Kind::Empty => Self::Empty,
             Kind::Looking => Self::Looking { positions: count },
             Kind::Delayed => Self::Delayed { messages: count },
-            Kind::Alone => Self::Alone { position, messages: count },
-            Kind::Retrying => Self::Retrying { position, key, until_ms, behind: count },
-            Kind::Blocked => Self::Blocked { position, key, behind: count },
-            Kind::KeyParked => Self::KeyParked { key, messages: count },
-            Kind::Held => Self::Held { position, key, consumer, until_ms, behind: count },
+            Kind::Alone => Self::Alone {
+                position,
+                messages: count,
+            },
+            Kind::Retrying => Self::Retrying {
+                position,
+                key,
+                until_ms,
+                behind: count,
+            },
+            Kind::Blocked => Self::Blocked {
+                position,
+                key,
+                behind: count,
+            },
+            Kind::KeyParked => Self::KeyParked {
+                key,
+                messages: count,
+            },
+            Kind::Held => Self::Held {
+                position,
+                key,
+                consumer,
+                until_ms,
+                behind: count,
+            },
             Kind::Failed => Self::Failed { messages: count },
             Kind::Parked => Self::Parked { messages: count },
-            Kind::Leased => Self::Leased { messages: count, consumer, position, until_ms },
-            Kind::RateLimit => Self::RateLimit { header, tenant: key, until_ms, messages: count },
-            Kind::ConcurrencyLimit => Self::ConcurrencyLimit { header, tenant: key, limit, messages: count },
+            Kind::Leased => Self::Leased {
+                messages: count,
+                consumer,
+                position,
+                until_ms,
+            },
+            Kind::RateLimit => Self::RateLimit {
+                header,
+                tenant: key,
+                until_ms,
+                messages: count,
+            },
+            Kind::ConcurrencyLimit => Self::ConcurrencyLimit {
+                header,
+                tenant: key,
+                limit,
+                messages: count,
+            },
             Kind::FanIn => {
                 let done = u32::try_from(count).unwrap_or(u32::MAX);
-                Self::FanIn { name: wire.name, done, of: wire.of, missing: wire.missing, until_ms }
+                Self::FanIn {
+                    name: wire.name,
+                    done,
+                    of: wire.of,
+                    missing: wire.missing,
+                    until_ms,
+                }
             }
-            Kind::StepRejected => Self::StepRejected { name: wire.name, reason: wire.reason, steps: count },
+            Kind::StepRejected => Self::StepRejected {
+                name: wire.name,
+                reason: wire.reason,
+                steps: count,
+            },
             Kind::Unspecified => Self::Unknown,
         }
     }

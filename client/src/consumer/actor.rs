@@ -73,7 +73,11 @@ struct Detaching {
 
 impl Detaching {
     fn fail(self, error: &Error) {
-        let error = if self.sent { error.clone().unknown() } else { error.clone() };
+        let error = if self.sent {
+            error.clone().unknown()
+        } else {
+            error.clone()
+        };
         let _ = self.reply.send(Err(error)); // who stopped waiting needs no answer
     }
 }
@@ -239,20 +243,30 @@ impl Actor {
     fn watch_leader(&self, stream: &Stream) -> Fuse<BoxFuture<'static, ()>> {
         let router = self.opener.router.clone();
         let leader = stream.leader.clone();
-        async move { router.await_gone(&leader).await }.boxed().fuse()
+        async move { router.await_gone(&leader).await }
+            .boxed()
+            .fuse()
     }
 
     /// Ends what has waited too long for the leader.
     fn expire(&mut self) -> Result<(), Error> {
-        let late = || Error::OutOfTime { waited: self.timeout, last: "no response from the leader".into() };
+        let late = || Error::OutOfTime {
+            waited: self.timeout,
+            last: "no response from the leader".into(),
+        };
         self.todo.expire(&late, &self.shared);
-        if self.todo.detach_is_late() { Err(late()) } else { Ok(()) }
+        if self.todo.detach_is_late() {
+            Err(late())
+        } else {
+            Ok(())
+        }
     }
 
     fn next(&mut self) -> Option<Request> {
         let mut next = self.todo.next();
         if let Some(Request::Settle(settle)) = &mut next {
-            settle.with_next &= !self.todo.is_awaited() && self.shared.has_credit(self.opener.attach.credit);
+            settle.with_next &=
+                !self.todo.is_awaited() && self.shared.has_credit(self.opener.attach.credit);
         }
         next
     }
@@ -309,7 +323,11 @@ impl Actor {
         }
     }
 
-    fn ended(&mut self, stream: &Stream, response: &Result<Option<v1::ReceiveResponse>, Status>) -> End {
+    fn ended(
+        &mut self,
+        stream: &Stream,
+        response: &Result<Option<v1::ReceiveResponse>, Status>,
+    ) -> End {
         let router = &self.opener.router;
         match response {
             // Without a `detached` before it, an end says nothing about a detach either.
@@ -323,9 +341,11 @@ impl Actor {
                     Some(Reason::UnknownConsumer) if !self.restarts => End::Fatal(error),
                     // The session's name is random, so it was fenced by an attempt of our own that arrived
                     // late; one that ended begins anew under its name, and its leases are lost.
-                    Some(Reason::UnknownConsumer | Reason::ConsumerFenced | Reason::PartitionRequired) => {
-                        End::Again { pause: true }
-                    }
+                    Some(
+                        Reason::UnknownConsumer
+                        | Reason::ConsumerFenced
+                        | Reason::PartitionRequired,
+                    ) => End::Again { pause: true },
                     _ => End::Fatal(error),
                 },
                 Verdict::Elsewhere { leader, answer } => {
@@ -423,7 +443,11 @@ impl Todo {
                 Command::Detach { reply, deadline } => {
                     // A session that has to be attached again for this leases nothing more.
                     attach.credit = 0;
-                    self.detaching = Some(Detaching { reply, deadline, sent: false });
+                    self.detaching = Some(Detaching {
+                        reply,
+                        deadline,
+                        sent: false,
+                    });
                 }
             }
         }
@@ -445,7 +469,10 @@ impl Todo {
     }
 
     fn has_next(&self) -> bool {
-        self.credit.is_some() || self.settles.has_waiting() || self.settles.asks() || self.wants_detach()
+        self.credit.is_some()
+            || self.settles.has_waiting()
+            || self.settles.asks()
+            || self.wants_detach()
     }
 
     /// The session ends when every settle has its answer.
@@ -467,7 +494,9 @@ impl Todo {
     }
 
     fn detach_is_late(&self) -> bool {
-        self.detaching.as_ref().is_some_and(|detaching| Instant::now() >= detaching.deadline)
+        self.detaching
+            .as_ref()
+            .is_some_and(|detaching| Instant::now() >= detaching.deadline)
     }
 
     /// Wakes those who wait for the settles.

@@ -71,7 +71,12 @@ pub(super) struct Returned {
 
 impl Returned {
     pub(super) fn new(position: u64, key: Bytes) -> Self {
-        Self { position, key, is_revoked: false, refused_until: None }
+        Self {
+            position,
+            key,
+            is_revoked: false,
+            refused_until: None,
+        }
     }
 }
 
@@ -128,11 +133,15 @@ impl State {
             return None;
         }
         self.look_at_held(now);
-        self.returned.retain(|_, returned| returned.refused_until.is_none_or(|until| now < until));
+        self.returned
+            .retain(|_, returned| returned.refused_until.is_none_or(|until| now < until));
         loop {
             // Of one key there may be something to wait for, and of the next not.
-            let looked_at =
-                if self.order == v1::Order::Key { self.ready.len() } else { self.ready.len().min(1) };
+            let looked_at = if self.order == v1::Order::Key {
+                self.ready.len()
+            } else {
+                self.ready.len().min(1)
+            };
             let at = (0..looked_at).find(|at| !self.is_held_up(&self.ready[*at]))?;
             let waiting = self.ready.remove(at)?;
             if self.auto_ack {
@@ -145,8 +154,21 @@ impl State {
                 self.drop_over(waiting);
                 continue;
             }
-            let Waiting { delivery: v1::Delivery { position, token, .. }, due, ref key, .. } = waiting;
-            let lease = Lease { hold: Hold::Kept, position, key: key.clone(), due, is_committed: false };
+            let Waiting {
+                delivery: v1::Delivery {
+                    position, token, ..
+                },
+                due,
+                ref key,
+                ..
+            } = waiting;
+            let lease = Lease {
+                hold: Hold::Kept,
+                position,
+                key: key.clone(),
+                due,
+                is_committed: false,
+            };
             self.held.insert(token, lease);
             self.look_no_later_than(due.early);
             return Some(waiting);
@@ -169,23 +191,32 @@ impl State {
     /// Whether something was given back, has run out, or is being worked on, that comes before it in its
     /// order.
     fn is_held_up(&self, waiting: &Waiting) -> bool {
-        let behind = |position: u64, of: &Bytes| position < waiting.delivery.position && *of == waiting.key;
+        let behind =
+            |position: u64, of: &Bytes| position < waiting.delivery.position && *of == waiting.key;
         let alone = self.order == v1::Order::Key && waiting.key.is_empty();
-        self.returned.values().any(|returned| behind(returned.position, &returned.key))
+        self.returned
+            .values()
+            .any(|returned| behind(returned.position, &returned.key))
             || !alone
-                && (self.overdue.values().any(|lease| behind(lease.position, &lease.key))
+                && (self
+                    .overdue
+                    .values()
+                    .any(|lease| behind(lease.position, &lease.key))
                     || self.busy.contains(&waiting.key))
     }
 
     /// Somebody else may have it, or is about to: it goes, and in an order what was leased behind it, which
     /// goes back with it.
     fn drop_over(&mut self, waiting: Waiting) {
-        let v1::Delivery { position, token, .. } = waiting.delivery;
+        let v1::Delivery {
+            position, token, ..
+        } = waiting.delivery;
         self.lost_count += 1;
         self.dropped.push((position, token));
         if self.is_ordered() && !self.is_alone(&waiting.key) {
             self.drop_behind(position, &waiting.key);
-            self.returned.insert(token, Returned::new(position, waiting.key));
+            self.returned
+                .insert(token, Returned::new(position, waiting.key));
         }
     }
 
@@ -214,13 +245,22 @@ impl State {
     pub(super) fn load(&self, now: Instant) -> Load {
         let held = self.in_use(now).saturating_sub(self.stalled);
         // What is acknowledged already cannot be released.
-        let buffered = if self.auto_ack || self.is_saturated(now) { 0 } else { self.ready.len() };
-        Load { held, buffered, is_connected: self.connected }
+        let buffered = if self.auto_ack || self.is_saturated(now) {
+            0
+        } else {
+            self.ready.len()
+        };
+        Load {
+            held,
+            buffered,
+            is_connected: self.connected,
+        }
     }
 
     fn drop_behind(&mut self, position: u64, key: &Bytes) {
         let before = self.ready.len();
-        self.ready.retain(|other| other.delivery.position < position || other.key != *key);
+        self.ready
+            .retain(|other| other.delivery.position < position || other.key != *key);
         self.lost_count += (before - self.ready.len()) as u64;
     }
 
@@ -240,7 +280,9 @@ impl State {
         for (token, lease) in &self.held {
             if !lease.due.is_over(now) {
                 next = Some(next.map_or(lease.due.early, |at| at.min(lease.due.early)));
-            } else if !matches!(lease.hold, Hold::Lost) && lease.due.late > now && !self.is_alone(&lease.key)
+            } else if !matches!(lease.hold, Hold::Lost)
+                && lease.due.late > now
+                && !self.is_alone(&lease.key)
             {
                 over.push((*token, lease.position, lease.key.clone(), lease.due.late));
             }
@@ -248,7 +290,14 @@ impl State {
         self.look_at = next;
         for (token, position, key, late) in over {
             self.drop_behind(position, &key);
-            self.overdue.insert(token, Overdue { position, key, late });
+            self.overdue.insert(
+                token,
+                Overdue {
+                    position,
+                    key,
+                    late,
+                },
+            );
         }
     }
 
@@ -259,7 +308,10 @@ impl State {
     /// Whether something waits only for the server to say what this process knows already: then time alone
     /// may free it.
     pub(super) fn is_overdue(&self) -> bool {
-        let is_news_due = self.returned.values().any(|returned| returned.refused_until.is_some());
+        let is_news_due = self
+            .returned
+            .values()
+            .any(|returned| returned.refused_until.is_some());
         (!self.overdue.is_empty() || is_news_due) && !self.ready.is_empty()
     }
 
@@ -284,7 +336,8 @@ impl State {
         for (_, returned) in self.returned.range_mut(tokens.clone()) {
             returned.is_revoked = true;
         }
-        self.returned.retain(|_, returned| !(returned.is_revoked && returned.refused_until.is_some()));
+        self.returned
+            .retain(|_, returned| !(returned.is_revoked && returned.refused_until.is_some()));
         for (_, lease) in self.held.range_mut(tokens) {
             // Who watches is told by the sender's end.
             lease.hold = Hold::Lost;

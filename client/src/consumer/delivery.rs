@@ -185,7 +185,9 @@ impl<T> Delivery<T> {
     /// # }
     /// ```
     pub fn until(&self, time: SystemTime) -> Duration {
-        let ms = time.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis());
+        let ms = time
+            .duration_since(UNIX_EPOCH)
+            .map_or(0, |since| since.as_millis());
         let now_ms = self.lease.now_ms().unwrap_or(self.published_at_ms);
         Duration::from_millis(u64::try_from(ms).unwrap_or(u64::MAX).saturating_sub(now_ms))
     }
@@ -221,7 +223,12 @@ impl<T> Delivery<T> {
     /// # Errors
     /// Same as [`Delivery::ack`].
     pub async fn extend(&self, by: Option<Duration>) -> Result<(), Error> {
-        self.lease.extend(by).await.unwrap_or(Err(Error::SettleUnknown { position: self.position }))
+        self.lease
+            .extend(by)
+            .await
+            .unwrap_or(Err(Error::SettleUnknown {
+                position: self.position,
+            }))
     }
 
     /// Runs `work` and renews the lease each time half of it has elapsed. If the lease is lost anyway, the

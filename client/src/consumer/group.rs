@@ -79,10 +79,21 @@ struct Session {
 impl Settings {
     fn opener(&self, partition: u32, partitions: u32, credit: u32) -> Opener {
         let calls = self.calls.partition(partition);
-        let bytes = Some(self.attach.credit_bytes).filter(|bytes| *bytes > 0).unwrap_or(CREDIT_BYTES_DEFAULT);
+        let bytes = Some(self.attach.credit_bytes)
+            .filter(|bytes| *bytes > 0)
+            .unwrap_or(CREDIT_BYTES_DEFAULT);
         let credit_bytes = bytes.div_ceil(partitions.into());
-        let attach = v1::Attach { namespace: calls.namespace(), credit, credit_bytes, ..self.attach.clone() };
-        Opener { router: calls.router, attach, is_added: partition > 0 }
+        let attach = v1::Attach {
+            namespace: calls.namespace(),
+            credit,
+            credit_bytes,
+            ..self.attach.clone()
+        };
+        Opener {
+            router: calls.router,
+            attach,
+            is_added: partition > 0,
+        }
     }
 }
 
@@ -94,9 +105,18 @@ impl Group {
             let mut partitions = 0;
             let mut opener = Opener::new(settings.calls.router.clone(), settings.attach.clone());
             let stream = loop {
-                match opener.attach(settings.calls.deadline()).await.map_err(Failed::of_change) {
+                match opener
+                    .attach(settings.calls.deadline())
+                    .await
+                    .map_err(Failed::of_change)
+                {
                     Ok(stream) => break stream,
-                    Err(error) => partitions = error.partitions().filter(|_| partitions == 0).ok_or(error)?,
+                    Err(error) => {
+                        partitions = error
+                            .partitions()
+                            .filter(|_| partitions == 0)
+                            .ok_or(error)?
+                    }
                 }
                 turns.set_partitions(partitions as usize);
                 opener = settings.opener(0, partitions, turns.share(0));
@@ -107,8 +127,20 @@ impl Group {
             let sessions = Vec::new();
             let is_closing = false;
             let has_ended = false;
-            let state = State { settings, sessions, turns, next: 0, waker: None, is_closing, has_ended };
-            let group = Arc::new(Self { lease, signal: Arc::default(), state: Mutex::new(state) });
+            let state = State {
+                settings,
+                sessions,
+                turns,
+                next: 0,
+                waker: None,
+                is_closing,
+                has_ended,
+            };
+            let group = Arc::new(Self {
+                lease,
+                signal: Arc::default(),
+                state: Mutex::new(state),
+            });
             group.start(&mut group.state.lock(), opener, Some(stream));
             if partitions > 0 {
                 group.resize(partitions);
@@ -118,7 +150,12 @@ impl Group {
                     return Err(error);
                 }
             }
-            let task = tokio::spawn(supervisor::run(group.clone(), group.signal.clone(), calls, queue));
+            let task = tokio::spawn(supervisor::run(
+                group.clone(),
+                group.signal.clone(),
+                calls,
+                queue,
+            ));
             Ok((group, task))
         })
     }
@@ -126,7 +163,10 @@ impl Group {
     async fn others_attached(&self) -> Result<(), Error> {
         let until = Instant::now() + ATTACH_OTHERS;
         for common in self.all() {
-            while !common.shared.has_begun() && common.shared.fatal().is_none() && Instant::now() < until {
+            while !common.shared.has_begun()
+                && common.shared.fatal().is_none()
+                && Instant::now() < until
+            {
                 tokio::time::sleep(ATTACH_POLL).await;
             }
             common.shared.fatal().map_or(Ok(()), Err)?;
@@ -135,19 +175,57 @@ impl Group {
     }
 
     fn start(&self, state: &mut State, opener: Opener, stream: Option<Stream>) {
-        let Settings { calls, restarts, limit, .. } = &state.settings;
-        let v1::Attach { namespace, queue, subscription, credit, .. } = opener.attach.clone();
-        let partition = split(&namespace).1.map_or_else(Default::default, Into::into);
-        let shared = Arc::new(Shared::of(Place { queue, subscription, partition }, self.signal.clone()));
+        let Settings {
+            calls,
+            restarts,
+            limit,
+            ..
+        } = &state.settings;
+        let v1::Attach {
+            namespace,
+            queue,
+            subscription,
+            credit,
+            ..
+        } = opener.attach.clone();
+        let partition = split(&namespace)
+            .1
+            .map_or_else(Default::default, Into::into);
+        let shared = Arc::new(Shared::of(
+            Place {
+                queue,
+                subscription,
+                partition,
+            },
+            self.signal.clone(),
+        ));
         #[expect(
             clippy::disallowed_methods,
             reason = "the credit bounds the settles, and all else is one at a time"
         )]
         let (commands, inbox) = mpsc::unbounded_channel();
         let timeout = calls.timeout;
-        let task = Actor::new(opener, inbox, shared.clone(), timeout, *restarts, limit.clone()).start(stream);
-        let common = Arc::new(Common { shared, commands, timeout, lease: self.lease, is_by_hand: false });
-        state.sessions.push(Session { common, task, credit });
+        let task = Actor::new(
+            opener,
+            inbox,
+            shared.clone(),
+            timeout,
+            *restarts,
+            limit.clone(),
+        )
+        .start(stream);
+        let common = Arc::new(Common {
+            shared,
+            commands,
+            timeout,
+            lease: self.lease,
+            is_by_hand: false,
+        });
+        state.sessions.push(Session {
+            common,
+            task,
+            credit,
+        });
     }
 
     /// Follows the queue's count. That is lower only if the queue was deleted and created again.
@@ -157,12 +235,23 @@ impl Group {
         if state.is_closing || count == state.sessions.len() {
             return;
         }
-        state.sessions[0].common.shared.place.partition.get_or_init(|| 0);
+        state.sessions[0]
+            .common
+            .shared
+            .place
+            .partition
+            .get_or_init(|| 0);
         let kept = count.min(state.sessions.len());
-        state.sessions.drain(kept..).for_each(|session| session.task.abort());
+        state
+            .sessions
+            .drain(kept..)
+            .for_each(|session| session.task.abort());
         state.turns.set_partitions(count);
         for partition in kept..count {
-            let opener = state.settings.opener(partition as u32, partitions, state.turns.share(partition));
+            let opener =
+                state
+                    .settings
+                    .opener(partition as u32, partitions, state.turns.share(partition));
             self.start(&mut state, opener, None);
         }
         self.credit_changed(&mut state);
@@ -205,7 +294,8 @@ impl Group {
             return None;
         }
         let mut order = state.order(None);
-        let (index, taken) = order.find_map(|index| Some((index, state.sessions[index].common.pop()?)))?;
+        let (index, taken) =
+            order.find_map(|index| Some((index, state.sessions[index].common.pop()?)))?;
         state.taken(index);
         Some(taken)
     }
@@ -217,22 +307,39 @@ impl Group {
             [single] => single.poll_next(cx),
             _ => state.poll_any(cx, only),
         };
-        if next.is_pending() && !state.waker.as_ref().is_some_and(|waker| waker.will_wake(cx.waker())) {
+        if next.is_pending()
+            && !state
+                .waker
+                .as_ref()
+                .is_some_and(|waker| waker.will_wake(cx.waker()))
+        {
             state.waker = Some(cx.waker().clone());
         }
         next
     }
 
     pub(super) fn all(&self) -> Vec<Arc<Common>> {
-        self.state.lock().sessions.iter().map(|session| session.common.clone()).collect()
+        self.state
+            .lock()
+            .sessions
+            .iter()
+            .map(|session| session.common.clone())
+            .collect()
     }
 
     pub(super) fn sum(&self, figure: fn(&Shared) -> u64) -> u64 {
-        self.state.lock().sessions.iter().map(|session| figure(&session.common.shared)).sum()
+        self.state
+            .lock()
+            .sessions
+            .iter()
+            .map(|session| figure(&session.common.shared))
+            .sum()
     }
 
     pub(super) fn partitions(&self) -> u32 {
-        Some(self.state.lock().sessions.len() as u32).filter(|count| *count > 1).unwrap_or(0)
+        Some(self.state.lock().sessions.len() as u32)
+            .filter(|count| *count > 1)
+            .unwrap_or(0)
     }
 
     pub(super) fn is_connected(&self) -> bool {
@@ -248,7 +355,10 @@ impl Group {
     pub(super) fn set_discards(&self, discards: bool) {
         let mut state = self.state.lock();
         state.settings.attach.discards = discards;
-        state.sessions.iter().for_each(|session| session.send(Command::Discards(discards)));
+        state
+            .sessions
+            .iter()
+            .for_each(|session| session.send(Command::Discards(discards)));
     }
 
     /// Sends a command to every session. Returns the answers of those that were ever attached, since the
@@ -258,11 +368,15 @@ impl Group {
         command: impl Fn(oneshot::Sender<A>) -> Command,
     ) -> Vec<oneshot::Receiver<A>> {
         let state = self.state.lock();
-        let asked = state.sessions.iter().enumerate().filter_map(|(index, session)| {
-            let (reply, answer) = oneshot::channel();
-            session.send(command(reply));
-            (index == 0 || session.common.shared.has_begun()).then_some(answer)
-        });
+        let asked = state
+            .sessions
+            .iter()
+            .enumerate()
+            .filter_map(|(index, session)| {
+                let (reply, answer) = oneshot::channel();
+                session.send(command(reply));
+                (index == 0 || session.common.shared.has_begun()).then_some(answer)
+            });
         asked.collect()
     }
 
@@ -271,7 +385,10 @@ impl Group {
             let mut state = self.state.lock();
             state.settings.attach.role = v1::ConsumerRole::Passive.into();
             state.turns.set_credit(0);
-            state.sessions.iter_mut().for_each(|session| session.credit = 0);
+            state
+                .sessions
+                .iter_mut()
+                .for_each(|session| session.credit = 0);
             state.settings.calls.timeout
         };
         let _ = tokio::time::timeout(timeout, join_all(self.ask(Command::Retire))).await;
@@ -283,10 +400,14 @@ impl Group {
             state.is_closing = true;
             let deadline = state.settings.calls.deadline();
             // A session that was never attached holds nothing, and may be down for long.
-            let asked = state.sessions.iter().enumerate().filter_map(|(index, session)| {
-                let closing = session.detach(deadline);
-                (index == 0 || session.common.shared.has_begun()).then_some(closing)
-            });
+            let asked = state
+                .sessions
+                .iter()
+                .enumerate()
+                .filter_map(|(index, session)| {
+                    let closing = session.detach(deadline);
+                    (index == 0 || session.common.shared.has_begun()).then_some(closing)
+                });
             asked.collect()
         };
         close_all(closing).await
@@ -295,7 +416,10 @@ impl Group {
     pub(super) fn abort(&self) {
         let mut state = self.state.lock();
         state.is_closing = true;
-        state.sessions.iter().for_each(|session| session.task.abort());
+        state
+            .sessions
+            .iter()
+            .for_each(|session| session.task.abort());
     }
 }
 
@@ -357,16 +481,24 @@ impl State {
 
     fn loads(&self) -> Vec<Load> {
         let now = Instant::now();
-        self.sessions.iter().map(|session| session.common.shared.load(now)).collect()
+        self.sessions
+            .iter()
+            .map(|session| session.common.shared.load(now))
+            .collect()
     }
 
     fn is_connected(&self) -> bool {
-        self.sessions.iter().any(|session| session.common.shared.connected())
+        self.sessions
+            .iter()
+            .any(|session| session.common.shared.connected())
     }
 
     fn send_credits(&mut self) {
         let credits = self.turns.credits();
-        self.sessions.iter_mut().zip(credits).for_each(|(session, credit)| session.set_credit(credit));
+        self.sessions
+            .iter_mut()
+            .zip(credits)
+            .for_each(|(session, credit)| session.set_credit(credit));
     }
 }
 
@@ -389,7 +521,10 @@ impl Session {
             }
         };
         let ended = async { detached.await.unwrap_or(Err(Error::Closed("consumer"))) };
-        Closing { ended: Box::pin(ended), idle: Box::pin(idle) }
+        Closing {
+            ended: Box::pin(ended),
+            idle: Box::pin(idle),
+        }
     }
 
     fn set_credit(&mut self, credit: u32) {

@@ -42,7 +42,13 @@ impl Common {
         #[expect(clippy::disallowed_methods, reason = "nothing is ever sent")]
         let (commands, _) = mpsc::unbounded_channel();
         let shared = Arc::new(Shared::by_hand());
-        Self { shared, commands, timeout: Duration::MAX, lease: Duration::MAX, is_by_hand: true }
+        Self {
+            shared,
+            commands,
+            timeout: Duration::MAX,
+            lease: Duration::MAX,
+            is_by_hand: true,
+        }
     }
 
     /// The next delivery of this session.
@@ -57,7 +63,9 @@ impl Common {
     pub(super) fn give_back(&self, dropped: Vec<(u64, u64)>) {
         for at in dropped {
             // Without a task there is no session either, and it is back already or soon.
-            let _ = self.commands.send(Command::Settle(Item::give_back(at, self.timeout)));
+            let _ = self
+                .commands
+                .send(Command::Settle(Item::give_back(at, self.timeout)));
         }
     }
 }
@@ -117,7 +125,15 @@ impl Held {
     pub(super) fn new(position: u64, token: u64, key: Bytes, common: Arc<Common>) -> Self {
         let settling = AtomicBool::new(common.shared.auto_ack());
         let partition = common.shared.place.partition.get().copied();
-        Self { position, token, key, partition, common, settling, excused: AtomicBool::new(false) }
+        Self {
+            position,
+            token,
+            key,
+            partition,
+            common,
+            settling,
+            excused: AtomicBool::new(false),
+        }
     }
 
     pub(super) fn shared(&self) -> &Arc<Shared> {
@@ -134,7 +150,10 @@ impl Held {
 
     pub(super) fn pending_ack(&self) -> PendingAck {
         self.excuse();
-        PendingAck { shared: Arc::clone(&self.common.shared), token: self.token }
+        PendingAck {
+            shared: Arc::clone(&self.common.shared),
+            token: self.token,
+        }
     }
 
     pub(super) fn leave(self) {
@@ -148,7 +167,9 @@ impl Held {
         }
         let result = match outcome {
             v1::Outcome::Ack => Ok(()),
-            _ => Err(Error::StaleLease { position: self.position }),
+            _ => Err(Error::StaleLease {
+                position: self.position,
+            }),
         };
         self.common.shared.auto_ack().then_some(result)
     }
@@ -156,7 +177,9 @@ impl Held {
     pub(super) async fn settle(&self, how: How) -> Result<(), Error> {
         let answer = self.ask(how);
         self.settling.store(true, Ordering::Relaxed);
-        answer.await.unwrap_or(Err(Error::SettleUnknown { position: self.position }))
+        answer.await.unwrap_or(Err(Error::SettleUnknown {
+            position: self.position,
+        }))
     }
 
     pub(super) fn settle_later(&self, how: How) {
@@ -182,7 +205,10 @@ impl Held {
             return answer;
         }
         self.announce(how.outcome);
-        let sent = self.common.commands.send(Command::Settle(self.item(how, Some(reply))));
+        let sent = self
+            .common
+            .commands
+            .send(Command::Settle(self.item(how, Some(reply))));
         if let Err(mpsc::error::SendError(Command::Settle(item))) = sent
             && let Some(reply) = item.reply
         {
@@ -195,8 +221,13 @@ impl Held {
     /// handed out.
     fn announce(&self, outcome: v1::Outcome) {
         // A park may park the whole key, or block what is behind it.
-        if matches!(outcome, v1::Outcome::Retry | v1::Outcome::Release | v1::Outcome::Park) {
-            self.common.shared.give_back(self.position, self.token, &self.key);
+        if matches!(
+            outcome,
+            v1::Outcome::Retry | v1::Outcome::Release | v1::Outcome::Park
+        ) {
+            self.common
+                .shared
+                .give_back(self.position, self.token, &self.key);
         }
     }
 
@@ -251,7 +282,9 @@ impl Held {
                 return Poll::Pending;
             }
             loop {
-                let Some(due) = shared.due(self.token) else { return Poll::Pending };
+                let Some(due) = shared.due(self.token) else {
+                    return Poll::Pending;
+                };
                 if due.is_over(Instant::now()) {
                     return Poll::Ready(());
                 }
@@ -281,7 +314,12 @@ impl Held {
     /// Returns when the lease has run out, or cannot be extended any more.
     async fn extend_on(&self) {
         let lease = self.common.lease;
-        let until = || self.common.shared.due(self.token).map_or_else(Instant::now, |due| due.early);
+        let until = || {
+            self.common
+                .shared
+                .due(self.token)
+                .map_or_else(Instant::now, |due| due.early)
+        };
         let mut next = until().checked_sub(lease / 2).unwrap_or_else(Instant::now);
         loop {
             tokio::time::sleep_until(next).await;
@@ -320,7 +358,11 @@ impl Drop for Held {
         if !*self.excused.get_mut() && !self.common.commands.is_closed() {
             let queue = self.place().queue.as_str();
             let position = self.position;
-            tracing::warn!(queue, position, "delivery dropped without being settled; it stays leased");
+            tracing::warn!(
+                queue,
+                position,
+                "delivery dropped without being settled; it stays leased"
+            );
         }
     }
 }

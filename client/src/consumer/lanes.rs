@@ -38,7 +38,9 @@ impl<T> Delivery<T> {
     /// Occupies its lane, until [`Lane::vacate`]; `None` if nothing has to wait for it.
     pub(crate) fn occupy(&self) -> Option<Lane> {
         let shared = self.lease.shared();
-        shared.occupy(&self.meta.key).map(|key| Lane(shared.clone(), key))
+        shared
+            .occupy(&self.meta.key)
+            .map(|key| Lane(shared.clone(), key))
     }
 
     /// Whether later messages have to wait for it.

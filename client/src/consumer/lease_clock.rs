@@ -27,7 +27,10 @@ impl Due {
     /// A lease that ends `length` after the server has carried out what was asked for at `asked`. When that
     /// was is not known yet, so the late side is only as good as the answer is quick.
     pub(super) fn extended(asked: Instant, length: Duration) -> Self {
-        Self { early: asked + early(length), late: asked + late(length) }
+        Self {
+            early: asked + early(length),
+            late: asked + late(length),
+        }
     }
 
     pub(super) fn is_over(&self, now: Instant) -> bool {
@@ -48,13 +51,20 @@ pub(super) struct LeaseClock {
 
 impl LeaseClock {
     pub(super) fn new(asked: Instant, now_ms: u64) -> Self {
-        Self { asked, heard: Instant::now(), now_ms }
+        Self {
+            asked,
+            heard: Instant::now(),
+            now_ms,
+        }
     }
 
     /// When the server's time reaches this.
     fn due(&self, deadline_ms: u64) -> Due {
         let ahead = Duration::from_millis(deadline_ms.saturating_sub(self.now_ms));
-        Due { early: self.asked + early(ahead), late: self.heard + late(ahead) }
+        Due {
+            early: self.asked + early(ahead),
+            late: self.heard + late(ahead),
+        }
     }
 
     /// When a lease ends of which so much was left at `now_ms`, by a frame that was `read` then. No lease
@@ -62,7 +72,10 @@ impl LeaseClock {
     pub(super) fn due_in(&self, now_ms: u64, left_ms: u64, read: Instant) -> Due {
         let reckoned = self.due(now_ms.saturating_add(left_ms));
         let left = Duration::from_millis(left_ms);
-        Due { early: reckoned.early.min(read + early(left)), late: reckoned.late.min(read + late(left)) }
+        Due {
+            early: reckoned.early.min(read + early(left)),
+            late: reckoned.late.min(read + late(left)),
+        }
     }
 
     /// Whether it tells more than a later one, whose answer was long under way. It does not if the later time
@@ -74,7 +87,8 @@ impl LeaseClock {
 
     /// The server's time, or a little less.
     pub(super) fn now_ms(&self) -> u64 {
-        self.now_ms.saturating_add(u64::try_from(self.heard.elapsed().as_millis()).unwrap_or(u64::MAX))
+        self.now_ms
+            .saturating_add(u64::try_from(self.heard.elapsed().as_millis()).unwrap_or(u64::MAX))
     }
 
     /// How long ago the question was asked.
@@ -103,10 +117,13 @@ mod tests {
     /// by much.
     #[tokio::test(start_paused = true)]
     async fn early_and_late_lease_deadline_estimates_enclose_the_server_deadline() {
-        for (there_ms, back_ms, idle_ms) in [(0, 0, 0), (1, 2, 30_000), (900, 5, 0), (5, 20_000, 7000)] {
+        for (there_ms, back_ms, idle_ms) in
+            [(0, 0, 0), (1, 2, 30_000), (900, 5, 0), (5, 20_000, 7000)]
+        {
             for permille in [900, 1000, 1100] {
                 let asked = Instant::now();
-                let server_ms = |at: Instant| 5_000_000 + (at - asked).as_millis() as u64 * permille / 1000;
+                let server_ms =
+                    |at: Instant| 5_000_000 + (at - asked).as_millis() as u64 * permille / 1000;
                 tokio::time::advance(Duration::from_millis(there_ms)).await;
                 let now_ms = server_ms(Instant::now());
                 tokio::time::advance(Duration::from_millis(back_ms)).await;
@@ -114,11 +131,20 @@ mod tests {
                 tokio::time::advance(Duration::from_millis(idle_ms)).await;
                 let deadline_ms = server_ms(Instant::now()) + 30_000;
                 let due = lease_clock.due(deadline_ms);
-                assert!(server_ms(due.early) <= deadline_ms, "{there_ms} {back_ms} {idle_ms} {permille}");
-                assert!(server_ms(due.late) + 1 >= deadline_ms, "{there_ms} {back_ms} {idle_ms} {permille}");
+                assert!(
+                    server_ms(due.early) <= deadline_ms,
+                    "{there_ms} {back_ms} {idle_ms} {permille}"
+                );
+                assert!(
+                    server_ms(due.late) + 1 >= deadline_ms,
+                    "{there_ms} {back_ms} {idle_ms} {permille}"
+                );
                 let lost = Instant::now() + 30 * SECOND - due.early;
                 let most = 12 * SECOND + Duration::from_millis(there_ms + back_ms);
-                assert!(lost <= most, "{lost:?} of {there_ms} {back_ms} {idle_ms} {permille}");
+                assert!(
+                    lost <= most,
+                    "{lost:?} of {there_ms} {back_ms} {idle_ms} {permille}"
+                );
             }
         }
     }
@@ -141,14 +167,20 @@ mod tests {
         tokio::time::advance(SECOND).await;
         let now = Instant::now();
         let due = before.due_in(DAY_MS, 1000, now);
-        assert!(due.is_over(now + SECOND) && !due.is_over(now) && due.late < now + 2 * SECOND, "{due:?}");
+        assert!(
+            due.is_over(now + SECOND) && !due.is_over(now) && due.late < now + 2 * SECOND,
+            "{due:?}"
+        );
         assert!(!before.is_better_than(&LeaseClock::new(now, DAY_MS)));
     }
 
     #[tokio::test(start_paused = true)]
     async fn deadline_in_the_past_is_already_expired() {
         let lease_clock = LeaseClock::new(Instant::now(), 5000);
-        assert!(lease_clock.due(5000).is_over(Instant::now()) && lease_clock.due(0).is_over(Instant::now()));
+        assert!(
+            lease_clock.due(5000).is_over(Instant::now())
+                && lease_clock.due(0).is_over(Instant::now())
+        );
         assert!(!lease_clock.due(5100).is_over(Instant::now()));
     }
 }

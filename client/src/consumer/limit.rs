@@ -40,7 +40,9 @@ pub(super) async fn read(
     limit: Option<&dyn BufferLimit>,
     is_awaited: bool,
 ) -> Result<Option<v1::ReceiveResponse>, Status> {
-    let Some(limit) = limit else { return responses.message().await };
+    let Some(limit) = limit else {
+        return responses.message().await;
+    };
     loop {
         // Checked at every poll, or each idle consumer could take one more message of any size.
         let next = poll_fn(|cx| match limit.has_room(is_awaited) {
@@ -51,12 +53,18 @@ pub(super) async fn read(
             tokio::time::sleep(RETRY).await;
             continue;
         };
-        if let Some(Ok(v1::ReceiveResponse { response: Some(Response::Deliveries(all)) })) = &mut next {
+        if let Some(Ok(v1::ReceiveResponse {
+            response: Some(Response::Deliveries(all)),
+        })) = &mut next
+        {
             let bytes = all.deliveries.iter().map(|one| one.message.len()).sum();
             let charge = std::sync::Arc::from(limit.charge(bytes));
             for v1::Delivery { message, .. } in &mut all.deliveries {
                 let _charge = std::sync::Arc::clone(&charge);
-                *message = Bytes::from_owner(Charged { message: std::mem::take(message), _charge });
+                *message = Bytes::from_owner(Charged {
+                    message: std::mem::take(message),
+                    _charge,
+                });
             }
         }
         return next.transpose();

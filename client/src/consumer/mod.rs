@@ -191,10 +191,14 @@ impl<T, C> ConsumerBuilder<T, C> {
     /// response was lost, in which case any session that was created times out.
     pub async fn attach(self) -> Result<Consumer<T, C>, Error> {
         if self.credit > CREDIT_MAX {
-            return Err(Error::Config(format!("credit must be 0 to {CREDIT_MAX} messages")));
+            return Err(Error::Config(format!(
+                "credit must be 0 to {CREDIT_MAX} messages"
+            )));
         }
         if self.credit_bytes > CREDIT_BYTES_MAX {
-            return Err(Error::Config(format!("credit_bytes must be at most {CREDIT_BYTES_MAX}")));
+            return Err(Error::Config(format!(
+                "credit_bytes must be at most {CREDIT_BYTES_MAX}"
+            )));
         }
         let mut session = [0; 16];
         self.calls.router.random().fill(&mut session);
@@ -219,7 +223,12 @@ impl<T, C> ConsumerBuilder<T, C> {
             floor: self.floor,
         };
         let (group, task) = Group::attach(settings).await?;
-        Ok(Consumer { codec: self.codec, group, task, of: PhantomData })
+        Ok(Consumer {
+            codec: self.codec,
+            group,
+            task,
+            of: PhantomData,
+        })
     }
 }
 
@@ -284,7 +293,10 @@ impl<T, C: Codec<T>> Consumer<T, C> {
     }
 
     /// [`Consumer::next`] from one partition.
-    pub(crate) async fn next_in(&mut self, partition: u32) -> Option<Result<Delivery<T>, ReceiveError>> {
+    pub(crate) async fn next_in(
+        &mut self,
+        partition: u32,
+    ) -> Option<Result<Delivery<T>, ReceiveError>> {
         std::future::poll_fn(|cx| self.poll_in(cx, Some(partition))).await
     }
 
@@ -297,14 +309,19 @@ impl<T, C: Codec<T>> Consumer<T, C> {
         cx: &mut Context<'_>,
         only: Option<u32>,
     ) -> Poll<Option<Result<Delivery<T>, ReceiveError>>> {
-        self.group.poll_next(cx, only).map(|next| next.map(|next| self.decode(next?)))
+        self.group
+            .poll_next(cx, only)
+            .map(|next| next.map(|next| self.decode(next?)))
     }
 
     fn decode(&self, taken: Taken) -> Result<Delivery<T>, ReceiveError> {
         let raw = Self::raw(taken)?;
         if !self.codec.accepts(&raw.content_type) {
-            let problem =
-                format!("its content type is {:?}, not {:?}", raw.content_type, self.codec.content_type());
+            let problem = format!(
+                "its content type is {:?}, not {:?}",
+                raw.content_type,
+                self.codec.content_type()
+            );
             return Err(ReceiveError::Undecodable(Undecodable::new(raw, problem)));
         }
         match self.codec.decode(raw.value.clone()) {
@@ -318,8 +335,15 @@ impl<T, C> Consumer<T, C> {
     /// The delivery with its body as it is.
     #[expect(deprecated, reason = "it sets every field")]
     fn raw((delivery, common): Taken) -> Result<Delivery<Bytes>, ReceiveError> {
-        let v1::Delivery { position, token, attempt, published_at_ms, lease_left_ms, message, redelivered } =
-            delivery;
+        let v1::Delivery {
+            position,
+            token,
+            attempt,
+            published_at_ms,
+            lease_left_ms,
+            message,
+            redelivered,
+        } = delivery;
         let lease_left = Duration::from_millis(lease_left_ms);
         let of = |meta: Meta, content_type, value| {
             let lease = Held::new(position, token, meta.key.clone(), common);
@@ -361,7 +385,13 @@ impl<T, C> Consumer<T, C> {
     /// [`Worker`](crate::Worker) does so automatically.
     pub fn extend_untaken(&self) {
         for common in self.group.all() {
-            let Common { shared, commands, timeout, lease, .. } = &*common;
+            let Common {
+                shared,
+                commands,
+                timeout,
+                lease,
+                ..
+            } = &*common;
             for (position, token) in shared.renew(*lease) {
                 let item = Item::new(position, token, How::extend(Some(*lease)), *timeout, None);
                 let _ = commands.send(Command::Settle(item)); // if it is over, there is nothing to extend
@@ -375,7 +405,9 @@ impl<T, C> Consumer<T, C> {
             while let Some(taken) = common.pop() {
                 match Self::raw(taken) {
                     Ok(delivery) => delivery.settle_later(Outcome::release()),
-                    Err(ReceiveError::Undecodable(broken)) => broken.take().settle_later(Outcome::release()),
+                    Err(ReceiveError::Undecodable(broken)) => {
+                        broken.take().settle_later(Outcome::release())
+                    }
                     Err(ReceiveError::Session(_)) => {}
                 }
             }
@@ -406,7 +438,11 @@ impl<T, C> Consumer<T, C> {
     /// Takes the failures of background settles recorded since they were last taken. Does not wait for
     /// pending settles.
     pub fn failures(&self) -> Vec<FailedSettle> {
-        self.group.all().iter().flat_map(|common| common.shared.take_failures()).collect()
+        self.group
+            .all()
+            .iter()
+            .flat_map(|common| common.shared.take_failures())
+            .collect()
     }
 
     /// Number of messages successfully settled so far: acknowledged, retried, released or parked.
@@ -432,7 +468,11 @@ impl<T, C> Consumer<T, C> {
             told &= settled.await.is_ok();
         }
         let failures = self.failures();
-        if told || !failures.is_empty() { Ok(failures) } else { Err(Error::Closed("consumer")) }
+        if told || !failures.is_empty() {
+            Ok(failures)
+        } else {
+            Err(Error::Closed("consumer"))
+        }
     }
 
     /// Waits for pending settles, then ends the session and immediately releases its remaining leases.

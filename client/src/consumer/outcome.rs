@@ -48,12 +48,18 @@ pub enum Outcome {
 impl Outcome {
     /// [`Outcome::Retry`] after the subscription's backoff.
     pub fn retry() -> Self {
-        Self::Retry { after: None, reason: String::new() }
+        Self::Retry {
+            after: None,
+            reason: String::new(),
+        }
     }
 
     /// [`Outcome::Retry`] after a custom delay.
     pub fn retry_after(after: Duration) -> Self {
-        Self::Retry { after: Some(after), reason: String::new() }
+        Self::Retry {
+            after: Some(after),
+            reason: String::new(),
+        }
     }
 
     /// [`Outcome::Release`] for immediate redelivery.
@@ -68,14 +74,19 @@ impl Outcome {
 
     /// [`Outcome::Park`] with a reason.
     pub fn park(reason: impl Into<String>) -> Self {
-        Self::Park { reason: reason.into() }
+        Self::Park {
+            reason: reason.into(),
+        }
     }
 
     /// Sets the reason of an [`Outcome::Retry`] or [`Outcome::Park`]. Has no effect on other outcomes.
     #[must_use]
     pub fn because(self, why: impl Into<String>) -> Self {
         match self {
-            Self::Retry { after, .. } => Self::Retry { after, reason: why.into() },
+            Self::Retry { after, .. } => Self::Retry {
+                after,
+                reason: why.into(),
+            },
             Self::Park { .. } => Self::Park { reason: why.into() },
             other => other,
         }
@@ -123,27 +134,46 @@ pub(super) struct How {
 impl How {
     /// The lease ends `by` from now, or after the subscription's lease.
     pub(super) fn extend(by: Option<Duration>) -> Self {
-        Self { outcome: v1::Outcome::Extend, delay_ms: delay_ms(by), reason: String::new() }
+        Self {
+            outcome: v1::Outcome::Extend,
+            delay_ms: delay_ms(by),
+            reason: String::new(),
+        }
     }
 }
 
 impl From<Outcome> for How {
     fn from(outcome: Outcome) -> Self {
-        let plain = |outcome| Self { outcome, delay_ms: 0, reason: String::new() };
+        let plain = |outcome| Self {
+            outcome,
+            delay_ms: 0,
+            reason: String::new(),
+        };
         match outcome {
             Outcome::Ack => plain(v1::Outcome::Ack),
-            Outcome::Release { after } => Self { delay_ms: delay_ms(after), ..plain(v1::Outcome::Release) },
-            Outcome::Retry { after, reason } => {
-                Self { outcome: v1::Outcome::Retry, delay_ms: delay_ms(after), reason: cut(reason) }
-            }
-            Outcome::Park { reason } => Self { outcome: v1::Outcome::Park, delay_ms: 0, reason: cut(reason) },
+            Outcome::Release { after } => Self {
+                delay_ms: delay_ms(after),
+                ..plain(v1::Outcome::Release)
+            },
+            Outcome::Retry { after, reason } => Self {
+                outcome: v1::Outcome::Retry,
+                delay_ms: delay_ms(after),
+                reason: cut(reason),
+            },
+            Outcome::Park { reason } => Self {
+                outcome: v1::Outcome::Park,
+                delay_ms: 0,
+                reason: cut(reason),
+            },
         }
     }
 }
 
 /// Zero means "the subscription's own" on the wire; the smallest delay that was asked for is 1 ms.
 fn delay_ms(delay: Option<Duration>) -> u64 {
-    delay.map_or(0, |delay| u64::try_from(delay.as_millis()).unwrap_or(u64::MAX).max(1))
+    delay.map_or(0, |delay| {
+        u64::try_from(delay.as_millis()).unwrap_or(u64::MAX).max(1)
+    })
 }
 
 /// A reason that is too long to be kept is no reason to leave the message where it is.
@@ -166,8 +196,14 @@ mod tests {
 
     #[test]
     fn sub_millisecond_retry_delay_rounds_up_to_1_ms() {
-        assert_eq!(How::from(Outcome::snooze(Duration::from_micros(3))).delay_ms, 1);
-        assert_eq!(How::from(Outcome::retry_after(Duration::from_micros(3))).delay_ms, 1);
+        assert_eq!(
+            How::from(Outcome::snooze(Duration::from_micros(3))).delay_ms,
+            1
+        );
+        assert_eq!(
+            How::from(Outcome::retry_after(Duration::from_micros(3))).delay_ms,
+            1
+        );
         assert_eq!(How::from(Outcome::retry()).delay_ms, 0);
     }
 }

@@ -39,9 +39,10 @@ impl ReceiveError {
 impl From<ReceiveError> for Error {
     fn from(error: ReceiveError) -> Self {
         match error {
-            ReceiveError::Undecodable(broken) => {
-                Self::Decode { position: broken.position(), problem: broken.problem().to_owned() }
-            }
+            ReceiveError::Undecodable(broken) => Self::Decode {
+                position: broken.position(),
+                problem: broken.problem().to_owned(),
+            },
             ReceiveError::Session(error) => error,
         }
     }

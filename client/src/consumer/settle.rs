@@ -46,7 +46,11 @@ impl Item {
         timeout: Duration,
         reply: Option<oneshot::Sender<Result<(), Error>>>,
     ) -> Self {
-        let How { outcome, delay_ms, reason } = how;
+        let How {
+            outcome,
+            delay_ms,
+            reason,
+        } = how;
         let asked = Instant::now();
         let deadline = asked + timeout;
         Self {
@@ -65,7 +69,10 @@ impl Item {
 
     /// Gives back what was dropped.
     pub(super) fn give_back((position, token): (u64, u64), timeout: Duration) -> Self {
-        Self { quiet: true, ..Self::new(position, token, Outcome::release().into(), timeout, None) }
+        Self {
+            quiet: true,
+            ..Self::new(position, token, Outcome::release().into(), timeout, None)
+        }
     }
 
     /// Nobody waits for the answer, and nobody else for the message.
@@ -146,17 +153,26 @@ impl Settles {
             return std::mem::take(&mut self.ask).then(|| {
                 self.next_id += 1;
                 self.asked = Some((self.next_id, Instant::now()));
-                v1::Settle { id: self.next_id, ..v1::Settle::default() }
+                v1::Settle {
+                    id: self.next_id,
+                    ..v1::Settle::default()
+                }
             });
         }
         self.ask = false; // the answer to this one tells the time as well
-        let most = if buggify("client/settle/one_at_a_time") { 1 } else { SETTLE_MESSAGES_MAX as usize };
+        let most = if buggify("client/settle/one_at_a_time") {
+            1
+        } else {
+            SETTLE_MESSAGES_MAX as usize
+        };
         let take = self.waiting.len().min(most);
         let mut items: Vec<Item> = self.waiting.drain(..take).collect();
         let first = items.first()?;
         // Acks that workers gave out of order merge once sorted. Other mixtures stay in their order: a retry
         // before an ack may mean something else than after it.
-        if first.outcome == v1::Outcome::Ack && items.iter().all(|item| item.outcome == v1::Outcome::Ack) {
+        if first.outcome == v1::Outcome::Ack
+            && items.iter().all(|item| item.outcome == v1::Outcome::Ack)
+        {
             items.sort_by_key(|item| item.token);
         }
         let mut ranges: Vec<v1::SettleRange> = Vec::new();
@@ -175,8 +191,18 @@ impl Settles {
         }
         self.next_id += 1;
         let with_next = items.iter().all(Item::can_wait);
-        self.sent.insert(self.next_id, Sent { at: Instant::now(), items });
-        Some(v1::Settle { id: self.next_id, ranges, with_next })
+        self.sent.insert(
+            self.next_id,
+            Sent {
+                at: Instant::now(),
+                items,
+            },
+        );
+        Some(v1::Settle {
+            id: self.next_id,
+            ranges,
+            with_next,
+        })
     }
 
     /// Takes an answer. False if it answers nothing that was sent.
@@ -185,9 +211,13 @@ impl Settles {
             shared.synced(at, settled.now_ms);
             return true;
         }
-        let Some(Sent { at, items }) = self.sent.remove(&settled.id) else { return false };
+        let Some(Sent { at, items }) = self.sent.remove(&settled.id) else {
+            return false;
+        };
         shared.synced(at, settled.now_ms);
-        let over = items.iter().filter(|item| item.outcome != v1::Outcome::Extend);
+        let over = items
+            .iter()
+            .filter(|item| item.outcome != v1::Outcome::Extend);
         let tokens: Vec<u64> = over.map(|item| item.token).collect();
         let mut done = 0;
         let mut extended = Vec::new();
@@ -212,8 +242,15 @@ impl Settles {
         }
         // Who waits for an extension sees it.
         if !extended.is_empty() {
-            shared.extended(&extended.iter().map(|(due, item)| (item.token, *due)).collect());
-            extended.into_iter().for_each(|(_, item)| finish(item, Ok(()), shared));
+            shared.extended(
+                &extended
+                    .iter()
+                    .map(|(due, item)| (item.token, *due))
+                    .collect(),
+            );
+            extended
+                .into_iter()
+                .for_each(|(_, item)| finish(item, Ok(()), shared));
         }
         shared.settled(done);
         shared.let_go_all(tokens.into_iter());
@@ -224,8 +261,10 @@ impl Settles {
     pub(super) fn rewind(&mut self) {
         self.ask = false;
         self.asked = None;
-        let sent: Vec<Item> =
-            std::mem::take(&mut self.sent).into_values().flat_map(|sent| sent.items).collect();
+        let sent: Vec<Item> = std::mem::take(&mut self.sent)
+            .into_values()
+            .flat_map(|sent| sent.items)
+            .collect();
         for mut item in sent.into_iter().rev() {
             item.uncertain = true;
             self.waiting.push_front(item);
@@ -237,14 +276,21 @@ impl Settles {
     pub(super) fn expire(&mut self, now: Instant, error: &dyn Fn() -> Error, shared: &Shared) {
         let mut late = Vec::new();
         for Sent { items, .. } in self.sent.values_mut() {
-            late.extend(items.extract_if(.., |item| item.deadline <= now).map(|mut item| {
-                item.uncertain = true;
-                item
-            }));
+            late.extend(
+                items
+                    .extract_if(.., |item| item.deadline <= now)
+                    .map(|mut item| {
+                        item.uncertain = true;
+                        item
+                    }),
+            );
         }
         self.sent.retain(|_, sent| !sent.items.is_empty());
         if self.waiting.iter().any(|item| item.deadline <= now) {
-            let (over, waiting) = self.waiting.drain(..).partition(|item| item.deadline <= now);
+            let (over, waiting) = self
+                .waiting
+                .drain(..)
+                .partition(|item| item.deadline <= now);
             self.waiting = waiting;
             let over: VecDeque<Item> = over;
             late.extend(over);
@@ -285,7 +331,9 @@ fn refused_of<'a>(
 
 fn fail(item: Item, error: &dyn Fn() -> Error, shared: &Shared) {
     let error = match item.uncertain {
-        true => Error::SettleUnknown { position: item.position },
+        true => Error::SettleUnknown {
+            position: item.position,
+        },
         false => error(),
     };
     let token = item.token;

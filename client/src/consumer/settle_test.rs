@@ -4,8 +4,15 @@ type Answer = oneshot::Receiver<Result<(), Error>>;
 
 fn item(position: u64, token: u64, outcome: v1::Outcome) -> (Item, Answer) {
     let (reply, answer) = oneshot::channel();
-    let how = How { outcome, delay_ms: 0, reason: String::new() };
-    (Item::new(position, token, how, Duration::ZERO, Some(reply)), answer)
+    let how = How {
+        outcome,
+        delay_ms: 0,
+        reason: String::new(),
+    };
+    (
+        Item::new(position, token, how, Duration::ZERO, Some(reply)),
+        answer,
+    )
 }
 
 fn pushed(items: &[(u64, u64, v1::Outcome)]) -> (Settles, Vec<Answer>) {
@@ -20,12 +27,19 @@ fn pushed(items: &[(u64, u64, v1::Outcome)]) -> (Settles, Vec<Answer>) {
 }
 
 fn ranges(settle: &v1::Settle) -> Vec<(u64, u32, u64)> {
-    settle.ranges.iter().map(|range| (range.first_position, range.count, range.first_token)).collect()
+    settle
+        .ranges
+        .iter()
+        .map(|range| (range.first_position, range.count, range.first_token))
+        .collect()
 }
 
 /// Of these tests: the first lease of a position is ten above it.
 fn stale(position: u64) -> v1::SettleRefused {
-    let refusal = v1::Refusal { reason: "STALE_LEASE".into(), ..Default::default() };
+    let refusal = v1::Refusal {
+        reason: "STALE_LEASE".into(),
+        ..Default::default()
+    };
     v1::SettleRefused {
         first_position: position,
         count: 1,
@@ -38,8 +52,13 @@ use v1::Outcome::{Ack, Retry};
 
 #[test]
 fn acks_of_consecutive_deliveries_are_sent_as_one_range() {
-    let (mut settles, _answers) =
-        pushed(&[(3, 13, Ack), (1, 11, Ack), (2, 12, Ack), (5, 14, Ack), (6, 20, Ack)]);
+    let (mut settles, _answers) = pushed(&[
+        (3, 13, Ack),
+        (1, 11, Ack),
+        (2, 12, Ack),
+        (5, 14, Ack),
+        (6, 20, Ack),
+    ]);
     let settle = settles.next().unwrap();
     assert_eq!(ranges(&settle), [(1, 3, 11), (5, 1, 14), (6, 1, 20)]);
     assert!(settles.next().is_none());
@@ -53,20 +72,36 @@ fn acks_are_deferred_only_if_no_caller_awaits_them() {
         for (outcome, awaited) in items {
             let (reply, answer) = oneshot::channel();
             answers.push(answer);
-            let how = How { outcome: *outcome, delay_ms: 0, reason: String::new() };
-            settles.push(Item::new(1, 1, how, Duration::ZERO, awaited.then_some(reply)));
+            let how = How {
+                outcome: *outcome,
+                delay_ms: 0,
+                reason: String::new(),
+            };
+            settles.push(Item::new(
+                1,
+                1,
+                how,
+                Duration::ZERO,
+                awaited.then_some(reply),
+            ));
         }
         settles.next().unwrap().with_next
     };
     assert!(settle(&[(Ack, false), (Ack, false)]));
     assert!(!settle(&[(Ack, false), (Ack, true)]), "one is awaited");
-    assert!(!settle(&[(Ack, false), (Retry, false)]), "another consumer may have it");
+    assert!(
+        !settle(&[(Ack, false), (Retry, false)]),
+        "another consumer may have it"
+    );
 }
 
 #[test]
 fn interleaved_acks_and_retries_are_sent_in_call_order() {
     let (mut settles, _answers) = pushed(&[(2, 12, Ack), (1, 11, Retry), (3, 13, Ack)]);
-    assert_eq!(ranges(&settles.next().unwrap()), [(2, 1, 12), (1, 1, 11), (3, 1, 13)]);
+    assert_eq!(
+        ranges(&settles.next().unwrap()),
+        [(2, 1, 12), (1, 1, 11), (3, 1, 13)]
+    );
 }
 
 #[test]
@@ -75,22 +110,46 @@ fn rejected_ack_does_not_fail_other_acks_in_the_same_request() {
     // The second message was leased again before its first lease was settled.
     let (mut settles, mut answers) = pushed(&[(1, 11, Ack), (2, 12, Ack), (2, 22, Ack)]);
     let id = settles.next().unwrap().id;
-    assert!(settles.answer(v1::Settled { id, refused: vec![stale(2)], ..Default::default() }, &shared));
+    assert!(settles.answer(
+        v1::Settled {
+            id,
+            refused: vec![stale(2)],
+            ..Default::default()
+        },
+        &shared
+    ));
     assert!(answers[0].try_recv().unwrap().is_ok());
-    assert!(matches!(answers[1].try_recv().unwrap(), Err(Error::StaleLease { position: 2 })));
+    assert!(matches!(
+        answers[1].try_recv().unwrap(),
+        Err(Error::StaleLease { position: 2 })
+    ));
     assert!(answers[2].try_recv().unwrap().is_ok());
-    assert!(!settles.answer(v1::Settled { id, refused: Vec::new(), ..Default::default() }, &shared));
+    assert!(!settles.answer(
+        v1::Settled {
+            id,
+            refused: Vec::new(),
+            ..Default::default()
+        },
+        &shared
+    ));
 }
 
 #[test]
 fn stale_lease_error_on_a_resent_ack_is_definite_only_if_the_message_was_redelivered() {
     let shared = Shared::default();
     shared.synced(Instant::now(), 0);
-    let delivery =
-        |(position, token)| v1::Delivery { position, token, lease_left_ms: 30_000, ..Default::default() };
+    let delivery = |(position, token)| v1::Delivery {
+        position,
+        token,
+        lease_left_ms: 30_000,
+        ..Default::default()
+    };
     let push = |of: &[(u64, u64)]| {
         let deliveries = of.iter().copied().map(delivery).collect();
-        shared.push(v1::Deliveries { deliveries, now_ms: 0 });
+        shared.push(v1::Deliveries {
+            deliveries,
+            now_ms: 0,
+        });
     };
     push(&[(1, 11), (2, 12)]);
     shared.pop();
@@ -98,16 +157,32 @@ fn stale_lease_error_on_a_resent_ack_is_definite_only_if_the_message_was_redeliv
     let (mut settles, mut answers) = pushed(&[(1, 11, Ack), (2, 12, Ack)]);
     let first = settles.next().unwrap();
     settles.rewind();
-    shared.attached(&v1::Attached { resumed: true, ..Default::default() }, Instant::now());
+    shared.attached(
+        &v1::Attached {
+            resumed: true,
+            ..Default::default()
+        },
+        Instant::now(),
+    );
     push(&[(2, 12)]);
     let again = settles.next().unwrap();
     assert_eq!(ranges(&again), ranges(&first));
     settles.answer(
-        v1::Settled { id: again.id, refused: vec![stale(1), stale(2)], ..Default::default() },
+        v1::Settled {
+            id: again.id,
+            refused: vec![stale(1), stale(2)],
+            ..Default::default()
+        },
         &shared,
     );
-    assert!(matches!(answers[0].try_recv().unwrap(), Err(Error::SettleUnknown { position: 1 })));
-    assert!(matches!(answers[1].try_recv().unwrap(), Err(Error::StaleLease { position: 2 })));
+    assert!(matches!(
+        answers[0].try_recv().unwrap(),
+        Err(Error::SettleUnknown { position: 1 })
+    ));
+    assert!(matches!(
+        answers[1].try_recv().unwrap(),
+        Err(Error::StaleLease { position: 2 })
+    ));
 }
 
 #[test]
@@ -118,7 +193,10 @@ fn pending_settlements_time_out() {
     let (waiting, mut unsent) = item(2, 12, Ack);
     settles.push(waiting);
     settles.expire(Instant::now(), &|| Error::Closed("consumer"), &shared);
-    assert!(matches!(answers[0].try_recv().unwrap(), Err(Error::SettleUnknown { position: 1 })));
+    assert!(matches!(
+        answers[0].try_recv().unwrap(),
+        Err(Error::SettleUnknown { position: 1 })
+    ));
     assert!(matches!(unsent.try_recv().unwrap(), Err(Error::Closed(_))));
     assert!(settles.is_empty());
 }
@@ -131,7 +209,14 @@ fn releasing_a_dropped_delivery_is_best_effort() {
     settles.push(Item::give_back((1, 11), Duration::from_secs(9)));
     let settle = settles.next().unwrap();
     assert_eq!(settle.ranges[0].outcome(), v1::Outcome::Release);
-    settles.answer(v1::Settled { id: settle.id, refused: vec![stale(1)], ..Default::default() }, &shared);
+    settles.answer(
+        v1::Settled {
+            id: settle.id,
+            refused: vec![stale(1)],
+            ..Default::default()
+        },
+        &shared,
+    );
     assert!(shared.take_failures().is_empty());
     settles.push(Item::give_back((2, 12), Duration::from_secs(9)));
     settles.next();
@@ -148,8 +233,19 @@ async fn consumer_requests_the_server_time_only_if_no_other_request_will_return_
     let id = settles.next().unwrap().id;
     assert!(!settles.asks() && settles.next().is_none());
     tokio::time::advance(Duration::from_secs(3)).await;
-    assert!(settles.answer(v1::Settled { id, now_ms: 7, ..Default::default() }, &shared));
-    assert_eq!(shared.unsynced_for(), Duration::from_secs(3), "since it was sent");
+    assert!(settles.answer(
+        v1::Settled {
+            id,
+            now_ms: 7,
+            ..Default::default()
+        },
+        &shared
+    ));
+    assert_eq!(
+        shared.unsynced_for(),
+        Duration::from_secs(3),
+        "since it was sent"
+    );
     settles.ask_for_time();
     assert!(settles.asks() && settles.is_empty(), "nobody waits for it");
     let asked = settles.next().unwrap();
@@ -157,6 +253,13 @@ async fn consumer_requests_the_server_time_only_if_no_other_request_will_return_
     settles.expire(Instant::now(), &|| Error::Closed("consumer"), &shared);
     settles.ask_for_time();
     assert!(!settles.asks(), "it is asked for");
-    assert!(settles.answer(v1::Settled { id: asked.id, now_ms: 9, ..Default::default() }, &shared));
+    assert!(settles.answer(
+        v1::Settled {
+            id: asked.id,
+            now_ms: 9,
+            ..Default::default()
+        },
+        &shared
+    ));
     assert_eq!(shared.unsynced_for(), Duration::ZERO);
 }

@@ -67,7 +67,11 @@ impl Shared {
     }
 
     pub(super) fn of(place: Place, signal: Arc<Signal>) -> Self {
-        Self { place, signal, ..Self::default() }
+        Self {
+            place,
+            signal,
+            ..Self::default()
+        }
     }
 
     fn wake(&self) {
@@ -100,7 +104,10 @@ impl Shared {
     /// The next delivery.
     pub(super) fn pop(&self) -> Popped {
         let mut state = self.state.lock();
-        let popped = (state.pop().map(|waiting| waiting.delivery), std::mem::take(&mut state.dropped));
+        let popped = (
+            state.pop().map(|waiting| waiting.delivery),
+            std::mem::take(&mut state.dropped),
+        );
         drop(state);
         self.room.notify_one();
         popped
@@ -116,7 +123,9 @@ impl Shared {
         }
         let is_due = |waiting: &&mut Waiting| {
             waiting.due.early <= now + lease / 2
-                && waiting.extending.is_none_or(|since| since + lease / 4 <= now)
+                && waiting
+                    .extending
+                    .is_none_or(|since| since + lease / 4 <= now)
         };
         let due = state.ready.iter_mut().filter(is_due);
         due.map(|waiting| {
@@ -148,8 +157,13 @@ impl Shared {
     /// What is left of it: nothing if it is lost, settled or over.
     pub(super) fn left(&self, token: u64) -> Duration {
         let state = self.state.lock();
-        let kept = state.held.get(&token).filter(|lease| !matches!(lease.hold, Hold::Lost));
-        kept.map_or(Duration::ZERO, |lease| lease.due.early.saturating_duration_since(Instant::now()))
+        let kept = state
+            .held
+            .get(&token)
+            .filter(|lease| !matches!(lease.hold, Hold::Lost));
+        kept.map_or(Duration::ZERO, |lease| {
+            lease.due.early.saturating_duration_since(Instant::now())
+        })
     }
 
     /// Nothing more of the lane of a message with this key is handed out: those of one lane are worked on one
@@ -188,7 +202,11 @@ impl Shared {
 
     /// Whether the application's lease is known to be lost.
     pub(super) fn is_lost(&self, token: u64) -> bool {
-        self.state.lock().held.get(&token).is_some_and(|lease| matches!(lease.hold, Hold::Lost))
+        self.state
+            .lock()
+            .held
+            .get(&token)
+            .is_some_and(|lease| matches!(lease.hold, Hold::Lost))
     }
 
     /// Whether messages are acknowledged before they come.
@@ -242,7 +260,9 @@ impl Shared {
         let mut guard = self.state.lock();
         let state = &mut *guard;
         // Without a reckoning there is no stream, and nothing comes.
-        let Some(lease_clock) = state.lease_clock else { return };
+        let Some(lease_clock) = state.lease_clock else {
+            return;
+        };
         let read = Instant::now();
         for delivery in deliveries {
             let due = lease_clock.due_in(now_ms, delivery.lease_left_ms, read);
@@ -252,10 +272,20 @@ impl Shared {
                 state.renewed(delivery.token, due);
             } else {
                 let keyed = state.order == v1::Order::Key;
-                let key = keyed.then(|| Key::decode(delivery.message.clone()).unwrap_or_default().key);
+                let key = keyed.then(|| {
+                    Key::decode(delivery.message.clone())
+                        .unwrap_or_default()
+                        .key
+                });
                 let key = key.unwrap_or_default();
                 let held = Holding::new(Component::Client, delivery.message.len());
-                state.ready.push_back(Waiting { delivery, due, extending: None, key, _held: held });
+                state.ready.push_back(Waiting {
+                    delivery,
+                    due,
+                    extending: None,
+                    key,
+                    _held: held,
+                });
             }
         }
         drop(guard);
@@ -266,17 +296,28 @@ impl Shared {
     pub(super) fn synced(&self, asked: Instant, now_ms: u64) {
         let mut state = self.state.lock();
         let new = LeaseClock::new(asked, now_ms);
-        state.lease_clock = Some(state.lease_clock.filter(|old| old.is_better_than(&new)).unwrap_or(new));
+        state.lease_clock = Some(
+            state
+                .lease_clock
+                .filter(|old| old.is_better_than(&new))
+                .unwrap_or(new),
+        );
     }
 
     /// The server's time, in milliseconds since 1970, as far as an answer told it.
     pub(super) fn now_ms(&self) -> Option<u64> {
-        self.state.lock().lease_clock.map(|lease_clock| lease_clock.now_ms())
+        self.state
+            .lock()
+            .lease_clock
+            .map(|lease_clock| lease_clock.now_ms())
     }
 
     /// How long ago the last answer was asked for that told the server's time.
     pub(super) fn unsynced_for(&self) -> Duration {
-        self.state.lock().lease_clock.map_or(Duration::ZERO, |lease_clock| lease_clock.age())
+        self.state
+            .lock()
+            .lease_clock
+            .map_or(Duration::ZERO, |lease_clock| lease_clock.age())
     }
 
     /// Who waits for a message looks again, if one may have become free by nothing but time.
@@ -305,7 +346,9 @@ impl Shared {
     /// Removes what went back with a message of our own. New leases of the same messages may be here already.
     pub(super) fn revoke_with(&self, all: &[v1::Revoked]) {
         if !all.is_empty() {
-            let gone = |delivery: &v1::Delivery| all.iter().any(|one| tokens(one).contains(&delivery.token));
+            let gone = |delivery: &v1::Delivery| {
+                all.iter().any(|one| tokens(one).contains(&delivery.token))
+            };
             let mut state = self.state.lock();
             state.ready.retain(|waiting| !gone(&waiting.delivery));
             all.iter().for_each(|one| state.lose(tokens(one)));
@@ -316,9 +359,17 @@ impl Shared {
     pub(super) fn give_back(&self, position: u64, token: u64, key: &Bytes) {
         let mut state = self.state.lock();
         match state.order {
-            v1::Order::Total => drop(state.returned.insert(token, Returned::new(position, Bytes::new()))),
+            v1::Order::Total => drop(
+                state
+                    .returned
+                    .insert(token, Returned::new(position, Bytes::new())),
+            ),
             v1::Order::Key if !key.is_empty() => {
-                drop(state.returned.insert(token, Returned::new(position, key.clone())));
+                drop(
+                    state
+                        .returned
+                        .insert(token, Returned::new(position, key.clone())),
+                );
             }
             _ => {}
         }
@@ -407,7 +458,11 @@ impl Shared {
     }
 
     pub(super) fn is_committed(&self, token: u64) -> bool {
-        self.state.lock().held.get(&token).is_some_and(|lease| lease.is_committed)
+        self.state
+            .lock()
+            .held
+            .get(&token)
+            .is_some_and(|lease| lease.is_committed)
     }
 
     pub(super) fn connected(&self) -> bool {
@@ -435,7 +490,11 @@ impl Shared {
     pub(super) fn failed(&self, position: u64, token: u64, error: Error) {
         let mut state = self.state.lock();
         if state.failures.len() < FAILURES_MAX {
-            state.failures.push(FailedSettle { position, token, error });
+            state.failures.push(FailedSettle {
+                position,
+                token,
+                error,
+            });
         }
     }
 

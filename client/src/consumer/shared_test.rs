@@ -3,7 +3,12 @@ use super::*;
 const LEASE_MS: u64 = 30_000;
 
 fn delivery(position: u64, token: u64) -> v1::Delivery {
-    v1::Delivery { position, token, lease_left_ms: LEASE_MS, ..Default::default() }
+    v1::Delivery {
+        position,
+        token,
+        lease_left_ms: LEASE_MS,
+        ..Default::default()
+    }
 }
 
 /// On a stream that was attached just now, when it was 0 by the cluster's clock.
@@ -14,7 +19,10 @@ fn shared() -> Shared {
 }
 
 fn push(shared: &Shared, deliveries: Vec<v1::Delivery>) {
-    shared.push(v1::Deliveries { deliveries, now_ms: 0 });
+    shared.push(v1::Deliveries {
+        deliveries,
+        now_ms: 0,
+    });
 }
 
 fn attach(shared: &Shared, attached: &v1::Attached) {
@@ -28,14 +36,29 @@ fn pop(shared: &Shared) -> Option<u64> {
 #[test]
 fn reconnect_redelivers_only_messages_the_application_no_longer_holds() {
     let shared = shared();
-    push(&shared, vec![delivery(1, 10), delivery(2, 11), delivery(3, 12)]);
+    push(
+        &shared,
+        vec![delivery(1, 10), delivery(2, 11), delivery(3, 12)],
+    );
     assert_eq!(pop(&shared), Some(10));
     assert_eq!(pop(&shared), Some(11));
     shared.let_go(11);
     shared.lost();
-    assert!(pop(&shared).is_none(), "what was not taken is not handed out without a stream");
-    attach(&shared, &v1::Attached { resumed: true, ..Default::default() });
-    push(&shared, vec![delivery(1, 10), delivery(2, 11), delivery(3, 12)]);
+    assert!(
+        pop(&shared).is_none(),
+        "what was not taken is not handed out without a stream"
+    );
+    attach(
+        &shared,
+        &v1::Attached {
+            resumed: true,
+            ..Default::default()
+        },
+    );
+    push(
+        &shared,
+        vec![delivery(1, 10), delivery(2, 11), delivery(3, 12)],
+    );
     assert!(shared.came_again(10));
     assert_eq!(pop(&shared), Some(11));
     assert_eq!(pop(&shared), Some(12));
@@ -45,20 +68,39 @@ fn reconnect_redelivers_only_messages_the_application_no_longer_holds() {
 #[test]
 fn buffered_messages_whose_leases_are_revoked_are_not_delivered() {
     let shared = shared();
-    push(&shared, vec![delivery(1, 10), delivery(2, 11), delivery(3, 12)]);
-    shared.revoke(&v1::Revoked { first_position: 2, count: 2, first_token: 11 });
+    push(
+        &shared,
+        vec![delivery(1, 10), delivery(2, 11), delivery(3, 12)],
+    );
+    shared.revoke(&v1::Revoked {
+        first_position: 2,
+        count: 2,
+        first_token: 11,
+    });
     assert_eq!(pop(&shared), Some(10));
     assert!(pop(&shared).is_none());
 }
 fn total() -> Shared {
     let shared = shared();
     attach(&shared, &attached(false));
-    push(&shared, vec![delivery(1, 10), delivery(2, 11), delivery(3, 12), delivery(4, 13)]);
+    push(
+        &shared,
+        vec![
+            delivery(1, 10),
+            delivery(2, 11),
+            delivery(3, 12),
+            delivery(4, 13),
+        ],
+    );
     shared
 }
 
 fn attached(resumed: bool) -> v1::Attached {
-    v1::Attached { resumed, order: v1::Order::Total.into(), ..Default::default() }
+    v1::Attached {
+        resumed,
+        order: v1::Order::Total.into(),
+        ..Default::default()
+    }
 }
 
 fn popped(shared: &Shared) -> Vec<u64> {
@@ -68,7 +110,11 @@ fn popped(shared: &Shared) -> Vec<u64> {
 #[test]
 fn revoked_lease_on_a_totally_ordered_queue_drops_later_buffered_messages() {
     let shared = total();
-    shared.revoke(&v1::Revoked { first_position: 2, count: 1, first_token: 11 });
+    shared.revoke(&v1::Revoked {
+        first_position: 2,
+        count: 1,
+        first_token: 11,
+    });
     assert_eq!(popped(&shared), [10]);
     push(&shared, vec![delivery(2, 14), delivery(3, 15)]);
     assert_eq!(popped(&shared), [14, 15]);
@@ -78,9 +124,16 @@ fn revoked_lease_on_a_totally_ordered_queue_drops_later_buffered_messages() {
 fn revoked_lease_on_a_totally_ordered_queue_keeps_earlier_buffered_messages() {
     let shared = shared();
     attach(&shared, &attached(false));
-    push(&shared, vec![delivery(7, 10), delivery(8, 11), delivery(5, 12)]);
+    push(
+        &shared,
+        vec![delivery(7, 10), delivery(8, 11), delivery(5, 12)],
+    );
     pop(&shared);
-    shared.revoke(&v1::Revoked { first_position: 8, count: 1, first_token: 11 });
+    shared.revoke(&v1::Revoked {
+        first_position: 8,
+        count: 1,
+        first_token: 11,
+    });
     assert_eq!(popped(&shared), [12]);
 }
 
@@ -95,7 +148,11 @@ fn totally_ordered_queue_withholds_later_messages_until_a_release_is_confirmed()
     push(&shared, vec![delivery(5, 14)]); // was under way
     assert!(popped(&shared).is_empty());
     push(&shared, vec![delivery(2, 15), delivery(3, 16)]);
-    let gone = |first_position, count, first_token| v1::Revoked { first_position, count, first_token };
+    let gone = |first_position, count, first_token| v1::Revoked {
+        first_position,
+        count,
+        first_token,
+    };
     shared.revoke_with(&[gone(3, 2, 12), gone(5, 1, 14)]);
     shared.answered(11);
     assert_eq!(popped(&shared), [15, 16]);
@@ -104,13 +161,25 @@ fn totally_ordered_queue_withholds_later_messages_until_a_release_is_confirmed()
 #[test]
 fn key_ordered_queue_withholds_only_messages_with_the_same_key() {
     let shared = shared();
-    attach(&shared, &v1::Attached { order: v1::Order::Key.into(), ..Default::default() });
+    attach(
+        &shared,
+        &v1::Attached {
+            order: v1::Order::Key.into(),
+            ..Default::default()
+        },
+    );
     let of_key = |position: u64, key: &str| {
         let meta = crate::Message::new(()).key(key.to_owned()).meta;
         let message = crate::message::Encoder::new("").encode(meta, Bytes::new());
-        v1::Delivery { message, ..delivery(position, position + 9) }
+        v1::Delivery {
+            message,
+            ..delivery(position, position + 9)
+        }
     };
-    push(&shared, vec![of_key(1, "a"), of_key(2, "a"), of_key(3, "b")]);
+    push(
+        &shared,
+        vec![of_key(1, "a"), of_key(2, "a"), of_key(3, "b")],
+    );
     pop(&shared);
     shared.give_back(1, 10, &Bytes::from("a"));
     assert_eq!(popped(&shared), [12], "the one of key b");
@@ -121,7 +190,11 @@ fn key_ordered_queue_withholds_only_messages_with_the_same_key() {
 #[test]
 fn buffered_auto_acked_messages_survive_a_reconnect() {
     let shared = shared();
-    let attached = v1::Attached { resumed: true, auto_ack: true, ..Default::default() };
+    let attached = v1::Attached {
+        resumed: true,
+        auto_ack: true,
+        ..Default::default()
+    };
     attach(&shared, &attached);
     push(&shared, vec![delivery(1, 10), delivery(2, 11)]);
     assert!(!shared.has_room(2) && shared.has_room(3));
@@ -152,7 +225,11 @@ fn unconfirmed_release_still_blocks_later_messages_after_a_reconnect() {
         }
         attach(&shared, &attached(resumed));
         push(&shared, vec![delivery(2, 11), delivery(3, 12)]);
-        assert_eq!(popped(&shared).len(), handed_out, "resumed {resumed}, settling {settling}");
+        assert_eq!(
+            popped(&shared).len(),
+            handed_out,
+            "resumed {resumed}, settling {settling}"
+        );
     }
 }
 
@@ -168,7 +245,10 @@ fn key(text: &'static str) -> Bytes {
 fn of_key(position: u64, key: &str) -> v1::Delivery {
     let meta = crate::Message::new(()).key(key.to_owned()).meta;
     let message = crate::message::Encoder::new("").encode(meta, Bytes::new());
-    v1::Delivery { message, ..delivery(position, position + 9) }
+    v1::Delivery {
+        message,
+        ..delivery(position, position + 9)
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -179,8 +259,17 @@ async fn buffered_message_with_an_expired_lease_is_released_instead_of_delivered
     assert_eq!(pop(&shared), Some(10));
     tokio::time::advance(SECOND).await;
     let (next, dropped) = shared.pop();
-    assert_eq!((next, dropped, shared.lost_count()), (None, vec![(2, 11)], 1));
-    push(&shared, vec![v1::Delivery { lease_left_ms: 2 * LEASE_MS, ..delivery(2, 12) }]);
+    assert_eq!(
+        (next, dropped, shared.lost_count()),
+        (None, vec![(2, 11)], 1)
+    );
+    push(
+        &shared,
+        vec![v1::Delivery {
+            lease_left_ms: 2 * LEASE_MS,
+            ..delivery(2, 12)
+        }],
+    );
     assert_eq!(pop(&shared), Some(12), "leased again");
 }
 
@@ -194,24 +283,56 @@ async fn message_whose_lease_expired_in_transit_is_not_delivered() {
     assert_eq!(pop(&shared), None);
     // An answer to what was asked afterwards tells that what follows is newer.
     shared.synced(Instant::now() - SECOND, 27_000);
-    shared.push(v1::Deliveries { deliveries: vec![delivery(2, 11)], now_ms: 27_000 });
+    shared.push(v1::Deliveries {
+        deliveries: vec![delivery(2, 11)],
+        now_ms: 27_000,
+    });
     assert_eq!(pop(&shared), Some(11));
     let left = KNOWN - shared.left(11);
-    assert!(left >= SECOND && left < SECOND * 101 / 100, "since it was asked: {left:?}");
+    assert!(
+        left >= SECOND && left < SECOND * 101 / 100,
+        "since it was asked: {left:?}"
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn expired_lease_on_a_totally_ordered_queue_drops_later_buffered_messages() {
     let shared = total();
-    push(&shared, vec![v1::Delivery { lease_left_ms: 3 * LEASE_MS, ..delivery(5, 14) }]);
+    push(
+        &shared,
+        vec![v1::Delivery {
+            lease_left_ms: 3 * LEASE_MS,
+            ..delivery(5, 14)
+        }],
+    );
     tokio::time::advance(KNOWN).await;
     let (next, dropped) = shared.pop();
-    assert_eq!((next, dropped, shared.lost_count()), (None, vec![(1, 10)], 5), "it takes the others with it");
-    push(&shared, vec![v1::Delivery { lease_left_ms: 3 * LEASE_MS, ..delivery(6, 15) }]);
+    assert_eq!(
+        (next, dropped, shared.lost_count()),
+        (None, vec![(1, 10)], 5),
+        "it takes the others with it"
+    );
+    push(
+        &shared,
+        vec![v1::Delivery {
+            lease_left_ms: 3 * LEASE_MS,
+            ..delivery(6, 15)
+        }],
+    );
     assert_eq!(pop(&shared), None, "1 is on its way back");
-    let gone = |first_position, count, first_token| v1::Revoked { first_position, count, first_token };
+    let gone = |first_position, count, first_token| v1::Revoked {
+        first_position,
+        count,
+        first_token,
+    };
     shared.revoke_with(&[gone(2, 4, 11), gone(6, 1, 15)]);
-    push(&shared, vec![v1::Delivery { lease_left_ms: 3 * LEASE_MS, ..delivery(1, 16) }]);
+    push(
+        &shared,
+        vec![v1::Delivery {
+            lease_left_ms: 3 * LEASE_MS,
+            ..delivery(1, 16)
+        }],
+    );
     shared.answered(10);
     assert_eq!(popped(&shared), [16]);
 }
@@ -220,8 +341,17 @@ async fn expired_lease_on_a_totally_ordered_queue_drops_later_buffered_messages(
 /// taken back.
 #[tokio::test(start_paused = true)]
 async fn totally_ordered_delivery_waits_for_lease_revocation_after_a_rejected_release() {
-    let late = || vec![v1::Delivery { lease_left_ms: 3 * LEASE_MS, ..delivery(6, 15) }];
-    let gone = |first_position, count, first_token| v1::Revoked { first_position, count, first_token };
+    let late = || {
+        vec![v1::Delivery {
+            lease_left_ms: 3 * LEASE_MS,
+            ..delivery(6, 15)
+        }]
+    };
+    let gone = |first_position, count, first_token| v1::Revoked {
+        first_position,
+        count,
+        first_token,
+    };
     for news_first in [false, true] {
         let shared = total();
         tokio::time::advance(KNOWN).await;
@@ -236,7 +366,13 @@ async fn totally_ordered_delivery_waits_for_lease_revocation_after_a_rejected_re
             shared.revoke(&gone(1, 4, 10));
             shared.revoke(&gone(6, 1, 15));
         }
-        push(&shared, vec![v1::Delivery { lease_left_ms: 3 * LEASE_MS, ..delivery(1, 16) }]);
+        push(
+            &shared,
+            vec![v1::Delivery {
+                lease_left_ms: 3 * LEASE_MS,
+                ..delivery(1, 16)
+            }],
+        );
         assert_eq!(popped(&shared), [16], "news first: {news_first}");
     }
     let shared = total();
@@ -244,7 +380,10 @@ async fn totally_ordered_delivery_waits_for_lease_revocation_after_a_rejected_re
     shared.pop();
     shared.refused(10);
     push(&shared, late());
-    assert!(shared.state.lock().is_overdue(), "whoever waits is to look again");
+    assert!(
+        shared.state.lock().is_overdue(),
+        "whoever waits is to look again"
+    );
     tokio::time::advance(NEWS_TIMEOUT).await;
     assert_eq!(pop(&shared), Some(15), "not for ever");
 }
@@ -252,11 +391,25 @@ async fn totally_ordered_delivery_waits_for_lease_revocation_after_a_rejected_re
 #[tokio::test(start_paused = true)]
 async fn expired_lease_on_a_key_ordered_queue_drops_only_later_messages_with_that_key() {
     let shared = shared();
-    attach(&shared, &v1::Attached { order: v1::Order::Key.into(), ..Default::default() });
-    let longer = |delivery| v1::Delivery { lease_left_ms: 3 * LEASE_MS, ..delivery };
+    attach(
+        &shared,
+        &v1::Attached {
+            order: v1::Order::Key.into(),
+            ..Default::default()
+        },
+    );
+    let longer = |delivery| v1::Delivery {
+        lease_left_ms: 3 * LEASE_MS,
+        ..delivery
+    };
     push(
         &shared,
-        vec![of_key(1, "a"), longer(of_key(2, "a")), longer(of_key(3, "b")), longer(of_key(4, ""))],
+        vec![
+            of_key(1, "a"),
+            longer(of_key(2, "a")),
+            longer(of_key(3, "b")),
+            longer(of_key(4, "")),
+        ],
     );
     tokio::time::advance(KNOWN).await;
     assert_eq!(popped(&shared), [12, 13]);
@@ -266,11 +419,23 @@ async fn expired_lease_on_a_key_ordered_queue_drops_only_later_messages_with_tha
 /// The server takes back what is behind a lease that runs out; this process's clock knows of that first.
 #[tokio::test(start_paused = true)]
 async fn lease_that_expires_during_processing_blocks_later_messages() {
-    let longer = |delivery| v1::Delivery { lease_left_ms: 9 * LEASE_MS, ..delivery };
+    let longer = |delivery| v1::Delivery {
+        lease_left_ms: 9 * LEASE_MS,
+        ..delivery
+    };
     type Resolve = fn(&Shared);
     let ways: [(Resolve, &[u64]); 4] = [
         (|_| {}, &[]),
-        (|shared| shared.revoke(&v1::Revoked { first_position: 1, count: 1, first_token: 10 }), &[21]),
+        (
+            |shared| {
+                shared.revoke(&v1::Revoked {
+                    first_position: 1,
+                    count: 1,
+                    first_token: 10,
+                })
+            },
+            &[21],
+        ),
         (|shared| shared.answered(10), &[21]), // it was settled in time after all
         (
             |shared| {
@@ -286,7 +451,11 @@ async fn lease_that_expires_during_processing_blocks_later_messages() {
         push(&shared, vec![delivery(1, 10), longer(delivery(2, 11))]);
         assert_eq!(pop(&shared), Some(10));
         tokio::time::advance(KNOWN).await;
-        assert_eq!((pop(&shared), shared.lost_count()), (None, 1), "2 goes with it");
+        assert_eq!(
+            (pop(&shared), shared.lost_count()),
+            (None, 1),
+            "2 goes with it"
+        );
         resolve(&shared);
         push(&shared, vec![longer(delivery(2, 21))]);
         assert_eq!(popped(&shared), handed_out);
@@ -313,7 +482,10 @@ async fn extended_lease_is_timed_from_when_the_extension_was_requested() {
     assert!(shared.left(10) > SECOND / 2 && shared.left(10) <= SECOND);
     assert_eq!(pop(&shared), Some(11));
     tokio::time::advance(SECOND).await;
-    assert_eq!((shared.left(10), shared.left(99)), (std::time::Duration::ZERO, std::time::Duration::ZERO));
+    assert_eq!(
+        (shared.left(10), shared.left(99)),
+        (std::time::Duration::ZERO, std::time::Duration::ZERO)
+    );
 }
 
 /// One that was asked for and not confirmed is none.
@@ -333,16 +505,28 @@ async fn redelivery_on_a_new_stream_updates_the_lease_deadline() {
     let shared = total();
     assert_eq!(pop(&shared), Some(10));
     tokio::time::advance(KNOWN).await;
-    assert_eq!((pop(&shared), shared.left(10)), (None, std::time::Duration::ZERO));
+    assert_eq!(
+        (pop(&shared), shared.left(10)),
+        (None, std::time::Duration::ZERO)
+    );
     attach(&shared, &attached(true));
     push(&shared, vec![delivery(1, 10), delivery(2, 11)]);
-    assert_eq!((popped(&shared), shared.left(10) > 20 * SECOND), (vec![11], true));
+    assert_eq!(
+        (popped(&shared), shared.left(10) > 20 * SECOND),
+        (vec![11], true)
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn auto_acked_messages_have_no_lease_expiry() {
     let shared = shared();
-    attach(&shared, &v1::Attached { auto_ack: true, ..Default::default() });
+    attach(
+        &shared,
+        &v1::Attached {
+            auto_ack: true,
+            ..Default::default()
+        },
+    );
     push(&shared, vec![delivery(1, 10)]);
     tokio::time::advance(2 * KNOWN).await;
     assert_eq!(pop(&shared), Some(10));

@@ -41,7 +41,11 @@ pub(super) struct Opener {
 
 impl Opener {
     pub(super) fn new(router: Arc<Router>, attach: v1::Attach) -> Self {
-        Self { router, attach, is_added: false }
+        Self {
+            router,
+            attach,
+            is_added: false,
+        }
     }
 
     pub(super) fn mode(&self) -> (i32, bool) {
@@ -52,11 +56,23 @@ impl Opener {
         let attempt = |channel| attach(channel, self.attach.clone());
         let led = self.router.call(deadline, attempt).await?;
         let (requests, responses, attached, asked) = led.value;
-        Ok(Stream { leader: led.leader, requests, responses, attached, asked, mode: self.mode() })
+        Ok(Stream {
+            leader: led.leader,
+            requests,
+            responses,
+            attached,
+            asked,
+            mode: self.mode(),
+        })
     }
 }
 
-type Attached = (mpsc::Sender<v1::ReceiveRequest>, Streaming<v1::ReceiveResponse>, v1::Attached, Instant);
+type Attached = (
+    mpsc::Sender<v1::ReceiveRequest>,
+    Streaming<v1::ReceiveResponse>,
+    v1::Attached,
+    Instant,
+);
 
 async fn attach(channel: Channel, request: v1::Attach) -> Result<Attached, Status> {
     let mut client = ConsumerClient::new(channel)
@@ -64,10 +80,21 @@ async fn attach(channel: Channel, request: v1::Attach) -> Result<Attached, Statu
         .max_decoding_message_size(MESSAGE_BYTES_MAX);
     let asked = Instant::now();
     let (requests, outgoing) = mpsc::channel(REQUESTS_QUEUED);
-    let first = v1::ReceiveRequest { request: Some(Request::Attach(request)) };
-    requests.try_send(first).map_err(|_| Status::internal("failed to queue the first request"))?;
-    let mut responses = client.receive(ReceiverStream::new(outgoing)).await?.into_inner();
-    match responses.message().await?.and_then(|message| message.response) {
+    let first = v1::ReceiveRequest {
+        request: Some(Request::Attach(request)),
+    };
+    requests
+        .try_send(first)
+        .map_err(|_| Status::internal("failed to queue the first request"))?;
+    let mut responses = client
+        .receive(ReceiverStream::new(outgoing))
+        .await?
+        .into_inner();
+    match responses
+        .message()
+        .await?
+        .and_then(|message| message.response)
+    {
         Some(Response::Attached(attached)) => Ok((requests, responses, attached, asked)),
         _ => Err(Status::internal("the stream did not begin with `attached`")),
     }

@@ -34,7 +34,10 @@ pub struct Undecodable {
 
 impl Undecodable {
     pub(super) fn new(raw: Delivery<Bytes>, problem: String) -> Self {
-        Self { raw: Box::new(raw), problem }
+        Self {
+            raw: Box::new(raw),
+            problem,
+        }
     }
 
     /// Position of the message.

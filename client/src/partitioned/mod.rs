@@ -47,7 +47,8 @@ pub fn partition_of(key: &[u8], partitions: u32) -> u32 {
 
 /// The partition that a message must go to; `None` if any will do.
 pub(crate) fn destination(meta: &Meta, partitions: u32) -> Option<u32> {
-    meta.partition().or_else(|| of_message(&meta.key, &meta.id, partitions))
+    meta.partition()
+        .or_else(|| of_message(&meta.key, &meta.id, partitions))
 }
 
 /// A `CROSS_PARTITION` error that the client finds by itself.
@@ -74,19 +75,33 @@ pub(crate) fn lacks_definition(error: &Error) -> bool {
 pub(crate) async fn count(calls: &Caller, queue: &str, deadline: Instant) -> Result<u32, Error> {
     let namespace = calls.namespace();
     let name = queue.into();
-    let request = v1::ShowQueueRequest { namespace, name, check: false, partitions_only: true };
+    let request = v1::ShowQueueRequest {
+        namespace,
+        name,
+        check: false,
+        partitions_only: true,
+    };
     let shown = calls.read_by(deadline, request).await?;
-    Ok(shown.queue.map_or(0, |queue| queue.partitions.min(PARTITIONS_MAX)))
+    Ok(shown
+        .queue
+        .map_or(0, |queue| queue.partitions.min(PARTITIONS_MAX)))
 }
 
 /// When to call [`recount`] next.
 pub(crate) fn recount_at(partitions: u32) -> Instant {
-    Instant::now() + if partitions == 0 { RECOUNT_UNPARTITIONED } else { RECOUNT }
+    Instant::now()
+        + if partitions == 0 {
+            RECOUNT_UNPARTITIONED
+        } else {
+            RECOUNT
+        }
 }
 
 /// [`count`] for a caller that can go on without an answer.
 pub(crate) async fn recount(calls: &Caller, queue: &str) -> Option<u32> {
-    Box::pin(count(calls, queue, Instant::now() + RECOUNT_TIMEOUT)).await.ok()
+    Box::pin(count(calls, queue, Instant::now() + RECOUNT_TIMEOUT))
+        .await
+        .ok()
 }
 
 /// Recent counts by queue, for the few operations that must know them in advance.
@@ -101,7 +116,9 @@ impl Counts {
             Some((partitions, _)) => {
                 // The operation needs most of its time, also while partition 0 is down.
                 let deadline = Instant::now() + RECOUNT_TIMEOUT.min(calls.timeout / 4);
-                Box::pin(count(&calls.unbound(), queue, deadline)).await.unwrap_or(partitions)
+                Box::pin(count(&calls.unbound(), queue, deadline))
+                    .await
+                    .unwrap_or(partitions)
             }
             None => match count(&calls.unbound(), queue, calls.deadline()).await {
                 Ok(partitions) => partitions,
@@ -137,7 +154,10 @@ pub(crate) async fn patiently<T, F: Future<Output = Result<T, Error>>>(
     let mut backoff = Backoff::new();
     loop {
         match call(calls.clone()).await {
-            Err(error) if lacks_definition(&error) && calls.bound() != Some(0) && Instant::now() < until => {}
+            Err(error)
+                if lacks_definition(&error)
+                    && calls.bound() != Some(0)
+                    && Instant::now() < until => {}
             done => return done,
         }
         tokio::time::sleep(backoff.wait(calls.router.random())).await;
@@ -174,7 +194,9 @@ pub(crate) async fn change_all<Q: Unary>(
         async move { calls.change(request).await }
     };
     let results = join_all(each(calls, partitions).map(|calls| patiently(calls, change))).await;
-    let is_applied = results.iter().any(|result| matches!(result, Ok(_) | Err(Error::Unknown { .. })));
+    let is_applied = results
+        .iter()
+        .any(|result| matches!(result, Ok(_) | Err(Error::Unknown { .. })));
     let all: Result<Vec<_>, _> = results.into_iter().collect();
     // A plain refusal would say that nothing was applied.
     all.map_err(|error| if is_applied { error.unknown() } else { error })

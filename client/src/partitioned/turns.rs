@@ -73,7 +73,8 @@ impl Turns {
 
     /// Whether the partitions together may lease more than the credit.
     pub(crate) fn is_scarce(&self) -> bool {
-        self.releases.len() > 1 && (1..self.floor as usize * self.releases.len()).contains(&self.limit())
+        self.releases.len() > 1
+            && (1..self.floor as usize * self.releases.len()).contains(&self.limit())
     }
 
     /// The most that the application may hold.
@@ -84,14 +85,23 @@ impl Turns {
     /// The credit that a partition has when it is not waiting for its turn.
     pub(crate) fn share(&self, partition: usize) -> u32 {
         let partitions = self.releases.len() as u32;
-        let even = self.credit / partitions + u32::from((partition as u32) < self.credit % partitions);
-        if planted(Bug::PartitionStarved) { even } else { even.max(self.floor.min(self.credit)) }
+        let even =
+            self.credit / partitions + u32::from((partition as u32) < self.credit % partitions);
+        if planted(Bug::PartitionStarved) {
+            even
+        } else {
+            even.max(self.floor.min(self.credit))
+        }
     }
 
     /// The credit that each partition is to have now.
     pub(crate) fn credits(&self) -> Vec<u32> {
-        let mut all: Vec<u32> = (0..self.releases.len()).map(|partition| self.share(partition)).collect();
-        self.waiting.iter().for_each(|partition| all[*partition] = 0);
+        let mut all: Vec<u32> = (0..self.releases.len())
+            .map(|partition| self.share(partition))
+            .collect();
+        self.waiting
+            .iter()
+            .for_each(|partition| all[*partition] = 0);
         all
     }
 
@@ -125,7 +135,9 @@ impl Turns {
             return Vec::new();
         }
         self.surplus_since = None;
-        let mut room = self.limit().saturating_sub(loads.iter().map(|load| load.held).sum());
+        let mut room = self
+            .limit()
+            .saturating_sub(loads.iter().map(|load| load.held).sum());
         let mut released = Vec::new();
         for partition in (0..loads.len()).map(|offset| (next + offset) % loads.len()) {
             match room.checked_sub(loads[partition].buffered) {
@@ -145,12 +157,19 @@ impl Turns {
 
     fn invite(&mut self, loads: &[Load], room: usize, now: Instant) {
         let may_come = |load: Load| load.is_connected && load.held + load.buffered == 0;
-        self.invited.retain(|(partition, _)| may_come(loads[*partition]));
-        self.misses += self.invited.extract_if(.., |(_, until)| *until <= now).count();
+        self.invited
+            .retain(|(partition, _)| may_come(loads[*partition]));
+        self.misses += self
+            .invited
+            .extract_if(.., |(_, until)| *until <= now)
+            .count();
         while room > 0 && self.invited.len() < room + self.misses {
-            let Some(partition) = self.waiting.pop_front() else { return };
+            let Some(partition) = self.waiting.pop_front() else {
+                return;
+            };
             if may_come(loads[partition]) {
-                self.invited.push((partition, now + GRACE * (1 << self.releases[partition])));
+                self.invited
+                    .push((partition, now + GRACE * (1 << self.releases[partition])));
             }
         }
     }
@@ -167,7 +186,11 @@ mod tests {
     }
 
     fn loads(all: [(usize, usize); 3]) -> [Load; 3] {
-        all.map(|(held, buffered)| Load { held, buffered, is_connected: true })
+        all.map(|(held, buffered)| Load {
+            held,
+            buffered,
+            is_connected: true,
+        })
     }
 
     #[test]

@@ -141,8 +141,11 @@ impl Actor {
                 }
                 Err(error) => return self.fail(&error).await,
             };
-            if let Some(count) =
-                self.ledger.confirmed().checked_sub(stream.opened.last_seq).filter(|n| *n > 0)
+            if let Some(count) = self
+                .ledger
+                .confirmed()
+                .checked_sub(stream.opened.last_seq)
+                .filter(|n| *n > 0)
             {
                 return self.fail(&Error::Lost { count }).await;
             }
@@ -224,7 +227,10 @@ impl Actor {
     /// Sets the timer for the batch that waits for more, or for when the session has to be used. Whether a
     /// batch waits.
     fn set(&self, mut timer: Pin<&mut Sleep>, used: Instant) -> bool {
-        let lingers_until = self.ledger.lingers_until().filter(|until| *until > Instant::now());
+        let lingers_until = self
+            .ledger
+            .lingers_until()
+            .filter(|until| *until > Instant::now());
         let wake = lingers_until.unwrap_or_else(|| used + self.opener.ttl() / 2);
         if timer.deadline() != wake {
             timer.as_mut().reset(wake);
@@ -243,13 +249,21 @@ impl Actor {
     fn ask_the_others(&self, stream: &Stream) -> Fuse<BoxFuture<'static, bool>> {
         let router = self.opener.router.clone();
         let leader = stream.leader.clone();
-        async move { router.moved_from(&leader).await }.boxed().fuse()
+        async move { router.moved_from(&leader).await }
+            .boxed()
+            .fuse()
     }
 
     fn overdue(&mut self) -> Option<Error> {
         overdue(&self.ledger, self.closing.as_ref()).then(|| {
-            let last = self.obstacle.take().unwrap_or_else(|| "no receipt from the leader".into());
-            Error::OutOfTime { waited: self.timeout, last }
+            let last = self
+                .obstacle
+                .take()
+                .unwrap_or_else(|| "no receipt from the leader".into());
+            Error::OutOfTime {
+                waited: self.timeout,
+                last,
+            }
         })
     }
 
@@ -270,7 +284,10 @@ impl Actor {
         match message {
             Some(Response::Receipt(receipt)) => {
                 self.shared.note_relays(&receipt);
-                let freed = self.ledger.confirm(&receipt).ok_or_else(|| mismatch("a receipt"))?;
+                let freed = self
+                    .ledger
+                    .confirm(&receipt)
+                    .ok_or_else(|| mismatch("a receipt"))?;
                 self.backoff.reset();
                 self.obstacle = None;
                 self.transit = None;
@@ -296,30 +313,38 @@ impl Actor {
                     self.ledger.gap(first_seq);
                     Ok(true)
                 }
-                Some(Reason::ProducerFenced | Reason::UnknownProducer | Reason::ReceiptForgotten) => {
-                    Err(Self::session_lost(error))
-                }
+                Some(
+                    Reason::ProducerFenced | Reason::UnknownProducer | Reason::ReceiptForgotten,
+                ) => Err(Self::session_lost(error)),
                 // It is stored since an earlier stream and only its receipt is refused: its numbers are used
                 // up.
                 _ if self.ledger.is_stored(first_seq) => {
                     self.obstacle = Some(format!("the leader returned: {error}"));
-                    Err(if error.retryable() { End::Reopen { pause: true } } else { End::Fatal(error) })
+                    Err(if error.retryable() {
+                        End::Reopen { pause: true }
+                    } else {
+                        End::Fatal(error)
+                    })
                 }
                 Some(Reason::UnknownQueue) if self.opener.added.is_some() && !self.is_gone => {
-                    let problem =
-                        "its partition lacks the queue; `quorate queue list` shows how to repair that";
+                    let problem = "its partition lacks the queue; `quorate queue list` shows how to repair that";
                     self.obstacle = Some(problem.into());
                     Err(End::NoQueue)
                 }
                 Some(Reason::Invalid) if count > 1 => {
-                    self.ledger.part(first_seq, count).ok_or_else(|| mismatch("a rejection"))?;
+                    self.ledger
+                        .part(first_seq, count)
+                        .ok_or_else(|| mismatch("a rejection"))?;
                     Ok(true)
                 }
                 _ => {
                     let freed = self.ledger.refuse(first_seq, count, &error);
-                    self.shared.free(freed.ok_or_else(|| mismatch("a rejection"))?);
+                    self.shared
+                        .free(freed.ok_or_else(|| mismatch("a rejection"))?);
                     match self.ends_with_refusal {
-                        true => Err(End::Fatal(Error::Behind { cause: Box::new(error) })),
+                        true => Err(End::Fatal(Error::Behind {
+                            cause: Box::new(error),
+                        })),
                         false => Ok(true),
                     }
                 }
@@ -329,7 +354,11 @@ impl Actor {
     }
 
     /// The stream is over: what next?
-    fn ended(&mut self, stream: &Stream, response: &Result<Option<v1::PublishResponse>, Status>) -> End {
+    fn ended(
+        &mut self,
+        stream: &Stream,
+        response: &Result<Option<v1::PublishResponse>, Status>,
+    ) -> End {
         if let Some(transit) = response.as_ref().err().and_then(in_transit) {
             self.transit = Some(transit);
             return End::Reopen { pause: true };
@@ -357,7 +386,9 @@ impl Actor {
 
     /// Ends the session on the server.
     async fn finish(&mut self, stream: Stream) -> End {
-        let Some(closing) = self.closing.as_mut() else { return End::Closed };
+        let Some(closing) = self.closing.as_mut() else {
+            return End::Closed;
+        };
         let sent_before = std::mem::replace(&mut closing.sent, true);
         let confirmed = self.ledger.confirmed();
         let batch = v1::PublishBatch {
@@ -369,7 +400,9 @@ impl Actor {
         };
         let until = closing.deadline.min(Instant::now() + close::CLOSE);
         let leader = stream.leader.clone();
-        let answer = tokio::time::timeout_at(until, close::tell(stream, batch)).await.unwrap_or(Answer::None);
+        let answer = tokio::time::timeout_at(until, close::tell(stream, batch))
+            .await
+            .unwrap_or(Answer::None);
         let verdict = match answer {
             Answer::Closed => return self.closed(),
             Answer::Refused(verdict) => {
@@ -382,7 +415,10 @@ impl Actor {
         match verdict {
             Verdict::Certain(error) if close::over(&error) => return self.closed(),
             Verdict::Certain(error) => return Self::session_lost(error),
-            Verdict::Elsewhere { leader: now_at, answer } => self.opener.router.lost(&leader, now_at, answer),
+            Verdict::Elsewhere {
+                leader: now_at,
+                answer,
+            } => self.opener.router.lost(&leader, now_at, answer),
             Verdict::Again { answer, .. } => self.opener.router.lost(&leader, None, answer),
         }
         End::Reopen { pause: true }
@@ -452,7 +488,10 @@ impl Actor {
         self.shared.bytes.close();
         close_and_take(&mut self.inbox, &mut self.taken).await;
         self.absorb();
-        if let Some(transit) = self.transit.take().filter(|_| error.is_out_of_time() || error.is_no_leader())
+        if let Some(transit) = self
+            .transit
+            .take()
+            .filter(|_| error.is_out_of_time() || error.is_no_leader())
         {
             self.ledger.fail_in_transit(&transit);
         }
@@ -477,14 +516,19 @@ fn absorb(taken: &mut Vec<Command>, ledger: &mut Ledger, closing: &mut Option<Cl
 async fn last_word(
     responses: &mut Streaming<v1::PublishResponse>,
 ) -> Result<Option<v1::PublishResponse>, Status> {
-    tokio::time::timeout(SILENCE, responses.message()).await.unwrap_or(Ok(None))
+    tokio::time::timeout(SILENCE, responses.message())
+        .await
+        .unwrap_or(Ok(None))
 }
 
 /// Whether the oldest message, or the close, has waited too long.
 fn overdue(ledger: &Ledger, closing: Option<&Closing>) -> bool {
     let now = Instant::now();
     let deadlines = [ledger.deadline(), closing.map(|closing| closing.deadline)];
-    deadlines.into_iter().flatten().any(|deadline| now >= deadline)
+    deadlines
+        .into_iter()
+        .flatten()
+        .any(|deadline| now >= deadline)
 }
 
 fn mismatch(what: &str) -> End {

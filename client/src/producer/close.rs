@@ -27,7 +27,11 @@ pub(super) struct Closing {
 
 impl Closing {
     pub(super) fn new(reply: oneshot::Sender<Result<(), Error>>, deadline: Instant) -> Self {
-        Self { reply, deadline, sent: false }
+        Self {
+            reply,
+            deadline,
+            sent: false,
+        }
     }
 
     pub(super) fn succeed(self) {
@@ -62,9 +66,17 @@ pub(super) fn over(error: &Error) -> bool {
 }
 
 pub(super) async fn tell(stream: Stream, batch: v1::PublishBatch) -> Answer {
-    let Stream { requests, mut responses, .. } = stream;
+    let Stream {
+        requests,
+        mut responses,
+        ..
+    } = stream;
     // If the transport dropped its half, the other half says why.
-    let _ = requests.send(v1::PublishRequest { request: Some(Request::Batch(batch)) }).await;
+    let _ = requests
+        .send(v1::PublishRequest {
+            request: Some(Request::Batch(batch)),
+        })
+        .await;
     drop(requests); // nothing follows
     loop {
         match responses.message().await {
@@ -77,7 +89,11 @@ pub(super) async fn tell(stream: Stream, batch: v1::PublishBatch) -> Answer {
             },
             Ok(None) => {
                 let answer = "closed the stream".into();
-                return Answer::Ended(Verdict::Again { answer, applied: true, busy: false });
+                return Answer::Ended(Verdict::Again {
+                    answer,
+                    applied: true,
+                    busy: false,
+                });
             }
             Err(status) => return Answer::Ended(judge(&status)),
         }

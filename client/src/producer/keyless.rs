@@ -32,7 +32,11 @@ pub(super) struct Run {
 
 impl Run {
     pub(super) fn new(partition: u32) -> Self {
-        Self { partition, left: 0, until: Instant::now() }
+        Self {
+            partition,
+            left: 0,
+            until: Instant::now(),
+        }
     }
 }
 
@@ -45,7 +49,10 @@ pub(super) struct Health {
 impl Health {
     pub(super) fn new() -> Self {
         let now = Instant::now();
-        Self { connect_by: now + CONNECT_WAIT, full_until: Mutex::new(now) }
+        Self {
+            connect_by: now + CONNECT_WAIT,
+            full_until: Mutex::new(now),
+        }
     }
 }
 
@@ -87,7 +94,12 @@ impl Fitness {
 impl Table {
     fn fitness(&self, partition: u32, window: usize, now: Instant) -> Fitness {
         match &self.direct[partition as usize] {
-            None => Fitness { has_not_failed: true, is_up: true, has_space: true, free: window },
+            None => Fitness {
+                has_not_failed: true,
+                is_up: true,
+                has_space: true,
+                free: window,
+            },
             Some(session) => Fitness {
                 has_not_failed: !session.shared.messages.is_closed(),
                 is_up: session.is_up(now),
@@ -100,16 +112,27 @@ impl Table {
     /// The partition for a message that may go anywhere. It changes with each batch, to the next of the
     /// fittest.
     pub(super) fn rotate(&mut self, cutting: Cutting, now: Instant) -> u32 {
-        let Cutting { messages, linger, window: (window, _), .. } = cutting;
+        let Cutting {
+            messages,
+            linger,
+            window: (window, _),
+            ..
+        } = cutting;
         let current = self.fitness(self.run.partition, window, now);
         let is_filling = current.is_good() && (1..window).contains(&current.free);
         if self.run.left == 0 || now >= self.run.until || !is_filling {
             // Of equals, `max_by_key` takes the last.
-            let following =
-                (1..=self.partitions).rev().map(|offset| (self.run.partition + offset) % self.partitions);
-            let partition =
-                following.max_by_key(|partition| self.fitness(*partition, window, now)).unwrap_or(0);
-            self.run = Run { partition, left: messages, until: now + linger + RUN_MAX };
+            let following = (1..=self.partitions)
+                .rev()
+                .map(|offset| (self.run.partition + offset) % self.partitions);
+            let partition = following
+                .max_by_key(|partition| self.fitness(*partition, window, now))
+                .unwrap_or(0);
+            self.run = Run {
+                partition,
+                left: messages,
+                until: now + linger + RUN_MAX,
+            };
         }
         self.run.left -= 1;
         self.run.partition
@@ -122,7 +145,10 @@ impl Sessions {
         let mut connected = session.shared.connected.subscribe();
         let waiting = {
             let _runtime = self.runtime.enter();
-            tokio::time::timeout_at(session.health.connect_by, connected.wait_for(|connected| *connected))
+            tokio::time::timeout_at(
+                session.health.connect_by,
+                connected.wait_for(|connected| *connected),
+            )
         };
         waiting.await.is_ok()
     }
@@ -136,7 +162,12 @@ impl Sessions {
     }
 
     /// Offers a message to each other partition that may have space, until one takes it.
-    async fn send_elsewhere(&self, item: &Item, full: u32, mut refusal: Error) -> Result<Confirmed, Error> {
+    async fn send_elsewhere(
+        &self,
+        item: &Item,
+        full: u32,
+        mut refusal: Error,
+    ) -> Result<Confirmed, Error> {
         let partitions = self.table.lock().partitions;
         for partition in (1..partitions).map(|offset| (full + offset) % partitions) {
             let session = self.session(&mut self.table.lock(), partition);
@@ -144,13 +175,24 @@ impl Sessions {
                 continue;
             }
             let (reply, answer) = oneshot::channel();
-            let moved = Item { message: item.message.clone(), share: 0, reply, detour: None, ..*item };
+            let moved = Item {
+                message: item.message.clone(),
+                share: 0,
+                reply,
+                detour: None,
+                ..*item
+            };
             if session.commands.send(Command::Send(moved)).is_err() {
                 continue;
             }
             match answer.await.unwrap_or_else(|_| Err(aborted())) {
                 Err(error) if error.is_backpressure() => refusal = error,
-                done => return done.map(|confirmed| Confirmed { moved_to: Some(partition), ..confirmed }),
+                done => {
+                    return done.map(|confirmed| Confirmed {
+                        moved_to: Some(partition),
+                        ..confirmed
+                    });
+                }
             }
             session.mark_full();
         }
@@ -175,7 +217,10 @@ impl Detour {
         tokio::spawn(async move {
             let result = sessions.send_elsewhere(&item, self.from, refusal).await;
             let _ = item.reply.send(result);
-            origin.shared.free(Freed { messages: 1, bytes: item.share as usize });
+            origin.shared.free(Freed {
+                messages: 1,
+                bytes: item.share as usize,
+            });
         });
     }
 }

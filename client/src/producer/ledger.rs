@@ -132,12 +132,21 @@ impl Ledger {
 
     /// Until when the next batch waits for more messages; `None` if it does not.
     pub(super) fn lingers_until(&self) -> Option<Instant> {
-        let Cutting { messages, bytes, linger, window } = self.cutting;
+        let Cutting {
+            messages,
+            bytes,
+            linger,
+            window,
+        } = self.cutting;
         if linger.is_zero() || self.hurried > 0 || self.sent < self.batches.len() {
             return None;
         }
-        let full = self.waiting.len() >= messages.min(window.0) || self.waiting_bytes >= bytes.min(window.1);
-        self.waiting.front().filter(|_| !full).map(|oldest| oldest.handed_in + linger)
+        let full = self.waiting.len() >= messages.min(window.0)
+            || self.waiting_bytes >= bytes.min(window.1);
+        self.waiting
+            .front()
+            .filter(|_| !full)
+            .map(|oldest| oldest.handed_in + linger)
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -159,8 +168,11 @@ impl Ledger {
 
     /// The oldest message decides, since answers come in order.
     pub(super) fn deadline(&self) -> Option<Instant> {
-        let oldest =
-            self.batches.front().and_then(|batch| batch.items.first()).or_else(|| self.waiting.front());
+        let oldest = self
+            .batches
+            .front()
+            .and_then(|batch| batch.items.first())
+            .or_else(|| self.waiting.front());
         oldest.map(|item| item.deadline)
     }
 
@@ -179,14 +191,20 @@ impl Ledger {
             queue: queue.to_owned(),
             first_seq: batch.first_seq,
             acked_seq,
-            messages: batch.items.iter().map(|item| item.message.clone()).collect(),
+            messages: batch
+                .items
+                .iter()
+                .map(|item| item.message.clone())
+                .collect(),
             close: false,
         })
     }
 
     /// Everything up to here has its receipt.
     pub(super) fn acked_seq(&self) -> u64 {
-        self.batches.front().map_or(self.confirmed, |batch| batch.first_seq - 1)
+        self.batches
+            .front()
+            .map_or(self.confirmed, |batch| batch.first_seq - 1)
     }
 
     fn cut(&mut self) -> Option<Batch> {
@@ -195,16 +213,29 @@ impl Ledger {
         let mut items = vec![first];
         while items.len() < self.cutting.messages
             && !buggify("client/ledger/small_batch")
-            && self.waiting.front().is_some_and(|item| bytes + item.bytes() <= self.cutting.bytes)
+            && self
+                .waiting
+                .front()
+                .is_some_and(|item| bytes + item.bytes() <= self.cutting.bytes)
         {
-            let Some(item) = self.waiting.pop_front() else { break };
+            let Some(item) = self.waiting.pop_front() else {
+                break;
+            };
             bytes += item.bytes();
             items.push(item);
         }
         self.waiting_bytes -= bytes;
         self.hurried = self.hurried.saturating_sub(items.len());
-        let first_seq = self.batches.back().map_or(self.confirmed + 1, Batch::end_seq);
-        Some(Batch { first_seq, items, ever_sent: false, gap: false })
+        let first_seq = self
+            .batches
+            .back()
+            .map_or(self.confirmed + 1, Batch::end_seq);
+        Some(Batch {
+            first_seq,
+            items,
+            ever_sent: false,
+            gap: false,
+        })
     }
 
     /// A new stream, of a session that has stored everything up to `last_seq`: everything without an answer
@@ -218,7 +249,9 @@ impl Ledger {
             self.batches.retain(|batch| !batch.ever_sent);
         }
         if planted(Bug::ClientReordersOnReconnect) {
-            let unstored = self.batches.partition_point(|batch| batch.first_seq <= self.stored);
+            let unstored = self
+                .batches
+                .partition_point(|batch| batch.first_seq <= self.stored);
             self.batches.make_contiguous()[unstored..].reverse();
         }
         let mut next = self.stored + 1;
@@ -249,10 +282,15 @@ impl Ledger {
     /// Takes a receipt and answers its messages. `None` if it does not match what was sent; one that was
     /// answered already changes nothing.
     pub(super) fn confirm(&mut self, receipt: &v1::Receipt) -> Option<Freed> {
-        let count: u64 = receipt.positions.iter().map(|run| u64::from(run.count)).sum();
+        let count: u64 = receipt
+            .positions
+            .iter()
+            .map(|run| u64::from(run.count))
+            .sum();
         let batches = self.take(receipt.first_seq, count)?;
         let mut positions = receipt.positions.iter().flat_map(|run| {
-            (0..u64::from(run.count)).map(move |i| (run.first_position.saturating_add(i), run.duplicate))
+            (0..u64::from(run.count))
+                .map(move |i| (run.first_position.saturating_add(i), run.duplicate))
         });
         if !batches.is_empty() {
             self.confirmed = self.confirmed.max(receipt.first_seq + count - 1);
@@ -262,8 +300,15 @@ impl Ledger {
         let items = batches.into_iter().flat_map(|batch| batch.items);
         for (item, (position, duplicate)) in items.zip(&mut positions) {
             freed.add(&item);
-            let receipt = Receipt { position, duplicate };
-            let _ = item.reply.send(Ok(Confirmed { receipt, partitions, moved_to: None }));
+            let receipt = Receipt {
+                position,
+                duplicate,
+            };
+            let _ = item.reply.send(Ok(Confirmed {
+                receipt,
+                partitions,
+                moved_to: None,
+            }));
         }
         Some(freed)
     }
@@ -272,7 +317,11 @@ impl Ledger {
     /// Only for what is not [stored](Ledger::is_stored).
     pub(super) fn refuse(&mut self, first_seq: u64, count: u64, error: &Error) -> Option<Freed> {
         let mut freed = Freed::default();
-        for mut item in self.take(first_seq, count)?.into_iter().flat_map(|batch| batch.items) {
+        for mut item in self
+            .take(first_seq, count)?
+            .into_iter()
+            .flat_map(|batch| batch.items)
+        {
             if let Some(detour) = item.detour.take().filter(|_| error.is_backpressure()) {
                 detour.start(item, error.clone());
                 continue;
@@ -286,9 +335,19 @@ impl Ledger {
     /// The server refused these together for what one of them is: each is sent by itself on the next stream,
     /// and the others are stored. `None` if they do not match what was sent.
     pub(super) fn part(&mut self, first_seq: u64, count: u64) -> Option<()> {
-        let at = self.batches.partition_point(|batch| batch.first_seq < first_seq);
-        let items = self.take(first_seq, count)?.into_iter().flat_map(|batch| batch.items);
-        let single = |(first_seq, item)| Batch { first_seq, items: vec![item], ever_sent: true, gap: true };
+        let at = self
+            .batches
+            .partition_point(|batch| batch.first_seq < first_seq);
+        let items = self
+            .take(first_seq, count)?
+            .into_iter()
+            .flat_map(|batch| batch.items);
+        let single = |(first_seq, item)| Batch {
+            first_seq,
+            items: vec![item],
+            ever_sent: true,
+            gap: true,
+        };
         let behind = self.batches.split_off(at);
         self.batches.extend((first_seq..).zip(items).map(single));
         self.sent += self.batches.len() - at;
@@ -298,8 +357,11 @@ impl Ledger {
 
     /// The server refused these because of a gap before them: they wait for the next stream.
     pub(super) fn gap(&mut self, first_seq: u64) {
-        if let Some(batch) =
-            self.batches.iter_mut().take(self.sent).find(|b| b.first_seq == first_seq && !b.gap)
+        if let Some(batch) = self
+            .batches
+            .iter_mut()
+            .take(self.sent)
+            .find(|b| b.first_seq == first_seq && !b.gap)
         {
             batch.gap = true;
             self.unanswered -= 1;
@@ -308,10 +370,18 @@ impl Ledger {
 
     /// Removes the whole batches that `count` messages from `first_seq` make up.
     fn take(&mut self, first_seq: u64, count: u64) -> Option<Vec<Batch>> {
-        if self.batches.front().is_none_or(|batch| first_seq < batch.first_seq) {
+        if self
+            .batches
+            .front()
+            .is_none_or(|batch| first_seq < batch.first_seq)
+        {
             return Some(Vec::new()); // answered before
         }
-        let at = self.batches.iter().take(self.sent).position(|batch| batch.first_seq == first_seq)?;
+        let at = self
+            .batches
+            .iter()
+            .take(self.sent)
+            .position(|batch| batch.first_seq == first_seq)?;
         let mut end = at;
         let mut left = count;
         while left > 0 {
@@ -328,10 +398,19 @@ impl Ledger {
     /// Ends the batches that are stored but in transit: the oldest, about which the server said so, and those
     /// that the session had when it was last opened.
     pub(super) fn fail_in_transit(&mut self, cause: &Error) {
-        let last = self.batches.front().map_or(0, |oldest| oldest.first_seq).max(self.stored);
-        while let Some(batch) = self.batches.pop_front_if(|batch| batch.ever_sent && batch.first_seq <= last)
+        let last = self
+            .batches
+            .front()
+            .map_or(0, |oldest| oldest.first_seq)
+            .max(self.stored);
+        while let Some(batch) = self
+            .batches
+            .pop_front_if(|batch| batch.ever_sent && batch.first_seq <= last)
         {
-            batch.items.into_iter().for_each(|item| drop(item.reply.send(Err(cause.clone().unknown()))));
+            batch
+                .items
+                .into_iter()
+                .for_each(|item| drop(item.reply.send(Err(cause.clone().unknown()))));
         }
     }
 
@@ -339,13 +418,22 @@ impl Ledger {
     /// sent ends with `error` itself.
     pub(super) fn fail(&mut self, error: &Error) {
         for batch in self.batches.drain(..) {
-            let error = match batch.ever_sent && !matches!(error, Error::Behind { .. } | Error::Lost { .. }) {
-                true => Error::Unknown { cause: Box::new(error.clone()) },
+            let error = match batch.ever_sent
+                && !matches!(error, Error::Behind { .. } | Error::Lost { .. })
+            {
+                true => Error::Unknown {
+                    cause: Box::new(error.clone()),
+                },
                 false => error.clone(),
             };
-            batch.items.into_iter().for_each(|item| drop(item.reply.send(Err(error.clone()))));
+            batch
+                .items
+                .into_iter()
+                .for_each(|item| drop(item.reply.send(Err(error.clone()))));
         }
-        self.waiting.drain(..).for_each(|item| drop(item.reply.send(Err(error.clone()))));
+        self.waiting
+            .drain(..)
+            .for_each(|item| drop(item.reply.send(Err(error.clone()))));
     }
 }
 

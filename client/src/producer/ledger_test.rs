@@ -5,7 +5,12 @@ use bytes::Bytes;
 type Answer = oneshot::Receiver<Result<Confirmed, Error>>;
 
 fn cutting(messages: usize, bytes: usize) -> Cutting {
-    Cutting { messages, bytes, linger: Duration::ZERO, window: (usize::MAX, usize::MAX) }
+    Cutting {
+        messages,
+        bytes,
+        linger: Duration::ZERO,
+        window: (usize::MAX, usize::MAX),
+    }
 }
 
 fn item(body: &str) -> (Item, Answer) {
@@ -13,7 +18,17 @@ fn item(body: &str) -> (Item, Answer) {
     let message = Bytes::copy_from_slice(body.as_bytes());
     let share = bytes(&message) as u32;
     let now = Instant::now();
-    (Item { share, message, handed_in: now, deadline: now, reply, detour: None }, answer)
+    (
+        Item {
+            share,
+            message,
+            handed_in: now,
+            deadline: now,
+            reply,
+            detour: None,
+        },
+        answer,
+    )
 }
 
 fn filled(batch_messages: usize, bodies: &[&str]) -> (Ledger, Vec<Answer>) {
@@ -35,8 +50,16 @@ fn sent(ledger: &mut Ledger) -> Vec<(u64, Vec<String>)> {
 }
 
 fn receipt(first_seq: u64, first_position: u64, count: u32) -> v1::Receipt {
-    let positions = vec![v1::PositionRun { first_position, count, duplicate: false }];
-    v1::Receipt { first_seq, positions, partitions: 0 }
+    let positions = vec![v1::PositionRun {
+        first_position,
+        count,
+        duplicate: false,
+    }];
+    v1::Receipt {
+        first_seq,
+        positions,
+        partitions: 0,
+    }
 }
 
 fn invalid() -> Error {
@@ -53,14 +76,20 @@ fn invalid() -> Error {
 #[test]
 fn batches_are_split_at_the_message_count_and_byte_limits() {
     let (mut ledger, _answers) = filled(2, &["a", "b", "c"]);
-    assert_eq!(sent(&mut ledger), [(11, vec!["a".into(), "b".into()]), (13, vec!["c".into()])]);
+    assert_eq!(
+        sent(&mut ledger),
+        [(11, vec!["a".into(), "b".into()]), (13, vec!["c".into()])]
+    );
 
     let mut ledger = Ledger::new(0, cutting(100, 300));
     let large = "x".repeat(1000);
     for body in ["a", large.as_str(), "b"] {
         ledger.push(item(body).0);
     }
-    let sizes: Vec<usize> = sent(&mut ledger).iter().map(|(_, bodies)| bodies.len()).collect();
+    let sizes: Vec<usize> = sent(&mut ledger)
+        .iter()
+        .map(|(_, bodies)| bodies.len())
+        .collect();
     assert_eq!(sizes, [1, 1, 1]);
 }
 
@@ -72,15 +101,35 @@ fn publish_confirmation_gives_each_message_in_the_batch_its_position() {
         partitions: 0,
         first_seq: 11,
         positions: vec![
-            v1::PositionRun { first_position: 5, count: 1, duplicate: true },
-            v1::PositionRun { first_position: 9, count: 2, duplicate: false },
+            v1::PositionRun {
+                first_position: 5,
+                count: 1,
+                duplicate: true,
+            },
+            v1::PositionRun {
+                first_position: 9,
+                count: 2,
+                duplicate: false,
+            },
         ],
     });
     assert_eq!(freed.map(|freed| freed.messages), Some(3));
-    let got: Vec<_> = answers[..3].iter_mut().map(|a| a.try_recv().unwrap().unwrap().receipt).collect();
-    assert_eq!(got.iter().map(|r| r.position).collect::<Vec<_>>(), [5, 9, 10]);
-    assert_eq!(got.iter().map(|r| r.duplicate).collect::<Vec<_>>(), [true, false, false]);
-    assert_eq!((ledger.confirmed(), ledger.acked_seq(), ledger.unanswered()), (13, 13, 1));
+    let got: Vec<_> = answers[..3]
+        .iter_mut()
+        .map(|a| a.try_recv().unwrap().unwrap().receipt)
+        .collect();
+    assert_eq!(
+        got.iter().map(|r| r.position).collect::<Vec<_>>(),
+        [5, 9, 10]
+    );
+    assert_eq!(
+        got.iter().map(|r| r.duplicate).collect::<Vec<_>>(),
+        [true, false, false]
+    );
+    assert_eq!(
+        (ledger.confirmed(), ledger.acked_seq(), ledger.unanswered()),
+        (13, 13, 1)
+    );
     // The same receipt once more changes nothing; one that matches nothing is reported.
     assert_eq!(ledger.confirm(&receipt(11, 5, 3)), Some(Freed::default()));
     assert_eq!(ledger.confirm(&receipt(15, 5, 1)), None);
@@ -108,7 +157,14 @@ fn batches_after_a_rejected_batch_get_new_sequence_numbers() {
     ledger.gap(14);
     assert_eq!(ledger.unanswered(), 1); // "a" keeps its number until its receipt
     ledger.rewind(11);
-    assert_eq!(sent(&mut ledger), [(11, vec!["a".into()]), (12, vec!["c".into()]), (13, vec!["d".into()])]);
+    assert_eq!(
+        sent(&mut ledger),
+        [
+            (11, vec!["a".into()]),
+            (12, vec!["c".into()]),
+            (13, vec!["d".into()])
+        ]
+    );
     assert!(answers[1].try_recv().unwrap().is_err());
     ledger.confirm(&receipt(11, 1, 1));
     ledger.confirm(&receipt(12, 2, 1));
@@ -122,8 +178,14 @@ fn producer_failure_reports_an_unknown_outcome_only_for_messages_already_sent() 
     let (mut ledger, mut answers) = filled(1, &["a", "b"]);
     ledger.next("q");
     ledger.fail(&Error::Closed("producer"));
-    assert!(matches!(answers[0].try_recv().unwrap(), Err(Error::Unknown { .. })));
-    assert!(matches!(answers[1].try_recv().unwrap(), Err(Error::Closed(_))));
+    assert!(matches!(
+        answers[0].try_recv().unwrap(),
+        Err(Error::Unknown { .. })
+    ));
+    assert!(matches!(
+        answers[1].try_recv().unwrap(),
+        Err(Error::Closed(_))
+    ));
     assert!(ledger.is_empty());
 }
 
@@ -134,7 +196,10 @@ fn producer_failure_after_reconnect_reports_unknown_outcomes_only_for_stored_mes
     ledger.rewind(11);
     assert!(ledger.is_stored(11) && !ledger.is_stored(12));
     ledger.fail(&Error::Closed("producer"));
-    assert!(matches!(answers[0].try_recv().unwrap(), Err(Error::Unknown { .. })));
+    assert!(matches!(
+        answers[0].try_recv().unwrap(),
+        Err(Error::Unknown { .. })
+    ));
     for answer in &mut answers[1..] {
         assert!(
             matches!(answer.try_recv().unwrap(), Err(Error::Closed(_))),
@@ -147,7 +212,11 @@ fn producer_failure_after_reconnect_reports_unknown_outcomes_only_for_stored_mes
 fn partial_batch_lingers_until_it_is_full_or_a_caller_awaits_confirmation() {
     let linger = Duration::from_millis(50);
     let lingering = |messages, window| {
-        let cutting = Cutting { linger, window: (window, usize::MAX), ..cutting(messages, 1 << 20) };
+        let cutting = Cutting {
+            linger,
+            window: (window, usize::MAX),
+            ..cutting(messages, 1 << 20)
+        };
         Ledger::new(0, cutting)
     };
     let mut ledger = lingering(3, 100);
@@ -156,7 +225,11 @@ fn partial_batch_lingers_until_it_is_full_or_a_caller_awaits_confirmation() {
     let handed_in = first.handed_in;
     ledger.push(first);
     ledger.push(item("b").0);
-    assert_eq!(ledger.lingers_until(), Some(handed_in + linger), "the oldest decides");
+    assert_eq!(
+        ledger.lingers_until(),
+        Some(handed_in + linger),
+        "the oldest decides"
+    );
     ledger.push(item("c").0);
     assert_eq!(ledger.lingers_until(), None, "it is full");
     ledger.next("q").expect("a batch");

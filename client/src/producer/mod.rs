@@ -15,7 +15,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate_terms::limits::{BODY_BYTES_MAX, PRODUCER_WINDOW_MAX, PUBLISH_MESSAGES_MAX, REQUEST_BYTES_MAX};
+use quorate_terms::limits::{
+    BODY_BYTES_MAX, PRODUCER_WINDOW_MAX, PUBLISH_MESSAGES_MAX, REQUEST_BYTES_MAX,
+};
 use tokio::sync::oneshot;
 use tokio::task::coop::unconstrained;
 use tokio::time::Instant;
@@ -155,7 +157,9 @@ impl<T, C> ProducerBuilder<T, C> {
     fn check(&self) -> Result<(), Error> {
         let bad = |text: &str| Err(Error::Config(text.to_owned()));
         match self {
-            _ if !(1..=PRODUCER_WINDOW_MAX).contains(&self.window) => bad("window must be 1 to 262144"),
+            _ if !(1..=PRODUCER_WINDOW_MAX).contains(&self.window) => {
+                bad("window must be 1 to 262144")
+            }
             _ if self.window_bytes == 0 => bad("window_bytes must be at least 1"),
             _ if !(1..=PUBLISH_MESSAGES_MAX).contains(&self.batch_messages) => {
                 bad("batch_messages must be 1 to 4096")
@@ -180,10 +184,15 @@ impl<T, C: Codec<T>> ProducerBuilder<T, C> {
         self.check()?;
         let Core { calls, tracer, .. } = self.core;
         let is_named = self.session.is_some();
-        let session = self.session.unwrap_or_else(|| random::name(calls.router.random()));
+        let session = self
+            .session
+            .unwrap_or_else(|| random::name(calls.router.random()));
         let ttl_ms = millis("ttl", self.ttl)?;
         let opener = stream::Opener::new(&calls, session.clone(), ttl_ms, self.queue.clone());
-        let stream = opener.open(calls.deadline()).await.map_err(Failed::of_change)?;
+        let stream = opener
+            .open(calls.deadline())
+            .await
+            .map_err(Failed::of_change)?;
         let last_seq = stream.opened.last_seq;
         let window_bytes = u32::try_from(self.window_bytes).unwrap_or(u32::MAX);
         let cutting = Cutting {
@@ -198,8 +207,15 @@ impl<T, C: Codec<T>> ProducerBuilder<T, C> {
         let is_direct = !is_named && !self.ends_with_refusal && calls.bound().is_none();
         let name = session.clone();
         let ends_with_refusal = self.ends_with_refusal;
-        let settings =
-            Settings { calls, queue: self.queue, name, ttl_ms, cutting, ends_with_refusal, is_direct };
+        let settings = Settings {
+            calls,
+            queue: self.queue,
+            name,
+            ttl_ms,
+            cutting,
+            ends_with_refusal,
+            is_direct,
+        };
         let sessions = Sessions::new(settings, opener, stream);
         Ok(Producer {
             encoder: Mutex::new(Encoder::new(self.codec.content_type())),
@@ -290,7 +306,9 @@ impl<T, C: Codec<T>> Producer<T, C> {
     /// # Errors
     /// [`Error::Encode`], or the error with which the producer failed earlier.
     pub async fn send(&self, message: impl Into<Message<T>>) -> Result<Pending, Error> {
-        self.hand_in(message.into()).instrument(tracing::debug_span!("publish", queue = &*self.queue)).await
+        self.hand_in(message.into())
+            .instrument(tracing::debug_span!("publish", queue = &*self.queue))
+            .await
     }
 
     async fn hand_in(&self, mut message: Message<T>) -> Result<Pending, Error> {
@@ -299,7 +317,11 @@ impl<T, C: Codec<T>> Producer<T, C> {
         }
         let body = self.codec.encode(&message.value).map_err(Error::Encode)?;
         let _routing = unconstrained(self.sessions.routing.read()).await;
-        let Choice { session, route, is_keyless } = loop {
+        let Choice {
+            session,
+            route,
+            is_keyless,
+        } = loop {
             let now = Instant::now();
             let choice = self.sessions.choose(&message.meta, now);
             if !choice.is_keyless
@@ -310,25 +332,45 @@ impl<T, C: Codec<T>> Producer<T, C> {
             }
             self.sessions.open_all();
         };
-        let Session { shared, commands, .. } = &*session;
+        let Session {
+            shared, commands, ..
+        } = &*session;
         let message = self.encoder.lock().encode(message.meta, body);
         if message.len() > REQUEST_BYTES_MAX {
-            let problem =
-                format!("message too large: {} bytes with metadata; the body limit is 16 MiB", message.len());
+            let problem = format!(
+                "message too large: {} bytes with metadata; the body limit is 16 MiB",
+                message.len()
+            );
             return Err(Error::Encode(problem));
         }
         let bytes = ledger::bytes(&message);
         let closed = |_| shared.failure();
-        let share = u32::try_from(bytes).unwrap_or(u32::MAX).min(self.window_bytes);
+        let share = u32::try_from(bytes)
+            .unwrap_or(u32::MAX)
+            .min(self.window_bytes);
         let room = shared.messages.acquire().await.map_err(closed)?;
         // A batch ends where the runtime makes the sender yield. So a message counts once against its budget.
-        let room_bytes = unconstrained(shared.bytes.acquire_many(share)).await.map_err(closed)?;
+        let room_bytes = unconstrained(shared.bytes.acquire_many(share))
+            .await
+            .map_err(closed)?;
         let (reply, receipt) = oneshot::channel();
         let handed_in = Instant::now();
         let detour = route.entry.filter(|_| is_keyless);
-        let detour = detour.map(|from| Detour { sessions: Arc::downgrade(&self.sessions), from });
-        let item = Item { message, share, handed_in, deadline: handed_in + self.timeout, reply, detour };
-        commands.send(Command::Send(item)).map_err(|_| shared.failure())?;
+        let detour = detour.map(|from| Detour {
+            sessions: Arc::downgrade(&self.sessions),
+            from,
+        });
+        let item = Item {
+            message,
+            share,
+            handed_in,
+            deadline: handed_in + self.timeout,
+            reply,
+            detour,
+        };
+        commands
+            .send(Command::Send(item))
+            .map_err(|_| shared.failure())?;
         room.forget();
         room_bytes.forget();
         Ok(Pending { receipt, route })

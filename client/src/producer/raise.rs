@@ -31,13 +31,22 @@ pub(super) struct Recount {
 
 impl Recount {
     pub(super) fn new(partitions: u32) -> Self {
-        Self { at: recount_at(partitions), earliest: Instant::now(), is_running: false }
+        Self {
+            at: recount_at(partitions),
+            earliest: Instant::now(),
+            is_running: false,
+        }
     }
 }
 
 impl Sessions {
     /// Reads the count in the background, if that is due or `session` has seen a sign of a raise.
-    pub(super) fn follow_raises(self: &Arc<Self>, table: &mut Table, session: &Session, now: Instant) {
+    pub(super) fn follow_raises(
+        self: &Arc<Self>,
+        table: &mut Table,
+        session: &Session,
+        now: Instant,
+    ) {
         if table.recount.is_running || now < table.recount.earliest {
             return;
         }
@@ -53,8 +62,16 @@ impl Sessions {
             let has_given_up = sessions.follow(is_raised).await.is_none();
             let mut table = sessions.table.lock();
             let at = recount_at(table.partitions);
-            let earliest = if has_given_up { at } else { Instant::now() + RETRY_AFTER };
-            table.recount = Recount { at, earliest, is_running: false };
+            let earliest = if has_given_up {
+                at
+            } else {
+                Instant::now() + RETRY_AFTER
+            };
+            table.recount = Recount {
+                at,
+                earliest,
+                is_running: false,
+            };
         });
     }
 
@@ -87,7 +104,9 @@ impl Sessions {
         let calls = &self.settings.calls;
         let name = random::name(calls.router.random());
         let opener = Opener::new(calls, name, PROBE_TTL_MS, self.settings.queue.clone());
-        let stream = Box::pin(opener.open(Instant::now() + RECOUNT_TIMEOUT)).await.ok()?;
+        let stream = Box::pin(opener.open(Instant::now() + RECOUNT_TIMEOUT))
+            .await
+            .ok()?;
         Some(stream.opened.partitions.min(PARTITIONS_MAX))
     }
 }

@@ -69,7 +69,9 @@ pub(super) struct Route {
 impl Route {
     fn confirm(&mut self, confirmed: &Confirmed) {
         self.partition = match confirmed.receipt.position {
-            0 => self.partition.filter(|_| self.count.is_none_or(|count| count == confirmed.partitions)),
+            0 => self
+                .partition
+                .filter(|_| self.count.is_none_or(|count| count == confirmed.partitions)),
             _ => confirmed.moved_to.or(self.entry),
         };
     }

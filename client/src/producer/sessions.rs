@@ -89,7 +89,12 @@ impl Sessions {
             direct.push(Some(first.clone()));
             direct.resize(partitions as usize, None);
         }
-        let table = Table { partitions, direct, run: Run::new(start), recount: Recount::new(partitions) };
+        let table = Table {
+            partitions,
+            direct,
+            run: Run::new(start),
+            recount: Recount::new(partitions),
+        };
         Arc::new(Self {
             settings,
             first,
@@ -107,7 +112,11 @@ impl Sessions {
     }
 
     fn choose_in(&self, table: &mut Table, meta: &Meta, now: Instant) -> Choice {
-        let through_first = |route| Choice { session: self.first.clone(), route, is_keyless: false };
+        let through_first = |route| Choice {
+            session: self.first.clone(),
+            route,
+            is_keyless: false,
+        };
         if table.partitions == 0 {
             return through_first(Route::default());
         }
@@ -116,38 +125,72 @@ impl Sessions {
         if table.direct.is_empty() {
             let bound = self.settings.calls.bound();
             let own = bound.filter(|bound| *bound < table.partitions);
-            return through_first(Route { partition: partition.or(own), count, entry: bound.or(Some(0)) });
+            return through_first(Route {
+                partition: partition.or(own),
+                count,
+                entry: bound.or(Some(0)),
+            });
         }
         let is_keyless = partition.is_none();
         let partition = partition.unwrap_or_else(|| table.rotate(self.settings.cutting, now));
         // The server judges a partition beyond the known count: the queue may have been raised.
-        let entry = if partition < table.partitions { partition } else { 0 };
-        let route = Route { partition: Some(partition), count, entry: Some(entry) };
-        Choice { session: self.session(table, entry), route, is_keyless }
+        let entry = if partition < table.partitions {
+            partition
+        } else {
+            0
+        };
+        let route = Route {
+            partition: Some(partition),
+            count,
+            entry: Some(entry),
+        };
+        Choice {
+            session: self.session(table, entry),
+            route,
+            is_keyless,
+        }
     }
 
     /// The session of a partition, which is opened on first use.
     pub(super) fn session(&self, table: &mut Table, partition: u32) -> Arc<Session> {
         let open = || {
-            let Settings { calls, queue, name, ttl_ms, .. } = &self.settings;
+            let Settings {
+                calls,
+                queue,
+                name,
+                ttl_ms,
+                ..
+            } = &self.settings;
             let _runtime = self.runtime.enter();
             // If the queue had no partitions at first, the first session has this name in partition 0.
-            let name = if partition == 0 { format!("{name}-0") } else { name.clone() };
+            let name = if partition == 0 {
+                format!("{name}-0")
+            } else {
+                name.clone()
+            };
             let mut opener = Opener::new(&calls.partition(partition), name, *ttl_ms, queue.clone());
             opener.added = Some((calls.clone(), partition));
             Session::start(&self.settings, opener, None, 0)
         };
-        table.direct[partition as usize].get_or_insert_with(open).clone()
+        table.direct[partition as usize]
+            .get_or_insert_with(open)
+            .clone()
     }
 
     fn all(&self) -> Vec<Arc<Session>> {
         let table = self.table.lock();
-        let added = table.direct.iter().flatten().filter(|session| !Arc::ptr_eq(session, &self.first));
+        let added = table
+            .direct
+            .iter()
+            .flatten()
+            .filter(|session| !Arc::ptr_eq(session, &self.first));
         std::iter::once(&self.first).chain(added).cloned().collect()
     }
 
     pub(super) fn abort(&self) {
-        self.all().into_iter().for_each(|session| session.task.abort());
+        self.all()
+            .into_iter()
+            .for_each(|session| session.task.abort());
     }
 
     pub(super) async fn flush(&self) -> Result<(), Error> {
@@ -165,9 +208,15 @@ impl Sessions {
         let all = self.all();
         let mut closes = Vec::new();
         // The session of a partition that is down has nothing left to send, and expires.
-        for session in all.iter().filter(|it| Arc::ptr_eq(it, &self.first) || *it.shared.connected.borrow()) {
+        for session in all
+            .iter()
+            .filter(|it| Arc::ptr_eq(it, &self.first) || *it.shared.connected.borrow())
+        {
             let ended = Box::pin(session.close(&self.settings));
-            closes.push(Closing { ended, idle: Box::pin(std::future::ready(())) });
+            closes.push(Closing {
+                ended,
+                idle: Box::pin(std::future::ready(())),
+            });
         }
         flushed.and(close_all(closes).await)
     }
@@ -175,29 +224,52 @@ impl Sessions {
 
 impl Session {
     /// Without a stream, the task opens one while messages wait.
-    fn start(settings: &Settings, opener: Opener, stream: Option<Stream>, last_seq: u64) -> Arc<Self> {
+    fn start(
+        settings: &Settings,
+        opener: Opener,
+        stream: Option<Stream>,
+        last_seq: u64,
+    ) -> Arc<Self> {
         let (messages, bytes) = settings.cutting.window;
         let shared = Arc::new(Shared::new(messages, bytes));
         #[expect(clippy::disallowed_methods, reason = "the window bounds the messages")]
         let (commands, inbox) = mpsc::unbounded_channel();
         let ledger = Ledger::new(last_seq, settings.cutting);
         let ends = (settings.calls.timeout, settings.ends_with_refusal);
-        let task =
-            Actor::new(opener, settings.queue.clone(), ledger, inbox, shared.clone(), ends).start(stream);
-        Arc::new(Self { shared, commands, health: Health::new(), task })
+        let task = Actor::new(
+            opener,
+            settings.queue.clone(),
+            ledger,
+            inbox,
+            shared.clone(),
+            ends,
+        )
+        .start(stream);
+        Arc::new(Self {
+            shared,
+            commands,
+            health: Health::new(),
+            task,
+        })
     }
 
     async fn flush(&self, settings: &Settings) -> Result<(), Error> {
         let _ = self.commands.send(Command::Flush); // if it is over, the window says why
         // The semaphore is fair: the whole window becomes free when all that came before has been answered.
-        let all = self.shared.messages.acquire_many(settings.cutting.window.0 as u32).await;
+        let all = self
+            .shared
+            .messages
+            .acquire_many(settings.cutting.window.0 as u32)
+            .await;
         all.map(drop).map_err(|_| self.shared.failure())
     }
 
     async fn close(&self, settings: &Settings) -> Result<(), Error> {
         let (reply, closed) = oneshot::channel();
         let deadline = settings.calls.deadline();
-        self.commands.send(Command::Close { reply, deadline }).map_err(|_| self.shared.failure())?;
+        self.commands
+            .send(Command::Close { reply, deadline })
+            .map_err(|_| self.shared.failure())?;
         closed.await.unwrap_or_else(|_| Err(self.shared.failure()))
     }
 }

@@ -35,7 +35,10 @@ impl Shared {
     }
 
     pub(super) fn failure(&self) -> Error {
-        self.failed.lock().clone().unwrap_or(Error::Closed("producer"))
+        self.failed
+            .lock()
+            .clone()
+            .unwrap_or(Error::Closed("producer"))
     }
 
     pub(super) fn free(&self, freed: Freed) {
@@ -45,7 +48,8 @@ impl Shared {
 
     pub(super) fn note_relays(&self, receipt: &v1::Receipt) {
         if receipt.positions.iter().any(|run| run.first_position == 0) {
-            self.relayed_by.store(receipt.partitions.max(1), Ordering::Relaxed);
+            self.relayed_by
+                .store(receipt.partitions.max(1), Ordering::Relaxed);
         }
     }
 

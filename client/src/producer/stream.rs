@@ -49,8 +49,19 @@ impl Opener {
         router.random().fill(&mut holder);
         let namespace = calls.namespace();
         let holder = holder.into();
-        let request = v1::OpenProducer { namespace, session, ttl_ms, holder, resume: 0, queue };
-        Self { router, request, added: None }
+        let request = v1::OpenProducer {
+            namespace,
+            session,
+            ttl_ms,
+            holder,
+            resume: 0,
+            queue,
+        };
+        Self {
+            router,
+            request,
+            added: None,
+        }
     }
 
     /// Names partition 0 from now on, so that messages without a key stay there.
@@ -60,7 +71,9 @@ impl Opener {
 
     /// Whether partition 0 says that the queue does not exist in this partition.
     pub(super) async fn is_gone(&self, queue: &str) -> bool {
-        let Some((calls, partition)) = &self.added else { return true };
+        let Some((calls, partition)) = &self.added else {
+            return true;
+        };
         match count(calls, queue, Instant::now() + RECOUNT_TIMEOUT).await {
             Ok(partitions) => partitions <= *partition,
             Err(error) => lacks_definition(&error),
@@ -81,23 +94,46 @@ impl Opener {
     }
 
     pub(super) async fn open(&self, deadline: Instant) -> Result<Stream, Failed> {
-        let led = self.router.call(deadline, |channel| open(channel, self.request.clone())).await?;
+        let led = self
+            .router
+            .call(deadline, |channel| open(channel, self.request.clone()))
+            .await?;
         let (requests, responses, opened) = led.value;
-        Ok(Stream { leader: led.leader, requests, responses, opened })
+        Ok(Stream {
+            leader: led.leader,
+            requests,
+            responses,
+            opened,
+        })
     }
 }
 
-type Opened = (mpsc::Sender<v1::PublishRequest>, Streaming<v1::PublishResponse>, v1::ProducerOpened);
+type Opened = (
+    mpsc::Sender<v1::PublishRequest>,
+    Streaming<v1::PublishResponse>,
+    v1::ProducerOpened,
+);
 
 async fn open(channel: Channel, request: v1::OpenProducer) -> Result<Opened, Status> {
     let mut client = ProducerClient::new(channel)
         .max_encoding_message_size(MESSAGE_BYTES_MAX)
         .max_decoding_message_size(MESSAGE_BYTES_MAX);
     let (requests, outgoing) = mpsc::channel(REQUESTS_QUEUED);
-    let first = v1::PublishRequest { request: Some(Request::Open(request)) };
-    requests.try_send(first).map_err(|_| Status::internal("failed to queue the first request"))?;
-    let mut responses = client.publish(ReceiverStream::new(outgoing)).await?.into_inner();
-    match responses.message().await?.and_then(|message| message.response) {
+    let first = v1::PublishRequest {
+        request: Some(Request::Open(request)),
+    };
+    requests
+        .try_send(first)
+        .map_err(|_| Status::internal("failed to queue the first request"))?;
+    let mut responses = client
+        .publish(ReceiverStream::new(outgoing))
+        .await?
+        .into_inner();
+    match responses
+        .message()
+        .await?
+        .and_then(|message| message.response)
+    {
         Some(Response::Opened(opened)) => Ok((requests, responses, opened)),
         _ => Err(Status::internal("the stream did not begin with `opened`")),
     }

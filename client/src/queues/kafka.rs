@@ -12,11 +12,24 @@ impl Queues {
     ///
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_NAMESPACE`; [`Error::NoLeader`].
-    pub async fn kafka_offsets(&self, group: Option<&str>) -> Result<(Vec<KafkaOffset>, bool), Error> {
+    pub async fn kafka_offsets(
+        &self,
+        group: Option<&str>,
+    ) -> Result<(Vec<KafkaOffset>, bool), Error> {
         let namespace = self.calls.namespace();
         let group = group.unwrap_or_default().into();
-        let found = self.calls.read(v1::ListKafkaOffsetsRequest { namespace, group }).await?;
-        Ok((found.offsets.into_iter().map(KafkaOffset::from_wire).collect(), found.more))
+        let found = self
+            .calls
+            .read(v1::ListKafkaOffsetsRequest { namespace, group })
+            .await?;
+        Ok((
+            found
+                .offsets
+                .into_iter()
+                .map(KafkaOffset::from_wire)
+                .collect(),
+            found.more,
+        ))
     }
 
     /// Lists the open Kafka transactions, oldest first. The flag says that the list was cut off at 1,000.
@@ -24,9 +37,20 @@ impl Queues {
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_NAMESPACE`; [`Error::NoLeader`].
     pub async fn kafka_transactions(&self) -> Result<(Vec<KafkaTransaction>, bool), Error> {
-        let found =
-            self.calls.read(v1::ListKafkaTransactionsRequest { namespace: self.calls.namespace() }).await?;
-        Ok((found.transactions.into_iter().map(KafkaTransaction::from_wire).collect(), found.more))
+        let found = self
+            .calls
+            .read(v1::ListKafkaTransactionsRequest {
+                namespace: self.calls.namespace(),
+            })
+            .await?;
+        Ok((
+            found
+                .transactions
+                .into_iter()
+                .map(KafkaTransaction::from_wire)
+                .collect(),
+            found.more,
+        ))
     }
 
     /// Aborts the transaction of a Kafka transactional id. Returns false if it has no undecided one.
@@ -34,7 +58,10 @@ impl Queues {
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_NAMESPACE` or `PERMISSION_DENIED`; [`Error::NoLeader`].
     pub async fn abort_kafka_transaction(&self, id: &str) -> Result<bool, Error> {
-        let request = v1::AbortKafkaTransactionRequest { namespace: self.calls.namespace(), id: id.into() };
+        let request = v1::AbortKafkaTransactionRequest {
+            namespace: self.calls.namespace(),
+            id: id.into(),
+        };
         Ok(self.calls.change_slowly(request).await?.aborted)
     }
 }

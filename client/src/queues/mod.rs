@@ -10,8 +10,8 @@ use quorate_proto::v1;
 use quorate_terms::limits::PAGE_MAX;
 
 use crate::answers::{
-    CreatedQueue, MessageEvent, MessageState, Peeked, ProducerSession, QueueCheck, QueueDetails, QueueInfo,
-    QueueStat,
+    CreatedQueue, MessageEvent, MessageState, Peeked, ProducerSession, QueueCheck, QueueDetails,
+    QueueInfo, QueueStat,
 };
 use crate::calls::Caller;
 use crate::error::{Error, Reason};
@@ -122,7 +122,11 @@ impl Queues {
     /// # Errors
     /// [`Error::Refused`] with reason `INVALID`, `QUEUE_EXISTS` (with different settings) or `LIMIT_REACHED`;
     /// [`Error::NoLeader`]; [`Error::Unknown`].
-    pub async fn create(&self, name: &str, new: impl Into<NewQueue>) -> Result<CreatedQueue, Error> {
+    pub async fn create(
+        &self,
+        name: &str,
+        new: impl Into<NewQueue>,
+    ) -> Result<CreatedQueue, Error> {
         let request = create_request(&self.calls, name, &new.into())?;
         CreatedQueue::from_wire(self.calls.change(request).await?)
     }
@@ -135,7 +139,9 @@ impl Queues {
         let mut all = self.list_details().await?;
         // A queue that is being created or deleted only has no statistics.
         for details in &mut all {
-            details.unavailable.retain(|(_, error)| error.reason() != Some(&Reason::UnknownQueue));
+            details
+                .unavailable
+                .retain(|(_, error)| error.reason() != Some(&Reason::UnknownQueue));
         }
         all.into_iter().map(QueueDetails::complete).collect()
     }
@@ -164,19 +170,33 @@ impl Queues {
                 })
                 .await
         };
-        let v1::ShowQueueResponse { mut warnings, forwarded_from, queue, .. } =
-            ask(self.calls.clone()).await?;
-        let partitions = queue.filter(|_| self.calls.bound().is_none()).map_or(0, |queue| queue.partitions);
+        let v1::ShowQueueResponse {
+            mut warnings,
+            forwarded_from,
+            queue,
+            ..
+        } = ask(self.calls.clone()).await?;
+        let partitions = queue
+            .filter(|_| self.calls.bound().is_none())
+            .map_or(0, |queue| queue.partitions);
         // Each partition knows only its own blocked outboxes.
-        for (partition, shown) in (0..).zip(join_all(each(&self.calls, partitions).map(ask)).await) {
-            let failed = |error| vec![format!("partition {partition} could not be checked: {error}")];
+        for (partition, shown) in (0..).zip(join_all(each(&self.calls, partitions).map(ask)).await)
+        {
+            let failed = |error| {
+                vec![format!(
+                    "partition {partition} could not be checked: {error}"
+                )]
+            };
             for warning in shown.map_or_else(failed, |shown| shown.warnings) {
                 if !warnings.contains(&warning) {
                     warnings.push(warning);
                 }
             }
         }
-        Ok(QueueCheck { warnings, forwarded_from })
+        Ok(QueueCheck {
+            warnings,
+            forwarded_from,
+        })
     }
 
     /// Deletes a queue and all its messages.
@@ -185,7 +205,10 @@ impl Queues {
     /// [`Error::Refused`] with reason `UNKNOWN_QUEUE`; [`Error::NoLeader`]; [`Error::Unknown`], with reason
     /// `UNKNOWN_QUEUE` if an earlier attempt of this call may have deleted the queue.
     pub async fn delete(&self, name: &str) -> Result<(), Error> {
-        let request = v1::DeleteQueueRequest { namespace: self.calls.namespace(), name: name.to_owned() };
+        let request = v1::DeleteQueueRequest {
+            namespace: self.calls.namespace(),
+            name: name.to_owned(),
+        };
         self.calls.change(request).await.map(drop)
     }
 
@@ -206,7 +229,12 @@ impl Queues {
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_QUEUE`, `INVALID` or `REVISION_CHANGED`; [`Error::NoLeader`];
     /// [`Error::Unknown`].
-    pub async fn update(&self, name: &str, settings: &QueueSettings, revision: u64) -> Result<u64, Error> {
+    pub async fn update(
+        &self,
+        name: &str,
+        settings: &QueueSettings,
+        revision: u64,
+    ) -> Result<u64, Error> {
         let request = v1::UpdateQueueRequest {
             namespace: self.calls.namespace(),
             name: name.to_owned(),
@@ -228,7 +256,11 @@ impl Queues {
     ///
     /// # Errors
     /// Same as [`Queues::update`]; [`Error::Protocol`] if the server does not support compression.
-    pub async fn set_compression(&self, name: &str, compression: Compression) -> Result<bool, Error> {
+    pub async fn set_compression(
+        &self,
+        name: &str,
+        compression: Compression,
+    ) -> Result<bool, Error> {
         loop {
             let namespace = self.calls.namespace();
             let name = name.to_owned();
@@ -237,17 +269,28 @@ impl Queues {
                 name: name.clone(),
                 ..Default::default()
             };
-            let v1::Queue { settings, revision, .. } = self.calls.read(show).await?.queue.unwrap_or_default();
+            let v1::Queue {
+                settings, revision, ..
+            } = self.calls.read(show).await?.queue.unwrap_or_default();
             if Compression::of(settings.as_ref()) == compression {
                 return Ok(false);
             }
             let mut settings = settings.unwrap_or_default();
             settings.set_compression(compression.to_wire());
-            let update = v1::UpdateQueueRequest { namespace, name, settings: Some(settings), revision };
+            let update = v1::UpdateQueueRequest {
+                namespace,
+                name,
+                settings: Some(settings),
+                revision,
+            };
             match self.calls.change(update).await {
                 Ok(updated) if updated.revision > revision => return Ok(true),
                 // An older server ignores the field.
-                Ok(_) => return Err(Error::Protocol("this server has no compression; upgrade it".into())),
+                Ok(_) => {
+                    return Err(Error::Protocol(
+                        "this server has no compression; upgrade it".into(),
+                    ));
+                }
                 Err(error) if error.reason() == Some(&Reason::RevisionChanged) => {}
                 Err(error) => return Err(error),
             }
@@ -259,7 +302,10 @@ impl Queues {
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_QUEUE`; [`Error::NoLeader`]; [`Error::Unknown`].
     pub async fn purge(&self, name: &str) -> Result<(), Error> {
-        let request = |namespace, _: u32| v1::PurgeQueueRequest { namespace, name: name.to_owned() };
+        let request = |namespace, _: u32| v1::PurgeQueueRequest {
+            namespace,
+            name: name.to_owned(),
+        };
         change_all(&self.calls, request).await.map(drop)
     }
 
@@ -283,20 +329,37 @@ impl Queues {
         at: SystemTime,
     ) -> Result<(), Error> {
         let since = at.duration_since(UNIX_EPOCH).unwrap_or_default();
-        self.change_time(queue, message.into(), u64::try_from(since.as_millis()).unwrap_or(u64::MAX).max(1))
-            .await
+        self.change_time(
+            queue,
+            message.into(),
+            u64::try_from(since.as_millis()).unwrap_or(u64::MAX).max(1),
+        )
+        .await
     }
 
-    async fn change_time(&self, queue: &str, message: Which, deliver_at_ms: u64) -> Result<(), Error> {
+    async fn change_time(
+        &self,
+        queue: &str,
+        message: Which,
+        deliver_at_ms: u64,
+    ) -> Result<(), Error> {
         let (position, id) = message.named();
         let change = |calls: Caller| {
             let namespace = calls.namespace();
             let queue = queue.to_owned();
             let id = id.clone();
-            let request = v1::RescheduleRequest { namespace, queue, position, deliver_at_ms, id };
+            let request = v1::RescheduleRequest {
+                namespace,
+                queue,
+                position,
+                deliver_at_ms,
+                id,
+            };
             async move { calls.change(request).await.map(drop) }
         };
-        let Err(error) = change(self.calls.clone()).await else { return Ok(()) };
+        let Err(error) = change(self.calls.clone()).await else {
+            return Ok(());
+        };
         let partitions = error.partitions().filter(|_| !id.is_empty()).ok_or(error)?;
         found_in_any(join_all(each(&self.calls, partitions).map(change)).await)
     }
@@ -333,9 +396,15 @@ impl Queues {
         let subscription = subscription.to_owned();
         let state = Some(MessageState::Parked);
         let from_position = from_position.max(which.from_position);
-        let what = Peek { subscription, from_position, count: PAGE_MAX, state };
+        let what = Peek {
+            subscription,
+            from_position,
+            count: PAGE_MAX,
+            state,
+        };
         let mut page = self.peek(queue, &what).await?;
-        page.messages.retain(|message| which.takes(message.position, &message.meta));
+        page.messages
+            .retain(|message| which.takes(message.position, &message.meta));
         if which.to_position != 0 && page.next_position > which.to_position {
             page.next_position = 0;
         }
@@ -365,7 +434,12 @@ impl Queues {
         loop {
             let namespace = self.calls.namespace();
             let queue = queue.to_owned();
-            let request = v1::TraceRequest { namespace, queue, position, from };
+            let request = v1::TraceRequest {
+                namespace,
+                queue,
+                position,
+                from,
+            };
             let page = self.calls.read_by(deadline, request).await?;
             events.extend(page.events.into_iter().map(MessageEvent::from_wire));
             if page.next <= from {
@@ -390,8 +464,15 @@ impl Queues {
         let deadline = self.calls.deadline();
         let mut sessions: Vec<ProducerSession> = Vec::new();
         loop {
-            let after = sessions.last().map(|session| session.name.clone()).unwrap_or_default();
-            let request = v1::ListProducersRequest { namespace: self.calls.namespace(), after, limit: 0 };
+            let after = sessions
+                .last()
+                .map(|session| session.name.clone())
+                .unwrap_or_default();
+            let request = v1::ListProducersRequest {
+                namespace: self.calls.namespace(),
+                after,
+                limit: 0,
+            };
             let page = self.calls.read_by(deadline, request).await?;
             let more = page.more && !page.sessions.is_empty();
             sessions.extend(page.sessions.into_iter().map(ProducerSession::from_wire));

@@ -42,15 +42,26 @@ impl Queues {
         subscription: SubscriptionSettings,
         settings: QueueSettings,
     ) -> Result<CreatedQueue, Error> {
-        let new = NewQueue { settings, default_subscription: subscription };
+        let new = NewQueue {
+            settings,
+            default_subscription: subscription,
+        };
         if partitions <= 1 {
             return self.create(name, new).await;
         }
-        let request = v1::CreateQueueRequest { partitions, ..create_request(&self.calls, name, &new)? };
+        let request = v1::CreateQueueRequest {
+            partitions,
+            ..create_request(&self.calls, name, &new)?
+        };
         let created = self.with_partitions(request, partitions, shards).await?;
-        if created.queue.as_ref().is_some_and(|queue| queue.partitions == 0) {
-            let problem =
-                format!("this server has no partitioned queues, so {name:?} is a plain one; upgrade it");
+        if created
+            .queue
+            .as_ref()
+            .is_some_and(|queue| queue.partitions == 0)
+        {
+            let problem = format!(
+                "this server has no partitioned queues, so {name:?} is a plain one; upgrade it"
+            );
             return Err(Error::Protocol(problem));
         }
         CreatedQueue::from_wire(created)
@@ -81,9 +92,16 @@ impl Queues {
     ) -> Result<(), Error> {
         let is_raise = remap_keys && self.partitions(name).await? < partitions;
         let namespace = self.calls.namespace();
-        let request =
-            v1::RepartitionRequest { namespace, name: name.into(), partitions, remap_keys, is_raise };
-        self.with_partitions(request, partitions, shards).await.map(drop)
+        let request = v1::RepartitionRequest {
+            namespace,
+            name: name.into(),
+            partitions,
+            remap_keys,
+            is_raise,
+        };
+        self.with_partitions(request, partitions, shards)
+            .await
+            .map(drop)
     }
 
     /// Makes a change, and extends the namespace if the change needs that.
@@ -102,8 +120,12 @@ impl Queues {
             };
             match deadline {
                 None => {
-                    let name = Some(self.calls.base()).filter(|name| !name.is_empty()).unwrap_or("default");
-                    Namespaces::new(self.calls.clone()).add_partitions(name, partitions, shards).await?;
+                    let name = Some(self.calls.base())
+                        .filter(|name| !name.is_empty())
+                        .unwrap_or("default");
+                    Namespaces::new(self.calls.clone())
+                        .add_partitions(name, partitions, shards)
+                        .await?;
                     deadline = Some(self.calls.deadline());
                 }
                 // The namespace's shard hears of the new partitions a moment later.
@@ -144,13 +166,24 @@ impl Queues {
     /// Same as [`Queues::list`].
     pub async fn list_details(&self) -> Result<Vec<QueueDetails>, Error> {
         let mut all = listed(self.calls.clone()).await?;
-        let partitions = all.iter().map(|details| self.to_sum(details)).max().unwrap_or(0);
-        for (partition, list) in (0..).zip(join_all(each(&self.calls, partitions).map(listed)).await) {
-            for details in all.iter_mut().filter(|details| partition < details.partitions) {
+        let partitions = all
+            .iter()
+            .map(|details| self.to_sum(details))
+            .max()
+            .unwrap_or(0);
+        for (partition, list) in
+            (0..).zip(join_all(each(&self.calls, partitions).map(listed)).await)
+        {
+            for details in all
+                .iter_mut()
+                .filter(|details| partition < details.partitions)
+            {
                 let name = &details.queue.name;
                 let stat = list.as_ref().map_err(Error::clone).and_then(|list| {
                     let found = list.binary_search_by(|other| other.queue.name.cmp(name));
-                    found.map(|at| list[at].queue.stat).map_err(|_| lacking(name, partition))
+                    found
+                        .map(|at| list[at].queue.stat)
+                        .map_err(|_| lacking(name, partition))
                 });
                 details.add(partition, stat);
             }
@@ -168,7 +201,9 @@ impl Queues {
         queue: &str,
         subscription: &str,
     ) -> Result<(QueueStat, u64), Error> {
-        let StatDetails { stat, in_transit, .. } = self.stat_details(queue, subscription).await?;
+        let StatDetails {
+            stat, in_transit, ..
+        } = self.stat_details(queue, subscription).await?;
         Ok((stat, in_transit))
     }
 
@@ -176,14 +211,31 @@ impl Queues {
     ///
     /// # Errors
     /// Same as [`Queues::stat`].
-    pub async fn stat_details(&self, queue: &str, subscription: &str) -> Result<StatDetails, Error> {
-        let request =
-            |namespace| v1::StatRequest { namespace, queue: queue.into(), subscription: subscription.into() };
+    pub async fn stat_details(
+        &self,
+        queue: &str,
+        subscription: &str,
+    ) -> Result<StatDetails, Error> {
+        let request = |namespace| v1::StatRequest {
+            namespace,
+            queue: queue.into(),
+            subscription: subscription.into(),
+        };
         let all = read_all(&self.calls, request).await?;
         let in_transit = all.iter().map(|stat| stat.in_transit).sum();
-        let stored_bytes = all.iter().map(|stat| stat.bytes.saturating_sub(stat.saved_bytes)).sum();
-        let sum = all.into_iter().map(QueueStat::from_wire).reduce(QueueStat::plus);
-        Ok(StatDetails { stat: sum.unwrap_or_default(), in_transit, stored_bytes })
+        let stored_bytes = all
+            .iter()
+            .map(|stat| stat.bytes.saturating_sub(stat.saved_bytes))
+            .sum();
+        let sum = all
+            .into_iter()
+            .map(QueueStat::from_wire)
+            .reduce(QueueStat::plus);
+        Ok(StatDetails {
+            stat: sum.unwrap_or_default(),
+            in_transit,
+            stored_bytes,
+        })
     }
 
     /// A queue as one partition shows it.
@@ -193,14 +245,23 @@ impl Queues {
             name: name.to_owned(),
             ..Default::default()
         };
-        let v1::ShowQueueResponse { queue, applied_index, .. } = self.calls.read(request).await?;
-        let queue = queue.ok_or_else(|| Error::Protocol("the response is missing the queue".into()))?;
+        let v1::ShowQueueResponse {
+            queue,
+            applied_index,
+            ..
+        } = self.calls.read(request).await?;
+        let queue =
+            queue.ok_or_else(|| Error::Protocol("the response is missing the queue".into()))?;
         Ok(QueueDetails::from_wire(queue, applied_index))
     }
 
     /// The partitions whose statistics are still to be read.
     fn to_sum(&self, details: &QueueDetails) -> u32 {
-        if self.calls.bound().is_some() { 0 } else { details.partitions }
+        if self.calls.bound().is_some() {
+            0
+        } else {
+            details.partitions
+        }
     }
 }
 
@@ -208,8 +269,9 @@ fn lacking(queue: &str, partition: u32) -> Error {
     Error::Refused(Refusal {
         reason: Reason::UnknownQueue,
         message: format!("partition {partition} lacks the queue {queue:?}"),
-        action: "if that lasts, as after restoring a shard, set the queue's number of partitions again"
-            .into(),
+        action:
+            "if that lasts, as after restoring a shard, set the queue's number of partitions again"
+                .into(),
         retry: false,
         details: [("queue", queue)].into_iter().collect(),
         unmet: None,
@@ -221,12 +283,23 @@ async fn listed(calls: Caller) -> Result<Vec<QueueDetails>, Error> {
     let deadline = calls.deadline();
     let mut queues: Vec<QueueDetails> = Vec::new();
     loop {
-        let after = queues.last().map(|last| last.queue.name.clone()).unwrap_or_default();
-        let request = v1::ListQueuesRequest { namespace: calls.namespace(), after, limit: 0 };
+        let after = queues
+            .last()
+            .map(|last| last.queue.name.clone())
+            .unwrap_or_default();
+        let request = v1::ListQueuesRequest {
+            namespace: calls.namespace(),
+            after,
+            limit: 0,
+        };
         let page = calls.read_by(deadline, request).await?;
         let more = page.more && !page.queues.is_empty();
         let index = page.applied_index;
-        queues.extend(page.queues.into_iter().map(|queue| QueueDetails::from_wire(queue, index)));
+        queues.extend(
+            page.queues
+                .into_iter()
+                .map(|queue| QueueDetails::from_wire(queue, index)),
+        );
         if !more {
             return Ok(queues);
         }

@@ -130,8 +130,14 @@ impl Log {
 
     /// See [`Reader::missing`](super::Reader::missing).
     pub(crate) fn missing(&self) -> impl Iterator<Item = Range<u64>> {
-        let before = self.ready.front().map_or(u64::MAX, |stored| stored.position);
-        self.missing.iter().filter(move |range| range.start < before).cloned()
+        let before = self
+            .ready
+            .front()
+            .map_or(u64::MAX, |stored| stored.position);
+        self.missing
+            .iter()
+            .filter(move |range| range.start < before)
+            .cloned()
     }
 
     /// Whether the server has accepted the start.
@@ -148,7 +154,12 @@ impl Log {
     }
 
     fn take(&mut self, stored: v1::StoredMessage) -> Result<StoredMessage, Error> {
-        let v1::StoredMessage { position, published_at_ms, message, due_at_ms } = stored;
+        let v1::StoredMessage {
+            position,
+            published_at_ms,
+            message,
+            due_at_ms,
+        } = stored;
         let mut missing = Vec::new();
         while let Some(range) = self.missing.pop_front_if(|range| range.start < position) {
             missing.push(range);
@@ -157,16 +168,28 @@ impl Log {
             self.request.count -= 1;
             self.ended = self.request.count == 0;
         }
-        let (mut meta, body, content_type) =
-            decode(message).map_err(|e| Error::Protocol(format!("message {position} is malformed: {e}")))?;
+        let (mut meta, body, content_type) = decode(message)
+            .map_err(|e| Error::Protocol(format!("message {position} is malformed: {e}")))?;
         let at = |ms| UNIX_EPOCH + Duration::from_millis(ms);
-        let as_published = meta.delay.map(|delay| at(published_at_ms) + delay).or(meta.deliver_at);
+        let as_published = meta
+            .delay
+            .map(|delay| at(published_at_ms) + delay)
+            .or(meta.deliver_at);
         // A time that had passed at the publish counts as the time of the publish.
-        if due_at_ms != 0 && as_published.is_some_and(|time| time.max(at(published_at_ms)) != at(due_at_ms)) {
+        if due_at_ms != 0
+            && as_published.is_some_and(|time| time.max(at(published_at_ms)) != at(due_at_ms))
+        {
             meta.delay = None;
             meta.deliver_at = Some(at(due_at_ms));
         }
-        Ok(StoredMessage { position, published_at_ms, missing, meta, content_type, body })
+        Ok(StoredMessage {
+            position,
+            published_at_ms,
+            missing,
+            meta,
+            content_type,
+            body,
+        })
     }
 
     /// Waits for the next part.
@@ -174,7 +197,9 @@ impl Log {
         if self.stream.is_none() {
             self.open().await?;
         }
-        let Some(stream) = &mut self.stream else { return Ok(()) };
+        let Some(stream) = &mut self.stream else {
+            return Ok(());
+        };
         let gone = async {
             tokio::time::sleep(SILENCE).await;
             match &self.leader {
@@ -220,10 +245,17 @@ impl Log {
                     (Verdict::Elsewhere { leader, answer }, Some(known)) => {
                         router.lost(known, leader, answer)
                     }
-                    (Verdict::Again { answer, .. }, Some(known)) => router.lost(known, None, answer),
+                    (Verdict::Again { answer, .. }, Some(known)) => {
+                        router.lost(known, None, answer)
+                    }
                     _ => {}
                 }
-                tokio::time::sleep(self.backoff.wait(router.random()).min(Duration::from_secs(1))).await;
+                tokio::time::sleep(
+                    self.backoff
+                        .wait(router.random())
+                        .min(Duration::from_secs(1)),
+                )
+                .await;
                 Ok(())
             }
         }
@@ -237,7 +269,8 @@ impl Log {
         let ask = |channel| {
             let request = request.clone();
             async move {
-                let mut client = QueuesClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
+                let mut client =
+                    QueuesClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
                 Ok(client.read(request).await?.into_inner())
             }
         };

@@ -91,7 +91,11 @@ impl Reader {
                 return next;
             }
             let has_begun = log.has_begun();
-            if self.follow && has_begun && self.calls.bound().is_none() && Instant::now() >= self.recount_at {
+            if self.follow
+                && has_begun
+                && self.calls.bound().is_none()
+                && Instant::now() >= self.recount_at
+            {
                 self.recount_at = recount_at(0);
                 if let Some(partitions @ 1..) = recount(&self.calls, &self.queue).await {
                     self.spread(partitions);
@@ -134,9 +138,15 @@ impl Reader {
 
     /// Changes from one stream to one for each partition.
     fn spread(&mut self, partitions: u32) {
-        let Some(mut first) = self.single.take() else { return };
+        let Some(mut first) = self.single.take() else {
+            return;
+        };
         // Partitions that are added during a read have only newer messages.
-        let start = if first.has_begun() { Start::Earliest } else { self.start };
+        let start = if first.has_begun() {
+            Start::Earliest
+        } else {
+            self.start
+        };
         first.bind_to_first();
         self.read(0, Box::new(first));
         self.partitions = 1;
@@ -145,10 +155,24 @@ impl Reader {
 
     /// Reads the partitions that are new, and schedules the next count.
     fn add(&mut self, partitions: u32, start: Start) {
-        let start = if matches!(self.start, Start::Time(_)) { self.start } else { start };
-        let count = if self.left > u64::from(u32::MAX) { 0 } else { self.left };
+        let start = if matches!(self.start, Start::Time(_)) {
+            self.start
+        } else {
+            start
+        };
+        let count = if self.left > u64::from(u32::MAX) {
+            0
+        } else {
+            self.left
+        };
         for partition in self.partitions..partitions {
-            let log = Log::new(self.calls.partition(partition), &self.queue, start, count, self.follow);
+            let log = Log::new(
+                self.calls.partition(partition),
+                &self.queue,
+                start,
+                count,
+                self.follow,
+            );
             self.read(partition, Box::new(log));
         }
         self.partitions = self.partitions.max(partitions);
@@ -172,7 +196,9 @@ impl Reader {
                 match log.next().await {
                     Some(Err(error)) if is_added && follow && lacks_definition(&error) => {}
                     // It does not have the queue yet, and so no messages.
-                    Some(Err(error)) if is_added && !log.has_begun() && lacks_definition(&error) => {
+                    Some(Err(error))
+                        if is_added && !log.has_begun() && lacks_definition(&error) =>
+                    {
                         return Event::Ended;
                     }
                     Some(result) => return Event::Read(partition, log, Box::new(result)),

@@ -66,7 +66,10 @@ impl ShardRouter {
             }
             return has_moved || made != current.channel_made;
         }
-        let suspect = Suspect { address: &current.address, advertised: current.advertised.as_ref() };
+        let suspect = Suspect {
+            address: &current.address,
+            advertised: current.advertised.as_ref(),
+        };
         let reconnected = async {
             match self.ask_others(suspect).await {
                 Heard::Moved => true,
@@ -111,12 +114,20 @@ impl ShardRouter {
         Box::pin(async move {
             let advertised = self.known.lock().advertised.clone();
             // Otherwise the leader that they name may be this very node, under another address.
-            let Some(advertised) = &advertised else { return pending().await };
-            let suspect = Suspect { address, advertised: Some(advertised) };
+            let Some(advertised) = &advertised else {
+                return pending().await;
+            };
+            let suspect = Suspect {
+                address,
+                advertised: Some(advertised),
+            };
             // Thousands of calls may be slow at once, and one polls for all.
             let since = Instant::now();
             let mut found = self.successor.lock().await;
-            if !found.as_ref().is_some_and(|(at, leader)| *at >= since && !suspect.is(leader)) {
+            if !found
+                .as_ref()
+                .is_some_and(|(at, leader)| *at >= since && !suspect.is(leader))
+            {
                 let leader = self.await_successor(suspect, ASK_DURING_CALL).await;
                 *found = Some((Instant::now(), leader));
             }
@@ -128,7 +139,11 @@ impl ShardRouter {
     async fn await_successor(&self, suspect: Suspect<'_>, interval: Duration) -> Address {
         let poll = |other: Source| async move {
             loop {
-                if let Some(leader) = self.leader_by(&other).await.filter(|leader| !suspect.is(leader)) {
+                if let Some(leader) = self
+                    .leader_by(&other)
+                    .await
+                    .filter(|leader| !suspect.is(leader))
+                {
                     return (other, leader);
                 }
                 sleep(interval).await;
@@ -138,7 +153,9 @@ impl ShardRouter {
         for other in self.others(suspect) {
             polls.push(poll(other));
         }
-        let Some((source, leader)) = polls.next().await else { return pending().await };
+        let Some((source, leader)) = polls.next().await else {
+            return pending().await;
+        };
         self.moved(suspect, &source, leader.clone()).await;
         leader
     }
@@ -178,7 +195,11 @@ impl ShardRouter {
                 None => {}
             }
         }
-        if leads_on { Heard::LeadsOn } else { Heard::NoLeader }
+        if leads_on {
+            Heard::LeadsOn
+        } else {
+            Heard::NoLeader
+        }
     }
 
     /// Whether a leader answers on a new channel only.
@@ -210,11 +231,19 @@ impl ShardRouter {
             return None;
         }
         let link = (current.lane.0, current.address.clone(), made);
-        let interval = if current.behind.is_some() { ASK_FORWARDER } else { SILENCE };
+        let interval = if current.behind.is_some() {
+            ASK_FORWARDER
+        } else {
+            SILENCE
+        };
         let check = {
             let last = &mut self.known.lock().checked;
             last.take_if(|last| last.link != link || last.at.elapsed() >= interval);
-            let ask = || Check { link, at: Instant::now(), answer: members(channel).boxed().shared() };
+            let ask = || Check {
+                link,
+                at: Instant::now(),
+                answer: members(channel).boxed().shared(),
+            };
             last.get_or_insert_with(ask).clone()
         };
         let answer = check.answer.await?;
@@ -225,6 +254,9 @@ impl ShardRouter {
 impl Leader {
     /// Whether this node forwards calls, and its answer names a new leader.
     fn forwards_to_another(&self, answer: &MembersResponse) -> bool {
-        self.behind.as_ref().zip(leader_of(answer)).is_some_and(|(behind, leader)| *behind != leader)
+        self.behind
+            .as_ref()
+            .zip(leader_of(answer))
+            .is_some_and(|(behind, leader)| *behind != leader)
     }
 }

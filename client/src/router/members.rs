@@ -19,11 +19,15 @@ const REFRESH: Duration = Duration::from_secs(5);
 impl ShardRouter {
     /// From now on the members are read regularly, for as long as the router is in use.
     pub(crate) fn keep_learning(self: &Arc<Self>) {
-        self.learning.call_once(|| drop(tokio::spawn(keep_learning(Arc::downgrade(self)))));
+        self.learning
+            .call_once(|| drop(tokio::spawn(keep_learning(Arc::downgrade(self)))));
     }
 
     async fn refresh(&self) {
-        self.known.lock().spares.retain(|_, (_, made)| made.elapsed() < REFRESH);
+        self.known
+            .lock()
+            .spares
+            .retain(|_, (_, made)| made.elapsed() < REFRESH);
         let leader = self.known.lock().leader.clone();
         if let Some(leader) = leader
             && let Some(answer) = self.members_at(&leader).await
@@ -33,8 +37,10 @@ impl ShardRouter {
         }
         // Any node may be out of date, so what it lacks is not forgotten.
         let addresses = self.known.lock().addresses.clone();
-        let mut asking: FuturesUnordered<_> =
-            addresses.iter().map(|address| self.members_at(address)).collect();
+        let mut asking: FuturesUnordered<_> = addresses
+            .iter()
+            .map(|address| self.members_at(address))
+            .collect();
         while let Some(answer) = asking.next().await {
             answer.iter().for_each(|answer| self.add_members(answer));
         }
@@ -48,7 +54,12 @@ impl ShardRouter {
     pub(super) fn learn(&self, answer: &v1::MembersResponse) {
         let leader = leader_of(answer);
         let named = leader.as_ref().map(Address::to_string);
-        if let Some(former) = self.headers.redirects.unreachable().filter(|it| Some(it) != named.as_ref()) {
+        if let Some(former) = self
+            .headers
+            .redirects
+            .unreachable()
+            .filter(|it| Some(it) != named.as_ref())
+        {
             self.headers.redirects.forget(&former);
         }
         self.add_members(answer);
@@ -56,8 +67,9 @@ impl ShardRouter {
         let current: Vec<Address> = addresses_of(answer).collect();
         let known = &mut *self.known.lock();
         // The address of a removed node would slow down every search for the leader.
-        let is_removed =
-            |address: &mut Address| !current.contains(address) && Some(&*address) != known.leader.as_ref();
+        let is_removed = |address: &mut Address| {
+            !current.contains(address) && Some(&*address) != known.leader.as_ref()
+        };
         for removed in known.addresses.extract_if(known.given.., is_removed) {
             known.channels.remove(&removed);
         }
@@ -77,7 +89,9 @@ impl ShardRouter {
 async fn keep_learning(router: Weak<ShardRouter>) {
     loop {
         tokio::time::sleep(REFRESH).await;
-        let Some(router) = router.upgrade() else { return };
+        let Some(router) = router.upgrade() else {
+            return;
+        };
         Box::pin(router.refresh()).await;
     }
 }
@@ -86,17 +100,28 @@ pub(super) async fn members(channel: Channel) -> Option<v1::MembersResponse> {
     members_within(ASK, channel).await
 }
 
-pub(super) async fn members_within(patience: Duration, channel: Channel) -> Option<v1::MembersResponse> {
+pub(super) async fn members_within(
+    patience: Duration,
+    channel: Channel,
+) -> Option<v1::MembersResponse> {
     let mut client = ClusterClient::new(channel);
-    let answer = timeout(patience, client.members(v1::MembersRequest {})).await.ok()?;
+    let answer = timeout(patience, client.members(v1::MembersRequest {}))
+        .await
+        .ok()?;
     answer.ok().map(tonic::Response::into_inner)
 }
 
 fn addresses_of(answer: &v1::MembersResponse) -> impl Iterator<Item = Address> {
-    answer.members.iter().filter_map(|member| Address::parse(&member.client_addr).ok())
+    answer
+        .members
+        .iter()
+        .filter_map(|member| Address::parse(&member.client_addr).ok())
 }
 
 pub(super) fn leader_of(answer: &v1::MembersResponse) -> Option<Address> {
-    let member = answer.members.iter().find(|member| member.id == answer.leader_id)?;
+    let member = answer
+        .members
+        .iter()
+        .find(|member| member.id == answer.leader_id)?;
     Address::parse(&member.client_addr).ok()
 }

@@ -106,7 +106,11 @@ impl Failed {
     pub(crate) fn of_change(self) -> Error {
         // That error says by itself that the change is committed.
         let is_known = self.error.reason() == Some(&Reason::ShardsLagging);
-        if self.maybe_applied && !is_known { self.error.unknown() } else { self.error }
+        if self.maybe_applied && !is_known {
+            self.error.unknown()
+        } else {
+            self.error
+        }
     }
 }
 
@@ -129,7 +133,11 @@ impl ShardRouter {
             advertised: None,
             checked: None,
         };
-        let headers = Headers { credentials, redirects: Redirects::default(), shard: 0 };
+        let headers = Headers {
+            credentials,
+            redirects: Redirects::default(),
+            shard: 0,
+        };
         Self {
             connector,
             headers,
@@ -144,8 +152,12 @@ impl ShardRouter {
     /// A router to a shard of the same cluster.
     pub(crate) fn sibling(&self, lane: Lane, credentials: Credentials) -> Self {
         let known = self.known.lock();
-        let mut sibling =
-            Self::new(known.addresses.clone(), self.connector.clone(), credentials, self.random.clone());
+        let mut sibling = Self::new(
+            known.addresses.clone(),
+            self.connector.clone(),
+            credentials,
+            self.random.clone(),
+        );
         sibling.known.get_mut().given = known.given;
         sibling.headers.shard = lane.0;
         sibling.lane = lane;
@@ -182,7 +194,10 @@ impl ShardRouter {
         let result = self.attempts(deadline, patience, attempt).await;
         let transit = transit.into_inner();
         // That the request is committed says more than whatever its repetitions met.
-        result.map_err(|failed| Failed { error: transit.map_or(failed.error, |error| *error), ..failed })
+        result.map_err(|failed| Failed {
+            error: transit.map_or(failed.error, |error| *error),
+            ..failed
+        })
     }
 
     async fn attempts<T, F, Fut>(
@@ -204,35 +219,56 @@ impl ShardRouter {
         let lane = self.lane;
         let mut redirect = None;
         loop {
-            let (address, (channel, channel_made)) =
-                self.pick().map_err(|error| Failed { error, maybe_applied })?;
+            let (address, (channel, channel_made)) = self.pick().map_err(|error| Failed {
+                error,
+                maybe_applied,
+            })?;
             let now = Instant::now();
             if now >= deadline {
-                return Err(Failed { error: self.out_of_time(started, busy), maybe_applied });
+                return Err(Failed {
+                    error: self.out_of_time(started, busy),
+                    maybe_applied,
+                });
             }
             let link = (lane.0, address.clone(), channel_made);
             let limit = patience.min(deadline - now);
-            let result =
-                self.unless_replaced(&address, limit, maybe_applied, pin!(attempt(channel, link))).await;
+            let result = self
+                .unless_replaced(&address, limit, maybe_applied, pin!(attempt(channel, link)))
+                .await;
             if result.is_none() {
                 patience = (patience * 2).min(ATTEMPT_MAX);
                 self.connect_anew(&address);
                 // An attempt that the deadline cut short must not hide why the earlier ones failed.
                 if busy.is_some() && Instant::now() >= deadline {
-                    return Err(Failed { error: self.out_of_time(started, busy), maybe_applied: true });
+                    return Err(Failed {
+                        error: self.out_of_time(started, busy),
+                        maybe_applied: true,
+                    });
                 }
             }
             // A node's own errors have details.
             let is_silent = !matches!(&result, Some(Err(status)) if !status.details().is_empty());
-            let referrer =
-                redirect.take().filter(|(_, to)| *to == address && is_silent).map(|(from, _)| from);
+            let referrer = redirect
+                .take()
+                .filter(|(_, to)| *to == address && is_silent)
+                .map(|(from, _)| from);
             let verdict = match answer_of(result) {
-                Ok(value) => return Ok(Led { value, leader: self.leader_at(address, channel_made).await }),
+                Ok(value) => {
+                    return Ok(Led {
+                        value,
+                        leader: self.leader_at(address, channel_made).await,
+                    });
+                }
                 Err(verdict) => verdict,
             };
             asked += 1;
             let pause = match verdict {
-                Verdict::Certain(error) => return Err(Failed { error, maybe_applied }),
+                Verdict::Certain(error) => {
+                    return Err(Failed {
+                        error,
+                        maybe_applied,
+                    });
+                }
                 Verdict::Elsewhere { leader, answer } => {
                     hops += 1;
                     redirect = leader.clone().map(|leader| (address.clone(), leader));
@@ -243,12 +279,20 @@ impl ShardRouter {
                     self.left(&address, leader.clone(), answer);
                     leader.is_none_or(|leader| leader == address || hops > HOPS_MAX)
                 }
-                Verdict::Again { answer, applied, busy: overloaded } => {
+                Verdict::Again {
+                    answer,
+                    applied,
+                    busy: overloaded,
+                } => {
                     maybe_applied |= applied;
                     busy = overloaded.then(|| answer.clone());
                     let forwarder = referrer.filter(|_| self.have_forwarded(&address));
                     let pause = forwarder.is_none();
-                    self.left(&address, overloaded.then(|| address.clone()).or(forwarder), answer);
+                    self.left(
+                        &address,
+                        overloaded.then(|| address.clone()).or(forwarder),
+                        answer,
+                    );
                     pause
                 }
             };
@@ -256,7 +300,10 @@ impl ShardRouter {
             if pause && (busy.is_some() || asked >= self.known.lock().addresses.len()) {
                 asked = 0;
                 hops = 0;
-                tokio::time::sleep_until(deadline.min(Instant::now() + backoff.wait(self.random()))).await;
+                tokio::time::sleep_until(
+                    deadline.min(Instant::now() + backoff.wait(self.random())),
+                )
+                .await;
             }
         }
     }
@@ -310,7 +357,11 @@ impl ShardRouter {
     }
 
     /// Calls every known node once, and returns the successful answers.
-    pub(crate) async fn call_each<T, F, Fut>(&self, patience: Duration, attempt: F) -> Vec<(Address, T)>
+    pub(crate) async fn call_each<T, F, Fut>(
+        &self,
+        patience: Duration,
+        attempt: F,
+    ) -> Vec<(Address, T)>
     where
         F: Fn(Channel) -> Fut,
         Fut: Future<Output = Result<T, Status>>,
@@ -318,11 +369,17 @@ impl ShardRouter {
         let addresses = self.known.lock().addresses.clone();
         let mut calls = Vec::new();
         for address in addresses {
-            let Ok((channel, _)) = self.channel(&address) else { continue };
+            let Ok((channel, _)) = self.channel(&address) else {
+                continue;
+            };
             let call = timeout(patience, attempt(channel));
             calls.push(async move { Some((address, call.await.ok()?.ok()?)) });
         }
-        futures::future::join_all(calls).await.into_iter().flatten().collect()
+        futures::future::join_all(calls)
+            .await
+            .into_iter()
+            .flatten()
+            .collect()
     }
 
     /// Notes that a stream to `leader` ended, and where it said the leader is now.
@@ -334,7 +391,10 @@ impl ShardRouter {
     /// it does.
     fn connect_anew(&self, address: &Address) -> bool {
         let mut known = self.known.lock();
-        let is_old = known.channels.get(address).is_some_and(|(_, made)| made.elapsed() >= ATTEMPT_FIRST);
+        let is_old = known
+            .channels
+            .get(address)
+            .is_some_and(|(_, made)| made.elapsed() >= ATTEMPT_FIRST);
         is_old && known.channels.remove(address).is_some()
     }
 
@@ -346,14 +406,23 @@ impl ShardRouter {
                 (answer, 0) => answer.clone(),
                 (answer, shard) => format!("{answer} (shard {shard})"),
             };
-            Some(EndpointAnswer { endpoint: address.to_string(), answer })
+            Some(EndpointAnswer {
+                endpoint: address.to_string(),
+                answer,
+            })
         });
-        Error::NoLeader { waited: started.elapsed(), answers: answers.collect() }
+        Error::NoLeader {
+            waited: started.elapsed(),
+            answers: answers.collect(),
+        }
     }
 
     fn out_of_time(&self, started: Instant, busy: Option<String>) -> Error {
         match busy {
-            Some(last) => Error::OutOfTime { waited: started.elapsed(), last },
+            Some(last) => Error::OutOfTime {
+                waited: started.elapsed(),
+                last,
+            },
             None => self.no_leader(started),
         }
     }
@@ -361,7 +430,11 @@ impl ShardRouter {
     fn pick(&self) -> Result<(Address, Made), Error> {
         let address = {
             let mut known = self.known.lock();
-            match known.leader.clone().filter(|_| !buggify("client/router/forget")) {
+            match known
+                .leader
+                .clone()
+                .filter(|_| !buggify("client/router/forget"))
+            {
                 Some(leader) => leader,
                 None => {
                     let address = known.addresses[known.next % known.addresses.len()].clone();
@@ -379,7 +452,10 @@ impl ShardRouter {
         if let Some(made) = known.channels.get(address) {
             return Ok(made.clone());
         }
-        let made = (channel(address, &self.connector, &self.headers)?, Instant::now());
+        let made = (
+            channel(address, &self.connector, &self.headers)?,
+            Instant::now(),
+        );
         known.channels.insert(address.clone(), made.clone());
         Ok(made)
     }
@@ -412,8 +488,19 @@ impl ShardRouter {
 
     async fn leader_at(&self, address: Address, channel_made: Instant) -> Leader {
         let behind = self.found(&address).await;
-        let advertised = self.known.lock().advertised.clone().filter(|_| behind.is_none());
-        Leader { lane: self.lane, address, channel_made, behind, advertised }
+        let advertised = self
+            .known
+            .lock()
+            .advertised
+            .clone()
+            .filter(|_| behind.is_none());
+        Leader {
+            lane: self.lane,
+            address,
+            channel_made,
+            behind,
+            advertised,
+        }
     }
 
     /// Notes that `answered` serves calls. Returns the leader, if that node only forwards to it.
@@ -427,7 +514,11 @@ impl ShardRouter {
                 known.members_from = Some(answered.clone());
                 known.advertised = None;
             }
-            known.channels.get(answered).filter(|_| is_new).map(|(channel, _)| channel.clone())
+            known
+                .channels
+                .get(answered)
+                .filter(|_| is_new)
+                .map(|(channel, _)| channel.clone())
         };
         // Members are learnt while there is a leader, so that its loss leaves somebody to ask.
         if let Some(Some(answer)) =
@@ -441,7 +532,11 @@ impl ShardRouter {
             let redirects = self.headers.redirects.clone();
             let address = behind.clone();
             // In the background, since an unreachable address may take until the timeout.
-            tokio::spawn(async move { members(channel).await.map(|_| redirects.forget(address.as_str())) });
+            tokio::spawn(async move {
+                members(channel)
+                    .await
+                    .map(|_| redirects.forget(address.as_str()))
+            });
         }
         Some(behind)
     }
@@ -451,6 +546,10 @@ fn answer_of<T>(result: Option<Result<T, Status>>) -> Result<T, Verdict> {
     match result {
         Some(Ok(value)) => Ok(value),
         Some(Err(status)) => Err(judge(&status)),
-        None => Err(Verdict::Again { answer: "timed out".into(), applied: true, busy: false }),
+        None => Err(Verdict::Again {
+            answer: "timed out".into(),
+            applied: true,
+            busy: false,
+        }),
     }
 }

@@ -47,26 +47,35 @@ impl ShardRouter {
         };
         let answer = members(channel).await;
         if answer.is_none() {
-            self.known.lock().spares.retain(|key, open| key != spare || open.1 != made);
+            self.known
+                .lock()
+                .spares
+                .retain(|key, open| key != spare || open.1 != made);
         }
         leader_of(&answer?)
     }
 
     pub(super) async fn can_reach(&self, node: &Address) -> bool {
-        let Ok((direct, _)) = self.channel(node) else { return false };
+        let Ok((direct, _)) = self.channel(node) else {
+            return false;
+        };
         members_within(DIRECT, direct).await.is_some()
     }
 
     /// Where calls go next: to the new leader, or through the spare that named it if it cannot be reached.
     pub(super) async fn route_to(&self, leader: Address, source: &Source) -> Address {
-        let Source::Spare(spare) = source else { return leader };
+        let Source::Spare(spare) = source else {
+            return leader;
+        };
         if self.can_reach(&leader).await {
             return leader;
         }
         self.have_forwarded(&leader);
         let mut known = self.known.lock();
         if let Some((channel, _)) = std::mem::take(&mut known.spares).remove(spare) {
-            known.channels.insert(spare.0.clone(), (channel, Instant::now()));
+            known
+                .channels
+                .insert(spare.0.clone(), (channel, Instant::now()));
         }
         spare.0.clone()
     }

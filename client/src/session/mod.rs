@@ -119,13 +119,26 @@ impl Session {
             Ok(number) => number,
             Err(_) => {
                 let last = "blocked by an earlier transaction that is still in flight".into();
-                return Err(Error::OutOfTime { waited: calls.timeout, last });
+                return Err(Error::OutOfTime {
+                    waited: calls.timeout,
+                    last,
+                });
             }
         };
         let wait = Wait::of(request);
-        let transaction = Numbered { request, seq: number.seq, wait, attempts: Mutex::default() };
-        let may_relay = wait != Wait::Never && calls.bound().is_some() && !request.publish.is_empty();
-        let patience = if may_relay { ATTEMPT_RELAYED } else { ATTEMPT_FIRST };
+        let transaction = Numbered {
+            request,
+            seq: number.seq,
+            wait,
+            attempts: Mutex::default(),
+        };
+        let may_relay =
+            wait != Wait::Never && calls.bound().is_some() && !request.publish.is_empty();
+        let patience = if may_relay {
+            ATTEMPT_RELAYED
+        } else {
+            ATTEMPT_FIRST
+        };
         let done = self.call(calls, &transaction, deadline, patience).await?;
         if !done.in_transit || matches!(wait, Wait::Never | Wait::UnlessBlocked) {
             return Ok(done);
@@ -168,7 +181,8 @@ impl Session {
             Err(failed) if attempts.lock().in_transit => Err(failed.error.unknown()),
             Err(failed) if attempts.lock().refused => Err(failed.error),
             Err(_) if attempts.lock().forgotten => {
-                let cause = Error::Protocol("the session ended before the result was received".into());
+                let cause =
+                    Error::Protocol("the session ended before the result was received".into());
                 Err(cause.unknown())
             }
             Err(failed) => Err(failed.of_change()),
@@ -181,7 +195,11 @@ impl Session {
             let freed = self.freed.notified();
             {
                 let mut numbers = self.numbers.lock();
-                let first = numbers.under_way.first().copied().unwrap_or(numbers.last + 1);
+                let first = numbers
+                    .under_way
+                    .first()
+                    .copied()
+                    .unwrap_or(numbers.last + 1);
                 if numbers.last + 1 - first < SPAN_MAX {
                     numbers.last += 1;
                     let seq = numbers.last;
@@ -201,7 +219,12 @@ impl Session {
         calls: &Caller,
         transaction: &Numbered<'_>,
     ) -> Result<v1::TransactResponse, Status> {
-        let Numbered { request, seq, wait, ref attempts } = *transaction;
+        let Numbered {
+            request,
+            seq,
+            wait,
+            ref attempts,
+        } = *transaction;
         let before = attempts.lock().unanswered;
         let anew = planted(Bug::ClientTransactsAnew) && before.is_some();
         let seq = if anew { self.number().await.seq } else { seq };
@@ -209,16 +232,36 @@ impl Session {
         // A committed transaction has no attempt left to fence.
         let mut unusable = before.filter(|_| !is_committed);
         let arrival = wait.arrival(is_committed).into();
-        let commits = if wait == Wait::Never { &self.prompt_commits } else { &self.commits };
+        let commits = if wait == Wait::Never {
+            &self.prompt_commits
+        } else {
+            &self.commits
+        };
         for _ in 0..OPENINGS_MAX {
-            let (producer, epoch) = self.opened(&channel, calls, unusable, before.is_some()).await?;
+            let (producer, epoch) = self
+                .opened(&channel, calls, unusable, before.is_some())
+                .await?;
             if before.is_some_and(|(before, _)| before != producer) {
                 attempts.lock().forgotten = true;
-                return Err(Status::failed_precondition("the producer session was replaced"));
+                return Err(Status::failed_precondition(
+                    "the producer session was replaced",
+                ));
             }
-            let acked_seq = self.numbers.lock().under_way.first().map_or(seq, |first| *first) - 1;
-            let request =
-                || v1::TransactRequest { producer, epoch, seq, acked_seq, arrival, ..request.clone() };
+            let acked_seq = self
+                .numbers
+                .lock()
+                .under_way
+                .first()
+                .map_or(seq, |first| *first)
+                - 1;
+            let request = || v1::TransactRequest {
+                producer,
+                epoch,
+                seq,
+                acked_seq,
+                arrival,
+                ..request.clone()
+            };
             attempts.lock().unanswered = Some((producer, epoch));
             let sent = match is_committed {
                 // The commit stream answers in order, so a wait there would delay all others.
@@ -229,7 +272,10 @@ impl Session {
                 Ok(response) => return Ok(response),
                 // An older server has waited anyway. A worker needs only to know that it is committed.
                 Err(status) if wait == Wait::Never && in_transit(&status).is_some() => {
-                    return Ok(v1::TransactResponse { in_transit: true, ..Default::default() });
+                    return Ok(v1::TransactResponse {
+                        in_transit: true,
+                        ..Default::default()
+                    });
                 }
                 Err(status) => status,
             };
@@ -258,7 +304,9 @@ impl Session {
                 }
             }
         }
-        Err(Status::unavailable("the producer session was reopened too many times"))
+        Err(Status::unavailable(
+            "the producer session was reopened too many times",
+        ))
     }
 
     /// The open session, opened again if this opening of it cannot be used. With `keep` it must still be the
@@ -287,9 +335,22 @@ impl Session {
             }
         }
         let random = calls.router.random();
-        let name = format!("transactions-{}", drawn(random).map(|byte| format!("{byte:02x}")).concat());
+        let name = format!(
+            "transactions-{}",
+            drawn(random).map(|byte| format!("{byte:02x}")).concat()
+        );
         let holder = Bytes::copy_from_slice(&drawn(random));
-        let now = reopen(channel, calls, &Open { producer: 0, epoch: 0, name, holder }).await?;
+        let now = reopen(
+            channel,
+            calls,
+            &Open {
+                producer: 0,
+                epoch: 0,
+                name,
+                holder,
+            },
+        )
+        .await?;
         Ok(open.insert(now).ids())
     }
 }
@@ -303,8 +364,14 @@ async fn reopen(channel: &Channel, calls: &Caller, known: &Open) -> Result<Open,
         resume: known.producer,
         queue: String::new(),
     };
-    let opened = Box::pin(stream::client(channel).open(request)).await?.into_inner();
-    Ok(Open { producer: opened.producer, epoch: opened.epoch, ..known.clone() })
+    let opened = Box::pin(stream::client(channel).open(request))
+        .await?
+        .into_inner();
+    Ok(Open {
+        producer: opened.producer,
+        epoch: opened.epoch,
+        ..known.clone()
+    })
 }
 
 /// These refusals precede the check for a repetition, so another attempt may have been applied.

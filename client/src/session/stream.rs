@@ -59,9 +59,21 @@ pub(super) async fn call(
 }
 
 fn is_small(request: &v1::TransactRequest) -> bool {
-    let v1::TransactRequest { require, settle, publish, put, cancel, take_parked, .. } = request;
-    let published: usize = publish.iter().map(|publish| 1 + publish.messages.len()).sum();
-    let parts = require.len() + settle.len() + published + put.len() + cancel.len() + take_parked.len();
+    let v1::TransactRequest {
+        require,
+        settle,
+        publish,
+        put,
+        cancel,
+        take_parked,
+        ..
+    } = request;
+    let published: usize = publish
+        .iter()
+        .map(|publish| 1 + publish.messages.len())
+        .sum();
+    let parts =
+        require.len() + settle.len() + published + put.len() + cancel.len() + take_parked.len();
     parts <= PARTS_MAX && request.encoded_len() <= BYTES_MAX
 }
 
@@ -80,9 +92,9 @@ impl Commits {
                 Err(_) => return Err(Status::unavailable("the commit stream was closed")),
             };
             let next = match judge(&status) {
-                _ if status.code() == Code::Unimplemented => {
-                    Some(Way::Unary { until: Instant::now() + ASK_AGAIN })
-                }
+                _ if status.code() == Code::Unimplemented => Some(Way::Unary {
+                    until: Instant::now() + ASK_AGAIN,
+                }),
                 // The stream has the credentials of its start. A new call has the current ones.
                 Verdict::Certain(error) if error.reason() == Some(&Reason::Unauthenticated) => None,
                 // A node decides at the start of a stream whether it forwards it.
@@ -127,7 +139,10 @@ impl Commits {
             },
             _ => {}
         }
-        #[allow(clippy::disallowed_methods, reason = "the session bounds the transactions in flight")]
+        #[allow(
+            clippy::disallowed_methods,
+            reason = "the session bounds the transactions in flight"
+        )]
         let (jobs, waiting) = mpsc::unbounded_channel();
         jobs.send(job).ok()?;
         tokio::spawn(run(client(channel), waiting));
@@ -139,10 +154,16 @@ impl Commits {
 /// Runs one stream, and gives every job an answer.
 async fn run(grpc: TransactionsClient<Channel>, mut waiting: mpsc::UnboundedReceiver<Job>) {
     let mut sent = VecDeque::new();
-    let Err(status) = exchange(grpc, &mut waiting, &mut sent).await else { return };
+    let Err(status) = exchange(grpc, &mut waiting, &mut sent).await else {
+        return;
+    };
     let mut unsent = Vec::new();
     close_and_take(&mut waiting, &mut unsent).await;
-    for answer in sent.into_iter().flatten().chain(unsent.into_iter().map(|(_, answer)| answer)) {
+    for answer in sent
+        .into_iter()
+        .flatten()
+        .chain(unsent.into_iter().map(|(_, answer)| answer))
+    {
         let _ = answer.send(Err(status.clone())); // its caller may be gone
     }
 }
@@ -153,7 +174,9 @@ async fn exchange(
     sent: &mut VecDeque<Vec<Answer>>,
 ) -> Result<(), Status> {
     let (requests, outgoing) = mpsc::channel(COMMIT_REQUESTS_MAX);
-    let Some(first) = waiting.recv().await else { return Ok(()) };
+    let Some(first) = waiting.recv().await else {
+        return Ok(());
+    };
     sent.extend(gather(first, waiting, &requests).await);
     let idle = || Status::deadline_exceeded("the commit stream is idle");
     let opened = tokio::time::timeout(IDLE, grpc.commit(ReceiverStream::new(outgoing))).await;

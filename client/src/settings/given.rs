@@ -15,9 +15,14 @@ pub(crate) fn millis(what: &str, duration: Option<Duration>) -> Result<u64, Erro
 }
 
 /// A number that is not zero.
-pub(super) fn at_least_one<T: Default + PartialEq>(what: &str, number: Option<T>) -> Result<T, Error> {
+pub(super) fn at_least_one<T: Default + PartialEq>(
+    what: &str,
+    number: Option<T>,
+) -> Result<T, Error> {
     match number {
-        Some(number) if number == T::default() => Err(Error::Config(format!("{what} must be at least 1"))),
+        Some(number) if number == T::default() => {
+            Err(Error::Config(format!("{what} must be at least 1")))
+        }
         number => Ok(number.unwrap_or_default()),
     }
 }

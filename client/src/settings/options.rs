@@ -42,13 +42,20 @@ impl SubscriptionOptions {
     /// Keeps the status and result of each finished message with an id for this long.
     #[must_use]
     pub fn keep_status(self, keep_status: Duration) -> Self {
-        Self { keep_status, ..self }
+        Self {
+            keep_status,
+            ..self
+        }
     }
 
     /// Delivers at most `rate` messages per `rate_period`.
     #[must_use]
     pub fn rate(self, rate: u32, rate_period: Duration) -> Self {
-        Self { rate, rate_period, ..self }
+        Self {
+            rate,
+            rate_period,
+            ..self
+        }
     }
 
     /// Lets the rate limit deliver this many messages at once after an idle time.
@@ -60,13 +67,19 @@ impl SubscriptionOptions {
     /// Leases at most this many messages at the same time.
     #[must_use]
     pub fn max_concurrency(self, max_concurrency: u32) -> Self {
-        Self { max_concurrency, ..self }
+        Self {
+            max_concurrency,
+            ..self
+        }
     }
 
     /// Applies the limits to each value of a header, such as a tenant.
     #[must_use]
     pub fn limit_per(self, header: impl Into<String>) -> Self {
-        Self { limit_per: header.into(), ..self }
+        Self {
+            limit_per: header.into(),
+            ..self
+        }
     }
 
     /// Checks what the server would refuse, so that a subscription is not created without its options.
@@ -74,11 +87,19 @@ impl SubscriptionOptions {
     /// # Errors
     /// [`Error::Config`], which names the option.
     pub fn validate(&self, order: DeliveryOrder) -> Result<(), Error> {
-        let v1::SubscriptionOptions { keep_status_ms, rate, rate_period_ms, burst, .. } = self.to_wire();
+        let v1::SubscriptionOptions {
+            keep_status_ms,
+            rate,
+            rate_period_ms,
+            burst,
+            ..
+        } = self.to_wire();
         let problem = match &*self.limit_per {
             _ if keep_status_ms > TTL_MS_MAX => "keep_status must be at most 10 years".into(),
             _ if rate.max(burst) > RATE_MAX => format!("rate and burst must be at most {RATE_MAX}"),
-            _ if rate_period_ms > RATE_PERIOD_MS_MAX => "rate_period must be at most 31 days".into(),
+            _ if rate_period_ms > RATE_PERIOD_MS_MAX => {
+                "rate_period must be at most 31 days".into()
+            }
             _ if rate == 0 && (burst != 0 || rate_period_ms != 0) => {
                 "burst and rate_period require a rate".into()
             }
@@ -86,7 +107,9 @@ impl SubscriptionOptions {
             header if header.len() > NAME_BYTES_MAX => {
                 format!("limit_per must be at most {NAME_BYTES_MAX} bytes")
             }
-            _ if order == DeliveryOrder::Total => "limit_per cannot be combined with total order".into(),
+            _ if order == DeliveryOrder::Total => {
+                "limit_per cannot be combined with total order".into()
+            }
             _ if rate == 0 && self.max_concurrency == 0 => {
                 "limit_per requires a rate or max_concurrency".into()
             }
@@ -96,11 +119,26 @@ impl SubscriptionOptions {
     }
 
     pub(crate) fn to_wire(&self) -> v1::SubscriptionOptions {
-        let ms = |time: Duration| u64::try_from(time.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX);
-        let Self { keep_status, rate, rate_period, burst, max_concurrency, limit_per } = self.clone();
+        let ms =
+            |time: Duration| u64::try_from(time.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX);
+        let Self {
+            keep_status,
+            rate,
+            rate_period,
+            burst,
+            max_concurrency,
+            limit_per,
+        } = self.clone();
         let keep_status_ms = ms(keep_status);
         let rate_period_ms = ms(rate_period);
-        v1::SubscriptionOptions { keep_status_ms, rate, rate_period_ms, burst, max_concurrency, limit_per }
+        v1::SubscriptionOptions {
+            keep_status_ms,
+            rate,
+            rate_period_ms,
+            burst,
+            max_concurrency,
+            limit_per,
+        }
     }
 
     pub(crate) fn from_wire(wire: v1::SubscriptionOptions) -> Self {
@@ -112,7 +150,15 @@ impl SubscriptionOptions {
             max_concurrency,
             limit_per,
         } = wire;
-        let [keep_status, rate_period] = [keep_status_ms, rate_period_ms].map(Duration::from_millis);
-        Self { keep_status, rate, rate_period, burst, max_concurrency, limit_per }
+        let [keep_status, rate_period] =
+            [keep_status_ms, rate_period_ms].map(Duration::from_millis);
+        Self {
+            keep_status,
+            rate,
+            rate_period,
+            burst,
+            max_concurrency,
+            limit_per,
+        }
     }
 }

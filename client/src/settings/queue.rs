@@ -105,13 +105,19 @@ pub struct NewQueue {
 
 impl From<QueueSettings> for NewQueue {
     fn from(settings: QueueSettings) -> Self {
-        Self { settings, ..Self::default() }
+        Self {
+            settings,
+            ..Self::default()
+        }
     }
 }
 
 impl From<SubscriptionSettings> for NewQueue {
     fn from(default_subscription: SubscriptionSettings) -> Self {
-        Self { default_subscription, ..Self::default() }
+        Self {
+            default_subscription,
+            ..Self::default()
+        }
     }
 }
 
@@ -153,27 +159,42 @@ pub struct Retain {
 impl Retain {
     /// Keeps messages until every subscription is done with them.
     pub fn until_done() -> Self {
-        Self { until_done: true, ..Self::default() }
+        Self {
+            until_done: true,
+            ..Self::default()
+        }
     }
 
     /// Keeps messages for this long, then drops them even if they are unread.
     pub fn for_time(age: Duration) -> Self {
-        Self { age: Some(age), ..Self::default() }
+        Self {
+            age: Some(age),
+            ..Self::default()
+        }
     }
 
     /// Keeps about this many bytes of the newest messages, and drops older ones even if they are unread.
     pub fn size(bytes: u64) -> Self {
-        Self { bytes: Some(bytes), ..Self::default() }
+        Self {
+            bytes: Some(bytes),
+            ..Self::default()
+        }
     }
 
     /// Keeps about this many of the newest messages, and drops older ones even if they are unread.
     pub fn count(count: u64) -> Self {
-        Self { count: Some(count), ..Self::default() }
+        Self {
+            count: Some(count),
+            ..Self::default()
+        }
     }
 
     /// Keeps the latest message of each key, and drops superseded ones even if they are unread.
     pub fn latest_per_key() -> Self {
-        Self { latest_per_key: true, ..Self::default() }
+        Self {
+            latest_per_key: true,
+            ..Self::default()
+        }
     }
 
     pub(crate) fn encode(self) -> Result<v1::Retain, Error> {
@@ -232,7 +253,13 @@ mod tests {
 
     #[test]
     fn queue_settings_round_trip() {
-        let retain = v1::Retain { until_done: true, for_ms: 1, bytes: 2, count: 3, latest_per_key: true };
+        let retain = v1::Retain {
+            until_done: true,
+            for_ms: 1,
+            bytes: 2,
+            count: 3,
+            latest_per_key: true,
+        };
         let told = v1::QueueSettings {
             ttl_ms: 5,
             priorities: true,
@@ -244,7 +271,15 @@ mod tests {
             trace_bytes: 8,
             compression: 0,
         };
-        assert_eq!(QueueSettings::from_wire(told.clone()).to_wire().expect("it is valid"), told);
-        assert_eq!(QueueSettings::from_wire(v1::QueueSettings::default()), QueueSettings::default());
+        assert_eq!(
+            QueueSettings::from_wire(told.clone())
+                .to_wire()
+                .expect("it is valid"),
+            told
+        );
+        assert_eq!(
+            QueueSettings::from_wire(v1::QueueSettings::default()),
+            QueueSettings::default()
+        );
     }
 }

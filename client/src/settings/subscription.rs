@@ -170,7 +170,9 @@ impl SubscriptionSettings {
             lease: told_ms(wire.lease_ms),
             backoff: told_ms(wire.backoff_first_ms).zip(told_ms(wire.backoff_last_ms)),
             // The server takes nothing above 100.
-            jitter_percent: wire.jitter_percent.map(|percent| u8::try_from(percent).unwrap_or(u8::MAX)),
+            jitter_percent: wire
+                .jitter_percent
+                .map(|percent| u8::try_from(percent).unwrap_or(u8::MAX)),
             max_attempts: told(wire.max_attempts),
             on_exhausted: told(wire.on_exhausted).map(OnExhausted::from_wire),
             per_key_inflight: told(wire.per_key_inflight),
@@ -260,11 +262,17 @@ mod tests {
             on_exhausted: v1::OnExhausted::ParkKey.into(),
             per_key_inflight: 3,
             auto_ack: true,
-            filter: Some(v1::Filter { subject: "a.>".into(), headers: Vec::new() }),
+            filter: Some(v1::Filter {
+                subject: "a.>".into(),
+                headers: Vec::new(),
+            }),
             max_lag: 7,
             on_lag: 99, // of a later version
             max_deaths: 6,
-            forward: Some(v1::Forward { exhausted: "dead".into(), ..v1::Forward::default() }),
+            forward: Some(v1::Forward {
+                exhausted: "dead".into(),
+                ..v1::Forward::default()
+            }),
         };
         let settings = SubscriptionSettings::from_wire(told.clone());
         assert_eq!(settings.on_lag, Some(OnFull::Other(99)));
@@ -276,10 +284,19 @@ mod tests {
     #[test]
     fn zero_lease_duration_or_zero_max_attempts_is_rejected() {
         for settings in [
-            SubscriptionSettings { lease: Some(Duration::ZERO), ..Default::default() },
-            SubscriptionSettings { max_attempts: Some(0), ..Default::default() },
+            SubscriptionSettings {
+                lease: Some(Duration::ZERO),
+                ..Default::default()
+            },
+            SubscriptionSettings {
+                max_attempts: Some(0),
+                ..Default::default()
+            },
         ] {
-            assert!(matches!(settings.to_wire(), Err(Error::Config(_))), "{settings:?}");
+            assert!(
+                matches!(settings.to_wire(), Err(Error::Config(_))),
+                "{settings:?}"
+            );
         }
     }
 }

@@ -12,7 +12,9 @@ use crate::partitioned::read_all;
 use crate::queues::create_request;
 use crate::settings::NewQueue;
 
-pub use types::{Binding, DeadLetter, DeclaredQueue, Exchange, ExchangeKind, QueueOptions, ReadyLimit};
+pub use types::{
+    Binding, DeadLetter, DeclaredQueue, Exchange, ExchangeKind, QueueOptions, ReadyLimit,
+};
 
 /// Manages exchanges, bindings and queues with options. Any call may also fail with [`Error::NoLeader`], and
 /// a change with [`Error::Unknown`].
@@ -49,7 +51,11 @@ impl Topology {
         options: QueueOptions,
     ) -> Result<(), Error> {
         let queue = Some(create_request(&self.calls, name, &new.into())?);
-        let request = v1::DeclareQueueRequest { queue, options: Some(options.into_wire()?), replace: false };
+        let request = v1::DeclareQueueRequest {
+            queue,
+            options: Some(options.into_wire()?),
+            replace: false,
+        };
         self.calls.change(request).await.map(drop)
     }
 
@@ -59,7 +65,11 @@ impl Topology {
     /// [`Error::Refused`] with reason `UNKNOWN_QUEUE` or `INVALID`.
     pub async fn replace_options(&self, name: &str, options: QueueOptions) -> Result<(), Error> {
         let queue = Some(create_request(&self.calls, name, &NewQueue::default())?);
-        let request = v1::DeclareQueueRequest { queue, options: Some(options.into_wire()?), replace: true };
+        let request = v1::DeclareQueueRequest {
+            queue,
+            options: Some(options.into_wire()?),
+            replace: true,
+        };
         self.calls.change(request).await.map(drop)
     }
 
@@ -68,17 +78,30 @@ impl Topology {
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_QUEUE`.
     pub async fn queue(&self, name: &str) -> Result<DeclaredQueue, Error> {
-        let request = |namespace| v1::GetDeclaredQueueRequest { namespace, name: name.into() };
+        let request = |namespace| v1::GetDeclaredQueueRequest {
+            namespace,
+            name: name.into(),
+        };
         let mut all = read_all(&self.calls, request).await?.into_iter();
-        let v1::DeclaredQueue { queue, options, mut consumers, applied_index } =
-            all.next().unwrap_or_default();
+        let v1::DeclaredQueue {
+            queue,
+            options,
+            mut consumers,
+            applied_index,
+        } = all.next().unwrap_or_default();
         let mut info = QueueInfo::expected(queue, applied_index)?;
         for other in all {
-            let stat = QueueInfo::expected(other.queue, 0)?.stat.unwrap_or_default();
+            let stat = QueueInfo::expected(other.queue, 0)?
+                .stat
+                .unwrap_or_default();
             info.stat = info.stat.map(|sum| sum.plus(stat));
             consumers = consumers.max(other.consumers);
         }
-        Ok(DeclaredQueue { info, options: QueueOptions::from_wire(options.unwrap_or_default()), consumers })
+        Ok(DeclaredQueue {
+            info,
+            options: QueueOptions::from_wire(options.unwrap_or_default()),
+            consumers,
+        })
     }
 
     /// Restarts the time after which an unused queue expires.
@@ -86,7 +109,10 @@ impl Topology {
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_QUEUE`.
     pub async fn renew_queue(&self, name: &str) -> Result<(), Error> {
-        let request = v1::RenewQueueRequest { namespace: self.calls.namespace(), name: name.into() };
+        let request = v1::RenewQueueRequest {
+            namespace: self.calls.namespace(),
+            name: name.into(),
+        };
         self.calls.change(request).await.map(drop)
     }
 
@@ -94,7 +120,12 @@ impl Topology {
     ///
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_QUEUE` or `IN_USE`.
-    pub async fn remove_queue(&self, name: &str, if_unused: bool, if_empty: bool) -> Result<(), Error> {
+    pub async fn remove_queue(
+        &self,
+        name: &str,
+        if_unused: bool,
+        if_empty: bool,
+    ) -> Result<(), Error> {
         let request = v1::RemoveQueueRequest {
             namespace: self.calls.namespace(),
             name: name.into(),
@@ -140,7 +171,9 @@ impl Topology {
             name: Some(name.into()),
         };
         let found = self.calls.read(request).await?.exchanges.pop();
-        found.map(Exchange::from_wire).ok_or_else(|| Error::Protocol("the response has no exchange".into()))
+        found
+            .map(Exchange::from_wire)
+            .ok_or_else(|| Error::Protocol("the response has no exchange".into()))
     }
 
     /// Lists the exchanges by name.
@@ -152,7 +185,11 @@ impl Topology {
         let mut all = Vec::<Exchange>::new();
         loop {
             let after = all.last().map(|last| last.name.clone()).unwrap_or_default();
-            let request = v1::ListExchangesRequest { namespace: self.calls.namespace(), after, name: None };
+            let request = v1::ListExchangesRequest {
+                namespace: self.calls.namespace(),
+                after,
+                name: None,
+            };
             let page = self.calls.read_by(deadline, request).await?;
             all.extend(page.exchanges.into_iter().map(Exchange::from_wire));
             if !page.more {
@@ -166,8 +203,11 @@ impl Topology {
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_EXCHANGE` or `IN_USE`.
     pub async fn remove_exchange(&self, name: &str, if_unused: bool) -> Result<(), Error> {
-        let request =
-            v1::RemoveExchangeRequest { namespace: self.calls.namespace(), name: name.into(), if_unused };
+        let request = v1::RemoveExchangeRequest {
+            namespace: self.calls.namespace(),
+            name: name.into(),
+            if_unused,
+        };
         self.calls.change(request).await.map(drop)
     }
 
@@ -212,12 +252,20 @@ impl Topology {
     }
 
     async fn set(&self, binding: Binding, remove: bool) -> Result<(), Error> {
-        let request =
-            v1::BindRequest { namespace: self.calls.namespace(), binding: Some(binding.into_wire()), remove };
+        let request = v1::BindRequest {
+            namespace: self.calls.namespace(),
+            binding: Some(binding.into_wire()),
+            remove,
+        };
         self.calls.change(request).await.map(drop)
     }
 
-    async fn bindings(&self, name: &str, to_queue: bool, only_stopped: bool) -> Result<Vec<Binding>, Error> {
+    async fn bindings(
+        &self,
+        name: &str,
+        to_queue: bool,
+        only_stopped: bool,
+    ) -> Result<Vec<Binding>, Error> {
         let deadline = self.calls.deadline();
         let mut all = Vec::new();
         let mut cursor = Bytes::new();

@@ -94,7 +94,10 @@ const KINDS: [(ExchangeKind, &str); 4] = [
 impl ExchangeKind {
     /// Its name, such as `topic`.
     pub fn as_str(self) -> &'static str {
-        KINDS.iter().find(|(kind, _)| *kind == self).map_or("unknown", |(_, name)| name)
+        KINDS
+            .iter()
+            .find(|(kind, _)| *kind == self)
+            .map_or("unknown", |(_, name)| name)
     }
 }
 
@@ -102,8 +105,13 @@ impl std::str::FromStr for ExchangeKind {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let found = KINDS.iter().find(|(_, name)| *name == text).map(|(kind, _)| *kind);
-        found.ok_or_else(|| format!("unknown exchange type '{text}': use direct, fanout, topic or headers"))
+        let found = KINDS
+            .iter()
+            .find(|(_, name)| *name == text)
+            .map(|(kind, _)| *kind);
+        found.ok_or_else(|| {
+            format!("unknown exchange type '{text}': use direct, fanout, topic or headers")
+        })
     }
 }
 
@@ -149,11 +157,17 @@ pub struct Binding {
 }
 
 fn labels_out(labels: BTreeMap<String, String>) -> Vec<v1::Label> {
-    labels.into_iter().map(|(name, value)| v1::Label { name, value }).collect()
+    labels
+        .into_iter()
+        .map(|(name, value)| v1::Label { name, value })
+        .collect()
 }
 
 fn labels_in(labels: Vec<v1::Label>) -> BTreeMap<String, String> {
-    labels.into_iter().map(|label| (label.name, label.value)).collect()
+    labels
+        .into_iter()
+        .map(|label| (label.name, label.value))
+        .collect()
 }
 
 impl QueueOptions {
@@ -165,12 +179,14 @@ impl QueueOptions {
             max_priority: self.max_priority.into(),
             key_header: self.key_header,
             id_header: self.id_header,
-            dead_letter: self
-                .dead_letter
-                .map(|to| v1::DeadLetter { exchange: to.exchange, routing_key: to.routing_key }),
-            ready_limit: self
-                .ready_limit
-                .map(|it| v1::ReadyLimit { zero_length: it.zero_length, zero_bytes: it.zero_bytes }),
+            dead_letter: self.dead_letter.map(|to| v1::DeadLetter {
+                exchange: to.exchange,
+                routing_key: to.routing_key,
+            }),
+            ready_limit: self.ready_limit.map(|it| v1::ReadyLimit {
+                zero_length: it.zero_length,
+                zero_bytes: it.zero_bytes,
+            }),
             single_active: self.single_active,
             normal_priority: self.normal_priority.into(),
         })
@@ -184,12 +200,14 @@ impl QueueOptions {
             max_priority: wire.max_priority.try_into().unwrap_or(u8::MAX),
             key_header: wire.key_header,
             id_header: wire.id_header,
-            dead_letter: wire
-                .dead_letter
-                .map(|to| DeadLetter { exchange: to.exchange, routing_key: to.routing_key }),
-            ready_limit: wire
-                .ready_limit
-                .map(|it| ReadyLimit { zero_length: it.zero_length, zero_bytes: it.zero_bytes }),
+            dead_letter: wire.dead_letter.map(|to| DeadLetter {
+                exchange: to.exchange,
+                routing_key: to.routing_key,
+            }),
+            ready_limit: wire.ready_limit.map(|it| ReadyLimit {
+                zero_length: it.zero_length,
+                zero_bytes: it.zero_bytes,
+            }),
             single_active: wire.single_active,
             normal_priority: wire.normal_priority.try_into().unwrap_or(u8::MAX),
         }
@@ -211,27 +229,65 @@ impl Exchange {
     }
 
     pub(super) fn into_wire(self) -> v1::Exchange {
-        let Self { name, kind, auto_delete, internal, alternate, labels, delays } = self;
+        let Self {
+            name,
+            kind,
+            auto_delete,
+            internal,
+            alternate,
+            labels,
+            delays,
+        } = self;
         let kind = match kind {
             ExchangeKind::Other(number) => number,
             known => KINDS.iter().take_while(|(kind, _)| *kind != known).count() as i32,
         };
         let alternate = alternate.unwrap_or_default();
         let labels = labels_out(labels);
-        v1::Exchange { name, kind, auto_delete, internal, alternate, labels, delays }
+        v1::Exchange {
+            name,
+            kind,
+            auto_delete,
+            internal,
+            alternate,
+            labels,
+            delays,
+        }
     }
 
     pub(super) fn from_wire(wire: v1::Exchange) -> Self {
-        let v1::Exchange { name, kind, auto_delete, internal, alternate, labels, delays } = wire;
-        let kind = KINDS.get(kind as usize).map_or(ExchangeKind::Other(kind), |(kind, _)| *kind);
+        let v1::Exchange {
+            name,
+            kind,
+            auto_delete,
+            internal,
+            alternate,
+            labels,
+            delays,
+        } = wire;
+        let kind = KINDS
+            .get(kind as usize)
+            .map_or(ExchangeKind::Other(kind), |(kind, _)| *kind);
         let alternate = Some(alternate).filter(|name| !name.is_empty());
-        Self { name, kind, auto_delete, internal, alternate, labels: labels_in(labels), delays }
+        Self {
+            name,
+            kind,
+            auto_delete,
+            internal,
+            alternate,
+            labels: labels_in(labels),
+            delays,
+        }
     }
 }
 
 impl Binding {
     /// A binding from an exchange to a queue.
-    pub fn new(source: impl Into<String>, target: impl Into<String>, key: impl Into<String>) -> Self {
+    pub fn new(
+        source: impl Into<String>,
+        target: impl Into<String>,
+        key: impl Into<String>,
+    ) -> Self {
         let source = source.into();
         let target = target.into();
         let key = key.into();
@@ -247,14 +303,52 @@ impl Binding {
     }
 
     pub(super) fn into_wire(self) -> v1::Binding {
-        let Self { source, target, to_exchange, key, headers, match_any, labels } = self;
-        let headers = headers.into_iter().map(|(name, value)| v1::HeaderRule { name, value }).collect();
-        v1::Binding { source, target, to_exchange, key, headers, match_any, labels: labels_out(labels) }
+        let Self {
+            source,
+            target,
+            to_exchange,
+            key,
+            headers,
+            match_any,
+            labels,
+        } = self;
+        let headers = headers
+            .into_iter()
+            .map(|(name, value)| v1::HeaderRule { name, value })
+            .collect();
+        v1::Binding {
+            source,
+            target,
+            to_exchange,
+            key,
+            headers,
+            match_any,
+            labels: labels_out(labels),
+        }
     }
 
     pub(super) fn from_wire(wire: v1::Binding) -> Self {
-        let v1::Binding { source, target, to_exchange, key, headers, match_any, labels } = wire;
-        let headers = headers.into_iter().map(|rule| (rule.name, rule.value)).collect();
-        Self { source, target, to_exchange, key, headers, match_any, labels: labels_in(labels) }
+        let v1::Binding {
+            source,
+            target,
+            to_exchange,
+            key,
+            headers,
+            match_any,
+            labels,
+        } = wire;
+        let headers = headers
+            .into_iter()
+            .map(|rule| (rule.name, rule.value))
+            .collect();
+        Self {
+            source,
+            target,
+            to_exchange,
+            key,
+            headers,
+            match_any,
+            labels: labels_in(labels),
+        }
     }
 }

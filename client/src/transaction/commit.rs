@@ -40,7 +40,9 @@ impl Transaction {
     async fn send_joins(&mut self) -> Result<v1::TransactResponse, Error> {
         let mut parts = self.parts.clone();
         // An older server would ignore the joins, but it refuses this.
-        parts.require.push(v1::Require { condition: Some(Condition::Joins(true)) });
+        parts.require.push(v1::Require {
+            condition: Some(Condition::Joins(true)),
+        });
         match self.send(&parts).await {
             Err(Error::Refused(refusal)) if refusal.reason == Reason::Invalid => {
                 match refusal.details.get("field") {
@@ -53,8 +55,19 @@ impl Transaction {
         }
     }
 
-    pub(crate) async fn send(&self, parts: &v1::TransactRequest) -> Result<v1::TransactResponse, Error> {
-        let v1::TransactRequest { settle, cancel, take_parked, publish, put, joins, .. } = parts;
+    pub(crate) async fn send(
+        &self,
+        parts: &v1::TransactRequest,
+    ) -> Result<v1::TransactResponse, Error> {
+        let v1::TransactRequest {
+            settle,
+            cancel,
+            take_parked,
+            publish,
+            put,
+            joins,
+            ..
+        } = parts;
         let only_removes = publish.is_empty() && put.is_empty() && joins.is_empty();
         let only_settles = only_removes && cancel.is_empty() && take_parked.is_empty();
         // A session needs the permission to publish. A lease or a message ends only once, so these are safe
@@ -71,7 +84,9 @@ impl Transaction {
                 done => done,
             }
         };
-        let done = transacting.instrument(tracing::debug_span!("transact")).await;
+        let done = transacting
+            .instrument(tracing::debug_span!("transact"))
+            .await;
         done.map_err(|error| named(error, &parts.require))
     }
 }
@@ -79,26 +94,53 @@ impl Transaction {
 pub(crate) fn results(done: v1::TransactResponse) -> (Committed, Skipped) {
     let published = done.published.into_iter().map(|placed| {
         let receipts = placed.positions.iter().flat_map(receipts).collect();
-        Placed { queue: placed.queue, receipts }
+        Placed {
+            queue: placed.queue,
+            receipts,
+        }
     });
-    let skipped = Skipped { unroutable: done.unroutable, rejected: done.rejected };
-    (Committed { published: published.collect(), versions: done.versions }, skipped)
+    let skipped = Skipped {
+        unroutable: done.unroutable,
+        rejected: done.rejected,
+    };
+    (
+        Committed {
+            published: published.collect(),
+            versions: done.versions,
+        },
+        skipped,
+    )
 }
 
 /// A server says which requirement does not hold by its number; people want to know of which key.
 fn named(error: Error, require: &[v1::Require]) -> Error {
-    let Error::Refused(mut refusal) = error else { return error };
+    let Error::Refused(mut refusal) = error else {
+        return error;
+    };
     let number = |name| refusal.details.get(name)?.parse::<u64>().ok();
-    if number("more").zip(number("limit")).is_some_and(|(more, limit)| more > limit) {
+    if number("more")
+        .zip(number("limit"))
+        .is_some_and(|(more, limit)| more > limit)
+    {
         refusal.details = refusal.details.iter().chain([NEVER_FITS]).collect();
     }
-    let Some(Unmet::Require { nth, found }) = refusal.unmet else { return Error::Refused(refusal) };
+    let Some(Unmet::Require { nth, found }) = refusal.unmet else {
+        return Error::Refused(refusal);
+    };
     match require.get(nth).and_then(|one| one.condition.as_ref()) {
         Some(Condition::Version(v1::RequireVersion { key, version })) => {
-            let is =
-                |version| if version == 0 { "is absent".into() } else { format!("has version {version}") };
-            refusal.message =
-                format!("the key {key:?} {}; the transaction requires that it {}", is(found), is(*version));
+            let is = |version| {
+                if version == 0 {
+                    "is absent".into()
+                } else {
+                    format!("has version {version}")
+                }
+            };
+            refusal.message = format!(
+                "the key {key:?} {}; the transaction requires that it {}",
+                is(found),
+                is(*version)
+            );
         }
         Some(Condition::LengthBelow(_)) => {
             refusal.details = refusal.details.iter().chain([LENGTH_BELOW]).collect()
@@ -110,5 +152,10 @@ fn named(error: Error, require: &[v1::Require]) -> Error {
 
 fn receipts(run: &v1::PositionRun) -> impl Iterator<Item = Receipt> + use<> {
     let duplicate = run.duplicate;
-    (run.first_position..).take(run.count as usize).map(move |position| Receipt { position, duplicate })
+    (run.first_position..)
+        .take(run.count as usize)
+        .map(move |position| Receipt {
+            position,
+            duplicate,
+        })
 }

@@ -48,7 +48,11 @@ impl Transaction {
         let mut jobs = std::mem::take(&mut self.jobs);
         // A handler that has acknowledged its message itself has not lost it.
         jobs.retain(|job| !job.lease.is_committed() && !self.settles(job));
-        if jobs.is_empty() { self.respond().await } else { Box::pin(self.run_checking(jobs)).await }
+        if jobs.is_empty() {
+            self.respond().await
+        } else {
+            Box::pin(self.run_checking(jobs)).await
+        }
     }
 
     async fn run_checking(&mut self, jobs: Vec<JobLease>) -> Result<v1::TransactResponse, Error> {
@@ -68,7 +72,9 @@ impl Transaction {
         }
         // One log entry cannot hold both, so the leases are checked just before.
         for some in jobs.chunks(TRANSACTION_PARTS_MAX) {
-            Transaction::new(self.core.unbound()).run_holding(some).await?;
+            Transaction::new(self.core.unbound())
+                .run_holding(some)
+                .await?;
         }
         self.respond().await
     }
@@ -85,15 +91,18 @@ impl Transaction {
                 count: 1,
                 first_token: job.lease.token(),
             };
-            self.parts.require.push(v1::Require { condition: Some(Condition::Held(held)) });
+            self.parts.require.push(v1::Require {
+                condition: Some(Condition::Held(held)),
+            });
             self.leases.add_in(job.partition);
         }
         self.respond().await.map_err(|error| match error {
-            Error::Refused(Refusal { unmet: Some(Unmet::Require { nth, .. }), .. })
-                if (first..first + jobs.len()).contains(&nth) =>
-            {
-                Error::StaleLease { position: jobs[nth - first].position }
-            }
+            Error::Refused(Refusal {
+                unmet: Some(Unmet::Require { nth, .. }),
+                ..
+            }) if (first..first + jobs.len()).contains(&nth) => Error::StaleLease {
+                position: jobs[nth - first].position,
+            },
             error => error,
         })
     }
@@ -104,6 +113,11 @@ impl Transaction {
 }
 
 fn needs_another_partition(error: &Error) -> bool {
-    let Error::Refused(refusal) = error else { return false };
-    matches!(refusal.reason, Reason::CrossPartition | Reason::PartitionRequired)
+    let Error::Refused(refusal) = error else {
+        return false;
+    };
+    matches!(
+        refusal.reason,
+        Reason::CrossPartition | Reason::PartitionRequired
+    )
 }

@@ -55,7 +55,10 @@ enum Record {
 
 impl Continuation {
     fn of(join: &v1::Join) -> Self {
-        Self { queue: join.queue.clone(), message: STANDARD.encode(&join.message) }
+        Self {
+            queue: join.queue.clone(),
+            message: STANDARD.encode(&join.message),
+        }
     }
 
     fn message(&self) -> (Meta, Bytes, String) {
@@ -67,11 +70,17 @@ impl Continuation {
         let (mut meta, body, content_type) = self.message();
         change(&mut meta);
         let messages = vec![Encoder::new(&content_type).encode(meta, body)];
-        parts.publish.push(v1::PublishTo { queue: self.queue.clone(), messages });
+        parts.publish.push(v1::PublishTo {
+            queue: self.queue.clone(),
+            messages,
+        });
     }
 
     fn deliver(&self, parts: &mut v1::TransactRequest, event: &str) -> (Record, JoinOutcome) {
-        self.publish(parts, |meta| meta.headers.push((EVENT_HEADER.into(), event.to_owned().into())));
+        self.publish(parts, |meta| {
+            meta.headers
+                .push((EVENT_HEADER.into(), event.to_owned().into()))
+        });
         (Record::Delivered, JoinOutcome::Delivered)
     }
 }
@@ -90,10 +99,14 @@ impl Transaction {
                 Err(error) if Instant::now() < deadline => error,
                 done => return done.map(|done| v1::TransactResponse { outcomes, ..done }),
             };
-            let Error::Refused(refusal) = &error else { return Err(error) };
+            let Error::Refused(refusal) = &error else {
+                return Err(error);
+            };
             match (refusal.unmet, &refusal.reason) {
                 (Some(Unmet::Require { nth, .. }), _) if nth >= self.parts.require.len() => {}
-                (_, Reason::NotDelayed | Reason::UnknownMessage) if !checks_timers => checks_timers = true,
+                (_, Reason::NotDelayed | Reason::UnknownMessage) if !checks_timers => {
+                    checks_timers = true
+                }
                 _ => return Err(error),
             }
             longest_ms = PAUSE_MS_MAX.min(longest_ms * 2);
@@ -105,15 +118,28 @@ impl Transaction {
     /// A signal cancels the waiter's timer, so that must be in the partition of the record.
     async fn check_timers_are_local(&self) -> Result<(), Error> {
         let here = self.core.calls.bound();
-        for join in self.parts.joins.iter().filter(|join| join.kind() == JoinKind::Wait) {
+        for join in self
+            .parts
+            .joins
+            .iter()
+            .filter(|join| join.kind() == JoinKind::Wait)
+        {
             let then = Continuation::of(join);
-            let is_local = match self.core.counts().get(&self.core.calls, &then.queue).await? {
+            let is_local = match self
+                .core
+                .counts()
+                .get(&self.core.calls, &then.queue)
+                .await?
+            {
                 0 => here.unwrap_or(0) == 0,
                 partitions => here.is_some() && here == destination(&then.message().0, partitions),
             };
             if !is_local {
                 return Err(cross(
-                    format!("{:?} and its message to {:?} would not share a partition", join.key, then.queue),
+                    format!(
+                        "{:?} and its message to {:?} would not share a partition",
+                        join.key, then.queue
+                    ),
                     FINALIZE,
                 ));
             }
@@ -126,7 +152,11 @@ impl Transaction {
     async fn go_to_records(&mut self) -> Result<(), Error> {
         let here = self.core.calls.bound().unwrap_or(0);
         for join in self.parts.joins.clone() {
-            if Kv::new(self.core.calls.clone()).get(&join.key).await?.is_some() {
+            if Kv::new(self.core.calls.clone())
+                .get(&join.key)
+                .await?
+                .is_some()
+            {
                 continue;
             }
             let home = self.find_record(&join.key).await?.unwrap_or(0);
@@ -134,8 +164,10 @@ impl Transaction {
                 continue;
             }
             if join.kind() == JoinKind::Wait || self.changes() + self.parts.require.len() > 1 {
-                let why =
-                    format!("{:?} belongs to partition {home}, but the transaction runs in {here}", join.key);
+                let why = format!(
+                    "{:?} belongs to partition {home}, but the transaction runs in {here}",
+                    join.key
+                );
                 return Err(cross(why, FINALIZE));
             }
             self.bind(home);
@@ -146,7 +178,10 @@ impl Transaction {
     /// The first partition after 0 that has this key.
     async fn find_record(&self, key: &str) -> Result<Option<u32>, Error> {
         for partition in 1..PARTITIONS_MAX {
-            match Kv::new(self.core.partition(partition).calls.clone()).get(key).await {
+            match Kv::new(self.core.partition(partition).calls.clone())
+                .get(key)
+                .await
+            {
                 Ok(Some(_)) => return Ok(Some(partition)),
                 Ok(None) => {}
                 // The namespace has no more partitions, or the cluster knows none.
@@ -158,14 +193,22 @@ impl Transaction {
     }
 
     /// The request with the operations that follow from the current records, and the outcome of each step.
-    async fn resolved(&self, checks_timers: bool) -> Result<(v1::TransactRequest, Vec<i32>), Error> {
+    async fn resolved(
+        &self,
+        checks_timers: bool,
+    ) -> Result<(v1::TransactRequest, Vec<i32>), Error> {
         let mut by_key = BTreeMap::<&str, Vec<(usize, &v1::Join)>>::new();
         for (index, join) in self.parts.joins.iter().enumerate() {
             by_key.entry(&join.key).or_default().push((index, join));
         }
-        let found = Kv::new(self.core.calls.clone()).get_all(&Vec::from_iter(by_key.keys().copied())).await?;
+        let found = Kv::new(self.core.calls.clone())
+            .get_all(&Vec::from_iter(by_key.keys().copied()))
+            .await?;
         let mut all = Transaction::new(self.core.clone());
-        all.parts = v1::TransactRequest { joins: Vec::new(), ..self.parts.clone() };
+        all.parts = v1::TransactRequest {
+            joins: Vec::new(),
+            ..self.parts.clone()
+        };
         let mut outcomes = vec![0; self.parts.joins.len()];
         for (key, mut steps) in by_key {
             let mut record = found.get(key).map(|entry| entry.json()).transpose()?;
@@ -181,17 +224,22 @@ impl Transaction {
                 record = Some(next);
                 outcomes[index] = outcome.into();
             }
-            all = all.require_unchanged(key, found.get(key)).put_json_for(key, &record, ttl);
+            all = all
+                .require_unchanged(key, found.get(key))
+                .put_json_for(key, &record, ttl);
         }
         Ok((std::mem::take(&mut all.parts), outcomes))
     }
 
     /// Whether a waiter's timer is not due yet.
     async fn is_delayed(&self, then: &Continuation) -> Result<bool, Error> {
-        let subs = Subscriptions::new(self.core.calls.clone(), then.queue.clone()).list().await?;
+        let subs = Subscriptions::new(self.core.calls.clone(), then.queue.clone())
+            .list()
+            .await?;
         let sub = subs.first().map_or("", |sub| &sub.name);
         let id = then.message().0.id;
-        let timer = message_status::read(&self.core.calls, (&then.queue, sub), &id, Duration::ZERO).await?;
+        let timer =
+            message_status::read(&self.core.calls, (&then.queue, sub), &id, Duration::ZERO).await?;
         Ok(timer.is_some_and(|timer| timer.state == MessageState::Delayed))
     }
 }
@@ -226,13 +274,19 @@ fn apply(
         }
         (JoinKind::Signal, Some(Record::Waiting(then))) => {
             let id = then.message().0.id;
-            parts.cancel.push(v1::Cancel { queue: then.queue.clone(), id, ..Default::default() });
+            parts.cancel.push(v1::Cancel {
+                queue: then.queue.clone(),
+                id,
+                ..Default::default()
+            });
             then.deliver(parts, event)
         }
         (JoinKind::Signal, Some(record @ Record::Late(_))) => (record, JoinOutcome::Late),
         (JoinKind::Signal, Some(record)) => (record, JoinOutcome::Duplicate),
         (JoinKind::Timeout | JoinKind::Unspecified, _) => {
-            return Err(Error::Config(format!("{key:?}: a timeout needs format version 7; {FINALIZE}")));
+            return Err(Error::Config(format!(
+                "{key:?}: a timeout needs format version 7; {FINALIZE}"
+            )));
         }
     })
 }
@@ -243,12 +297,14 @@ fn child(
     ttl: &mut Option<Duration>,
     parts: &mut v1::TransactRequest,
 ) -> Result<(Record, JoinOutcome), Error> {
-    let v1::Join { ref key, index, of, .. } = *join;
+    let v1::Join {
+        ref key, index, of, ..
+    } = *join;
     let mut done = match record {
         None => Vec::new(),
-        Some(Record::FanIn { of: known, done, .. }) if known == of => {
-            STANDARD.decode(done).unwrap_or_default()
-        }
+        Some(Record::FanIn {
+            of: known, done, ..
+        }) if known == of => STANDARD.decode(done).unwrap_or_default(),
         Some(_) => {
             return Err(Error::Config(format!(
                 "{key:?} was started with another number of children than {of}"
@@ -269,5 +325,12 @@ fn child(
         }
     };
     *ttl = (remaining == 0).then_some(KEPT);
-    Ok((Record::FanIn { of, remaining, done: STANDARD.encode(done) }, outcome))
+    Ok((
+        Record::FanIn {
+            of,
+            remaining,
+            done: STANDARD.encode(done),
+        },
+        outcome,
+    ))
 }

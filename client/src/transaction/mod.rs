@@ -146,7 +146,9 @@ pub struct Skipped {
 impl Committed {
     /// The receipts of all messages, in order.
     pub fn receipts(&self) -> impl Iterator<Item = Receipt> + '_ {
-        self.published.iter().flat_map(|placed| placed.receipts.iter().copied())
+        self.published
+            .iter()
+            .flat_map(|placed| placed.receipts.iter().copied())
     }
 }
 
@@ -160,10 +162,21 @@ impl fmt::Debug for Transaction {
 impl Transaction {
     pub(crate) fn new(core: Core) -> Self {
         let namespace = core.calls.namespace();
-        let parts = v1::TransactRequest { namespace, ..v1::TransactRequest::default() };
+        let parts = v1::TransactRequest {
+            namespace,
+            ..v1::TransactRequest::default()
+        };
         let acks = Vec::new();
         let leases = Leases::default();
-        Self { core, parts, acks, leases, spoilt: None, forgotten: None, jobs: Vec::new() }
+        Self {
+            core,
+            parts,
+            acks,
+            leases,
+            spoilt: None,
+            forgotten: None,
+            jobs: Vec::new(),
+        }
     }
 
     /// Drops the transaction on purpose. A handler that just drops a [`Job::transaction`](crate::Job) with
@@ -174,13 +187,23 @@ impl Transaction {
 
     /// The number of its parts that change something.
     fn changes(&self) -> usize {
-        let v1::TransactRequest { settle, cancel, take_parked, publish, put, joins, .. } = &self.parts;
+        let v1::TransactRequest {
+            settle,
+            cancel,
+            take_parked,
+            publish,
+            put,
+            joins,
+            ..
+        } = &self.parts;
         settle.len() + cancel.len() + take_parked.len() + publish.len() + put.len() + joins.len()
     }
 
     /// Keeps the first encoding error for the commit.
     pub(crate) fn encoded<T>(&mut self, result: Result<T, Error>) -> Option<T> {
-        result.map_err(|error| self.spoilt = self.spoilt.take().or(Some(error))).ok()
+        result
+            .map_err(|error| self.spoilt = self.spoilt.take().or(Some(error)))
+            .ok()
     }
 
     /// Acknowledges a message. The caller keeps the delivery and can still retry it if the transaction fails.
@@ -191,7 +214,12 @@ impl Transaction {
         }
         self.acks.push(delivery.pending_ack());
         self.leases.add(delivery);
-        self.ack_lease(&place.queue, &place.subscription, delivery.position, delivery.token)
+        self.ack_lease(
+            &place.queue,
+            &place.subscription,
+            delivery.position,
+            delivery.token,
+        )
     }
 
     /// Whether it acknowledges this message.
@@ -204,9 +232,18 @@ impl Transaction {
     /// [`MessageStatus`](crate::MessageStatus) shows. The result is ignored if the message has no id, or its
     /// subscription keeps no statuses.
     pub fn ack_with_result<T>(self, delivery: &Delivery<T>, result: &impl Serialize) -> Self {
-        let mut all = if self.acks(delivery) { self } else { self.ack(delivery) };
+        let mut all = if self.acks(delivery) {
+            self
+        } else {
+            self.ack(delivery)
+        };
         let result = all.encoded(json::encode(result).map_err(Error::Encode));
-        if let Some(lease) = all.parts.settle.iter_mut().find(|lease| is_of(lease, delivery)) {
+        if let Some(lease) = all
+            .parts
+            .settle
+            .iter_mut()
+            .find(|lease| is_of(lease, delivery))
+        {
             lease.report = result;
         }
         all
@@ -225,7 +262,12 @@ impl Transaction {
             outcome: v1::Outcome::Ack.into(),
             ..v1::SettleRange::default()
         };
-        self.parts.settle.push(v1::SettleLease { queue, subscription, range: Some(range), report: None });
+        self.parts.settle.push(v1::SettleLease {
+            queue,
+            subscription,
+            range: Some(range),
+            report: None,
+        });
         self
     }
 
@@ -243,8 +285,16 @@ impl Transaction {
 
     /// Publishes through an [exchange](super::Topology). The routing keys are the message's
     /// `quorate-routing-key` headers, or else its subject. If `exchange` is empty, they name queues.
-    pub fn publish_via(self, exchange: &str, mut message: Message<Bytes>, content_type: &str) -> Self {
-        message.meta.headers.retain(|(name, _)| name != EXCHANGE_HEADER);
+    pub fn publish_via(
+        self,
+        exchange: &str,
+        mut message: Message<Bytes>,
+        content_type: &str,
+    ) -> Self {
+        message
+            .meta
+            .headers
+            .retain(|(name, _)| name != EXCHANGE_HEADER);
         if !exchange.is_empty() {
             message = message.header(EXCHANGE_HEADER, exchange.to_owned());
         }
@@ -255,7 +305,12 @@ impl Transaction {
     pub fn park<T>(self, delivery: &Delivery<T>, reason: &str) -> Self {
         let before = self.parts.settle.len();
         let mut all = self.ack(delivery);
-        if let Some(range) = all.parts.settle.get_mut(before).and_then(|lease| lease.range.as_mut()) {
+        if let Some(range) = all
+            .parts
+            .settle
+            .get_mut(before)
+            .and_then(|lease| lease.range.as_mut())
+        {
             range.outcome = v1::Outcome::Park.into();
             range.reason = failure::cut_reason(reason).into();
         }
@@ -276,7 +331,11 @@ impl Transaction {
         match body {
             Ok(body) => {
                 let encoded = Encoder::new(content_type).encode(meta, body);
-                let last = self.parts.publish.last_mut().filter(|last| last.queue == queue);
+                let last = self
+                    .parts
+                    .publish
+                    .last_mut()
+                    .filter(|last| last.queue == queue);
                 match last {
                     Some(last) => last.messages.push(encoded),
                     None => {
@@ -315,18 +374,26 @@ impl Transaction {
     /// transaction fails if there is no such message.
     pub fn cancel_unfinished(self, queue: &str, message: impl Into<Which>) -> Self {
         let mut all = self.cancel(queue, message);
-        all.parts.cancel.last_mut().into_iter().for_each(|cancel| cancel.in_any_state = true);
+        all.parts
+            .cancel
+            .last_mut()
+            .into_iter()
+            .for_each(|cancel| cancel.in_any_state = true);
         all
     }
 
     fn cancel_one(mut self, queue: &str, message: Which, if_delayed: bool) -> Self {
         let (position, id) = message.named();
         // The server applies cancels before steps.
-        if let Some(step) =
-            self.parts.joins.iter().rfind(|step| step.key == id && id.starts_with(EVENT_PREFIX))
+        if let Some(step) = self
+            .parts
+            .joins
+            .iter()
+            .rfind(|step| step.key == id && id.starts_with(EVENT_PREFIX))
         {
             if !if_delayed || step.kind() != v1::JoinKind::Signal {
-                let problem = format!("cannot cancel {id:?} after its own step; use a later transaction");
+                let problem =
+                    format!("cannot cancel {id:?} after its own step; use a later transaction");
                 self.spoilt.get_or_insert(Error::Config(problem));
             }
             return self;
@@ -357,7 +424,11 @@ impl Transaction {
     pub fn take_parked(mut self, queue: &str, subscription: &str, position: u64) -> Self {
         let queue = queue.to_owned();
         let subscription = subscription.to_owned();
-        self.parts.take_parked.push(v1::TakeParked { queue, subscription, position });
+        self.parts.take_parked.push(v1::TakeParked {
+            queue,
+            subscription,
+            position,
+        });
         self
     }
 
@@ -368,8 +439,15 @@ impl Transaction {
 
     /// Writes a key that expires after `ttl`, with millisecond precision; at most 10 years.
     pub fn put_for(mut self, key: &str, value: impl Into<Bytes>, ttl: Option<Duration>) -> Self {
-        let ttl_ms = ttl.map_or(0, |ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX).max(1));
-        self.parts.put.push(v1::Put { key: key.to_owned(), value: value.into(), delete: false, ttl_ms });
+        let ttl_ms = ttl.map_or(0, |ttl| {
+            u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX).max(1)
+        });
+        self.parts.put.push(v1::Put {
+            key: key.to_owned(),
+            value: value.into(),
+            delete: false,
+            ttl_ms,
+        });
         self
     }
 
@@ -379,20 +457,32 @@ impl Transaction {
     }
 
     /// Like [`Transaction::put_for`], with a JSON-encoded value.
-    pub fn put_json_for(mut self, key: &str, value: &impl Serialize, ttl: Option<Duration>) -> Self {
+    pub fn put_json_for(
+        mut self,
+        key: &str,
+        value: &impl Serialize,
+        ttl: Option<Duration>,
+    ) -> Self {
         let value = self.encoded(json::encode(value).map_err(Error::Encode));
         self.put_for(key, value.unwrap_or_default(), ttl)
     }
 
     /// Deletes a key from the namespace's KV store.
     pub fn delete(mut self, key: &str) -> Self {
-        self.parts.put.push(v1::Put { key: key.to_owned(), delete: true, ..v1::Put::default() });
+        self.parts.put.push(v1::Put {
+            key: key.to_owned(),
+            delete: true,
+            ..v1::Put::default()
+        });
         self
     }
 
     /// Requires the key to have this version (compare-and-swap); 0 requires it to be absent.
     pub fn require_version(self, key: &str, version: u64) -> Self {
-        self.require(Condition::Version(v1::RequireVersion { key: key.to_owned(), version }))
+        self.require(Condition::Version(v1::RequireVersion {
+            key: key.to_owned(),
+            version,
+        }))
     }
 
     /// Requires the key to be unchanged since [`crate::Kv::get`] returned `seen`.
@@ -408,14 +498,21 @@ impl Transaction {
     /// Requires the last message published to the queue to have this position; 0 requires that none was ever
     /// published.
     pub fn require_tail(self, queue: &str, position: u64) -> Self {
-        self.require(Condition::Tail(v1::RequireTail { queue: queue.to_owned(), position }))
+        self.require(Condition::Tail(v1::RequireTail {
+            queue: queue.to_owned(),
+            position,
+        }))
     }
 
     /// Requires the subscription (empty means `default`) to have fewer than `length` unfinished messages.
     pub fn require_length_below(self, queue: &str, subscription: &str, length: u64) -> Self {
         let queue = queue.to_owned();
         let subscription = subscription.to_owned();
-        self.require(Condition::LengthBelow(v1::RequireLengthBelow { queue, subscription, length }))
+        self.require(Condition::LengthBelow(v1::RequireLengthBelow {
+            queue,
+            subscription,
+            length,
+        }))
     }
 
     /// Requires the delivery's lease to be still valid, without settling it. Use it for intermediate steps of
@@ -433,7 +530,9 @@ impl Transaction {
     }
 
     fn require(mut self, condition: Condition) -> Self {
-        self.parts.require.push(v1::Require { condition: Some(condition) });
+        self.parts.require.push(v1::Require {
+            condition: Some(condition),
+        });
         self
     }
 
@@ -456,7 +555,10 @@ impl Transaction {
     ///
     /// # Errors
     /// As for [`Transaction::commit`].
-    pub async fn commit_skipping(mut self, tolerance: Tolerance) -> Result<(Committed, Skipped), Error> {
+    pub async fn commit_skipping(
+        mut self,
+        tolerance: Tolerance,
+    ) -> Result<(Committed, Skipped), Error> {
         self.parts.set_tolerance(match tolerance {
             Tolerance::Unroutable => v1::Tolerance::Unroutable,
             Tolerance::Rejected => v1::Tolerance::Rejected,
@@ -468,5 +570,7 @@ impl Transaction {
 fn is_of<T>(lease: &v1::SettleLease, delivery: &Delivery<T>) -> bool {
     let place = delivery.place();
     let token = lease.range.as_ref().map(|range| range.first_token);
-    lease.queue == place.queue && lease.subscription == place.subscription && token == Some(delivery.token)
+    lease.queue == place.queue
+        && lease.subscription == place.subscription
+        && token == Some(delivery.token)
 }

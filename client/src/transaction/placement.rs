@@ -36,7 +36,8 @@ impl Leases {
 
     /// Whether a delivery is in the same partition as the others.
     pub(super) fn admits<T>(&self, delivery: &Delivery<T>) -> bool {
-        self.partition.is_none_or(|partition| partition == delivery.partition().unwrap_or(0))
+        self.partition
+            .is_none_or(|partition| partition == delivery.partition().unwrap_or(0))
     }
 }
 
@@ -48,12 +49,18 @@ impl Transaction {
         };
         let bound = self.core.calls.bound();
         if let Some(other) = self.leases.other {
-            let why = format!("the transaction has leases in the partitions {partition} and {other}");
+            let why =
+                format!("the transaction has leases in the partitions {partition} and {other}");
             return Err(cross(why, "use one transaction for each partition"));
         }
         if let Some(bound) = bound.filter(|bound| *bound != partition) {
-            let why = format!("the lease is in partition {partition}, but the client is bound to {bound}");
-            return Err(cross(why, "use the client that is local to the message, such as job.local()"));
+            let why = format!(
+                "the lease is in partition {partition}, but the client is bound to {bound}"
+            );
+            return Err(cross(
+                why,
+                "use the client that is local to the message, such as job.local()",
+            ));
         }
         if !self.leases.is_partitioned || bound.is_some() {
             return Ok(());
@@ -75,14 +82,22 @@ impl Transaction {
     /// Binds the transaction to partition 0 if its leases were taken before their queue got partitions.
     /// Returns whether it is to be sent again.
     pub(super) fn follow_raise(&mut self, error: &Error) -> bool {
-        let (Error::Refused(refusal), Some(partitions)) = (error, error.partitions()) else { return false };
-        if self.core.calls.bound().is_some() || self.leases.count == 0 || self.names_other_messages() {
+        let (Error::Refused(refusal), Some(partitions)) = (error, error.partitions()) else {
+            return false;
+        };
+        if self.core.calls.bound().is_some()
+            || self.leases.count == 0
+            || self.names_other_messages()
+        {
             return false;
         }
         let queue = refusal.details.get("queue").unwrap_or_default();
-        self.acks.iter().for_each(|ack| ack.raised(queue, partitions));
+        self.acks
+            .iter()
+            .for_each(|ack| ack.raised(queue, partitions));
         // Before format version 7, a signal cancels a timer, which may be in any partition.
-        let repeats = self.parts.joins.is_empty() || self.parts.settle.iter().any(|it| it.queue == queue);
+        let repeats =
+            self.parts.joins.is_empty() || self.parts.settle.iter().any(|it| it.queue == queue);
         if repeats {
             self.bind(0);
         }
@@ -96,18 +111,30 @@ impl Transaction {
 
     /// Whether it reads or writes any KV key but that of a reply.
     fn uses_keys(&self) -> bool {
-        let required = self.parts.require.iter().filter_map(|require| match &require.condition {
-            Some(Condition::Version(version)) => Some(&version.key),
-            _ => None,
-        });
+        let required = self
+            .parts
+            .require
+            .iter()
+            .filter_map(|require| match &require.condition {
+                Some(Condition::Version(version)) => Some(&version.key),
+                _ => None,
+            });
         let mut keys = self.parts.put.iter().map(|put| &put.key).chain(required);
         keys.any(|key| !key.starts_with(REPLY_PREFIX))
     }
 
     /// Whether it depends on stored messages other than its deliveries.
     fn names_other_messages(&self) -> bool {
-        let v1::TransactRequest { require, settle, cancel, take_parked, .. } = &self.parts;
-        let of_queues = require.iter().filter(|it| !matches!(it.condition, Some(Condition::Version(_))));
+        let v1::TransactRequest {
+            require,
+            settle,
+            cancel,
+            take_parked,
+            ..
+        } = &self.parts;
+        let of_queues = require
+            .iter()
+            .filter(|it| !matches!(it.condition, Some(Condition::Version(_))));
         of_queues.count() + settle.len() + cancel.len() + take_parked.len() > self.leases.count
     }
 }

@@ -61,7 +61,11 @@ impl<T, C> Worker<T, C> {
     /// up to `linger` for more, capped at a quarter of the lease; zero takes only what has already arrived.
     /// [`Worker::concurrency`] then has no effect, and [`Worker::rate_limit`] counts calls.
     pub fn batches(self, size: usize, linger: Duration) -> Batches<T, C> {
-        Batches { worker: self.concurrency(size), size, linger }
+        Batches {
+            worker: self.concurrency(size),
+            size,
+            linger,
+        }
     }
 }
 
@@ -87,16 +91,30 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Batches<T, C> {
         H: Fn(Vec<Job<T>>) -> F,
         F: Future<Output: Into<Handled>> + Send + 'static,
     {
-        let Self { worker, size, linger } = self;
+        let Self {
+            worker,
+            size,
+            linger,
+        } = self;
         if size as u64 > SETTLE_MESSAGES_MAX {
-            return Err(Error::Config(format!("batch size must be 1 to {SETTLE_MESSAGES_MAX}")));
+            return Err(Error::Config(format!(
+                "batch size must be 1 to {SETTLE_MESSAGES_MAX}"
+            )));
         }
         let credit = worker.credit()?;
         let pace = RateLimiter::new(worker.rate)?;
-        let Worker { core, consumer, grace, rules, .. } = worker;
+        let Worker {
+            core,
+            consumer,
+            grace,
+            rules,
+            ..
+        } = worker;
         let mut stop = std::pin::pin!(maybe_done(stop.map(drop)));
         let consumer = consumer.credit(credit).credit_floor(size as u32);
-        let Some(consumer) = attach(consumer, stop.as_mut()).await? else { return Ok(()) };
+        let Some(consumer) = attach(consumer, stop.as_mut()).await? else {
+            return Ok(());
+        };
         let linger = linger.min(consumer.lease() / 4);
         let mut run = Run::new(core, consumer, rules, pace, grace);
         let ended = run.take_batches(stop, size, linger, &handler).await;
@@ -130,7 +148,9 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
                 } => gathered.map(|()| true),
             };
             if !matches!(gathered, Ok(true)) {
-                batch.iter().for_each(|delivery| delivery.settle_shared(Outcome::release()));
+                batch
+                    .iter()
+                    .for_each(|delivery| delivery.settle_shared(Outcome::release()));
                 return gathered.map(drop);
             }
             let work = self.work_on(batch, handler);
@@ -170,9 +190,13 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         let mut partition = 0;
         while batch.len() < size {
             let next = match until {
-                None => self.first().await.inspect(|_| self.consumer.extend_untaken()),
+                None => self
+                    .first()
+                    .await
+                    .inspect(|_| self.consumer.extend_untaken()),
                 Some(until) => {
-                    match timeout_at(until, keeping(batch, self.consumer.next_in(partition))).await {
+                    match timeout_at(until, keeping(batch, self.consumer.next_in(partition))).await
+                    {
                         Ok(next) => next,
                         Err(_) => return Ok(()),
                     }
@@ -195,7 +219,11 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         F: Future<Output: Into<Handled>> + Send + 'static,
     {
         // What was released after its batch failed has come back to be handled alone.
-        if batch.len() > 1 && !batch.iter().any(|delivery| self.reruns.was_released(delivery)) {
+        if batch.len() > 1
+            && !batch
+                .iter()
+                .any(|delivery| self.reruns.was_released(delivery))
+        {
             let mut endings = Vec::new();
             self.reruns.pace.begin();
             let failed = self.together(&batch, handler, &mut endings).await;
@@ -213,7 +241,10 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         }
         for (index, delivery) in batch.iter().enumerate() {
             let rest = &batch[index + 1..];
-            if keeping(rest, Box::pin(self.alone(delivery, handler))).await.is_none() {
+            if keeping(rest, Box::pin(self.alone(delivery, handler)))
+                .await
+                .is_none()
+            {
                 return release(&self.reruns, rest);
             }
         }
@@ -229,11 +260,17 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
             return Some(());
         }
         keeping(std::slice::from_ref(delivery), self.reruns.pace.acquire()).await;
-        let mut message = Some(Again { delivery: delivery.clone(), races: self.reruns.resume(delivery) });
+        let mut message = Some(Again {
+            delivery: delivery.clone(),
+            races: self.reruns.resume(delivery),
+        });
         while let Some(again) = message {
             let stalls = Stalls::new(1);
             let (work, ending) = self.work(again, &|job| handler(vec![job]), &stalls);
-            message = self.background.unless_stalled(&stalls, Box::pin(work)).await?;
+            message = self
+                .background
+                .unless_stalled(&stalls, Box::pin(work))
+                .await?;
             if delivery.has_lane() {
                 await_cancelled(vec![ending], self.grace()).await;
             }
@@ -254,26 +291,32 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         H: Fn(Vec<Job<T>>) -> F,
         F: Future<Output: Into<Handled>> + Send + 'static,
     {
-        let (jobs, new): (Vec<_>, Vec<_>) =
-            batch.iter().map(|delivery| Job::new(delivery.clone(), self.core.clone())).unzip();
+        let (jobs, new): (Vec<_>, Vec<_>) = batch
+            .iter()
+            .map(|delivery| Job::new(delivery.clone(), self.core.clone()))
+            .unzip();
         endings.extend(new);
         let first = &batch[0];
         let queue = first.queue();
         let subscription = first.subscription();
         let messages = batch.len();
         let span = tracing::info_span!("handle_batch", queue, subscription, messages);
-        let work = span.in_scope(|| catch_unwind(AssertUnwindSafe(|| Box::pin(handler(jobs.clone())))));
+        let work =
+            span.in_scope(|| catch_unwind(AssertUnwindSafe(|| Box::pin(handler(jobs.clone())))));
         let work = async move {
             match work {
                 Ok(work) => {
                     let handled = work.await.into();
-                    jobs.iter().fold(handled, |handled, job| job.checked(handled))
+                    jobs.iter()
+                        .fold(handled, |handled, job| job.checked(handled))
                 }
                 Err(panic) => resume_unwind(panic),
             }
         };
         let work = AssertUnwindSafe(timeout::within(self.rules.timeout, work)).catch_unwind();
-        let kept = batch.iter().map(|delivery| Box::pin(delivery.while_held(pending::<()>())));
+        let kept = batch
+            .iter()
+            .map(|delivery| Box::pin(delivery.while_held(pending::<()>())));
         let done = tokio::select! {
             biased;
             _ = select_all(kept) => return Some("a lease was lost".into()),
@@ -281,13 +324,22 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         };
         match done {
             Ok(Handled::Settle(outcome)) => {
-                batch.iter().for_each(|delivery| delivery.settle_shared(outcome.clone()));
+                batch
+                    .iter()
+                    .for_each(|delivery| delivery.settle_shared(outcome.clone()));
                 None
             }
             Ok(Handled::Commit(transaction)) => {
                 let stalls = Stalls::new(1);
-                let work = commit_watched(*transaction, batch.to_vec(), stalls.clone(), self.reruns.clone());
-                self.background.unless_stalled(&stalls, Box::pin(work)).await?
+                let work = commit_watched(
+                    *transaction,
+                    batch.to_vec(),
+                    stalls.clone(),
+                    self.reruns.clone(),
+                );
+                self.background
+                    .unless_stalled(&stalls, Box::pin(work))
+                    .await?
             }
             Ok(Handled::Fail(why) | Handled::Again(why)) => Some(why),
             Err(panic) => Some(panicked(&*panic)),
@@ -298,7 +350,12 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
 /// Renews the leases of waiting messages during `work`.
 async fn keeping<T, R>(waiting: &[Arc<Delivery<T>>], work: impl Future<Output = R>) -> R {
     let renew = async {
-        join_all(waiting.iter().map(|delivery| delivery.while_held(pending::<()>()))).await;
+        join_all(
+            waiting
+                .iter()
+                .map(|delivery| delivery.while_held(pending::<()>())),
+        )
+        .await;
         pending().await
     };
     tokio::select! {
@@ -323,7 +380,11 @@ async fn commit_watched<T>(
     stalls: Stalls,
     reruns: Arc<Reruns>,
 ) -> Option<String> {
-    let renewed = if batch[0].partition().is_some() { &batch[..] } else { &[] };
+    let renewed = if batch[0].partition().is_some() {
+        &batch[..]
+    } else {
+        &[]
+    };
     let mut commit = Box::pin(keeping(renewed, commit(transaction, &batch)));
     let (refused, stall) = stalls.watch(&batch, commit.as_mut()).await;
     if refused.is_some() && stall.is_some() {
@@ -335,11 +396,17 @@ async fn commit_watched<T>(
 
 /// Commits a transaction that acknowledges all of a batch. Returns why it was refused, if it was.
 async fn commit<T>(transaction: Transaction, batch: &[Arc<Delivery<T>>]) -> Option<String> {
-    let error = acknowledging(transaction, batch).respond().await.inspect(warn_if_late).err()?;
+    let error = acknowledging(transaction, batch)
+        .respond()
+        .await
+        .inspect(warn_if_late)
+        .err()?;
     if !is_nobodys_fault(&error) && (error.is_no_leader() || error.is_out_of_time()) {
         tracing::warn!(%error, "transaction outcome unknown; releasing the lease");
         // If it was, the leases are over, and this is refused.
-        batch.iter().for_each(|delivery| delivery.settle_shared(Outcome::release()));
+        batch
+            .iter()
+            .for_each(|delivery| delivery.settle_shared(Outcome::release()));
         return None;
     }
     Some(error.to_string())

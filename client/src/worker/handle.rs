@@ -100,7 +100,11 @@ impl<T> Handling<T> {
                 tracing::warn!(%error, "waiting for room to commit the transaction");
             }
             pause = BACKPRESSURE_PAUSE_MAX.min(pause * 2);
-            if delivery.while_held(tokio::time::sleep(pause)).await.is_err() {
+            if delivery
+                .while_held(tokio::time::sleep(pause))
+                .await
+                .is_err()
+            {
                 self.lost();
                 return None;
             }
@@ -110,7 +114,10 @@ impl<T> Handling<T> {
     async fn commit(self, transaction: Transaction) -> Option<Again<T>> {
         let delivery = &self.message.delivery;
         let batch = std::slice::from_ref(delivery);
-        let (error, stall) = self.stalls.watch(batch, pin!(self.commit_patiently(transaction))).await;
+        let (error, stall) = self
+            .stalls
+            .watch(batch, pin!(self.commit_patiently(transaction)))
+            .await;
         let error = error?;
         if lost(&error) {
             tracing::warn!("the lease was lost before the commit; the transaction was not applied");
@@ -153,7 +160,10 @@ impl<T> Handling<T> {
     /// Nobody is to blame: the handler runs again after a moment, which is drawn so that those who raced each
     /// other do not meet again.
     async fn again(self, why: String, has_stalled: bool) -> Option<Again<T>> {
-        let Again { delivery, races: Races { count: races, last } } = &self.message;
+        let Again {
+            delivery,
+            races: Races { count: races, last },
+        } = &self.message;
         // A conflict names the version that it found, so the same text means that nothing has changed.
         if self.on_conflict == OnConflict::Retry || why.starts_with(CONFLICT) && why == *last {
             tracing::info!("retrying the message: {why}");
@@ -169,11 +179,19 @@ impl<T> Handling<T> {
         }
         // Another message may have its handler by now.
         if has_stalled {
-            self.reruns.release(delivery, Races { count: races + 1, last: why });
+            self.reruns.release(
+                delivery,
+                Races {
+                    count: races + 1,
+                    last: why,
+                },
+            );
             return None;
         }
         tracing::debug!("rerunning the handler: {why}");
-        let longest = PAUSE_FIRST.saturating_mul(1 << races.min(&16)).min(PAUSE_LAST);
+        let longest = PAUSE_FIRST
+            .saturating_mul(1 << races.min(&16))
+            .min(PAUSE_LAST);
         let drawn = self.core.calls.router.random().next_u64() % 1000;
         let pause = longest.mul_f64(drawn as f64 / 1000.0);
         let wait = async {
@@ -184,9 +202,17 @@ impl<T> Handling<T> {
             }
             needs_lease
         };
-        let races = Races { count: races + 1, last: why };
+        let races = Races {
+            count: races + 1,
+            last: why,
+        };
         match delivery.while_held(Box::pin(wait)).await {
-            Ok(false) => return Some(Again { races, ..self.message }),
+            Ok(false) => {
+                return Some(Again {
+                    races,
+                    ..self.message
+                });
+            }
             Ok(true) => self.reruns.release(delivery, races),
             Err(_) => self.lost(),
         }
@@ -195,7 +221,10 @@ impl<T> Handling<T> {
 }
 
 /// Adds the acknowledgements that a handler's transaction lacks. Its commit does not wait for relays.
-pub(super) fn acknowledging<T>(mut transaction: Transaction, batch: &[Arc<Delivery<T>>]) -> Transaction {
+pub(super) fn acknowledging<T>(
+    mut transaction: Transaction,
+    batch: &[Arc<Delivery<T>>],
+) -> Transaction {
     for delivery in batch {
         if !transaction.acks(delivery) {
             transaction = transaction.ack(delivery);
@@ -207,8 +236,13 @@ pub(super) fn acknowledging<T>(mut transaction: Transaction, batch: &[Arc<Delive
 
 /// A handler that returns its transaction cannot read the outcomes.
 pub(super) fn warn_if_late(done: &v1::TransactResponse) {
-    if done.outcomes().any(|outcome| outcome == v1::JoinOutcome::Late) {
-        tracing::warn!("a signal or a child of a fan-in came after its timeout, and nobody gets it");
+    if done
+        .outcomes()
+        .any(|outcome| outcome == v1::JoinOutcome::Late)
+    {
+        tracing::warn!(
+            "a signal or a child of a fan-in came after its timeout, and nobody gets it"
+        );
     }
 }
 
@@ -223,7 +257,8 @@ pub(super) fn panicked(panic: &(dyn Any + Send)) -> String {
 fn lost(error: &Error) -> bool {
     match error {
         Error::Refused(refusal) => {
-            refusal.reason == Reason::StaleLease || matches!(refusal.unmet, Some(Unmet::Lease { .. }))
+            refusal.reason == Reason::StaleLease
+                || matches!(refusal.unmet, Some(Unmet::Lease { .. }))
         }
         Error::StaleLease { .. } => true,
         _ => false,

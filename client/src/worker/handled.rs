@@ -102,7 +102,8 @@ impl<T: Into<Self>, E: Display + 'static> From<Result<T, E>> for Handled {
             // The alternate form of some errors tells their causes, too.
             Err(error) => {
                 let description = format!("{error:#}");
-                let transient = of_client(&error).and_then(|error| Self::of_transient(error, &description));
+                let transient =
+                    of_client(&error).and_then(|error| Self::of_transient(error, &description));
                 transient.unwrap_or(Self::Fail(description))
             }
         }
@@ -118,8 +119,10 @@ impl Error {
             Self::Behind { cause } => return cause.is_backpressure(),
             _ => return false,
         };
-        matches!(refusal.reason, Reason::QueueFull | Reason::QuotaReached | Reason::NoSpace)
-            && refusal.details.get(NEVER_FITS.0) != Some(NEVER_FITS.1)
+        matches!(
+            refusal.reason,
+            Reason::QueueFull | Reason::QuotaReached | Reason::NoSpace
+        ) && refusal.details.get(NEVER_FITS.0) != Some(NEVER_FITS.1)
             || refusal.details.get(LENGTH_BELOW.0) == Some(LENGTH_BELOW.1)
     }
 }
@@ -150,10 +153,22 @@ mod tests {
 
     #[test]
     fn unavailable_leader_does_not_count_as_a_message_failure() {
-        let none = || Error::NoLeader { waited: Duration::from_secs(1), answers: Vec::new() };
+        let none = || Error::NoLeader {
+            waited: Duration::from_secs(1),
+            answers: Vec::new(),
+        };
         let boxed: Box<dyn std::error::Error + Send + Sync> = none().into();
-        assert!(matches!(Handled::from(Err::<(), _>(none())), Handled::Again(_)));
-        assert!(matches!(Handled::from(Err::<(), _>(boxed)), Handled::Again(_)));
-        assert!(matches!(Handled::from(Err::<(), _>(Error::Config("x".into()))), Handled::Fail(_)));
+        assert!(matches!(
+            Handled::from(Err::<(), _>(none())),
+            Handled::Again(_)
+        ));
+        assert!(matches!(
+            Handled::from(Err::<(), _>(boxed)),
+            Handled::Again(_)
+        ));
+        assert!(matches!(
+            Handled::from(Err::<(), _>(Error::Config("x".into()))),
+            Handled::Fail(_)
+        ));
     }
 }

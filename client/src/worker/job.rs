@@ -52,16 +52,27 @@ impl<T> Job<T> {
     pub(crate) fn new(delivery: Arc<Delivery<T>>, core: Core) -> (Self, Ending) {
         let (running, ending) = oneshot::channel();
         let running = Arc::new(Mutex::new(Some(running)));
-        (Self { delivery, core, forgotten: Arc::default(), running }, Ending(ending))
+        (
+            Self {
+                delivery,
+                core,
+                forgotten: Arc::default(),
+                running,
+            },
+            Ending(ending),
+        )
     }
 
     /// The handler has returned. If it dropped a transaction of this job, its acknowledgement is a failure.
     pub(super) fn checked(&self, handled: Handled) -> Handled {
         self.running.lock().take();
         match handled {
-            Handled::Settle(Outcome::Ack) if self.forgotten.load(Ordering::Relaxed) => Handled::Fail(
-                "the handler built a transaction but did not return, commit or abandon it".into(),
-            ),
+            Handled::Settle(Outcome::Ack) if self.forgotten.load(Ordering::Relaxed) => {
+                Handled::Fail(
+                    "the handler built a transaction but did not return, commit or abandon it"
+                        .into(),
+                )
+            }
             handled => handled,
         }
     }
@@ -77,7 +88,9 @@ impl<T> Job<T> {
     /// # Errors
     /// The same as there.
     pub async fn progress(&self, progress: &impl Serialize) -> Result<(), Error> {
-        self.client().report_progress(&self.delivery, progress).await
+        self.client()
+            .report_progress(&self.delivery, progress)
+            .await
     }
 
     /// Starts building a transaction. If the handler returns it, it commits together with this message's

@@ -102,7 +102,15 @@ impl<T, C> Worker<T, C> {
     pub(crate) fn new(core: Core, consumer: ConsumerBuilder<T, C>) -> Self {
         let grace = Duration::from_secs(15);
         let rules = Rules::default();
-        Self { core, consumer, concurrency: 16, prefetch: None, grace, rate: None, rules }
+        Self {
+            core,
+            consumer,
+            concurrency: 16,
+            prefetch: None,
+            grace,
+            rate: None,
+            rules,
+        }
     }
 
     /// Sets the subscription to consume from. Default `default`.
@@ -171,12 +179,16 @@ impl<T, C> Worker<T, C> {
 
     fn credit(&self) -> Result<u32, Error> {
         if !(1..=CONCURRENCY_MAX).contains(&self.concurrency) {
-            return Err(Error::Config(format!("concurrency must be 1 to {CONCURRENCY_MAX}")));
+            return Err(Error::Config(format!(
+                "concurrency must be 1 to {CONCURRENCY_MAX}"
+            )));
         }
         let handlers = u32::try_from(self.concurrency).unwrap_or(u32::MAX);
         let prefetch = self.prefetch.unwrap_or(handlers);
         if prefetch as usize > CONCURRENCY_MAX {
-            return Err(Error::Config(format!("prefetch must be 0 to {CONCURRENCY_MAX}")));
+            return Err(Error::Config(format!(
+                "prefetch must be 0 to {CONCURRENCY_MAX}"
+            )));
         }
         Ok(handlers + prefetch)
     }
@@ -202,7 +214,10 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Worker<T, C> {
     {
         let (stop, stopped) = oneshot::channel();
         let stopped = async move { drop(stopped.await) };
-        Working { stop, task: tokio::spawn(self.run_until(stopped, handler)) }
+        Working {
+            stop,
+            task: tokio::spawn(self.run_until(stopped, handler)),
+        }
     }
 
     /// Runs until a fatal error occurs. Dropping the future cancels the handlers, and their messages are
@@ -232,9 +247,18 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Worker<T, C> {
     {
         let credit = self.credit()?;
         let pace = RateLimiter::new(self.rate)?;
-        let Self { core, consumer, concurrency, grace, rules, .. } = self;
+        let Self {
+            core,
+            consumer,
+            concurrency,
+            grace,
+            rules,
+            ..
+        } = self;
         let mut stop = pin!(maybe_done(stop.map(drop)));
-        let Some(consumer) = attach(consumer.credit(credit), stop.as_mut()).await? else { return Ok(()) };
+        let Some(consumer) = attach(consumer.credit(credit), stop.as_mut()).await? else {
+            return Ok(());
+        };
         let mut run = Run::new(core, consumer, rules, pace, grace);
         let ended = run.take(stop, concurrency, &handler).await;
         run.finish(ended).await

@@ -23,9 +23,14 @@ pub(super) struct RateLimiter {
 impl RateLimiter {
     pub(super) fn new(per_second: Option<u32>) -> Result<Self, Error> {
         if per_second.is_some_and(|rate| !(1..=RATE_MAX).contains(&rate)) {
-            return Err(Error::Config(format!("rate_limit must be 1 to {RATE_MAX} per second")));
+            return Err(Error::Config(format!(
+                "rate_limit must be 1 to {RATE_MAX} per second"
+            )));
         }
-        Ok(Self { every: per_second.map(|rate| SECOND / rate), next: Mutex::new(Instant::now()) })
+        Ok(Self {
+            every: per_second.map(|rate| SECOND / rate),
+            next: Mutex::new(Instant::now()),
+        })
     }
 
     /// Whether the next handler may start now.
@@ -45,7 +50,9 @@ impl RateLimiter {
     pub(super) fn begin(&self) -> Option<Instant> {
         let every = self.every?;
         let mut next = self.next.lock();
-        let due = Instant::now().checked_sub(BURST).map_or(*next, |earliest| earliest.max(*next));
+        let due = Instant::now()
+            .checked_sub(BURST)
+            .map_or(*next, |earliest| earliest.max(*next));
         *next = due + every;
         Some(due)
     }
@@ -77,7 +84,11 @@ mod tests {
                 within += 1;
             }
             let most = 2 * rate + rate / 10 + 2;
-            assert!((2 * rate..=most).contains(&within), "{within} at {rate} since {:?}", begun.elapsed());
+            assert!(
+                (2 * rate..=most).contains(&within),
+                "{within} at {rate} since {:?}",
+                begun.elapsed()
+            );
         }
         assert!(RateLimiter::new(Some(0)).is_err() && RateLimiter::new(None).is_ok());
     }

@@ -45,21 +45,32 @@ pub(super) struct Reruns {
 
 impl Reruns {
     pub(super) fn new(pace: RateLimiter) -> Self {
-        Self { pace, is_limited: (false, Instant::now()).into(), released: Mutex::default() }
+        Self {
+            pace,
+            is_limited: (false, Instant::now()).into(),
+            released: Mutex::default(),
+        }
     }
 
     /// Whether a rerun needs a new lease, because the subscription has a rate.
     pub(super) async fn needs_lease<T>(&self, calls: &Caller, delivery: &Delivery<T>) -> bool {
         // An automatically acknowledged message cannot be released.
-        if delivery.partition().is_some_and(|partition| partition > 0) || delivery.renewal().is_none() {
+        if delivery.partition().is_some_and(|partition| partition > 0)
+            || delivery.renewal().is_none()
+        {
             return false;
         }
         let mut known = self.is_limited.lock().await;
         if Instant::now() >= known.1 {
-            let calls = Caller { timeout: LIMIT_TIMEOUT, ..calls.clone() };
+            let calls = Caller {
+                timeout: LIMIT_TIMEOUT,
+                ..calls.clone()
+            };
             let subscriptions = Subscriptions::new(calls, delivery.queue().into());
             if let Ok(all) = Box::pin(subscriptions.options()).await {
-                known.0 = all.get(delivery.subscription()).is_some_and(|options| options.rate != 0);
+                known.0 = all
+                    .get(delivery.subscription())
+                    .is_some_and(|options| options.rate != 0);
             }
             known.1 = Instant::now() + LIMIT_KNOWN_FOR;
         }
@@ -82,6 +93,9 @@ impl Reruns {
 
     /// The races of a message that has just arrived.
     pub(super) fn resume<T>(&self, delivery: &Delivery<T>) -> Races {
-        self.released.lock().remove(&attempt(delivery)).unwrap_or_default()
+        self.released
+            .lock()
+            .remove(&attempt(delivery))
+            .unwrap_or_default()
     }
 }

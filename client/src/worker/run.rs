@@ -41,8 +41,13 @@ async fn paced<T, C: Codec<T>>(
         pace.wait().await;
         // A rerun may take the token while no message is there.
         let mut next = pin!(consumer.next());
-        let due =
-            poll_fn(|cx| if pace.is_due() { next.as_mut().poll(cx).map(Some) } else { Poll::Ready(None) });
+        let due = poll_fn(|cx| {
+            if pace.is_due() {
+                next.as_mut().poll(cx).map(Some)
+            } else {
+                Poll::Ready(None)
+            }
+        });
         if let Some(next) = due.await {
             return next;
         }
@@ -105,7 +110,10 @@ impl<T> Running<T> {
 /// Waits until cancelled handlers have ended, for at most the grace period.
 pub(super) async fn await_cancelled(mut handlers: Vec<Ending>, grace: Duration) {
     handlers.retain_mut(|ending| !ending.is_over());
-    if tokio::time::timeout(grace, join_all(handlers.into_iter().map(Ending::wait))).await.is_err() {
+    if tokio::time::timeout(grace, join_all(handlers.into_iter().map(Ending::wait)))
+        .await
+        .is_err()
+    {
         tracing::warn!(
             "a cancelled handler is still running after {grace:?}; later messages start beside it"
         );
@@ -120,8 +128,12 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         pace: RateLimiter,
         grace: Duration,
     ) -> Self {
-        let running =
-            Running { tasks: JoinSet::new(), occupied: HashMap::new(), cancelled: JoinSet::new(), grace };
+        let running = Running {
+            tasks: JoinSet::new(),
+            occupied: HashMap::new(),
+            cancelled: JoinSet::new(),
+            grace,
+        };
         Self {
             core,
             consumer,
@@ -185,7 +197,9 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         match next {
             Some(Ok(delivery)) => return Ok(Some(delivery)),
             Some(Err(ReceiveError::Undecodable(broken))) => self.set_aside(broken),
-            Some(Err(ReceiveError::Session(error))) if error.is_no_leader() || error.is_out_of_time() => {
+            Some(Err(ReceiveError::Session(error)))
+                if error.is_no_leader() || error.is_out_of_time() =>
+            {
                 tracing::warn!(%error, "worker is disconnected; retrying");
             }
             Some(Err(ReceiveError::Session(error))) => return Err(error),
@@ -202,7 +216,15 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         let lane = delivery.occupy();
         delivery.excuse(); // it is settled, or its lease is lost
         let races = self.reruns.resume(&delivery);
-        self.handle(Again { delivery: Arc::new(delivery), races }, lane, handler, stalls);
+        self.handle(
+            Again {
+                delivery: Arc::new(delivery),
+                races,
+            },
+            lane,
+            handler,
+            stalls,
+        );
     }
 
     /// Runs the handler for a message, the first time or after a lost race.
@@ -224,7 +246,10 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         message: Again<T>,
         handler: &dyn Fn(Job<T>) -> F,
         stalls: &Stalls,
-    ) -> (impl Future<Output = Option<Again<T>>> + Send + 'static + use<T, C, F>, Ending)
+    ) -> (
+        impl Future<Output = Option<Again<T>>> + Send + 'static + use<T, C, F>,
+        Ending,
+    )
     where
         F: Future<Output: Into<Handled>> + Send + 'static,
     {
@@ -240,13 +265,17 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         );
         let context = delivery.trace_context();
         if let Some(context) = &context {
-            span.record("trace_id", tracing::field::display(format_args!("{:032x}", context.trace_id)));
+            span.record(
+                "trace_id",
+                tracing::field::display(format_args!("{:032x}", context.trace_id)),
+            );
             self.core.tracer.follow(&span, context);
         }
         let context = context.map(|context| context.child(self.core.calls.router.random()));
         let (job, ending) = Job::new(delivery.clone(), self.core.clone());
         // Each wrapper below would double an unboxed future, and overflow the stack in debug builds.
-        let work = span.in_scope(|| catch_unwind(AssertUnwindSafe(|| Box::pin(handler(job.clone())))));
+        let work =
+            span.in_scope(|| catch_unwind(AssertUnwindSafe(|| Box::pin(handler(job.clone())))));
         let work = in_context(context, async move {
             match work {
                 Ok(work) => job.checked(work.await.into()),
@@ -267,7 +296,11 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
     }
 
     fn set_aside(&self, broken: Undecodable) {
-        tracing::warn!(position = broken.position(), problem = broken.problem(), "failed to decode message");
+        tracing::warn!(
+            position = broken.position(),
+            problem = broken.problem(),
+            "failed to decode message"
+        );
         let outcome = match self.rules.on_undecodable {
             OnUndecodable::Park => Outcome::park(broken.reason()),
             OnUndecodable::Retry => Outcome::retry().because(broken.reason()),
@@ -321,7 +354,9 @@ impl<T, C> Consumer<T, C> {
         let mut work = pin!(work);
         loop {
             self.extend_untaken();
-            if let Ok(done) = tokio::time::timeout((self.lease() / 4).max(RENEWAL_MIN), &mut work).await {
+            if let Ok(done) =
+                tokio::time::timeout((self.lease() / 4).max(RENEWAL_MIN), &mut work).await
+            {
                 return done;
             }
         }

@@ -33,7 +33,10 @@ pub(super) struct Stall {
 
 impl Stalls {
     pub(super) fn new(concurrency: usize) -> Self {
-        Self { count: watch::Sender::new(0), concurrency }
+        Self {
+            count: watch::Sender::new(0),
+            concurrency,
+        }
     }
 
     pub(super) fn subscribe(&self) -> watch::Receiver<usize> {
@@ -47,13 +50,19 @@ impl Stalls {
         mut commit: Pin<&mut F>,
     ) -> (F::Output, Option<Stall>) {
         let first = &batch[0];
-        if first.partition().is_none() || first.renewal().is_none() || planted(Bug::TransitHoldsHandler) {
+        if first.partition().is_none()
+            || first.renewal().is_none()
+            || planted(Bug::TransitHoldsHandler)
+        {
             return (commit.await, None);
         }
         if let Ok(result) = tokio::time::timeout(STALLED_AFTER, &mut commit).await {
             return (result, None);
         }
-        let stall = Stall { count: self.count.clone(), _leases: first.stall(batch.len(), self.concurrency) };
+        let stall = Stall {
+            count: self.count.clone(),
+            _leases: first.stall(batch.len(), self.concurrency),
+        };
         self.count.send_modify(|count| *count += 1);
         (commit.await, Some(stall))
     }
@@ -71,7 +80,11 @@ pub(super) struct Background(Mutex<JoinSet<()>>);
 
 impl Background {
     /// Returns the result of `work`, or `None` if it stalls and continues here. Only it may use `stalls`.
-    pub(super) async fn unless_stalled<F>(&self, stalls: &Stalls, mut work: Pin<Box<F>>) -> Option<F::Output>
+    pub(super) async fn unless_stalled<F>(
+        &self,
+        stalls: &Stalls,
+        mut work: Pin<Box<F>>,
+    ) -> Option<F::Output>
     where
         F: Future + Send + 'static,
     {

@@ -14,7 +14,10 @@ const LONG: Duration = Duration::from_secs(60);
 const BLOCKED: Duration = Duration::from_millis(500);
 
 /// Runs a handler, as long as it may take.
-pub(super) async fn within(timeout: Option<Duration>, work: impl Future<Output = Handled>) -> Handled {
+pub(super) async fn within(
+    timeout: Option<Duration>,
+    work: impl Future<Output = Handled>,
+) -> Handled {
     let begun = Instant::now();
     let mut work = pin!(watched(work));
     let mut warn_after = LONG;

@@ -20,7 +20,12 @@ async fn leased(count: u64) -> Fake {
 }
 
 async fn attached(fake: &Fake) -> Consumer<Bytes, Raw> {
-    fake.client(WAIT_TIMEOUT).raw_queue("q").consumer().attach().await.unwrap()
+    fake.client(WAIT_TIMEOUT)
+        .raw_queue("q")
+        .consumer()
+        .attach()
+        .await
+        .unwrap()
 }
 
 async fn take(consumer: &mut Consumer<Bytes, Raw>, count: usize) -> Vec<Delivery<Bytes>> {
@@ -41,7 +46,13 @@ async fn acks_are_sent_as_ranges_and_all_complete() {
     }
     assert!(consumer.settled().await.unwrap().is_empty());
     assert!(fake.state.lock().leases.is_empty());
-    let ranges: usize = fake.state.lock().settles.iter().map(|settle| settle.ranges.len()).sum();
+    let ranges: usize = fake
+        .state
+        .lock()
+        .settles
+        .iter()
+        .map(|settle| settle.ranges.len())
+        .sum();
     assert!(ranges < 20, "{ranges} ranges for 1000 acks in order");
     consumer.detach().await.unwrap();
     assert!(fake.state.lock().detached);
@@ -56,7 +67,10 @@ async fn stale_lease_fails_only_its_own_ack() {
     let first = taken.next().unwrap();
     let second = taken.next().unwrap();
     let answer = first.ack().await;
-    assert!(matches!(answer, Err(Error::StaleLease { position: 1 })), "{answer:?}");
+    assert!(
+        matches!(answer, Err(Error::StaleLease { position: 1 })),
+        "{answer:?}"
+    );
     second.extend(Some(Duration::from_secs(60))).await.unwrap();
     second.ack().await.unwrap();
 }
@@ -87,7 +101,11 @@ async fn next_after_a_commit(late_leases: bool) -> u64 {
     let fake = leased(3).await;
     let mut consumer = attached(&fake).await;
     let [first, second] = take(&mut consumer, 2).await.try_into().unwrap();
-    let transaction = fake.client(WAIT_TIMEOUT).transaction().ack(&second).put("1", "");
+    let transaction = fake
+        .client(WAIT_TIMEOUT)
+        .transaction()
+        .ack(&second)
+        .put("1", "");
     drop(second);
     fake.state.lock().late_leases = late_leases;
     fake.state.lock().cut_settle = Some(false);
@@ -115,7 +133,10 @@ async fn ack_whose_response_is_lost_reports_an_unknown_outcome() {
     let delivery = take(&mut consumer, 1).await.remove(0);
     fake.state.lock().cut_settle = Some(true); // carried out, but the answer is lost
     let answer = delivery.ack().await;
-    assert!(matches!(answer, Err(Error::SettleUnknown { position: 1 })), "{answer:?}");
+    assert!(
+        matches!(answer, Err(Error::SettleUnknown { position: 1 })),
+        "{answer:?}"
+    );
 }
 
 #[tokio::test]
@@ -136,13 +157,19 @@ async fn idle_consumer_moves_to_another_node_when_the_leader_stops_responding() 
     let silent = leased(0).await;
     let next = leased(1).await;
     let endpoints = [&silent, &next].map(|fake| format!("http://{}", fake.address));
-    let client =
-        quorate_client::Client::builder().endpoints(endpoints).timeout(WAIT_TIMEOUT).build().unwrap();
+    let client = quorate_client::Client::builder()
+        .endpoints(endpoints)
+        .timeout(WAIT_TIMEOUT)
+        .build()
+        .unwrap();
     let mut consumer = client.raw_queue("q").consumer().attach().await.unwrap();
     assert_eq!(silent.state.lock().attaches.len(), 1);
     silent.state.lock().silent = true; // its streams stay open and say nothing
     let delivery = take(&mut consumer, 1).await.remove(0);
-    assert_eq!((delivery.position, next.state.lock().attaches.len()), (1, 1));
+    assert_eq!(
+        (delivery.position, next.state.lock().attaches.len()),
+        (1, 1)
+    );
 }
 
 /// Buffered messages must wait until a returned message has been redelivered.
@@ -160,10 +187,16 @@ async fn totally_ordered_queue_redelivers_a_requeued_message_before_later_messag
             second.retry().await.unwrap();
         } else {
             second.settle_later(Outcome::release());
-            assert!(consumer.try_next().is_none(), "3 is buffered, and was leased behind 2");
+            assert!(
+                consumer.try_next().is_none(),
+                "3 is buffered, and was leased behind 2"
+            );
         }
         let again = take(&mut consumer, 4).await;
-        let got: Vec<_> = again.iter().map(|delivery| (delivery.position, delivery.token)).collect();
+        let got: Vec<_> = again
+            .iter()
+            .map(|delivery| (delivery.position, delivery.token))
+            .collect();
         assert_eq!(got, [(2, 1002), (3, 1003), (4, 1004), (5, 1005)]);
     }
 }
@@ -222,7 +255,10 @@ impl std::io::Write for Log {
 async fn dropping_an_unsettled_delivery_logs_a_warning() {
     let log = Log::default();
     let writer = log.clone();
-    let subscriber = tracing_subscriber::fmt().with_ansi(false).with_writer(move || writer.clone()).finish();
+    let subscriber = tracing_subscriber::fmt()
+        .with_ansi(false)
+        .with_writer(move || writer.clone())
+        .finish();
     let _guard = tracing::subscriber::set_default(subscriber);
     let fake = leased(4).await;
     let mut consumer = attached(&fake).await;
@@ -234,5 +270,7 @@ async fn dropping_an_unsettled_delivery_logs_a_warning() {
     let said = |log: &Log| String::from_utf8(log.0.lock().clone()).unwrap();
     assert_eq!(said(&log), "");
     drop(next());
-    assert!(said(&log).contains("dropped without being settled") && said(&log).contains("position=4"));
+    assert!(
+        said(&log).contains("dropped without being settled") && said(&log).contains("position=4")
+    );
 }

@@ -59,7 +59,11 @@ async fn idle_consumers_leave_a_frozen_leader_within_two_seconds() {
             for consumer in &mut consumers {
                 consumer.next().await.unwrap().unwrap().leave();
             }
-            assert!(frozen.elapsed() < TARGET, "{endpoint}, idle for {idle_ms} ms: {:?}", frozen.elapsed());
+            assert!(
+                frozen.elapsed() < TARGET,
+                "{endpoint}, idle for {idle_ms} ms: {:?}",
+                frozen.elapsed()
+            );
         }
     }
 }
@@ -71,7 +75,11 @@ async fn producer_leaves_a_frozen_leader_within_two_seconds() {
         let producer = client.raw_queue("q").producer().open().await.unwrap();
         let frozen = freeze(&leader, &follower);
         producer.publish(Bytes::from_static(b"a")).await.unwrap();
-        assert!(frozen.elapsed() < TARGET, "{endpoint}: {:?}", frozen.elapsed());
+        assert!(
+            frozen.elapsed() < TARGET,
+            "{endpoint}: {:?}",
+            frozen.elapsed()
+        );
     }
 }
 
@@ -82,7 +90,11 @@ async fn call_leaves_a_frozen_leader_within_two_seconds() {
         client.queues().list().await.unwrap();
         let frozen = freeze(&leader, &follower);
         client.queues().list().await.unwrap();
-        assert!(frozen.elapsed() < TARGET, "{endpoint}: {:?}", frozen.elapsed());
+        assert!(
+            frozen.elapsed() < TARGET,
+            "{endpoint}: {:?}",
+            frozen.elapsed()
+        );
     }
 }
 
@@ -117,6 +129,10 @@ async fn forwarded_idle_consumer_leaves_a_frozen_leader_within_two_seconds() {
         assert_eq!(forwarder.state.lock().attaches.len(), 1);
         forwarder.state.lock().leader_addr = Some("new:1".into());
         sleep(TARGET - ELECTION).await;
-        assert_eq!(forwarder.state.lock().attaches.len(), 2, "idle for {idle_ms} ms");
+        assert_eq!(
+            forwarder.state.lock().attaches.len(),
+            2,
+            "idle for {idle_ms} ms"
+        );
     }
 }

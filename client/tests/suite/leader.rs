@@ -17,8 +17,19 @@ async fn follows_a_redirect_to_an_unconfigured_endpoint() {
     let follower = Fake::start().await;
     let leader = Fake::start().await;
     follower.state.lock().leader_elsewhere = Some(leader.address.clone());
-    let producer = follower.client(WAIT_TIMEOUT).raw_queue("q").producer().open().await.unwrap();
-    producer.send(Bytes::from_static(b"a")).await.unwrap().await.unwrap();
+    let producer = follower
+        .client(WAIT_TIMEOUT)
+        .raw_queue("q")
+        .producer()
+        .open()
+        .await
+        .unwrap();
+    producer
+        .send(Bytes::from_static(b"a"))
+        .await
+        .unwrap()
+        .await
+        .unwrap();
     assert_eq!(leader.bodies(), ["a"]);
     assert!(follower.bodies().is_empty());
 }
@@ -27,7 +38,10 @@ async fn follows_a_redirect_to_an_unconfigured_endpoint() {
 async fn dead_endpoints_are_skipped() {
     let alive = Fake::start().await;
     let client = Client::builder()
-        .endpoints(["http://127.0.0.1:1".to_owned(), format!("http://{}", alive.address)])
+        .endpoints([
+            "http://127.0.0.1:1".to_owned(),
+            format!("http://{}", alive.address),
+        ])
         .build()
         .unwrap();
     client.raw_queue("q").producer().open().await.unwrap();
@@ -39,12 +53,19 @@ async fn without_a_leader_the_error_says_what_each_endpoint_answered() {
     let fake = Fake::start().await;
     fake.state.lock().refuse_all = Some("NO_QUORUM");
     let client = Client::builder()
-        .endpoints([format!("http://{}", fake.address), "http://127.0.0.1:1".to_owned()])
+        .endpoints([
+            format!("http://{}", fake.address),
+            "http://127.0.0.1:1".to_owned(),
+        ])
         .timeout(Duration::from_millis(400))
         .build()
         .unwrap();
-    let Err(error) = client.raw_queue("q").producer().open().await else { panic!("opened") };
-    let Error::NoLeader { answers, .. } = &error else { panic!("{error}") };
+    let Err(error) = client.raw_queue("q").producer().open().await else {
+        panic!("opened")
+    };
+    let Error::NoLeader { answers, .. } = &error else {
+        panic!("{error}")
+    };
     assert_eq!(answers.len(), 2, "{error}");
     assert!(answers[0].answer.contains("no quorum"), "{error}");
     assert!(answers[1].answer.contains("refused"), "{error}");
@@ -55,7 +76,13 @@ async fn without_a_leader_the_error_says_what_each_endpoint_answered() {
 async fn definite_errors_are_not_retried() {
     let fake = Fake::start().await;
     fake.state.lock().refuse_all = Some("UNKNOWN_QUEUE");
-    let Err(error) = fake.client(WAIT_TIMEOUT).raw_queue("q").consumer().attach().await else {
+    let Err(error) = fake
+        .client(WAIT_TIMEOUT)
+        .raw_queue("q")
+        .consumer()
+        .attach()
+        .await
+    else {
         panic!("attached")
     };
     assert_eq!(error.reason(), Some(&Reason::UnknownQueue));
@@ -67,12 +94,16 @@ async fn definite_errors_are_not_retried() {
 async fn rejected_retry_of_a_possibly_applied_write_reports_an_unknown_outcome() {
     let fake = Fake::start().await;
     let queues = fake.client(WAIT_TIMEOUT).queues();
-    fake.state.lock().queue_answers = ["UNKNOWN", "UNKNOWN_QUEUE", "OVERLOADED", "UNKNOWN_QUEUE"].into();
+    fake.state.lock().queue_answers =
+        ["UNKNOWN", "UNKNOWN_QUEUE", "OVERLOADED", "UNKNOWN_QUEUE"].into();
     let error = queues.delete("q").await.unwrap_err();
     assert!(matches!(error, Error::Unknown { .. }), "{error}");
     assert_eq!(error.reason(), Some(&Reason::UnknownQueue));
     let error = queues.delete("q").await.unwrap_err();
-    assert!(matches!(error, Error::Refused(_)), "no attempt was carried out: {error}");
+    assert!(
+        matches!(error, Error::Refused(_)),
+        "no attempt was carried out: {error}"
+    );
 }
 
 #[tokio::test]
@@ -83,7 +114,11 @@ async fn without_a_leader_only_possibly_applied_writes_report_an_unknown_outcome
         fake.state.lock().refuse_all = Some(reason);
         let queue = client.raw_queue("q");
         let errors = [
-            client.queues().create("q", QueueSettings::default()).await.unwrap_err(),
+            client
+                .queues()
+                .create("q", QueueSettings::default())
+                .await
+                .unwrap_err(),
             client.queues().delete("q").await.unwrap_err(),
             queue.producer().open().await.err().unwrap(),
             queue.consumer().attach().await.err().unwrap(),
@@ -91,12 +126,19 @@ async fn without_a_leader_only_possibly_applied_writes_report_an_unknown_outcome
         for error in errors {
             // By chance the deadline ends an attempt that is under way, and nobody knows what became of that.
             let unknown = unknown || error.to_string().contains("timed out");
-            assert_eq!(matches!(error, Error::Unknown { .. }), unknown, "{reason}: {error}");
+            assert_eq!(
+                matches!(error, Error::Unknown { .. }),
+                unknown,
+                "{reason}: {error}"
+            );
             assert!(error.is_no_leader() && error.retryable() != unknown);
             assert!(error.action().contains("majority"), "{}", error.action());
         }
         let error = client.queues().stat("q", "").await.unwrap_err();
-        assert!(matches!(error, Error::NoLeader { .. }), "a read changes nothing: {error}");
+        assert!(
+            matches!(error, Error::NoLeader { .. }),
+            "a read changes nothing: {error}"
+        );
     }
 }
 
@@ -108,7 +150,11 @@ async fn hung_node_does_not_block_a_request_that_others_can_serve() {
     let asked_at = tokio::time::Instant::now();
     let members = client.cluster().members().await.unwrap();
     assert_eq!(members.members[0].client_addr, other.address);
-    assert!(asked_at.elapsed() < Duration::from_millis(900), "{:?}", asked_at.elapsed());
+    assert!(
+        asked_at.elapsed() < Duration::from_millis(900),
+        "{:?}",
+        asked_at.elapsed()
+    );
 }
 
 /// A silent leader is doubted after a second, and trying it takes another: the election comes in between.
@@ -125,7 +171,11 @@ async fn new_leader_is_found_while_a_call_to_the_unresponsive_old_leader_is_pend
     tokio::time::sleep(Duration::from_millis(1200)).await;
     next.state.lock().leader_addr = None;
     receipt.await.unwrap();
-    assert!(began.elapsed() < Duration::from_millis(1950), "{:?}", began.elapsed());
+    assert!(
+        began.elapsed() < Duration::from_millis(1950),
+        "{:?}",
+        began.elapsed()
+    );
     assert_eq!(next.bodies(), ["a"]);
 }
 
@@ -150,7 +200,11 @@ impl Connector for ByName {
 #[tokio::test]
 async fn all_streams_reconnect_when_the_leaders_hostname_moves_to_a_new_host() {
     for has_follower in [true, false] {
-        let [before, after, follower] = [Fake::start().await, Fake::start().await, Fake::start().await];
+        let [before, after, follower] = [
+            Fake::start().await,
+            Fake::start().await,
+            Fake::start().await,
+        ];
         for fake in [&before, &after, &follower] {
             fake.state.lock().leader_addr = Some(LEADER.into());
         }
@@ -158,7 +212,9 @@ async fn all_streams_reconnect_when_the_leaders_hostname_moves_to_a_new_host() {
         let named = Arc::new(Mutex::new(before.address.clone()));
         let mut endpoints = vec![format!("http://{LEADER}")];
         endpoints.extend(has_follower.then(|| format!("http://{}", follower.address)));
-        let client = Client::builder().endpoints(endpoints).connector(ByName(Arc::clone(&named)));
+        let client = Client::builder()
+            .endpoints(endpoints)
+            .connector(ByName(Arc::clone(&named)));
         let client = client.timeout(WAIT_TIMEOUT).build().unwrap();
         let queue = client.raw_queue("q");
         let producer = queue.producer().open().await.unwrap();
@@ -176,8 +232,17 @@ async fn all_streams_reconnect_when_the_leaders_hostname_moves_to_a_new_host() {
             state.producer = before.state.lock().producer.take();
         }
         named.lock().clone_from(&after.address);
-        let published = async { producer.send(Bytes::from_static(b"b")).await.unwrap().await.unwrap() };
-        let [one, other] = &mut consumers[..] else { unreachable!() };
+        let published = async {
+            producer
+                .send(Bytes::from_static(b"b"))
+                .await
+                .unwrap()
+                .await
+                .unwrap()
+        };
+        let [one, other] = &mut consumers[..] else {
+            unreachable!()
+        };
         let all = async { tokio::join!(published, one.next(), other.next()) };
         let found = tokio::time::timeout(Duration::from_secs(5), all).await;
         let (_, one, other) = found.expect("no stream waits for its old connection to end");
@@ -188,7 +253,12 @@ async fn all_streams_reconnect_when_the_leaders_hostname_moves_to_a_new_host() {
 #[tokio::test]
 async fn a_backup_that_was_interrupted_never_looks_complete() {
     let node = Fake::start().await;
-    let mut backup = node.client(WAIT_TIMEOUT).cluster().backup(None).await.unwrap();
+    let mut backup = node
+        .client(WAIT_TIMEOUT)
+        .cluster()
+        .backup(None)
+        .await
+        .unwrap();
     assert_eq!(backup.next().await.unwrap().unwrap(), "first");
     for _ in 0..2 {
         assert!(matches!(backup.next().await, Err(Error::Interrupted(_))));

@@ -1,4 +1,6 @@
-use opentelemetry::trace::{SpanContext, SpanId, TraceContextExt as _, TraceFlags, TraceId, TraceState};
+use opentelemetry::trace::{
+    SpanContext, SpanId, TraceContextExt as _, TraceFlags, TraceId, TraceState,
+};
 use quorate_client::{TraceContext, Tracer};
 use tracing_opentelemetry::OpenTelemetrySpanExt as _;
 

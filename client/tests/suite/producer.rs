@@ -12,7 +12,12 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 async fn send_all(producer: &Producer<Bytes, Raw>, bodies: &[String]) -> Vec<Pending> {
     let mut pending = Vec::new();
     for body in bodies {
-        pending.push(producer.send(Message::new(Bytes::from(body.clone()))).await.unwrap());
+        pending.push(
+            producer
+                .send(Message::new(Bytes::from(body.clone())))
+                .await
+                .unwrap(),
+        );
     }
     pending
 }
@@ -33,7 +38,13 @@ async fn until(mut condition: impl FnMut() -> bool) {
 #[tokio::test]
 async fn producer_messages_are_stored_in_the_order_sent() {
     let fake = Fake::start().await;
-    let producer = fake.client(WAIT_TIMEOUT).raw_queue("q").producer().open().await.unwrap();
+    let producer = fake
+        .client(WAIT_TIMEOUT)
+        .raw_queue("q")
+        .producer()
+        .open()
+        .await
+        .unwrap();
     let pending = send_all(&producer, &numbered(500)).await;
     for (i, pending) in pending.into_iter().enumerate() {
         let receipt = pending.await.unwrap();
@@ -49,14 +60,35 @@ async fn publishing_blocks_while_the_in_flight_window_is_full() {
     let fake = Fake::start().await;
     fake.state.lock().hold = true;
     let queue = fake.client(WAIT_TIMEOUT).raw_queue("q");
-    let producer = queue.producer().window(100).batch_messages(32).open().await.unwrap();
+    let producer = queue
+        .producer()
+        .window(100)
+        .batch_messages(32)
+        .open()
+        .await
+        .unwrap();
     let mut pending = send_all(&producer, &numbered(100)).await;
-    assert!(producer.send(Bytes::from_static(b"one too many")).now_or_never().is_none());
+    assert!(
+        producer
+            .send(Bytes::from_static(b"one too many"))
+            .now_or_never()
+            .is_none()
+    );
     tokio::time::sleep(Duration::from_millis(50)).await;
-    assert!(producer.send(Bytes::from_static(b"one too many")).now_or_never().is_none());
+    assert!(
+        producer
+            .send(Bytes::from_static(b"one too many"))
+            .now_or_never()
+            .is_none()
+    );
     fake.state.lock().hold = false;
     fake.resume.notify_waiters();
-    pending.push(producer.send(Bytes::from_static(b"room again")).await.unwrap());
+    pending.push(
+        producer
+            .send(Bytes::from_static(b"room again"))
+            .await
+            .unwrap(),
+    );
     producer.flush().await.unwrap();
     for pending in pending {
         pending.await.unwrap();
@@ -70,7 +102,14 @@ async fn publishing_blocks_while_the_in_flight_window_is_full() {
 #[tokio::test]
 async fn busy_producer_sends_large_batches_before_its_window_fills() {
     let fake = Fake::start().await;
-    let producer = fake.client(WAIT_TIMEOUT).raw_queue("q").producer().window(1000).open().await.unwrap();
+    let producer = fake
+        .client(WAIT_TIMEOUT)
+        .raw_queue("q")
+        .producer()
+        .window(1000)
+        .open()
+        .await
+        .unwrap();
     tokio::task::yield_now().await;
     let _pending = send_all(&producer, &numbered(1000)).await;
     producer.flush().await.unwrap();
@@ -108,7 +147,9 @@ async fn rejected_message_does_not_fail_later_ones() {
     fake.state.lock().hold = true;
     let queue = fake.client(WAIT_TIMEOUT).raw_queue("q");
     let producer = queue.producer().batch_messages(1).open().await.unwrap();
-    let bodies: Vec<String> = ["a", "bad 1", "b", "c", "bad 2", "d"].map(String::from).into();
+    let bodies: Vec<String> = ["a", "bad 1", "b", "c", "bad 2", "d"]
+        .map(String::from)
+        .into();
     let pending = send_all(&producer, &bodies).await;
     fake.state.lock().hold = false;
     fake.resume.notify_waiters();
@@ -124,7 +165,12 @@ async fn rejected_message_does_not_fail_later_ones() {
     }
     assert_eq!(positions, [1, 2, 3, 4]);
     assert_eq!(fake.bodies(), ["a", "b", "c", "d"]);
-    producer.send(Bytes::from_static(b"e")).await.unwrap().await.unwrap();
+    producer
+        .send(Bytes::from_static(b"e"))
+        .await
+        .unwrap()
+        .await
+        .unwrap();
     assert_eq!(fake.bodies().len(), 5);
 }
 
@@ -133,14 +179,29 @@ async fn fenced_producer_stops() {
     let fake = Fake::start().await;
     let queue = fake.client(WAIT_TIMEOUT).raw_queue("q");
     let first = queue.producer().session("mine").open().await.unwrap();
-    first.send(Bytes::from_static(b"a")).await.unwrap().await.unwrap();
+    first
+        .send(Bytes::from_static(b"a"))
+        .await
+        .unwrap()
+        .await
+        .unwrap();
     let second = queue.producer().session("mine").open().await.unwrap();
     assert_eq!(second.last_seq(), 1);
-    let error = first.send(Bytes::from_static(b"b")).await.unwrap().await.unwrap_err();
+    let error = first
+        .send(Bytes::from_static(b"b"))
+        .await
+        .unwrap()
+        .await
+        .unwrap_err();
     assert_eq!(error.reason(), Some(&Reason::ProducerFenced), "{error}");
     let error = first.send(Bytes::from_static(b"c")).await.unwrap_err();
     assert_eq!(error.reason(), Some(&Reason::ProducerFenced), "{error}");
-    second.send(Bytes::from_static(b"d")).await.unwrap().await.unwrap();
+    second
+        .send(Bytes::from_static(b"d"))
+        .await
+        .unwrap()
+        .await
+        .unwrap();
     assert_eq!(fake.bodies(), ["a", "d"]);
 }
 
@@ -148,7 +209,14 @@ async fn fenced_producer_stops() {
 #[tokio::test]
 async fn producer_does_not_mistake_another_producers_writes_for_its_own() {
     let fake = Fake::start().await;
-    let producer = fake.client(WAIT_TIMEOUT).raw_queue("q").producer().session("mine").open().await.unwrap();
+    let producer = fake
+        .client(WAIT_TIMEOUT)
+        .raw_queue("q")
+        .producer()
+        .session("mine")
+        .open()
+        .await
+        .unwrap();
     fake.state.lock().hold = true;
     let pending = producer.send(Bytes::from_static(b"mine")).await.unwrap();
     {
@@ -177,7 +245,11 @@ async fn confirmation_timeout_fails_all_pending_publishes_with_an_unknown_outcom
 }
 
 /// Stores "a", loses its receipt, and refuses what comes after with `reason`.
-async fn stored_and_refused(fake: &Fake, producer: &Producer<Bytes, Raw>, reason: &'static str) -> Pending {
+async fn stored_and_refused(
+    fake: &Fake,
+    producer: &Producer<Bytes, Raw>,
+    reason: &'static str,
+) -> Pending {
     {
         let mut state = fake.state.lock();
         state.cut_after = Some(1);
@@ -192,20 +264,40 @@ async fn stored_and_refused(fake: &Fake, producer: &Producer<Bytes, Raw>, reason
 #[tokio::test]
 async fn resend_of_a_stored_message_is_confirmed_as_a_duplicate_once_disk_space_returns() {
     let fake = Fake::start().await;
-    let producer = fake.client(WAIT_TIMEOUT).raw_queue("q").producer().open().await.unwrap();
+    let producer = fake
+        .client(WAIT_TIMEOUT)
+        .raw_queue("q")
+        .producer()
+        .open()
+        .await
+        .unwrap();
     let first = stored_and_refused(&fake, &producer, "NO_SPACE").await;
     let second = producer.send(Bytes::from_static(b"b")).await.unwrap();
     fake.state.lock().refuse_batches = None;
     let first = first.await.unwrap();
     let second = second.await.unwrap();
-    assert_eq!((first.position, first.duplicate, second.position, second.duplicate), (1, true, 2, false));
+    assert_eq!(
+        (
+            first.position,
+            first.duplicate,
+            second.position,
+            second.duplicate
+        ),
+        (1, true, 2, false)
+    );
     assert_eq!(fake.bodies(), ["a", "b"]);
 }
 
 #[tokio::test]
 async fn permanently_rejected_resend_stops_the_producer_with_an_unknown_outcome() {
     let fake = Fake::start().await;
-    let producer = fake.client(WAIT_TIMEOUT).raw_queue("q").producer().open().await.unwrap();
+    let producer = fake
+        .client(WAIT_TIMEOUT)
+        .raw_queue("q")
+        .producer()
+        .open()
+        .await
+        .unwrap();
     let first = stored_and_refused(&fake, &producer, "UNKNOWN_QUEUE").await;
     let error = first.await.unwrap_err();
     assert!(matches!(error, Error::Unknown { .. }), "{error}");
@@ -223,7 +315,12 @@ async fn producer_session_is_closed_even_if_a_close_request_goes_unanswered() {
     let queue = fake.client(WAIT_TIMEOUT).raw_queue("q");
     for lose_ends in [1, 2] {
         let producer = queue.producer().session("mine").open().await.unwrap();
-        producer.send(Bytes::from_static(b"a")).await.unwrap().await.unwrap();
+        producer
+            .send(Bytes::from_static(b"a"))
+            .await
+            .unwrap()
+            .await
+            .unwrap();
         fake.state.lock().lose_ends = lose_ends;
         producer.close().await.unwrap();
         assert!(fake.state.lock().producer.is_none());
@@ -258,7 +355,13 @@ async fn messages_linger_to_fill_a_batch() {
     let ([fake], client) = in_memory(WAIT_TIMEOUT);
     let queue = client.raw_queue("q");
     let linger = Duration::from_millis(300);
-    let producer = queue.producer().batch_messages(10).linger(linger).open().await.unwrap();
+    let producer = queue
+        .producer()
+        .batch_messages(10)
+        .linger(linger)
+        .open()
+        .await
+        .unwrap();
     let sent_at = tokio::time::Instant::now();
     for body in numbered(5) {
         let pending = producer.send(Bytes::from(body)).await.unwrap();
@@ -282,9 +385,28 @@ async fn messages_linger_to_fill_a_batch() {
 async fn idle_producer_keeps_its_session_alive() {
     let fake = Fake::start().await;
     let queue = fake.client(WAIT_TIMEOUT).raw_queue("q");
-    let producer = queue.producer().ttl(Duration::from_millis(200)).open().await.unwrap();
-    producer.send(Bytes::from("a")).await.unwrap().await.unwrap();
+    let producer = queue
+        .producer()
+        .ttl(Duration::from_millis(200))
+        .open()
+        .await
+        .unwrap();
+    producer
+        .send(Bytes::from("a"))
+        .await
+        .unwrap()
+        .await
+        .unwrap();
     until(|| fake.state.lock().opens >= 4).await;
-    assert_eq!(producer.send(Bytes::from("b")).await.unwrap().await.unwrap().position, 2);
+    assert_eq!(
+        producer
+            .send(Bytes::from("b"))
+            .await
+            .unwrap()
+            .await
+            .unwrap()
+            .position,
+        2
+    );
     producer.close().await.unwrap();
 }

@@ -28,14 +28,26 @@ async fn transactions_are_sent_one_per_request_to_an_older_server() {
 
 #[tokio::test(start_paused = true)]
 async fn a_refusal_at_admission_leaves_an_unanswered_attempt_unknown() {
-    let cases =
-        [(1, "WRONG_SHARD"), (2, "UNKNOWN_NAMESPACE"), (2, "UNAUTHENTICATED"), (2, "PERMISSION_DENIED")];
+    let cases = [
+        (1, "WRONG_SHARD"),
+        (2, "UNKNOWN_NAMESPACE"),
+        (2, "UNAUTHENTICATED"),
+        (2, "PERMISSION_DENIED"),
+    ];
     for case in cases {
         let ([fake], client) = in_memory(Duration::from_secs(10));
         fake.state.lock().no_commit_stream = true;
         fake.state.lock().refuses_only = Some(case);
-        let error = client.transaction().put("1", "").commit().await.unwrap_err();
-        assert!(matches!(error, Error::Unknown { .. }), "{case:?}: {error:?}");
+        let error = client
+            .transaction()
+            .put("1", "")
+            .commit()
+            .await
+            .unwrap_err();
+        assert!(
+            matches!(error, Error::Unknown { .. }),
+            "{case:?}: {error:?}"
+        );
     }
 }
 
@@ -45,7 +57,11 @@ async fn request_is_not_sent_again_after_its_deadline() {
     fake.state.lock().no_commit_stream = true;
     fake.state.lock().refuses_only = Some((usize::MAX, "INVALID"));
     let began = tokio::time::Instant::now();
-    let error = client.queue::<u32>("q").request::<u32>(1, Duration::from_secs(2)).await.unwrap_err();
+    let error = client
+        .queue::<u32>("q")
+        .request::<u32>(1, Duration::from_secs(2))
+        .await
+        .unwrap_err();
     assert!(matches!(error, Error::Unknown { .. }), "{error:?}");
     assert_eq!(began.elapsed().as_secs(), 2);
 }
@@ -54,7 +70,11 @@ async fn request_is_not_sent_again_after_its_deadline() {
 async fn request_ends_at_its_deadline_although_no_node_tells_the_partitions() {
     let client = unanswered(Duration::from_secs(30));
     let began = tokio::time::Instant::now();
-    let error = client.queue::<u32>("q").request::<u32>(1, Duration::from_secs(2)).await.unwrap_err();
+    let error = client
+        .queue::<u32>("q")
+        .request::<u32>(1, Duration::from_secs(2))
+        .await
+        .unwrap_err();
     assert!(error.is_no_leader(), "{error:?}");
     assert_eq!(began.elapsed().as_secs(), 2);
 }

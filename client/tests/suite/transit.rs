@@ -12,7 +12,10 @@ fn assert_in_transit(error: &Error) {
         matches!(error, Error::Unknown { .. }) && error.reason() == Some(&Reason::InTransit),
         "{error:?}"
     );
-    assert!(error.is_committed() && !error.to_string().contains("unknown"), "{error}");
+    assert!(
+        error.is_committed() && !error.to_string().contains("unknown"),
+        "{error}"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -49,10 +52,16 @@ async fn worker_does_not_repeat_a_step_that_an_older_server_reports_in_transit()
     fake.state.lock().log.push(Bytes::from("m"));
     fake.state.lock().leases.insert(101, 1);
     fake.state.lock().in_transit = true;
-    let worker = client.raw_queue("q").worker().start(async |job: Job<Bytes>| job.transaction().put("1", ""));
+    let worker = client
+        .raw_queue("q")
+        .worker()
+        .start(async |job: Job<Bytes>| job.transaction().put("1", ""));
     tokio::time::sleep(Duration::from_secs(5)).await;
     worker.stop().await.unwrap();
     let state = fake.state.lock();
     assert_eq!(state.commits, [1]);
-    assert!(state.settles.iter().all(|settle| settle.ranges.is_empty()), "the message is not released");
+    assert!(
+        state.settles.iter().all(|settle| settle.ranges.is_empty()),
+        "the message is not released"
+    );
 }

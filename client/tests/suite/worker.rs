@@ -13,7 +13,12 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 async fn settled(fake: &Fake) -> v1::SettleRange {
     let waiting = async {
         loop {
-            let first = fake.state.lock().settles.first().and_then(|settle| settle.ranges.first().cloned());
+            let first = fake
+                .state
+                .lock()
+                .settles
+                .first()
+                .and_then(|settle| settle.ranges.first().cloned());
             match first {
                 Some(range) => return range,
                 None => tokio::time::sleep(Duration::from_millis(5)).await,
@@ -35,9 +40,16 @@ async fn with_one_message() -> Fake {
 async fn immediate_handler_panic_fails_the_message_but_not_the_worker() {
     let fake = with_one_message().await;
     let handler = |_: Job<Bytes>| -> Ready<()> { panic!("at once") };
-    let worker = fake.client(WAIT_TIMEOUT).raw_queue("q").worker().start(handler);
+    let worker = fake
+        .client(WAIT_TIMEOUT)
+        .raw_queue("q")
+        .worker()
+        .start(handler);
     let range = settled(&fake).await;
-    assert_eq!((range.outcome(), &*range.reason), (v1::Outcome::Retry, "the handler panicked: at once"));
+    assert_eq!(
+        (range.outcome(), &*range.reason),
+        (v1::Outcome::Retry, "the handler panicked: at once")
+    );
     assert!(!worker.is_over());
     worker.stop().await.unwrap();
 }
@@ -47,7 +59,11 @@ async fn immediate_handler_panic_fails_the_message_but_not_the_worker() {
 async fn long_handler_error_is_truncated() {
     let fake = with_one_message().await;
     let handler = |_: Job<Bytes>| async { Err::<(), _>("no".repeat(200)) };
-    let worker = fake.client(WAIT_TIMEOUT).raw_queue("q").worker().start(handler);
+    let worker = fake
+        .client(WAIT_TIMEOUT)
+        .raw_queue("q")
+        .worker()
+        .start(handler);
     assert_eq!(settled(&fake).await.reason, "no".repeat(128));
     worker.stop().await.unwrap();
 }
@@ -56,6 +72,12 @@ async fn long_handler_error_is_truncated() {
 async fn stopping_a_worker_does_not_wait_for_its_subscribe_attempt_to_time_out() {
     let ([fake], client) = crate::fake::pipes::in_memory(Duration::from_secs(600));
     fake.state.lock().refuse_all = Some("NO_QUORUM");
-    let worker = client.raw_queue("q").worker().start(|_: Job<Bytes>| async {});
-    tokio::time::timeout(WAIT_TIMEOUT, worker.stop()).await.unwrap().unwrap();
+    let worker = client
+        .raw_queue("q")
+        .worker()
+        .start(|_: Job<Bytes>| async {});
+    tokio::time::timeout(WAIT_TIMEOUT, worker.stop())
+        .await
+        .unwrap()
+        .unwrap();
 }

@@ -26,7 +26,9 @@ impl Engine {
     /// The message of an error is its description in JSON.
     #[napi(constructor, catch_unwind)]
     pub fn new(options: String) -> Result<Self> {
-        quorate_binding::Engine::new(&options).map(Self).map_err(|failed| Error::from_reason(failed.json))
+        quorate_binding::Engine::new(&options)
+            .map(Self)
+            .map_err(|failed| Error::from_reason(failed.json))
     }
 
     /// Returns a reply, or `[promise of a reply, Abort]`. A reply is JSON, or `[ok, JSON, buffer]`.
@@ -43,8 +45,9 @@ impl Engine {
             Started::Done(reply) => value(env, reply).map(Either::A),
             Started::Waiting(call) => {
                 let (deferred, promise) = env.create_deferred()?;
-                let resolve =
-                    |reply| deferred.resolve(|env| value(&env, reply).map(|it| napi::JsValue::raw(&it)));
+                let resolve = |reply| {
+                    deferred.resolve(|env| value(&env, reply).map(|it| napi::JsValue::raw(&it)))
+                };
                 Ok(Either::B((promise, Abort(call.spawn(resolve)))))
             }
         }
@@ -66,5 +69,10 @@ fn value(env: &Env, reply: Reply) -> Result<Unknown<'_>> {
         return reply.json.into_unknown(env);
     }
     // A copy, since V8 frees its own buffers sooner and more cheaply than external ones.
-    (reply.is_ok, reply.json, BufferSlice::copy_from(env, &reply.data)?).into_unknown(env)
+    (
+        reply.is_ok,
+        reply.json,
+        BufferSlice::copy_from(env, &reply.data)?,
+    )
+        .into_unknown(env)
 }

@@ -9,7 +9,11 @@ use crate::{Failure, Order, look};
 pub fn describe(letter: &Delivery<u64>) -> String {
     let attempt = header(letter, "forwarded-attempt");
     let from = header(letter, "forwarded-from");
-    format!("order {}, attempt {attempt} in {from}: {}", letter.value, header(letter, "forwarded-reason"))
+    format!(
+        "order {}, attempt {attempt} in {from}: {}",
+        letter.value,
+        header(letter, "forwarded-reason")
+    )
 }
 
 /// Gives the order its address, and redrives the message that was parked. Returns how many were redriven.
@@ -19,16 +23,34 @@ pub fn describe(letter: &Delivery<u64>) -> String {
 ///
 /// # Errors
 /// If there is no such order, if somebody else changes it, or if there is nobody to ask.
-pub async fn correct(client: &Client, letter: Delivery<u64>, address: &str) -> Result<u64, Failure> {
+pub async fn correct(
+    client: &Client,
+    letter: Delivery<u64>,
+    address: &str,
+) -> Result<u64, Failure> {
     let (seen, order) = look(client, letter.value).await?;
     let key = key(letter.value);
-    let corrected = Order { address: address.into(), ..order };
-    client.transaction().require_unchanged(&key, Some(&seen)).put_json(&key, &corrected).commit().await?;
+    let corrected = Order {
+        address: address.into(),
+        ..order
+    };
+    client
+        .transaction()
+        .require_unchanged(&key, Some(&seen))
+        .put_json(&key, &corrected)
+        .commit()
+        .await?;
 
     let position = header(&letter, "forwarded-position").parse()?;
-    let parked = Selector { from_position: position, to_position: position, ..Selector::default() };
+    let parked = Selector {
+        from_position: position,
+        to_position: position,
+        ..Selector::default()
+    };
     let step = client.subscriptions(header(&letter, "forwarded-from"));
-    let redriven = step.redrive(&header(&letter, "forwarded-subscription"), &parked, 0).await?;
+    let redriven = step
+        .redrive(&header(&letter, "forwarded-subscription"), &parked, 0)
+        .await?;
     letter.ack().await?;
     Ok(redriven.messages)
 }

@@ -14,24 +14,49 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 async fn main() -> Result<(), Failure> {
     let client = Client::from_env()?;
     let nightly = set_up(&client).await?;
-    client.transaction().put_json("shop/item/book", &Item { cents: 1990, stock: 9 }).commit().await?;
+    client
+        .transaction()
+        .put_json(
+            "shop/item/book",
+            &Item {
+                cents: 1990,
+                stock: 9,
+            },
+        )
+        .commit()
+        .await?;
     let workers = start_workers(&client);
 
-    let price: Option<u64> = client.queue::<String>(QUOTES).request("book", Duration::from_secs(20)).await?;
+    let price: Option<u64> = client
+        .queue::<String>(QUOTES)
+        .request("book", Duration::from_secs(20))
+        .await?;
     println!("a book costs {} cents", price.ok_or("there are no books")?);
 
     let orders = client.queue::<Order>(ORDERS).producer().open().await?;
-    let good = orders.publish(Order::new("book", Some("4711"), "1 Quay Street")).await?.position;
+    let good = orders
+        .publish(Order::new("book", Some("4711"), "1 Quay Street"))
+        .await?
+        .position;
     tell(&client, good, Status::Shipped).await?;
-    let declined = orders.publish(Order::new("book", Some("declined"), "1 Quay Street")).await?.position;
+    let declined = orders
+        .publish(Order::new("book", Some("declined"), "1 Quay Street"))
+        .await?
+        .position;
     tell(&client, declined, Status::Cancelled).await?;
 
-    let later = orders.publish(Order::new("book", None, "1 Quay Street")).await?.position;
+    let later = orders
+        .publish(Order::new("book", None, "1 Quay Street"))
+        .await?
+        .position;
     tell(&client, later, Status::Unpaid).await?;
     pay(&client, later, "4711").await?;
     tell(&client, later, Status::Shipped).await?;
 
-    let nowhere = orders.publish(Order::new("book", Some("4711"), "")).await?.position;
+    let nowhere = orders
+        .publish(Order::new("book", Some("4711"), ""))
+        .await?
+        .position;
     let mut dead = client.queue::<u64>(DEAD).consumer().attach().await?;
     while let Some(letter) = dead.next().await.transpose()? {
         println!("given up: {}", describe(&letter));
@@ -48,7 +73,10 @@ async fn main() -> Result<(), Failure> {
     if let Some(night) = nightly.next {
         let today = replay(&client, "tour", Start::Time(night - DAY), night).await?;
         println!("the log of the day has {} events", today.len());
-        println!("the next report is due at {}", humantime::format_rfc3339_seconds(night));
+        println!(
+            "the next report is due at {}",
+            humantime::format_rfc3339_seconds(night)
+        );
     }
     for worker in workers {
         worker.stop().await?;

@@ -56,7 +56,12 @@ impl Order {
         let item = item.into();
         let card = card.map(Into::into);
         let address = address.into();
-        Self { item, card, address, status: Status::Placed }
+        Self {
+            item,
+            card,
+            address,
+            status: Status::Placed,
+        }
     }
 }
 
@@ -69,7 +74,11 @@ pub(crate) fn key(number: u64) -> String {
 /// # Errors
 /// If there is no such order, or nobody to ask.
 pub async fn look(client: &Client, number: u64) -> Result<(KvEntry, Order), Failure> {
-    let seen = client.kv().get(&key(number)).await?.ok_or_else(|| format!("there is no order {number}"))?;
+    let seen = client
+        .kv()
+        .get(&key(number))
+        .await?
+        .ok_or_else(|| format!("there is no order {number}"))?;
     let order = seen.json()?;
     Ok((seen, order))
 }
@@ -84,8 +93,14 @@ pub(crate) fn step(
     order: Order,
 ) -> Transaction {
     let key = key(number);
-    let event = Event { order: number, status: order.status };
-    begun.require_unchanged(&key, seen).put_json(&key, &order).publish(&client.queue::<Event>(EVENTS), event)
+    let event = Event {
+        order: number,
+        status: order.status,
+    };
+    begun
+        .require_unchanged(&key, seen)
+        .put_json(&key, &order)
+        .publish(&client.queue::<Event>(EVENTS), event)
 }
 
 /// Waits until an order has this status, for 20 s at most. Returns the one that it has then; `None`: there is
@@ -93,10 +108,21 @@ pub(crate) fn step(
 ///
 /// # Errors
 /// If there is nobody to ask, or the KV holds something else.
-pub async fn wait_for(client: &Client, number: u64, wanted: Status) -> Result<Option<Status>, Error> {
+pub async fn wait_for(
+    client: &Client,
+    number: u64,
+    wanted: Status,
+) -> Result<Option<Status>, Error> {
     let has_it = |seen: Option<&KvEntry>| {
-        seen.is_some_and(|seen| seen.json::<Order>().is_ok_and(|order| order.status == wanted))
+        seen.is_some_and(|seen| {
+            seen.json::<Order>()
+                .is_ok_and(|order| order.status == wanted)
+        })
     };
-    let seen = client.kv().wait_until(&key(number), Duration::from_secs(20), has_it).await?;
-    seen.map(|seen| Ok(seen.json::<Order>()?.status)).transpose()
+    let seen = client
+        .kv()
+        .wait_until(&key(number), Duration::from_secs(20), has_it)
+        .await?;
+    seen.map(|seen| Ok(seen.json::<Order>()?.status))
+        .transpose()
 }

@@ -19,10 +19,17 @@ pub async fn pay(client: &Client, number: u64, card: &str) -> Result<(), Failure
     if !matches!(order.status, Status::Unpaid | Status::Reminded) {
         return Err(format!("order {number} does not wait for its payment").into());
     }
-    let paid = Order { card: Some(card.into()), status: Status::Reserved, ..order };
+    let paid = Order {
+        card: Some(card.into()),
+        status: Status::Reserved,
+        ..order
+    };
     let charged = step(client.transaction(), client, number, Some(&seen), paid);
     let charged = charged.publish(&client.queue::<u64>(CHARGES), number);
-    charged.cancel_if_delayed(REMINDERS, reminder(number).as_str()).commit().await?;
+    charged
+        .cancel_if_delayed(REMINDERS, reminder(number).as_str())
+        .commit()
+        .await?;
     Ok(())
 }
 
@@ -37,6 +44,9 @@ pub async fn remind(job: Job<u64>) -> Result<Handled, Failure> {
     if order.status != Status::Unpaid {
         return Ok(().into());
     }
-    let reminded = Order { status: Status::Reminded, ..order };
+    let reminded = Order {
+        status: Status::Reminded,
+        ..order
+    };
     Ok(step(job.transaction(), &client, number, Some(&seen), reminded).into())
 }

@@ -2,7 +2,9 @@
 
 use std::time::{Duration, SystemTime};
 
-use quorate_client::{Client, DeliveryOrder, Job, KvEntry, Start, SubscriptionSettings, Transaction};
+use quorate_client::{
+    Client, DeliveryOrder, Job, KvEntry, Start, SubscriptionSettings, Transaction,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::{EVENTS, Event, Failure, Status};
@@ -26,7 +28,10 @@ pub struct Report {
 /// # Errors
 /// If the message is not of a schedule, or there is nobody to ask.
 pub async fn report(job: Job<String>) -> Result<Transaction, Failure> {
-    let due = job.meta.header("quorate-schedule-due-ms").ok_or("no schedule has sent this")?;
+    let due = job
+        .meta
+        .header("quorate-schedule-due-ms")
+        .ok_or("no schedule has sent this")?;
     let until_ms = std::str::from_utf8(due)?.parse()?;
     let client = job.client();
     let seen = client.kv().get(KEY).await?;
@@ -34,8 +39,15 @@ pub async fn report(job: Job<String>) -> Result<Transaction, Failure> {
     let from = last.map_or(Start::Earliest, |last| Start::Time(time(last.until_ms)));
     let events = replay(&client, &job.value, from, time(until_ms)).await?;
     let count = |status| events.iter().filter(|event| event.status == status).count();
-    let report = Report { until_ms, shipped: count(Status::Shipped), cancelled: count(Status::Cancelled) };
-    Ok(job.transaction().require_unchanged(KEY, seen.as_ref()).put_json(KEY, &report))
+    let report = Report {
+        until_ms,
+        shipped: count(Status::Shipped),
+        cancelled: count(Status::Cancelled),
+    };
+    Ok(job
+        .transaction()
+        .require_unchanged(KEY, seen.as_ref())
+        .put_json(KEY, &report))
 }
 
 /// What the log has from a start on and before a time, through a new subscription, which is deleted in the
@@ -50,18 +62,36 @@ pub async fn replay(
     until: SystemTime,
 ) -> Result<Vec<Event>, Failure> {
     let subscriptions = client.subscriptions(EVENTS);
-    let in_order = SubscriptionSettings { order: DeliveryOrder::Total, ..SubscriptionSettings::default() };
-    if !subscriptions.create(subscription, &in_order, from).await?.created {
+    let in_order = SubscriptionSettings {
+        order: DeliveryOrder::Total,
+        ..SubscriptionSettings::default()
+    };
+    if !subscriptions
+        .create(subscription, &in_order, from)
+        .await?
+        .created
+    {
         subscriptions.seek(subscription, from).await?; // somebody died here: this begins again
     }
     let stat = client.queues().stat(EVENTS, subscription).await?;
     // Where to end: a consumer would wait for what comes next.
-    let last = if stat.length + stat.unseen > 0 { stat.last_position } else { 0 };
+    let last = if stat.length + stat.unseen > 0 {
+        stat.last_position
+    } else {
+        0
+    };
     let mut position = 0;
     let mut events = Vec::new();
-    let mut consumer = client.queue::<Event>(EVENTS).consumer().subscription(subscription).attach().await?;
+    let mut consumer = client
+        .queue::<Event>(EVENTS)
+        .consumer()
+        .subscription(subscription)
+        .attach()
+        .await?;
     while position < last {
-        let Some(event) = consumer.next().await.transpose()? else { break };
+        let Some(event) = consumer.next().await.transpose()? else {
+            break;
+        };
         if time(event.published_at_ms) >= until {
             event.leave(); // it goes with the subscription
             break;

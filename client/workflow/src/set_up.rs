@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use quorate_client::{
-    Client, Cron, Error, Filter, Forward, NewQueue, QueueSettings, Retain, Schedule, SubscriptionSettings,
-    Working,
+    Client, Cron, Error, Filter, Forward, NewQueue, QueueSettings, Retain, Schedule,
+    SubscriptionSettings, Working,
 };
 
 use crate::{
-    CHARGES, DEAD, EVENTS, ORDERS, Order, PARCELS, QUOTES, REMINDERS, REPORTS, charge, quote, remind, report,
-    reserve, ship,
+    CHARGES, DEAD, EVENTS, ORDERS, Order, PARCELS, QUOTES, REMINDERS, REPORTS, charge, quote,
+    remind, report, reserve, ship,
 };
 
 const MONTH: Duration = Duration::from_secs(30 * 24 * 3600);
@@ -25,9 +25,15 @@ pub async fn set_up(client: &Client) -> Result<Schedule, Error> {
     }
     // Only replays read the log. Each queue has a subscription at least: this one takes nothing, since nobody
     // would work on it, and it would look as if it were behind.
-    let nothing = Filter { subject: "nothing".into(), ..Filter::default() };
+    let nothing = Filter {
+        subject: "nothing".into(),
+        ..Filter::default()
+    };
     let log = NewQueue {
-        settings: QueueSettings { retain: Retain::for_time(MONTH), ..QueueSettings::default() },
+        settings: QueueSettings {
+            retain: Retain::for_time(MONTH),
+            ..QueueSettings::default()
+        },
         default_subscription: SubscriptionSettings {
             filter: Some(nothing),
             ..SubscriptionSettings::default()
@@ -39,14 +45,26 @@ pub async fn set_up(client: &Client) -> Result<Schedule, Error> {
     let three_attempts = SubscriptionSettings {
         max_attempts: Some(3),
         backoff: Some((Duration::from_millis(100), Duration::from_secs(1))),
-        forward: Forward { exhausted: dead.clone(), parked: dead, ..Forward::default() },
+        forward: Forward {
+            exhausted: dead.clone(),
+            parked: dead,
+            ..Forward::default()
+        },
         ..SubscriptionSettings::default()
     };
     for name in [CHARGES, PARCELS] {
         queues.create(name, three_attempts.clone()).await?;
     }
     let nightly = Cron::new("0 2 * * *").time_zone("Europe/Berlin");
-    client.schedules().put("shop-nightly", &nightly, &client.queue::<String>(REPORTS), "nightly").await
+    client
+        .schedules()
+        .put(
+            "shop-nightly",
+            &nightly,
+            &client.queue::<String>(REPORTS),
+            "nightly",
+        )
+        .await
 }
 
 /// Starts a worker for each queue. In a real shop, each may be a program of its own, on many machines.

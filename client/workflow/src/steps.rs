@@ -20,11 +20,25 @@ pub async fn reserve(job: Job<Order>) -> Result<Transaction, Failure> {
     let number = job.position;
     let (seen, item) = stock(&client, &job.value.item).await?;
     let Some(left) = item.stock.checked_sub(1) else {
-        let sold_out = Order { status: Status::SoldOut, ..job.value.clone() };
+        let sold_out = Order {
+            status: Status::SoldOut,
+            ..job.value.clone()
+        };
         return Ok(step(job.transaction(), &client, number, None, sold_out));
     };
-    let reserved = Order { status: Status::Reserved, ..job.value.clone() };
-    let next = restock(job.transaction(), &job.value.item, seen.as_ref(), &Item { stock: left, ..item });
+    let reserved = Order {
+        status: Status::Reserved,
+        ..job.value.clone()
+    };
+    let next = restock(
+        job.transaction(),
+        &job.value.item,
+        seen.as_ref(),
+        &Item {
+            stock: left,
+            ..item
+        },
+    );
     Ok(step(next, &client, number, None, reserved).publish(&client.queue::<u64>(CHARGES), number))
 }
 
@@ -37,20 +51,41 @@ pub async fn charge(job: Job<u64>) -> Result<Transaction, Failure> {
     let client = job.client();
     let number = job.value;
     let (seen, order) = look(&client, number).await?;
-    let to = |status, begun| step(begun, &client, number, Some(&seen), Order { status, ..order.clone() });
+    let to = |status, begun| {
+        step(
+            begun,
+            &client,
+            number,
+            Some(&seen),
+            Order {
+                status,
+                ..order.clone()
+            },
+        )
+    };
     match order.card.as_deref() {
         None => {
             let later = Message::new(number).id(reminder(number)).delay(DAY);
-            Ok(to(Status::Unpaid, job.transaction()).publish(&client.queue::<u64>(REMINDERS), later))
+            Ok(to(Status::Unpaid, job.transaction())
+                .publish(&client.queue::<u64>(REMINDERS), later))
         }
         // The bank says so. Give a real one the number of the order, so that it charges once: this handler
         // may run again.
         Some("declined") => {
             let (shelf, item) = stock(&client, &order.item).await?;
-            let back = Item { stock: item.stock + 1, ..item };
-            Ok(to(Status::Cancelled, restock(job.transaction(), &order.item, shelf.as_ref(), &back)))
+            let back = Item {
+                stock: item.stock + 1,
+                ..item
+            };
+            Ok(to(
+                Status::Cancelled,
+                restock(job.transaction(), &order.item, shelf.as_ref(), &back),
+            ))
         }
-        Some(_) => Ok(to(Status::Charged, job.transaction()).publish(&client.queue::<u64>(PARCELS), number)),
+        Some(_) => {
+            Ok(to(Status::Charged, job.transaction())
+                .publish(&client.queue::<u64>(PARCELS), number))
+        }
     }
 }
 
@@ -65,14 +100,27 @@ pub async fn ship(job: Job<u64>) -> Result<Transaction, Failure> {
     if order.address.is_empty() {
         return Err("there is no address".into());
     }
-    let shipped = Order { status: Status::Shipped, ..order };
-    Ok(step(job.transaction(), &client, number, Some(&seen), shipped))
+    let shipped = Order {
+        status: Status::Shipped,
+        ..order
+    };
+    Ok(step(
+        job.transaction(),
+        &client,
+        number,
+        Some(&seen),
+        shipped,
+    ))
 }
 
 /// An item as it is now; one that the shop does not have is one that is sold out.
 async fn stock(client: &Client, name: &str) -> Result<(Option<KvEntry>, Item), Error> {
     let seen = client.kv().get(&quote::key(name)).await?;
-    let item = seen.as_ref().map(KvEntry::json).transpose()?.unwrap_or_default();
+    let item = seen
+        .as_ref()
+        .map(KvEntry::json)
+        .transpose()?
+        .unwrap_or_default();
     Ok((seen, item))
 }
 

@@ -51,12 +51,18 @@ struct Place<'a>(&'a Share, u64);
 impl Budget {
     /// A budget of this many bytes. A larger request counts as all of it.
     pub fn new(bytes: usize) -> Self {
-        Self(Arc::new(Mutex::new(State { total: bytes, ..State::default() })))
+        Self(Arc::new(Mutex::new(State {
+            total: bytes,
+            ..State::default()
+        })))
     }
 
     /// The access of the owner with this name.
     pub fn share(&self, owner: impl Into<Arc<str>>) -> Share {
-        Share { budget: self.clone(), owner: owner.into() }
+        Share {
+            budget: self.clone(),
+            owner: owner.into(),
+        }
     }
 
     /// The bytes that all owners hold.
@@ -68,20 +74,30 @@ impl Budget {
 impl State {
     fn fits(&self, owner: &str, bytes: usize) -> bool {
         let bytes = bytes.min(self.total);
-        let Some(left) = self.total.checked_sub(self.used + bytes) else { return false };
-        self.held.get(owner).is_none_or(|held| held + bytes <= left.saturating_mul(HELD_PER_FREE))
+        let Some(left) = self.total.checked_sub(self.used + bytes) else {
+            return false;
+        };
+        self.held
+            .get(owner)
+            .is_none_or(|held| held + bytes <= left.saturating_mul(HELD_PER_FREE))
     }
 
     fn take(&mut self, share: &Share, bytes: usize) -> Permit {
         let bytes = bytes.min(self.total).max(1);
         self.used += bytes;
         *self.held.entry(Arc::clone(&share.owner)).or_default() += bytes;
-        Permit { share: share.clone(), bytes }
+        Permit {
+            share: share.clone(),
+            bytes,
+        }
     }
 
     fn wake(&self) {
         for (owner, queue) in &self.waiting {
-            queue.front().filter(|first| self.fits(owner, first.bytes)).inspect(|it| it.waker.wake_by_ref());
+            queue
+                .front()
+                .filter(|first| self.fits(owner, first.bytes))
+                .inspect(|it| it.waker.wake_by_ref());
         }
     }
 }
@@ -103,7 +119,9 @@ impl Share {
         poll_fn(|cx| {
             let mut state = self.budget.0.lock();
             let fits = state.fits(&self.owner, bytes);
-            let Some(queue) = state.waiting.get_mut(&self.owner) else { return Poll::Pending };
+            let Some(queue) = state.waiting.get_mut(&self.owner) else {
+                return Poll::Pending;
+            };
             match queue.binary_search_by_key(&place.1, |waiter| waiter.id) {
                 Ok(0) if fits => return Poll::Ready(state.take(self, bytes)),
                 Ok(at) => queue[at].waker.clone_from(cx.waker()),
@@ -119,7 +137,11 @@ impl Share {
         state.last_waiter += 1;
         let id = state.last_waiter;
         let waker = Waker::noop().clone();
-        state.waiting.entry(Arc::clone(&self.owner)).or_default().push_back(Waiter { id, bytes, waker });
+        state
+            .waiting
+            .entry(Arc::clone(&self.owner))
+            .or_default()
+            .push_back(Waiter { id, bytes, waker });
         Place(self, id)
     }
 
@@ -143,7 +165,9 @@ impl Drop for Place<'_> {
     fn drop(&mut self) {
         let Self(share, id) = *self;
         let mut state = share.budget.0.lock();
-        let Some(queue) = state.waiting.get_mut(&share.owner) else { return };
+        let Some(queue) = state.waiting.get_mut(&share.owner) else {
+            return;
+        };
         if let Ok(at) = queue.binary_search_by_key(&id, |waiter| waiter.id) {
             queue.remove(at);
         }
@@ -183,7 +207,10 @@ mod tests {
         let budget = Budget::new(640);
         let held = ["a", "b", "c"].map(|owner| all(&budget.share(owner)));
         assert_eq!(held.each_ref().map(Vec::len), [480, 120, 30]);
-        assert!(budget.share("d").try_acquire(11).is_none() && budget.share("d").try_acquire(10).is_some());
+        assert!(
+            budget.share("d").try_acquire(11).is_none()
+                && budget.share("d").try_acquire(10).is_some()
+        );
         drop(held);
         assert!(budget.used() == 0 && budget.0.lock().held.is_empty());
         assert!(budget.share("a").try_acquire(usize::MAX).is_some());

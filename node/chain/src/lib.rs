@@ -86,9 +86,11 @@ pub fn spawn<T: Send + 'static>(future: impl Future<Output = T> + Send + 'static
     }));
     tokio::spawn(poll_fn(move |cx| {
         owner.poll(cx);
-        output.poll_unpin(cx).map(|result| match result.expect("the owner keeps the sender alive") {
-            Ok(output) => output,
-            Err(panic) => resume_unwind(panic),
+        output.poll_unpin(cx).map(|result| {
+            match result.expect("the owner keeps the sender alive") {
+                Ok(output) => output,
+                Err(panic) => resume_unwind(panic),
+            }
         })
     }))
 }
@@ -147,7 +149,10 @@ impl Owner {
             runtime: Handle::current(),
             owner: AtomicWaker::new(),
             is_scheduled: AtomicBool::new(true),
-            slot: Mutex::new(Slot { future: Some(future), ..Slot::default() }),
+            slot: Mutex::new(Slot {
+                future: Some(future),
+                ..Slot::default()
+            }),
             may_block: AtomicBool::new(false),
             polling: Mutex::new(()),
         }))
@@ -158,7 +163,11 @@ impl Owner {
         let first = &self.0;
         first.owner.register(cx.waker());
         if first.is_scheduled.load(Ordering::Acquire) {
-            run(Accepts::Runtime(first.runtime.id()), || first.poll(), || true);
+            run(
+                Accepts::Runtime(first.runtime.id()),
+                || first.poll(),
+                || true,
+            );
         }
     }
 }
@@ -188,7 +197,9 @@ impl Task {
         drop(slot);
         let waker = Waker::from(self.clone());
         CHAIN.with_borrow_mut(|chain| chain.has_blocked = false);
-        let is_ready = future.poll_unpin(&mut Context::from_waker(&waker)).is_ready();
+        let is_ready = future
+            .poll_unpin(&mut Context::from_waker(&waker))
+            .is_ready();
         if CHAIN.with_borrow(|chain| chain.has_blocked) {
             self.may_block.store(true, Ordering::Relaxed);
         }

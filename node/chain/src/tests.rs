@@ -27,7 +27,9 @@ async fn order(around_wakes: fn(&mut dyn FnMut())) -> Vec<&'static str> {
     let chained = spawn(chained);
     yield_now().await;
     let mut wakes = vec![first, second];
-    spawn(async move { around_wakes(&mut || wakes.clear()) }).await.unwrap();
+    spawn(async move { around_wakes(&mut || wakes.clear()) })
+        .await
+        .unwrap();
     tokio::try_join!(ordinary, chained).unwrap();
     order.lock().clone()
 }
@@ -94,8 +96,11 @@ fn task_woken_from_another_runtime_runs_on_its_own() {
 
 #[test]
 fn lent_thread_polls_a_woken_task_unless_it_is_busy_or_the_task_has_blocked() {
-    for (is_idle, has_blocked, is_polled) in [(true, false, true), (false, false, false), (true, true, false)]
-    {
+    for (is_idle, has_blocked, is_polled) in [
+        (true, false, true),
+        (false, false, false),
+        (true, true, false),
+    ] {
         let runtime = Builder::new_current_thread().build().unwrap();
         let (wake, woken) = oneshot::channel::<()>();
         let (done, mut ended) = oneshot::channel();
@@ -108,7 +113,10 @@ fn lent_thread_polls_a_woken_task_unless_it_is_busy_or_the_task_has_blocked() {
         drop(entered);
         runtime.block_on(yield_now());
         lend_thread(|| drop(wake), || is_idle);
-        assert_eq!(ended.try_recv(), Ok(is_polled.then(|| runtime.handle().id())));
+        assert_eq!(
+            ended.try_recv(),
+            Ok(is_polled.then(|| runtime.handle().id()))
+        );
         runtime.block_on(task).unwrap();
     }
 }

@@ -35,19 +35,31 @@ impl<'a> Typed<'a> {
 
     /// The queue that the verb is about, if it names one.
     pub(super) fn queue(&self) -> Option<&'a str> {
-        self.given.try_get_one::<String>("queue").ok().flatten().map(String::as_str)
+        self.given
+            .try_get_one::<String>("queue")
+            .ok()
+            .flatten()
+            .map(String::as_str)
     }
 
     /// The option or argument that became a field: `--lease` for `lease_ms`, `NAME` for `name`.
     fn word_for(&self, field: &str) -> Option<String> {
         let command = help::command();
-        let subcommand =
-            self.subcommand.iter().try_fold(&command, |command, word| command.find_subcommand(word))?;
+        let subcommand = self
+            .subcommand
+            .iter()
+            .try_fold(&command, |command, word| command.find_subcommand(word))?;
         // A time can be given in two ways.
         let is_time = |id: &str| field == "deliver_at_ms" && ["at", "delay"].contains(&id);
         let named = |id: &str| field.starts_with(id) || id.starts_with(field) || is_time(id);
-        let typed = self.given.ids().map(clap::Id::as_str).filter(|id| named(id));
-        let arg = typed.filter_map(|id| subcommand.get_arguments().find(|arg| arg.get_id() == id)).next()?;
+        let typed = self
+            .given
+            .ids()
+            .map(clap::Id::as_str)
+            .filter(|id| named(id));
+        let arg = typed
+            .filter_map(|id| subcommand.get_arguments().find(|arg| arg.get_id() == id))
+            .next()?;
         match arg.get_long() {
             Some(long) => Some(format!("--{long}")),
             None => Some(arg.get_id().as_str().to_uppercase()),
@@ -57,13 +69,22 @@ impl<'a> Typed<'a> {
 
 /// The same failure, with something to type.
 pub(super) fn adapted(mut failure: Failure, typed: &Typed<'_>) -> Failure {
-    let hidden = failure.details.get("namespace").filter(|name| split(name).1.is_some());
+    let hidden = failure
+        .details
+        .get("namespace")
+        .filter(|name| split(name).1.is_some());
     if let Some(name) = hidden {
         let shown = namespace_text(name);
-        failure.what = failure.what.replace(&format!("{name:?}"), name).replace(name, &shown);
+        failure.what = failure
+            .what
+            .replace(&format!("{name:?}"), name)
+            .replace(name, &shown);
     }
     let has_partitions = typed.subcommand.first() != Some(&"namespace")
-        && typed.given.try_get_one::<u32>("partitions").is_ok_and(|count| count.is_some());
+        && typed
+            .given
+            .try_get_one::<u32>("partitions")
+            .is_ok_and(|count| count.is_some());
     let action = match failure.reason.as_deref() {
         // The field is none of this verb's: it is a setting of the queue.
         Some("INVALID") if typed.subcommand == ["trace"] && failure.details.get("field") == Some("trace_bytes") => {
@@ -117,8 +138,13 @@ fn can_change(details: &Details) -> bool {
 
 /// The range of a duration, in the units that people type: the refusal has it in milliseconds.
 fn range(field: &str, details: &Details) -> Option<String> {
-    const UNITS: [(u64, &str); 5] =
-        [(86_400_000, "d"), (3_600_000, "h"), (60_000, "m"), (1000, "s"), (1, "ms")];
+    const UNITS: [(u64, &str); 5] = [
+        (86_400_000, "d"),
+        (3_600_000, "h"),
+        (60_000, "m"),
+        (1000, "s"),
+        (1, "ms"),
+    ];
     let typed = |name: &str| {
         let ms: u64 = details.get(name)?.parse().ok()?;
         let (unit, word) = UNITS.iter().find(|(unit, _)| ms.is_multiple_of(*unit))?;
@@ -137,26 +163,60 @@ mod tests {
 
     #[test]
     fn errors_show_duration_ranges_in_cli_syntax() {
-        let details: Details = [("least", "100"), ("limit", "43200000")].into_iter().collect();
-        assert_eq!(range("lease_ms", &details).as_deref(), Some(" (100ms to 12h)"));
+        let details: Details = [("least", "100"), ("limit", "43200000")]
+            .into_iter()
+            .collect();
+        assert_eq!(
+            range("lease_ms", &details).as_deref(),
+            Some(" (100ms to 12h)")
+        );
         assert_eq!(range("credit", &details), None);
         let details: Details = [("limit", "315360000000")].into_iter().collect();
-        assert_eq!(range("ttl_ms", &details).as_deref(), Some(" (at most 3650d)"));
+        assert_eq!(
+            range("ttl_ms", &details).as_deref(),
+            Some(" (at most 3650d)")
+        );
     }
 
     #[test]
     fn errors_show_field_names_as_cli_options() {
         for (line, field, word) in [
-            ("quorate queue create q --lease 1ms", "lease_ms", Some("--lease")),
-            ("quorate queue create q --per-key-inflight 2", "per_key_inflight", Some("--per-key-inflight")),
-            ("quorate queue create q --route a..b", "routes", Some("--route")),
-            ("quorate queue create q --backoff 1s..40d", "backoff_last_ms", Some("--backoff")),
-            ("quorate publish q m --at 2035-12-24T18:00:00Z", "deliver_at_ms", Some("--at")),
+            (
+                "quorate queue create q --lease 1ms",
+                "lease_ms",
+                Some("--lease"),
+            ),
+            (
+                "quorate queue create q --per-key-inflight 2",
+                "per_key_inflight",
+                Some("--per-key-inflight"),
+            ),
+            (
+                "quorate queue create q --route a..b",
+                "routes",
+                Some("--route"),
+            ),
+            (
+                "quorate queue create q --backoff 1s..40d",
+                "backoff_last_ms",
+                Some("--backoff"),
+            ),
+            (
+                "quorate publish q m --at 2035-12-24T18:00:00Z",
+                "deliver_at_ms",
+                Some("--at"),
+            ),
             ("quorate queue create a/b", "name", Some("NAME")),
             ("quorate queue create q", "moon", None),
         ] {
-            let matches = help::command().try_get_matches_from(line.split(' ')).unwrap();
-            assert_eq!(Typed::new(&matches).word_for(field).as_deref(), word, "{line}");
+            let matches = help::command()
+                .try_get_matches_from(line.split(' '))
+                .unwrap();
+            assert_eq!(
+                Typed::new(&matches).word_for(field).as_deref(),
+                word,
+                "{line}"
+            );
         }
     }
 }

@@ -70,9 +70,13 @@ pub(super) struct Import {
 pub(super) fn read(file: &str) -> Result<Definitions, String> {
     let text = match file {
         "-" => text::read(std::io::stdin(), FILE_BYTES_MAX),
-        _ => File::open(file).map_err(text::Error::Io).and_then(|file| text::read(file, FILE_BYTES_MAX)),
+        _ => File::open(file)
+            .map_err(text::Error::Io)
+            .and_then(|file| text::read(file, FILE_BYTES_MAX)),
     };
-    let parsed = text.map_err(|why| why.to_string()).and_then(|text| Definitions::parse(&text));
+    let parsed = text
+        .map_err(|why| why.to_string())
+        .and_then(|text| Definitions::parse(&text));
     parsed.map_err(|why| format!("failed to read {file}: {why}"))
 }
 
@@ -82,25 +86,38 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
         Cmd::Policies(options) => list(&options).await,
         Cmd::DeletePolicy { name, options } => {
             let removed = [name.clone()];
-            let changed = change_policies(&options.connect().await?, &removed, &[]).await.map_err(failed)?;
+            let changed = change_policies(&options.connect().await?, &removed, &[])
+                .await
+                .map_err(failed)?;
             match options.output {
                 Format::Json => print_json(&json!({ "name": name, "changed": changed })),
-                Format::Table => {
-                    print_line(&format!("there is no policy {name} now; {}", many(changed, "change")))
-                }
+                Format::Table => print_line(&format!(
+                    "there is no policy {name} now; {}",
+                    many(changed, "change")
+                )),
             }
         }
     }
 }
 
 pub(super) fn failed(problems: impl AsRef<[String]>) -> Failure {
-    Failure::new(problems.as_ref().join("\n"), "correct that, then run the command again")
+    Failure::new(
+        problems.as_ref().join("\n"),
+        "correct that, then run the command again",
+    )
 }
 
 async fn list(options: &Options) -> Result<(), Failure> {
     let mut out = table(&["NAME", "PATTERN", "APPLIES TO", "PRIORITY", "DEFINITION"]);
-    let text = |value: &serde_json::Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-    for policy in policies(&options.connect().await?).await.map_err(|why| failed([why.to_string()]))? {
+    let text = |value: &serde_json::Value| {
+        value
+            .as_str()
+            .map_or_else(|| value.to_string(), str::to_owned)
+    };
+    for policy in policies(&options.connect().await?)
+        .await
+        .map_err(|why| failed([why.to_string()]))?
+    {
         let policy = json!(policy);
         if options.output == Format::Json {
             print_json(&policy)?;
@@ -116,15 +133,28 @@ async fn list(options: &Options) -> Result<(), Failure> {
             lines(definition.map(|(key, value)| format!("{key}: {}", text(value)))),
         ]);
     }
-    if options.output == Format::Json { Ok(()) } else { print_table(&out) }
+    if options.output == Format::Json {
+        Ok(())
+    } else {
+        print_table(&out)
+    }
 }
 
 async fn import(args: Import) -> Result<(), Failure> {
     let definitions = read(&args.file).map_err(|why| {
-        Failure::usage(why, "correct it, or pass the file that `rabbitmqctl export_definitions` writes")
+        Failure::usage(
+            why,
+            "correct it, or pass the file that `rabbitmqctl export_definitions` writes",
+        )
     })?;
-    let imported = definitions.import(&args.options.connect().await?, args.dry_run).await;
-    imported.map_err(failed)?.iter().chain(&definitions.warnings()).for_each(|warning| warn(warning));
+    let imported = definitions
+        .import(&args.options.connect().await?, args.dry_run)
+        .await;
+    imported
+        .map_err(failed)?
+        .iter()
+        .chain(&definitions.warnings())
+        .for_each(|warning| warn(warning));
     let [exchanges, queues, bindings] = definitions.counts();
     let done = if args.dry_run { "checked" } else { "imported" };
     match args.options.output {
@@ -132,15 +162,20 @@ async fn import(args: Import) -> Result<(), Failure> {
             &json!({ "exchanges": exchanges, "queues": queues, "bindings": bindings, "policies": definitions.policy_count() }),
         ),
         Format::Table => {
-            let [exchanges, queues, bindings] =
-                [(exchanges, "exchange"), (queues, "queue"), (bindings, "binding")]
-                    .map(|(count, what)| many(count as u64, what));
+            let [exchanges, queues, bindings] = [
+                (exchanges, "exchange"),
+                (queues, "queue"),
+                (bindings, "binding"),
+            ]
+            .map(|(count, what)| many(count as u64, what));
             let policies = match definitions.policy_count() {
                 0 => String::new(),
                 1 => ", with 1 policy".into(),
                 count => format!(", with {count} policies"),
             };
-            print_line(&format!("{done} {exchanges}, {queues} and {bindings}{policies}"))
+            print_line(&format!(
+                "{done} {exchanges}, {queues} and {bindings}{policies}"
+            ))
         }
     }
 }

@@ -37,9 +37,17 @@ pub(super) struct Args {
 }
 
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
-    let since = args.since.and_then(|since| since.duration_since(UNIX_EPOCH).ok()).map_or(0, ms);
+    let since = args
+        .since
+        .and_then(|since| since.duration_since(UNIX_EPOCH).ok())
+        .map_or(0, ms);
     let cluster = args.options.connect_to(Needs::Shard(0)).await?.cluster();
-    let mut shards: BTreeSet<u32> = cluster.status().await?.iter().map(|replica| replica.shard).collect();
+    let mut shards: BTreeSet<u32> = cluster
+        .status()
+        .await?
+        .iter()
+        .map(|replica| replica.shard)
+        .collect();
     shards.insert(0);
     let read = async |id: u32| (id, cluster.shard(id).audit(since, args.by.as_deref()).await);
     let mut acts = Vec::new();
@@ -66,7 +74,16 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
 fn print(acts: Vec<(u32, Act)>, format: Format) -> Result<(), Failure> {
     if format == Format::Json {
         return acts.iter().try_for_each(|(shard, act)| {
-            let Act { number, time_ms, user, token, act, namespace, subject, done } = act;
+            let Act {
+                number,
+                time_ms,
+                user,
+                token,
+                act,
+                namespace,
+                subject,
+                done,
+            } = act;
             let (namespace, partition) = split(namespace);
             print_json(&labelled(
                 partition,

@@ -40,15 +40,27 @@ pub(super) async fn run(Args { of }: Args) -> Result<(), Failure> {
                 }
             }
         }
-        if frame.format == Format::Json { Ok(()) } else { frame.table(&out) }
+        if frame.format == Format::Json {
+            Ok(())
+        } else {
+            frame.table(&out)
+        }
     };
     of.show(look).await
 }
 
 fn row(consumer: &ConsumerStat) -> [Cell; 6] {
     [
-        if consumer.name.is_empty() { "-" } else { &consumer.name }.into(),
-        verdict(if consumer.connected { "yes" } else { "NO" }, consumer.connected),
+        if consumer.name.is_empty() {
+            "-"
+        } else {
+            &consumer.name
+        }
+        .into(),
+        verdict(
+            if consumer.connected { "yes" } else { "NO" },
+            consumer.connected,
+        ),
         consumer.leased.to_string().into(),
         consumer.credit.to_string().into(),
         bytes_for_people(consumer.leased_bytes).into(),

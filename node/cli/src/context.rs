@@ -84,7 +84,8 @@ pub(super) fn run(subcommand: Cmd) -> Result<(), Failure> {
                 Some(base) => Context::find(Some(&base))?,
                 None => all.context.get(&name).cloned().unwrap_or_default(),
             };
-            all.context.insert(name.clone(), options.connection_over(base));
+            all.context
+                .insert(name.clone(), options.connection_over(base));
             all.current = Some(name.clone());
             (name, "is now the current context", options.output)
         }
@@ -115,16 +116,24 @@ fn list(all: &Contexts, format: Format) -> Result<(), Failure> {
         if format == Format::Json {
             let endpoint = &context.endpoint;
             let token_file = &context.token_file;
-            let object =
-                json!({ "name": name, "used": is_used, "endpoint": endpoint, "token_file": token_file });
+            let object = json!({ "name": name, "used": is_used, "endpoint": endpoint, "token_file": token_file });
             print_json(&object)?;
             continue;
         }
         let shown = |value: &Option<String>| value.clone().unwrap_or_default();
         let used = if is_used { "yes" } else { "" };
-        out.add_row([name.clone(), used.into(), shown(&context.endpoint), shown(&context.token_file)]);
+        out.add_row([
+            name.clone(),
+            used.into(),
+            shown(&context.endpoint),
+            shown(&context.token_file),
+        ]);
     }
-    if format == Format::Json { Ok(()) } else { print_table(&out) }
+    if format == Format::Json {
+        Ok(())
+    } else {
+        print_table(&out)
+    }
 }
 
 /// Exchanges a password for a token that ends by itself, and uses it from now on.
@@ -137,8 +146,8 @@ pub(super) async fn login(args: Login) -> Result<(), Failure> {
             "continue without logging in",
         ));
     };
-    let dir =
-        directory().ok_or_else(|| Failure::usage("HOME is not set", "set the HOME environment variable"))?;
+    let dir = directory()
+        .ok_or_else(|| Failure::usage("HOME is not set", "set the HOME environment variable"))?;
     fs::create_dir_all(&dir)
         .map_err(|e| Failure::new(format!("{}: {e}", dir.display()), "check the directory"))?;
     let token = users.new_token(&me.name);
@@ -151,11 +160,18 @@ pub(super) async fn login(args: Login) -> Result<(), Failure> {
     let current = options
         .named_context()
         .unwrap_or_else(|| all.current.get_or_insert_with(|| "default".into()).clone());
-    let connection = Context { token_file: Some(path_text(&path)), ..options.connection()? };
+    let connection = Context {
+        token_file: Some(path_text(&path)),
+        ..options.connection()?
+    };
     let before = all.context.insert(current, connection);
     let old = before.and_then(|before| before.token_file);
     let old = old
-        .filter(|old| all.context.values().all(|other| other.token_file.as_ref() != Some(old)))
+        .filter(|old| {
+            all.context
+                .values()
+                .all(|other| other.token_file.as_ref() != Some(old))
+        })
         .map(PathBuf::from);
     // Only the previous login's file, and only if no other context uses it.
     if let Some(old) = old.filter(|old| old.parent() == Some(&dir)) {

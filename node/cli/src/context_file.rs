@@ -42,47 +42,75 @@ impl Context {
     /// The context of this name, or else the one in use; what nobody has said is empty.
     pub(super) fn find(name: Option<&str>) -> Result<Self, Failure> {
         let mut all = Contexts::read()?;
-        let Some(wanted) = name.map(str::to_owned).or(all.current) else { return Ok(Self::default()) };
+        let Some(wanted) = name.map(str::to_owned).or(all.current) else {
+            return Ok(Self::default());
+        };
         all.context.remove(&wanted).ok_or_else(|| unknown(&wanted))
     }
 }
 
 impl Contexts {
     pub(super) fn read() -> Result<Self, Failure> {
-        let Some(path) = directory().map(|dir| dir.join("contexts.toml")).filter(|path| path.exists()) else {
+        let Some(path) = directory()
+            .map(|dir| dir.join("contexts.toml"))
+            .filter(|path| path.exists())
+        else {
             return Ok(Self::default());
         };
-        let text = quorate_tls::secret(&path).map_err(|e| Failure::usage(e.to_string(), "fix the file"))?;
-        toml::from_str(&text).map_err(|e| Failure::usage(format!("{}: {e}", path.display()), "fix the file"))
+        let text = quorate_tls::secret(&path)
+            .map_err(|e| Failure::usage(e.to_string(), "fix the file"))?;
+        toml::from_str(&text)
+            .map_err(|e| Failure::usage(format!("{}: {e}", path.display()), "fix the file"))
     }
 
     pub(super) fn write(&self) -> Result<(), Failure> {
-        let dir = directory()
-            .ok_or_else(|| Failure::usage("HOME is not set", "set the HOME environment variable"))?;
+        let dir = directory().ok_or_else(|| {
+            Failure::usage("HOME is not set", "set the HOME environment variable")
+        })?;
         let text = toml::to_string(self).map_err(|e| Failure::new(e.to_string(), ""))?;
         let new = dir.join("contexts.toml.new");
         let path = dir.join("contexts.toml");
         let written = fs::create_dir_all(&dir).and_then(|()| {
-            let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&new);
+            let file = OpenOptions::new()
+                .write(true)
+                .create(true)
+                .truncate(true)
+                .mode(0o600)
+                .open(&new);
             file?.write_all(text.as_bytes())?;
             fs::rename(&new, &path)
         });
         written.map_err(|e| {
-            Failure::new(format!("failed to write {}: {e}", path.display()), "check the directory")
+            Failure::new(
+                format!("failed to write {}: {e}", path.display()),
+                "check the directory",
+            )
         })
     }
 }
 
 pub(super) fn directory() -> Option<PathBuf> {
-    let of = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
-    of("XDG_CONFIG_HOME").or_else(|| Some(of("HOME")?.join(".config"))).map(|dir| dir.join("quorate"))
+    let of = |name: &str| {
+        std::env::var_os(name)
+            .filter(|value| !value.is_empty())
+            .map(PathBuf::from)
+    };
+    of("XDG_CONFIG_HOME")
+        .or_else(|| Some(of("HOME")?.join(".config")))
+        .map(|dir| dir.join("quorate"))
 }
 
 pub(super) fn unknown(name: &str) -> Failure {
-    Failure::usage(format!("context {name:?} does not exist"), "see `quorate context list`")
+    Failure::usage(
+        format!("context {name:?} does not exist"),
+        "see `quorate context list`",
+    )
 }
 
 /// A path as it is written down.
 pub(super) fn path_text(path: &Path) -> String {
-    std::path::absolute(path).unwrap_or_else(|_| path.to_owned()).display().to_string()
+    std::path::absolute(path)
+        .unwrap_or_else(|_| path.to_owned())
+        .display()
+        .to_string()
 }

@@ -70,11 +70,24 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         () = stop.asked() => return Err(Failure::new("interrupted", "run the command again")),
         parts = args.part.each(&client, &args.queue, args.excerpt.ends_at_position()) => parts?,
     };
-    if client.queues().details(&args.queue).await.is_ok_and(|source| source.is_topic) {
-        eprintln!("note: copies of Kafka records get new timestamps, and null values become empty ones");
+    if client
+        .queues()
+        .details(&args.queue)
+        .await
+        .is_ok_and(|source| source.is_topic)
+    {
+        eprintln!(
+            "note: copies of Kafka records get new timestamps, and null values become empty ones"
+        );
     }
-    let client = if let [only] = &parts[..] { &only.client } else { &client };
-    let mut copying = client.copy(&args.queue, &args.target).progress_key(progress_key);
+    let client = if let [only] = &parts[..] {
+        &only.client
+    } else {
+        &client
+    };
+    let mut copying = client
+        .copy(&args.queue, &args.target)
+        .progress_key(progress_key);
     if let Some(since) = args.excerpt.since {
         copying = copying.since(since);
     }
@@ -99,7 +112,10 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         Ok(false) => Err(Failure::new("interrupted", "")),
         Err(error) => Err(failure(error)),
     };
-    let mut gaps = copying.missed().iter().filter_map(|gap| excerpt.part_of(gap));
+    let mut gaps = copying
+        .missed()
+        .iter()
+        .filter_map(|gap| excerpt.part_of(gap));
     if let [only] = &parts[..] {
         gaps.for_each(|gap| crate::read::note(only.number, &gap));
     } else if gaps.next().is_some() {
@@ -120,12 +136,20 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
             0 => String::new(),
             position => format!("; the next run resumes after position {position}"),
         };
-        let what = format!("{}; {} copied{after}", failure.what, many(copied.messages, "message"));
+        let what = format!(
+            "{}; {} copied{after}",
+            failure.what,
+            many(copied.messages, "message")
+        );
         let action = match failure.action.as_str() {
             "" => "run the command again".to_owned(),
             action => format!("{action}; then run the command again"),
         };
-        Failure { what, action, ..failure }
+        Failure {
+            what,
+            action,
+            ..failure
+        }
     })
 }
 
@@ -140,10 +164,20 @@ fn failure(error: Error) -> Failure {
 }
 
 fn progress_key(args: &Args) -> Result<String, Failure> {
-    let of_key = args.excerpt.key.as_ref().map_or_else(String::new, |key| format!("/{key}"));
-    let key = args.progress.clone().unwrap_or_else(|| format!("copy/{}/{}{of_key}", args.queue, args.target));
+    let of_key = args
+        .excerpt
+        .key
+        .as_ref()
+        .map_or_else(String::new, |key| format!("/{key}"));
+    let key = args
+        .progress
+        .clone()
+        .unwrap_or_else(|| format!("copy/{}/{}{of_key}", args.queue, args.target));
     if key.len() > KV_KEY_BYTES_MAX {
-        let what = format!("the progress key would be {} bytes long; the limit is 200", key.len());
+        let what = format!(
+            "the progress key would be {} bytes long; the limit is 200",
+            key.len()
+        );
         return Err(Failure::usage(what, "choose a shorter one with --progress"));
     }
     Ok(key)
@@ -159,7 +193,10 @@ fn report(copied: Copied, output: Format) -> Result<(), Failure> {
     }
     let mut line = format!("{} copied", many(copied.messages, "message"));
     if copied.duplicates > 0 {
-        line.push_str(&format!(", {} skipped as duplicates by id", copied.duplicates));
+        line.push_str(&format!(
+            ", {} skipped as duplicates by id",
+            copied.duplicates
+        ));
     }
     if copied.position_before > 0 {
         line.push_str(&format!(

@@ -48,14 +48,21 @@ struct Bundle {
 
 pub(super) async fn run(Cmd::Bundle { file, options }: Cmd) -> Result<(), Failure> {
     let bundle = Bundle::gather(&options.client_within(WAIT_TIMEOUT)?.cluster()).await?;
-    let unwritten =
-        |e| Failure::new(format!("failed to write {}: {e}", file.display()), "choose another file");
+    let unwritten = |e| {
+        Failure::new(
+            format!("failed to write {}: {e}", file.display()),
+            "choose another file",
+        )
+    };
     bundle.write(&file).map_err(unwritten)?;
     let file = file.display().to_string();
     match options.output {
         Format::Json => print_json(&json!({ "file": file, "missing": bundle.missing })),
         Format::Table => {
-            bundle.missing.iter().for_each(|what| warn(&format!("{what} is missing: see its .error file")));
+            bundle
+                .missing
+                .iter()
+                .for_each(|what| warn(&format!("{what} is missing: see its .error file")));
             print_line(&format!("wrote the bundle to {file}"))
         }
     }
@@ -65,19 +72,31 @@ impl Bundle {
     async fn gather(cluster: &Cluster) -> Result<Self, Error> {
         let members = cluster.members().await?.members;
         let reports = join_all(members.iter().map(|member| cluster.diagnose(member)));
-        let (reports, (replicas, versions)) = join(reports, join(cluster.status(), cluster.version())).await;
+        let (reports, (replicas, versions)) =
+            join(reports, join(cluster.status(), cluster.version())).await;
         let mut bundle = Self::default();
         if let Some(replicas) = bundle.unless_missing("status", replicas)? {
-            let lines = replicas.iter().map(|replica| format!("{}\n", status::to_json(replica)));
+            let lines = replicas
+                .iter()
+                .map(|replica| format!("{}\n", status::to_json(replica)));
             bundle.files.push(("status.jsonl".into(), lines.collect()));
         }
         if let Some(seen) = bundle.unless_missing("versions", versions)? {
-            let lines = seen.members.iter().map(|one| format!("{}\n", version::to_json(one, seen.active)));
-            bundle.files.push(("versions.jsonl".into(), lines.collect()));
+            let lines = seen
+                .members
+                .iter()
+                .map(|one| format!("{}\n", version::to_json(one, seen.active)));
+            bundle
+                .files
+                .push(("versions.jsonl".into(), lines.collect()));
         }
         for (Member { name, .. }, report) in members.iter().zip(reports) {
-            if let Some(Diagnosis { program, settings, log, metrics }) =
-                bundle.unless_missing(name, report)?
+            if let Some(Diagnosis {
+                program,
+                settings,
+                log,
+                metrics,
+            }) = bundle.unless_missing(name, report)?
             {
                 let texts = [
                     ("program.txt", program + "\n"),
@@ -85,17 +104,24 @@ impl Bundle {
                     ("log.txt", log),
                     ("metrics.txt", metrics),
                 ];
-                bundle.files.extend(texts.map(|(file, text)| (format!("{name}/{file}"), text)));
+                bundle
+                    .files
+                    .extend(texts.map(|(file, text)| (format!("{name}/{file}"), text)));
             }
         }
         Ok(bundle)
     }
 
     /// An error goes into the bundle, unless the caller may not have one at all.
-    fn unless_missing<T>(&mut self, what: &str, answer: Result<T, Error>) -> Result<Option<T>, Error> {
+    fn unless_missing<T>(
+        &mut self,
+        what: &str,
+        answer: Result<T, Error>,
+    ) -> Result<Option<T>, Error> {
         match answer {
             Err(error) if error.reason() != Some(&Reason::PermissionDenied) => {
-                self.files.push((format!("{what}.error"), format!("{error}\n")));
+                self.files
+                    .push((format!("{what}.error"), format!("{error}\n")));
                 self.missing.push(what.to_owned());
                 Ok(None)
             }
@@ -104,7 +130,12 @@ impl Bundle {
     }
 
     fn write(&self, path: &Path) -> std::io::Result<()> {
-        let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)?;
+        let file = OpenOptions::new()
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .mode(0o600)
+            .open(path)?;
         if file.metadata()?.is_file() {
             file.set_permissions(Permissions::from_mode(0o600))?; // it may have been there
         }
@@ -115,7 +146,11 @@ impl Bundle {
         let mut archive = tar::Builder::new(file);
         for (name, text) in &self.files {
             header.set_size(text.len() as u64);
-            archive.append_data(&mut header.clone(), format!("{ROOT}/{name}"), text.as_bytes())?;
+            archive.append_data(
+                &mut header.clone(),
+                format!("{ROOT}/{name}"),
+                text.as_bytes(),
+            )?;
         }
         archive.finish()
     }

@@ -94,21 +94,53 @@ pub(super) struct Reschedule {
 pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
     match subcommand {
         Cmd::Cancel(args) => {
-            let part = args.part.bind(&args.options.connect().await?, &args.queue).await?;
-            part.client.queues().cancel(&args.queue, args.message.which()).await?;
-            done(&args.queue, &part, &args.message, "cancelled", &args.options)
+            let part = args
+                .part
+                .bind(&args.options.connect().await?, &args.queue)
+                .await?;
+            part.client
+                .queues()
+                .cancel(&args.queue, args.message.which())
+                .await?;
+            done(
+                &args.queue,
+                &part,
+                &args.message,
+                "cancelled",
+                &args.options,
+            )
         }
         Cmd::Reschedule(args) => {
-            let part = args.part.bind(&args.options.connect().await?, &args.queue).await?;
+            let part = args
+                .part
+                .bind(&args.options.connect().await?, &args.queue)
+                .await?;
             let now = UNIX_EPOCH + Duration::from_millis(now_ms());
-            let at = args.at.unwrap_or_else(|| now + args.delay.unwrap_or_default());
-            part.client.queues().reschedule(&args.queue, args.message.which(), at).await?;
-            done(&args.queue, &part, &args.message, "rescheduled", &args.options)
+            let at = args
+                .at
+                .unwrap_or_else(|| now + args.delay.unwrap_or_default());
+            part.client
+                .queues()
+                .reschedule(&args.queue, args.message.which(), at)
+                .await?;
+            done(
+                &args.queue,
+                &part,
+                &args.message,
+                "rescheduled",
+                &args.options,
+            )
         }
     }
 }
 
-fn done(queue: &str, part: &Part, message: &Named, what: &str, options: &Options) -> Result<(), Failure> {
+fn done(
+    queue: &str,
+    part: &Part,
+    message: &Named,
+    what: &str,
+    options: &Options,
+) -> Result<(), Failure> {
     match options.output {
         Format::Json => {
             let mut object = json!({ "queue": queue });
@@ -120,9 +152,10 @@ fn done(queue: &str, part: &Part, message: &Named, what: &str, options: &Options
             print_json(&labelled(part.number, object))
         }
         Format::Table => match message.which() {
-            Which::At(position) => {
-                print_line(&format!("{what} {position}{} of {queue}", suffix(part.number)))
-            }
+            Which::At(position) => print_line(&format!(
+                "{what} {position}{} of {queue}",
+                suffix(part.number)
+            )),
             Which::Id(id) => print_line(&format!("{what} {id} of {queue}")),
         },
     }

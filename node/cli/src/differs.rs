@@ -14,8 +14,11 @@ pub(super) fn told(mut failure: Failure, asked: Value, there: Value) -> Failure 
     let asked = flat(asked);
     let there = flat(there);
     let names: BTreeSet<&String> = asked.keys().chain(there.keys()).collect();
-    let names: Vec<&str> =
-        names.into_iter().filter(|name| asked.get(*name) != there.get(*name)).map(String::as_str).collect();
+    let names: Vec<&str> = names
+        .into_iter()
+        .filter(|name| asked.get(*name) != there.get(*name))
+        .map(String::as_str)
+        .collect();
     if names.is_empty() {
         return failure; // it was changed in between
     }
@@ -24,16 +27,27 @@ pub(super) fn told(mut failure: Failure, asked: Value, there: Value) -> Failure 
         Some(Value::String(text)) => text.clone(),
         Some(value) => value.to_string(),
     };
-    let each = names
-        .iter()
-        .map(|name| format!("it has {name}={} (you asked for {})", value(&there, name), value(&asked, name)));
+    let each = names.iter().map(|name| {
+        format!(
+            "it has {name}={} (you asked for {})",
+            value(&there, name),
+            value(&asked, name)
+        )
+    });
     // The server has listed the names alone.
-    if let (Some((said, _)), Some(reason)) = (failure.what.split_once(" settings ("), &failure.reason) {
+    if let (Some((said, _)), Some(reason)) =
+        (failure.what.split_once(" settings ("), &failure.reason)
+    {
         failure.what = format!("{said} settings ({reason})");
     }
     failure.ask(&each.collect::<Vec<_>>().join("; "));
-    let facts = failure.details.iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
-    failure.details = facts.chain([(SETTINGS.to_owned(), names.join(" "))]).collect();
+    let facts = failure
+        .details
+        .iter()
+        .map(|(name, value)| (name.to_owned(), value.to_owned()));
+    failure.details = facts
+        .chain([(SETTINGS.to_owned(), names.join(" "))])
+        .collect();
     failure
 }
 
@@ -43,7 +57,11 @@ fn flat(settings: Value) -> Map<String, Value> {
     for (name, value) in settings.as_object().into_iter().flatten() {
         match value {
             Value::Object(parts) => {
-                found.extend(parts.iter().map(|(part, value)| (format!("{name}.{part}"), value.clone())));
+                found.extend(
+                    parts
+                        .iter()
+                        .map(|(part, value)| (format!("{name}.{part}"), value.clone())),
+                );
             }
             value => drop(found.insert(name.clone(), value.clone())),
         }
@@ -73,7 +91,10 @@ mod tests {
             "the queue \"q\" exists with other settings; it has filter=a (you asked for unset); \
              it has order=none (you asked for total); it has retain.count=0 (you asked for 1) (QUEUE_EXISTS)"
         );
-        assert_eq!(failure.details.get(SETTINGS), Some("filter order retain.count"));
+        assert_eq!(
+            failure.details.get(SETTINGS),
+            Some("filter order retain.count")
+        );
         assert_eq!(failure.details.get("queue"), Some("q"));
         assert_eq!(told(refused(), asked.clone(), asked), refused());
     }

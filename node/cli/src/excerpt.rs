@@ -32,7 +32,9 @@ impl Excerpt {
         match self.to {
             None => false,
             Some(Last::Position(last)) => stored.position > last,
-            Some(Last::Time(last)) => UNIX_EPOCH + Duration::from_millis(stored.published_at_ms) > last,
+            Some(Last::Time(last)) => {
+                UNIX_EPOCH + Duration::from_millis(stored.published_at_ms) > last
+            }
         }
     }
 
@@ -43,7 +45,9 @@ impl Excerpt {
 
     /// Whether it is of the key, if one was named.
     pub(super) fn takes(&self, stored: &StoredMessage) -> bool {
-        self.key.as_ref().is_none_or(|key| stored.meta.key == key.as_bytes())
+        self.key
+            .as_ref()
+            .is_none_or(|key| stored.meta.key == key.as_bytes())
     }
 
     /// What of these positions is in it, as far as that can be known of what is not there.
@@ -68,21 +72,39 @@ mod tests {
             position,
             published_at_ms: position * 1000,
             missing: Vec::new(),
-            meta: Meta { key: Bytes::from_static(b"k"), ..Meta::default() },
+            meta: Meta {
+                key: Bytes::from_static(b"k"),
+                ..Meta::default()
+            },
             content_type: String::new(),
             body: Bytes::new(),
         };
-        let to = |to| Excerpt { since: None, to: Some(to), key: None };
+        let to = |to| Excerpt {
+            since: None,
+            to: Some(to),
+            key: None,
+        };
         let third = to(Last::Position(3));
         assert!(!third.is_over_at(&stored(3)) && third.is_over_at(&stored(4)));
         assert!(!third.ends_with(&stored(2)) && third.ends_with(&stored(3)));
-        assert_eq!((third.part_of(&(2..9)), third.part_of(&(4..9))), (Some(2..4), None));
+        assert_eq!(
+            (third.part_of(&(2..9)), third.part_of(&(4..9))),
+            (Some(2..4), None)
+        );
         let timed = to(Last::Time(UNIX_EPOCH + Duration::from_millis(3000)));
         assert!(
-            !timed.is_over_at(&stored(3)) && timed.is_over_at(&stored(4)) && !timed.ends_with(&stored(3))
+            !timed.is_over_at(&stored(3))
+                && timed.is_over_at(&stored(4))
+                && !timed.ends_with(&stored(3))
         );
-        let of = |key: &str| Excerpt { since: None, to: None, key: Some(key.into()) };
-        assert!(of("k").takes(&stored(1)) && !of("").takes(&stored(1)) && !of("kk").takes(&stored(1)));
+        let of = |key: &str| Excerpt {
+            since: None,
+            to: None,
+            key: Some(key.into()),
+        };
+        assert!(
+            of("k").takes(&stored(1)) && !of("").takes(&stored(1)) && !of("kk").takes(&stored(1))
+        );
         assert_eq!(of("k").part_of(&(2..9)), Some(2..9));
     }
 }

@@ -118,10 +118,16 @@ pub(super) struct Bind {
 
 impl Bind {
     fn binding(&self) -> Binding {
-        let mut binding = Binding::new(&self.exchange, &self.target, self.key.clone().unwrap_or_default());
+        let mut binding = Binding::new(
+            &self.exchange,
+            &self.target,
+            self.key.clone().unwrap_or_default(),
+        );
         let rule = |text: &String| {
-            text.split_once('=')
-                .map_or_else(|| (text.clone(), None), |(name, value)| (name.into(), Some(value.into())))
+            text.split_once('=').map_or_else(
+                || (text.clone(), None),
+                |(name, value)| (name.into(), Some(value.into())),
+            )
         };
         binding.to_exchange = self.to_exchange;
         binding.match_any = self.any;
@@ -133,7 +139,10 @@ impl Bind {
 pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
     match subcommand {
         Cmd::Create(args) => create(args).await,
-        Cmd::List(options) => list(&options.connect().await?.topology().exchanges().await?, options.output),
+        Cmd::List(options) => list(
+            &options.connect().await?.topology().exchanges().await?,
+            options.output,
+        ),
         Cmd::Show(Named { exchange, options }) => {
             let topology = options.connect().await?.topology();
             print_bindings(&topology.bindings_from(&exchange).await?, options.output)?;
@@ -150,7 +159,10 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
             if !args.header.is_empty()
                 && topology.exchange(&args.exchange).await?.kind != ExchangeKind::Headers
             {
-                return Err(Failure::usage("--header requires an exchange of type headers", "use --key"));
+                return Err(Failure::usage(
+                    "--header requires an exchange of type headers",
+                    "use --key",
+                ));
             }
             topology.bind(args.binding()).await?;
             print_done(&args.target, "is bound", args.options.output)
@@ -181,14 +193,26 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
             print_done(&args.target, "is unbound", args.options.output)
         }
         Cmd::Delete(Named { exchange, options }) => {
-            options.connect().await?.topology().remove_exchange(&exchange, false).await?;
+            options
+                .connect()
+                .await?
+                .topology()
+                .remove_exchange(&exchange, false)
+                .await?;
             print_done(&exchange, "was deleted", options.output)
         }
     }
 }
 
 async fn create(
-    Create { kind, alternate, named: Named { exchange: name, options } }: Create,
+    Create {
+        kind,
+        alternate,
+        named: Named {
+            exchange: name,
+            options,
+        },
+    }: Create,
 ) -> Result<(), Failure> {
     let topology = options.connect().await?.topology();
     let mut exchange = Exchange::new(&name, kind);
@@ -206,15 +230,33 @@ async fn create(
 }
 
 pub(super) async fn warn_if_missing(topology: &Topology, name: Option<&str>) {
-    let Some(name) = name.filter(|name| !name.is_empty()) else { return };
-    if topology.exchange(name).await.is_err_and(|error| error.reason() == Some(&Reason::UnknownExchange)) {
-        super::output::warn(&format!("the exchange {name:?} does not exist, so messages cannot reach it"));
+    let Some(name) = name.filter(|name| !name.is_empty()) else {
+        return;
+    };
+    if topology
+        .exchange(name)
+        .await
+        .is_err_and(|error| error.reason() == Some(&Reason::UnknownExchange))
+    {
+        super::output::warn(&format!(
+            "the exchange {name:?} does not exist, so messages cannot reach it"
+        ));
     }
 }
 
 fn list(exchanges: &[Exchange], format: Format) -> Result<(), Failure> {
     let mut out = table(&["EXCHANGE", "TYPE", "ALTERNATE", "FLAGS"]);
-    for Exchange { name, kind, auto_delete, internal, alternate, labels, delays, .. } in exchanges {
+    for Exchange {
+        name,
+        kind,
+        auto_delete,
+        internal,
+        alternate,
+        labels,
+        delays,
+        ..
+    } in exchanges
+    {
         if format == Format::Json {
             print_json(&json!({
                 "name": name,
@@ -232,9 +274,18 @@ fn list(exchanges: &[Exchange], format: Format) -> Result<(), Failure> {
             .chain(internal.then_some("internal"))
             .chain(delays.then_some("delays"))
             .collect();
-        out.add_row([name, kind.as_str(), alternate.as_deref().unwrap_or_default(), &flags.join(", ")]);
+        out.add_row([
+            name,
+            kind.as_str(),
+            alternate.as_deref().unwrap_or_default(),
+            &flags.join(", "),
+        ]);
     }
-    if format == Format::Json { Ok(()) } else { print_table(&out) }
+    if format == Format::Json {
+        Ok(())
+    } else {
+        print_table(&out)
+    }
 }
 
 pub(super) fn binding_json(binding: &Binding) -> Value {
@@ -251,20 +302,46 @@ pub(super) fn binding_json(binding: &Binding) -> Value {
 
 fn print_bindings(bindings: &[Binding], format: Format) -> Result<(), Failure> {
     if format == Format::Json {
-        return bindings.iter().try_for_each(|binding| print_json(&binding_json(binding)));
+        return bindings
+            .iter()
+            .try_for_each(|binding| print_json(&binding_json(binding)));
     }
     print_table(&bindings_table(bindings))
 }
 
 pub(super) fn bindings_table(bindings: &[Binding]) -> Table {
     let mut out = table(&["EXCHANGE", "TARGET", "KEY", "HEADERS"]);
-    for Binding { source, target, to_exchange, key, headers, match_any, .. } in bindings {
-        let target = format!("{} {target}", if *to_exchange { "exchange" } else { "queue" });
+    for Binding {
+        source,
+        target,
+        to_exchange,
+        key,
+        headers,
+        match_any,
+        ..
+    } in bindings
+    {
+        let target = format!(
+            "{} {target}",
+            if *to_exchange { "exchange" } else { "queue" }
+        );
         let headers = headers.iter().map(|(name, value)| {
-            value.as_ref().map_or_else(|| name.clone(), |value| format!("{name}={value}"))
+            value
+                .as_ref()
+                .map_or_else(|| name.clone(), |value| format!("{name}={value}"))
         });
-        let headers = lines(match_any.then(|| "any of".to_owned()).into_iter().chain(headers));
-        out.add_row([source.as_str().into(), target.into(), key.as_str().into(), headers]);
+        let headers = lines(
+            match_any
+                .then(|| "any of".to_owned())
+                .into_iter()
+                .chain(headers),
+        );
+        out.add_row([
+            source.as_str().into(),
+            target.into(),
+            key.as_str().into(),
+            headers,
+        ]);
     }
     out
 }

@@ -31,7 +31,13 @@ pub(super) async fn run(Args { of }: Args) -> Result<(), Failure> {
         let ask = async |client: &Client| {
             let obstacles = client.subscriptions(&of.queue).explain(&of.sub).await?;
             let in_transit = match client.bound_partition() {
-                Some(_) => client.queues().stat_with_transit(&of.queue, &of.sub).await?.1,
+                Some(_) => {
+                    client
+                        .queues()
+                        .stat_with_transit(&of.queue, &of.sub)
+                        .await?
+                        .1
+                }
                 None => 0,
             };
             Ok((obstacles, in_transit))
@@ -40,8 +46,14 @@ pub(super) async fn run(Args { of }: Args) -> Result<(), Failure> {
         let mut lines: Vec<(String, Vec<u32>)> = Vec::new();
         for (part, answer) in parts.iter().zip(ask_each(&parts, ask).await) {
             for (line, object) in findings(answer, part, &of, parts.len() > 1)? {
-                match (frame.format, object, lines.iter_mut().find(|(known, _)| *known == line)) {
-                    (Format::Json, Some(object), _) => frame.json(&labelled(part.number, object))?,
+                match (
+                    frame.format,
+                    object,
+                    lines.iter_mut().find(|(known, _)| *known == line),
+                ) {
+                    (Format::Json, Some(object), _) => {
+                        frame.json(&labelled(part.number, object))?
+                    }
                     (Format::Json, None, _) => {}
                     (_, _, Some((_, partitions))) if partitions.last() != part.number.as_ref() => {
                         partitions.extend(part.number);
@@ -50,10 +62,12 @@ pub(super) async fn run(Args { of }: Args) -> Result<(), Failure> {
                 }
             }
         }
-        lines.iter().try_for_each(|(line, partitions)| match partitions[..] {
-            [] => frame.line(line),
-            _ => frame.line(&format!("{}: {line}", list_text(partitions))),
-        })
+        lines
+            .iter()
+            .try_for_each(|(line, partitions)| match partitions[..] {
+                [] => frame.line(line),
+                _ => frame.line(&format!("{}: {line}", list_text(partitions))),
+            })
     };
     of.show(look).await?;
     crate::queue::check::warn_about(&client, &of.queue).await;
@@ -74,13 +88,22 @@ fn findings(
         }
         answer => answer?,
     };
-    let mut found: Vec<_> = obstacles.iter().map(|one| (text(one, part, of), Some(to_json(one)))).collect();
+    let mut found: Vec<_> = obstacles
+        .iter()
+        .map(|one| (text(one, part, of), Some(to_json(one))))
+        .collect();
     if found.is_empty() {
         found.push(("messages are being delivered".into(), None));
     }
     if in_transit > 0 {
-        let line = format!("in transit to other partitions: {}", many(in_transit, "message"));
-        found.push((line, Some(json!({ "kind": "in_transit", "count": in_transit }))));
+        let line = format!(
+            "in transit to other partitions: {}",
+            many(in_transit, "message")
+        );
+        found.push((
+            line,
+            Some(json!({ "kind": "in_transit", "count": in_transit })),
+        ));
     }
     Ok(found)
 }
@@ -88,16 +111,28 @@ fn findings(
 /// What an obstacle is, and what helps.
 fn text(obstacle: &Obstacle, part: &Part, Watched { queue, sub, .. }: &Watched) -> String {
     let queue = crate::terminal::quoted(queue);
-    let of_sub = if sub == "default" { String::new() } else { format!(" --sub {sub}") };
+    let of_sub = if sub == "default" {
+        String::new()
+    } else {
+        format!(" --sub {sub}")
+    };
     let of = |key: &[u8]| match key {
         [] => String::new(),
         key => format!(" of key {}", printable(key, 64)),
     };
-    let who =
-        |name: &str| if name.is_empty() { "a consumer".into() } else { printable(name.as_bytes(), 128) };
+    let who = |name: &str| {
+        if name.is_empty() {
+            "a consumer".into()
+        } else {
+            printable(name.as_bytes(), 128)
+        }
+    };
     match obstacle {
         Obstacle::Paused { since_ms } => {
-            format!("the subscription is paused{}: `quorate sub resume {queue} {sub}`", since(*since_ms))
+            format!(
+                "the subscription is paused{}: `quorate sub resume {queue} {sub}`",
+                since(*since_ms)
+            )
         }
         Obstacle::NoConsumer { since_ms } => format!("no consumer is attached{}", since(*since_ms)),
         Obstacle::Away { consumer, messages } => format!(
@@ -111,10 +146,14 @@ fn text(obstacle: &Obstacle, part: &Part, Watched { queue, sub, .. }: &Watched) 
             many(*messages, "message")
         ),
         Obstacle::NoCredit { consumers } => {
-            format!("all connected consumers are at their credit (prefetch) limit: {consumers} in total")
+            format!(
+                "all connected consumers are at their credit (prefetch) limit: {consumers} in total"
+            )
         }
         Obstacle::Empty if part.number.is_some() => "no unacknowledged messages".into(),
-        Obstacle::Empty => "the queue is empty: this subscription has no unacknowledged messages".into(),
+        Obstacle::Empty => {
+            "the queue is empty: this subscription has no unacknowledged messages".into()
+        }
         Obstacle::Looking { positions } => {
             let positions = many(*positions, "position");
             let why = "the subscription is new or was moved, or a Kafka transaction is open";
@@ -122,35 +161,70 @@ fn text(obstacle: &Obstacle, part: &Part, Watched { queue, sub, .. }: &Watched) 
         }
         Obstacle::Delayed { messages } => format!("not due yet: {}", many(*messages, "message")),
         Obstacle::Alone { position, .. } => {
-            format!("consumers died while holding message {position}, so it waits for an idle consumer")
+            format!(
+                "consumers died while holding message {position}, so it waits for an idle consumer"
+            )
         }
-        Obstacle::Retrying { position, key, until_ms, behind } => {
+        Obstacle::Retrying {
+            position,
+            key,
+            until_ms,
+            behind,
+        } => {
             let key = of(key);
             let until = rfc3339(*until_ms);
-            format!("message {position}{key} will be retried at {until}; waiting behind it: {behind}")
+            format!(
+                "message {position}{key} will be retried at {until}; waiting behind it: {behind}"
+            )
         }
-        Obstacle::Blocked { position, key, behind } => format!(
+        Obstacle::Blocked {
+            position,
+            key,
+            behind,
+        } => format!(
             "message {position}{} is parked; waiting behind it: {behind}; \
              run `quorate parked redrive {queue}{of_sub}` or `discard`",
             of(key)
         ),
         Obstacle::KeyParked { key, messages } => {
-            let key = if key.is_empty() { "a key".to_owned() } else { format!("key {}", printable(key, 64)) };
-            format!("{key} is parked; blocked messages: {messages}; `quorate parked redrive {queue}{of_sub}`")
+            let key = if key.is_empty() {
+                "a key".to_owned()
+            } else {
+                format!("key {}", printable(key, 64))
+            };
+            format!(
+                "{key} is parked; blocked messages: {messages}; `quorate parked redrive {queue}{of_sub}`"
+            )
         }
-        Obstacle::Held { position, key, consumer, until_ms, behind } => {
+        Obstacle::Held {
+            position,
+            key,
+            consumer,
+            until_ms,
+            behind,
+        } => {
             let key = of(key);
             let until = rfc3339(*until_ms);
             let consumer = who(consumer);
-            format!("{consumer} holds message {position}{key} until {until}; waiting behind it: {behind}")
+            format!(
+                "{consumer} holds message {position}{key} until {until}; waiting behind it: {behind}"
+            )
         }
         Obstacle::Failed { messages } => {
             format!("waiting for a retry: {}", many(*messages, "message"))
         }
         Obstacle::Parked { messages } => {
-            format!("parked: {}; `quorate parked list {queue}{of_sub}` shows why", many(*messages, "message"))
+            format!(
+                "parked: {}; `quorate parked list {queue}{of_sub}` shows why",
+                many(*messages, "message")
+            )
         }
-        Obstacle::Leased { messages, consumer, position, until_ms } => format!(
+        Obstacle::Leased {
+            messages,
+            consumer,
+            position,
+            until_ms,
+        } => format!(
             "in flight: {}; {} holds message {position} until {}",
             many(*messages, "message"),
             who(consumer),
@@ -162,31 +236,60 @@ fn text(obstacle: &Obstacle, part: &Part, Watched { queue, sub, .. }: &Watched) 
 
 fn of_fan_in(name: &str, done: u32, of: u32, missing: &[u32], until_ms: u64) -> String {
     let listed: Vec<String> = missing.iter().map(u32::to_string).collect();
-    let more = if listed.len() < of.saturating_sub(done) as usize { ", ..." } else { "" };
+    let more = if listed.len() < of.saturating_sub(done) as usize {
+        ", ..."
+    } else {
+        ""
+    };
     let end = match until_ms {
         0 => "it has no timeout".into(),
         _ => format!("it times out at {}", rfc3339(until_ms)),
     };
-    let name = printable(if name.is_empty() { "(name hidden)" } else { name }.as_bytes(), 200);
-    format!("fan-in {name}: {done} of {of} done; missing: {}{more}; {end}", listed.join(", "))
+    let name = printable(
+        if name.is_empty() {
+            "(name hidden)"
+        } else {
+            name
+        }
+        .as_bytes(),
+        200,
+    );
+    format!(
+        "fan-in {name}: {done} of {of} done; missing: {}{more}; {end}",
+        listed.join(", ")
+    )
 }
 
 fn of_limit_or_join(obstacle: &Obstacle) -> String {
     match obstacle {
-        Obstacle::FanIn { name, done, of, missing, until_ms } => {
-            of_fan_in(name, *done, *of, missing, *until_ms)
-        }
+        Obstacle::FanIn {
+            name,
+            done,
+            of,
+            missing,
+            until_ms,
+        } => of_fan_in(name, *done, *of, missing, *until_ms),
         Obstacle::StepRejected { reason, steps, .. } => format!(
             "{} of fan-ins or events from other partitions had no effect; the last: {}",
             many(*steps, "step"),
             printable(reason.as_bytes(), 512)
         ),
-        Obstacle::RateLimit { header, tenant, until_ms, messages } => format!(
+        Obstacle::RateLimit {
+            header,
+            tenant,
+            until_ms,
+            messages,
+        } => format!(
             "the rate limit{} is reached until {}; waiting: {messages}",
             of_tenant(header, tenant),
             rfc3339(*until_ms)
         ),
-        Obstacle::ConcurrencyLimit { header, tenant, limit, messages } => {
+        Obstacle::ConcurrencyLimit {
+            header,
+            tenant,
+            limit,
+            messages,
+        } => {
             format!(
                 "the concurrency limit of {limit}{} is reached; waiting: {messages}",
                 of_tenant(header, tenant)
@@ -205,7 +308,11 @@ fn of_tenant(header: &str, tenant: &[u8]) -> String {
 }
 
 fn since(ms: u64) -> String {
-    if ms == 0 { String::new() } else { format!(" since {}", rfc3339(ms)) }
+    if ms == 0 {
+        String::new()
+    } else {
+        format!(" since {}", rfc3339(ms))
+    }
 }
 
 fn kind_and_count(obstacle: &Obstacle) -> (&'static str, u64) {
@@ -269,7 +376,14 @@ fn to_json(obstacle: &Obstacle) -> Value {
     {
         put("until", rfc3339(*until_ms).into());
     }
-    if let Obstacle::FanIn { name, of, missing, until_ms, .. } = obstacle {
+    if let Obstacle::FanIn {
+        name,
+        of,
+        missing,
+        until_ms,
+        ..
+    } = obstacle
+    {
         put("name", name.as_str().into());
         put("of", (*of).into());
         put("missing", missing.as_slice().into());

@@ -52,12 +52,18 @@ impl Failure {
 
     /// Wrong usage.
     pub fn usage(what: impl Into<String>, action: impl Into<String>) -> Self {
-        Self { code: 2, ..Self::new(what, action) }
+        Self {
+            code: 2,
+            ..Self::new(what, action)
+        }
     }
 
     /// Ran out of time.
     pub fn time(what: impl Into<String>, action: impl Into<String>) -> Self {
-        Self { code: 3, ..Self::new(what, action) }
+        Self {
+            code: 3,
+            ..Self::new(what, action)
+        }
     }
 
     /// Puts what the command was about in front.
@@ -78,7 +84,10 @@ impl Failure {
 
     /// Asks something, before the reason.
     pub(super) fn ask(&mut self, question: &str) {
-        let reason = self.reason.as_ref().map_or_else(String::new, |reason| format!(" ({reason})"));
+        let reason = self
+            .reason
+            .as_ref()
+            .map_or_else(String::new, |reason| format!(" ({reason})"));
         let said = self.what.strip_suffix(&reason).unwrap_or(&self.what);
         self.what = format!("{said}; {question}{reason}");
     }
@@ -91,7 +100,9 @@ impl Failure {
     /// Says it on standard error.
     pub(super) fn report(&self, format: Format) -> ExitCode {
         // If it cannot be said there is nobody to say that to.
-        let _ = std::io::stderr().lock().write_all(self.told(format).as_bytes());
+        let _ = std::io::stderr()
+            .lock()
+            .write_all(self.told(format).as_bytes());
         ExitCode::from(self.code)
     }
 
@@ -105,7 +116,11 @@ impl Failure {
 
     /// One or two lines.
     pub(super) fn for_people(&self, coloured: bool) -> String {
-        let (on, off) = if coloured { ("\x1b[1;31m", "\x1b[0m") } else { ("", "") };
+        let (on, off) = if coloured {
+            ("\x1b[1;31m", "\x1b[0m")
+        } else {
+            ("", "")
+        };
         let first = format!("{on}error:{off} {}\n", masked(&self.what));
         match self.action.as_str() {
             "" => first,
@@ -168,8 +183,13 @@ impl From<Error> for Failure {
 
 /// Whether a node gave this answer, so that a cluster is running. Only a node can have named a data shard.
 fn is_from_node(EndpointAnswer { answer, .. }: &EndpointAnswer) -> bool {
-    const SIGNS: [&str; 5] =
-        ["has no quorum", "has no known leader", "is not the leader", "returned ", "(shard "];
+    const SIGNS: [&str; 5] = [
+        "has no quorum",
+        "has no known leader",
+        "is not the leader",
+        "returned ",
+        "(shard ",
+    ];
     SIGNS.iter().any(|sign| answer.contains(sign))
 }
 
@@ -214,13 +234,22 @@ mod tests {
             unmet: None,
         }));
         let failure = Failure::from(Error::Unknown { cause });
-        assert_eq!((&*failure.what, failure.code), ("the request is committed (IN_TRANSIT)", 3));
+        assert_eq!(
+            (&*failure.what, failure.code),
+            ("the request is committed (IN_TRANSIT)", 3)
+        );
     }
 
     #[test]
     fn each_error_kind_maps_to_its_exit_code() {
-        let no_leader = Error::NoLeader { waited: Duration::from_secs(1), answers: Vec::new() };
-        let late = Error::OutOfTime { waited: Duration::from_secs(1), last: String::new() };
+        let no_leader = Error::NoLeader {
+            waited: Duration::from_secs(1),
+            answers: Vec::new(),
+        };
+        let late = Error::OutOfTime {
+            waited: Duration::from_secs(1),
+            last: String::new(),
+        };
         let refused = Error::Refused(Refusal {
             reason: Reason::UnknownQueue,
             message: "there is no queue \"q\"".into(),
@@ -229,9 +258,13 @@ mod tests {
             details: [("queue", "q")].into_iter().collect(),
             unmet: None,
         });
-        assert_eq!(Failure::from(refused.clone()).what, "there is no queue \"q\" (UNKNOWN_QUEUE)");
+        assert_eq!(
+            Failure::from(refused.clone()).what,
+            "there is no queue \"q\" (UNKNOWN_QUEUE)"
+        );
         assert_eq!(Failure::from(refused.clone()).action, "create it");
-        let told: Value = serde_json::from_str(&Failure::from(refused.clone()).told(Format::Json)).unwrap();
+        let told: Value =
+            serde_json::from_str(&Failure::from(refused.clone()).told(Format::Json)).unwrap();
         let error = "there is no queue \"q\" (UNKNOWN_QUEUE)";
         let reason = "UNKNOWN_QUEUE";
         let told_as = json!({"error": error, "reason": reason, "action": "create it", "retry": false, "exit": 1, "details": {"queue": "q"}});
@@ -240,7 +273,12 @@ mod tests {
             (refused, 1),
             (Error::Config("x".into()), 2),
             (late, 3),
-            (Error::Unknown { cause: Box::new(no_leader.clone()) }, 4),
+            (
+                Error::Unknown {
+                    cause: Box::new(no_leader.clone()),
+                },
+                4,
+            ),
             (no_leader, 4),
         ] {
             assert_eq!(Failure::from(error).code, code);

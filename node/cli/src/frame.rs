@@ -23,12 +23,19 @@ pub(super) struct Frame {
 impl Frame {
     /// One that is shown once.
     pub(super) fn once(format: Format) -> Self {
-        Self { format, shown: Vec::new(), flows: true }
+        Self {
+            format,
+            shown: Vec::new(),
+            flows: true,
+        }
     }
 
     /// One of many, which is to be seen whole.
     pub(super) fn whole(format: Format) -> Self {
-        Self { flows: false, ..Self::once(format) }
+        Self {
+            flows: false,
+            ..Self::once(format)
+        }
     }
 
     /// A line, or what has lines already.
@@ -40,7 +47,11 @@ impl Frame {
     pub(super) fn bytes(&mut self, bytes: &[u8]) -> Result<(), Failure> {
         self.shown.extend_from_slice(bytes);
         self.shown.push(b'\n');
-        if self.flows && self.shown.len() >= PORTION_BYTES { self.write() } else { Ok(()) }
+        if self.flows && self.shown.len() >= PORTION_BYTES {
+            self.write()
+        } else {
+            Ok(())
+        }
     }
 
     /// One object on one line.

@@ -66,12 +66,16 @@ impl Of {
 pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
     let (Cmd::Add(args) | Cmd::Remove(args)) = &subcommand;
     let client = args.options.connect_to(Needs::Shard(0)).await?;
-    let grant =
-        Grant { resource: args.of.resource(), ..Grant::queue(&args.pattern, args.permissions.clone()) };
+    let grant = Grant {
+        resource: args.of.resource(),
+        ..Grant::queue(&args.pattern, args.permissions.clone())
+    };
     let what = match &subcommand {
-        Cmd::Add(_) => {
-            client.users().grant(&args.user, grant).await.map(|()| "was granted the permissions")?
-        }
+        Cmd::Add(_) => client
+            .users()
+            .grant(&args.user, grant)
+            .await
+            .map(|()| "was granted the permissions")?,
         Cmd::Remove(_) => remove(&client, &args.user, grant).await?,
     };
     print_done(&args.user, what, args.options.output)
@@ -80,20 +84,32 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
 /// Removing what is not there succeeds, so that a script can be repeated, but it is never silent.
 async fn remove(client: &Client, user: &str, grant: Grant) -> Result<&'static str, Failure> {
     let users = client.users().list().await?;
-    let before = users.into_iter().find(|one| one.name == user).map_or_else(Vec::new, |one| one.grants);
+    let before = users
+        .into_iter()
+        .find(|one| one.name == user)
+        .map_or_else(Vec::new, |one| one.grants);
     client.users().revoke(user, grant.clone()).await?;
-    let grant = Grant { namespace: client.namespace(), ..grant };
+    let grant = Grant {
+        namespace: client.namespace(),
+        ..grant
+    };
     let is_same = |one: &Grant| {
-        (&one.namespace, one.resource, &one.pattern) == (&grant.namespace, grant.resource, &grant.pattern)
+        (&one.namespace, one.resource, &one.pattern)
+            == (&grant.namespace, grant.resource, &grant.pattern)
     };
     let mut removed = false;
     for permission in &grant.permissions {
-        let had = before.iter().any(|one| is_same(one) && one.permissions.contains(permission));
+        let had = before
+            .iter()
+            .any(|one| is_same(one) && one.permissions.contains(permission));
         removed |= had;
         if !had {
             warn(&format!(
                 "{user} had no grant {}",
-                shown(&Grant { permissions: vec![*permission], ..grant.clone() })
+                shown(&Grant {
+                    permissions: vec![*permission],
+                    ..grant.clone()
+                })
             ));
         }
         let gives = |one: &&Grant| match is_same(one) {
@@ -111,27 +127,46 @@ async fn remove(client: &Client, user: &str, grant: Grant) -> Result<&'static st
             ));
         }
     }
-    Ok(if removed { "had the permissions revoked" } else { "is unchanged: there was no such grant" })
+    Ok(if removed {
+        "had the permissions revoked"
+    } else {
+        "is unchanged: there was no such grant"
+    })
 }
 
 /// Whether one grant gives a permission on something that another names.
 fn overlaps(one: &Grant, other: &Grant, permission: Permission) -> bool {
     let covers = |wide: &str, narrow: &str| match one.resource {
         Resource::Subject => quorate_terms::pattern::covers(wide, narrow),
-        _ => wide == narrow || wide.strip_suffix('*').is_some_and(|prefix| narrow.starts_with(prefix)),
+        _ => {
+            wide == narrow
+                || wide
+                    .strip_suffix('*')
+                    .is_some_and(|prefix| narrow.starts_with(prefix))
+        }
     };
     let names = one.resource == other.resource
         && (covers(&one.pattern, &other.pattern) || covers(&other.pattern, &one.pattern));
-    let is_there = one.namespace == other.namespace || one.namespace == "*" || other.namespace == "*";
+    let is_there =
+        one.namespace == other.namespace || one.namespace == "*" || other.namespace == "*";
     is_there
-        && (one.permissions.contains(&Permission::Admin) || one.permissions.contains(&permission) && names)
+        && (one.permissions.contains(&Permission::Admin)
+            || one.permissions.contains(&permission) && names)
 }
 
 /// `publish,consume queue order* in shop`.
 pub(super) fn shown(grant: &Grant) -> String {
     let permissions: Vec<String> = grant.permissions.iter().map(ToString::to_string).collect();
-    let Grant { namespace, resource, pattern, .. } = grant;
-    format!("{} {resource} {pattern} in {namespace}", permissions.join(","))
+    let Grant {
+        namespace,
+        resource,
+        pattern,
+        ..
+    } = grant;
+    format!(
+        "{} {resource} {pattern} in {namespace}",
+        permissions.join(",")
+    )
 }
 
 pub(super) fn to_json(grant: &Grant) -> Value {

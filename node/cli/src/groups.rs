@@ -32,8 +32,18 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let look = async |frame: &mut Frame| {
         let (offsets, more) = client.queues().kafka_offsets(args.group.as_deref()).await?;
         let mut out = table(&["GROUP", "TOPIC", "PARTITION", "OFFSET", "END", "LAG"]);
-        let known = |number: Option<u64>| number.map_or_else(|| "unavailable".into(), |it| it.to_string());
-        for KafkaOffset { group, topic, partition, offset, end, lag, .. } in offsets {
+        let known =
+            |number: Option<u64>| number.map_or_else(|| "unavailable".into(), |it| it.to_string());
+        for KafkaOffset {
+            group,
+            topic,
+            partition,
+            offset,
+            end,
+            lag,
+            ..
+        } in offsets
+        {
             match frame.format {
                 Format::Json => frame.json(&json!({
                     "group": group, "topic": topic, "partition": partition, "offset": offset, "end": end, "lag": lag,
@@ -45,7 +55,11 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         if more {
             note("there are more offsets; name a group");
         }
-        if frame.format == Format::Json { Ok(()) } else { frame.table(&out) }
+        if frame.format == Format::Json {
+            Ok(())
+        } else {
+            frame.table(&out)
+        }
     };
     args.watch.show(&args.options, look).await
 }

@@ -10,12 +10,27 @@ use super::options::Options;
 /// Verbs and options that Quorate does not have in the place where they were typed, and the advice for them.
 const HABITS: &[(&[&str], &str)] = &[
     (&["produce", "send", "enqueue"], "use `quorate publish`"),
-    (&["consume", "subscribe", "dequeue"], "use `quorate receive`"),
-    (&["ack", "--ack"], "`quorate receive` acknowledges each message by default"),
-    (&["nack", "reject", "--nack", "--requeue"], "`quorate receive --retry` reports a message as failed"),
+    (
+        &["consume", "subscribe", "dequeue"],
+        "use `quorate receive`",
+    ),
+    (
+        &["ack", "--ack"],
+        "`quorate receive` acknowledges each message by default",
+    ),
+    (
+        &["nack", "reject", "--nack", "--requeue"],
+        "`quorate receive --retry` reports a message as failed",
+    ),
     (&["declare"], "use `create`, as in `quorate queue create`"),
-    (&["create", "list", "delete"], "the noun comes first, as in `quorate queue create`"),
-    (&["topic", "topics", "stream", "--topic"], "a topic is a queue here: see `quorate queue`"),
+    (
+        &["create", "list", "delete"],
+        "the noun comes first, as in `quorate queue create`",
+    ),
+    (
+        &["topic", "topics", "stream", "--topic"],
+        "a topic is a queue here: see `quorate queue`",
+    ),
     (&["list_queues", "queues"], "use `quorate queue list`"),
     (
         &["bind", "--exchange", "--routing-key"],
@@ -26,7 +41,13 @@ const HABITS: &[(&[&str], &str)] = &[
         "a consumer group is a subscription here: see `quorate sub create` and `quorate receive --sub`",
     ),
     (
-        &["dlq", "dead-letter", "--dlq", "--dead-letter", "--dead-letter-exchange"],
+        &[
+            "dlq",
+            "dead-letter",
+            "--dlq",
+            "--dead-letter",
+            "--dead-letter-exchange",
+        ],
         "a dead letter is parked in its queue: see `quorate parked list` and `quorate queue create --forward`",
     ),
     (
@@ -38,13 +59,19 @@ const HABITS: &[(&[&str], &str)] = &[
         &["--replication-factor", "--replicas"],
         "omit it: a queue is stored on every replica of its shard; see `quorate shard list`",
     ),
-    (&["--durable", "--persistent"], "omit it: every queue and every message is durable"),
+    (
+        &["--durable", "--persistent"],
+        "omit it: every queue and every message is durable",
+    ),
     (&["--prefetch"], "use `quorate receive --credit`"),
     (
         &["--from-beginning", "--offset"],
         "`quorate read --from` reads stored messages; `quorate sub seek` moves a subscription",
     ),
-    (&["--bootstrap-server", "--broker-list"], "specify the nodes with --endpoint"),
+    (
+        &["--bootstrap-server", "--broker-list"],
+        "specify the nodes with --endpoint",
+    ),
     (
         &["--order"],
         "the order is fixed at creation: see `quorate queue create --order` and `quorate sub create --order`",
@@ -58,27 +85,43 @@ pub(super) fn explain(error: &clap::Error) -> Option<Failure> {
         ErrorKind::UnknownArgument => (ContextKind::InvalidArg, "option"),
         _ => return None,
     };
-    let ContextValue::String(word) = error.get(context)? else { return None };
+    let ContextValue::String(word) = error.get(context)? else {
+        return None;
+    };
     if let Some(option) = misplaced(word, error) {
         let action = format!("put it after the subcommand, as in `quorate queue list {option} …`");
-        return Some(Failure::usage(format!("`{option}` comes before the subcommand"), action));
+        return Some(Failure::usage(
+            format!("`{option}` comes before the subcommand"),
+            action,
+        ));
     }
     // A word without dashes that is no verb here is an argument too many, such as a body without quotes.
     if word.starts_with("--") != (context == ContextKind::InvalidArg) {
         return None;
     }
-    let (_, advice) = HABITS.iter().find(|(words, _)| words.contains(&word.as_str()))?;
-    Some(Failure::usage(format!("this command has no {kind} `{word}`"), *advice))
+    let (_, advice) = HABITS
+        .iter()
+        .find(|(words, _)| words.contains(&word.as_str()))?;
+    Some(Failure::usage(
+        format!("this command has no {kind} `{word}`"),
+        *advice,
+    ))
 }
 
 /// The option, if it is a connection or output option and was given to a command that needs a subcommand.
 fn misplaced<'a>(word: &'a str, error: &clap::Error) -> Option<&'a str> {
     let options = <Options as clap::Args>::augment_args(clap::Command::new("options"));
     let is_it = |arg: &clap::Arg| {
-        arg.get_long().is_some_and(|long| word == format!("--{long}"))
-            || arg.get_short().is_some_and(|short| word == format!("-{short}"))
+        arg.get_long()
+            .is_some_and(|long| word == format!("--{long}"))
+            || arg
+                .get_short()
+                .is_some_and(|short| word == format!("-{short}"))
     };
-    let needs_subcommand = error.get(ContextKind::Usage)?.to_string().contains("<COMMAND>");
+    let needs_subcommand = error
+        .get(ContextKind::Usage)?
+        .to_string()
+        .contains("<COMMAND>");
     (needs_subcommand && options.get_arguments().any(is_it)).then_some(word)
 }
 
@@ -88,15 +131,24 @@ mod tests {
     use crate::help::command;
 
     fn advice(line: &str) -> Option<String> {
-        explain(&command().try_get_matches_from(line.split(' ')).unwrap_err()).map(|failure| failure.action)
+        explain(&command().try_get_matches_from(line.split(' ')).unwrap_err())
+            .map(|failure| failure.action)
     }
 
     #[test]
     fn commands_and_options_from_other_brokers_get_a_usage_hint() {
         for (words, wanted) in HABITS {
             for word in *words {
-                let subcommand = if word.starts_with("--") { "quorate queue list" } else { "quorate" };
-                assert_eq!(advice(&format!("{subcommand} {word}")).as_deref(), Some(*wanted), "{word}");
+                let subcommand = if word.starts_with("--") {
+                    "quorate queue list"
+                } else {
+                    "quorate"
+                };
+                assert_eq!(
+                    advice(&format!("{subcommand} {word}")).as_deref(),
+                    Some(*wanted),
+                    "{word}"
+                );
             }
         }
         assert!(advice("quorate receive q --group=billing").is_some());
@@ -104,14 +156,24 @@ mod tests {
 
     #[test]
     fn option_before_the_subcommand_gets_a_hint_to_move_it() {
-        for line in ["quorate -o json queue list", "quorate queue --endpoint x list"] {
-            assert!(advice(line).is_some_and(|advice| advice.contains("after the subcommand")), "{line}");
+        for line in [
+            "quorate -o json queue list",
+            "quorate queue --endpoint x list",
+        ] {
+            assert!(
+                advice(line).is_some_and(|advice| advice.contains("after the subcommand")),
+                "{line}"
+            );
         }
     }
 
     #[test]
     fn ordinary_typos_get_no_custom_usage_hint() {
-        for line in ["quorate queu list", "quorate publish q please send", "quorate stat q --outptu json"] {
+        for line in [
+            "quorate queu list",
+            "quorate publish q please send",
+            "quorate stat q --outptu json",
+        ] {
             assert_eq!(advice(line), None, "{line}");
         }
     }
@@ -119,7 +181,9 @@ mod tests {
     #[test]
     fn every_suggested_subcommand_and_option_exists() {
         let root = command();
-        let quoted = HABITS.iter().flat_map(|(_, advice)| advice.split('`').skip(1).step_by(2));
+        let quoted = HABITS
+            .iter()
+            .flat_map(|(_, advice)| advice.split('`').skip(1).step_by(2));
         for line in quoted.filter_map(|line| line.strip_prefix("quorate ")) {
             let (verbs, option) = line.split_once(" --").unwrap_or((line, ""));
             let subcommand = verbs
@@ -128,7 +192,12 @@ mod tests {
                 .expect(line);
             // A value may follow the option.
             if let Some(long) = option.split_whitespace().next() {
-                assert!(subcommand.get_arguments().any(|arg| arg.get_long() == Some(long)), "{line}");
+                assert!(
+                    subcommand
+                        .get_arguments()
+                        .any(|arg| arg.get_long() == Some(long)),
+                    "{line}"
+                );
             }
         }
     }

@@ -54,10 +54,14 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         _ => args.options.client()?,
     };
     let (problems, action) = match args.check {
-        Check::Parked => {
-            (parked(&client).await?, "see `quorate parked list`, then redrive or discard the messages")
-        }
-        check => (of_replicas(check, &client.cluster().status().await?), "see `quorate cluster status`"),
+        Check::Parked => (
+            parked(&client).await?,
+            "see `quorate parked list`, then redrive or discard the messages",
+        ),
+        check => (
+            of_replicas(check, &client.cluster().status().await?),
+            "see `quorate cluster status`",
+        ),
     };
     let ok = problems.is_empty();
     match args.options.output {
@@ -65,21 +69,35 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         Format::Table if ok => print_line("ok")?,
         Format::Table => {}
     }
-    if ok { Ok(()) } else { Err(Failure::new(problems.join("; "), action)) }
+    if ok {
+        Ok(())
+    } else {
+        Err(Failure::new(problems.join("; "), action))
+    }
 }
 
 /// What is wrong with the replicas, each in a few words.
 fn of_replicas(check: Check, replicas: &[ReplicaStatus]) -> Vec<String> {
     let quorum = Quorum::of(replicas);
-    let unless = |holds: bool| if holds { Vec::new() } else { vec![quorum.to_string()] };
-    let there = replicas.iter().filter(|replica| replica.role != Role::Unreachable);
+    let unless = |holds: bool| {
+        if holds {
+            Vec::new()
+        } else {
+            vec![quorum.to_string()]
+        }
+    };
+    let there = replicas
+        .iter()
+        .filter(|replica| replica.role != Role::Unreachable);
     match check {
         Check::Ready => unless(quorum.goes_on()),
         Check::Quorum => unless(quorum.may_fail().is_some()),
         Check::QuorumCritical => unless(quorum.may_fail().is_some_and(|more| more > 0)),
         Check::Disk => {
             let unwell = there.filter(|replica| replica.disk != DiskState::Ok);
-            unwell.map(|replica| format!("the disk of {} is {:?}", replica.name, replica.disk)).collect()
+            unwell
+                .map(|replica| format!("the disk of {} is {:?}", replica.name, replica.disk))
+                .collect()
         }
         Check::Clock => {
             let of = |one: &ReplicaStatus| (one.clock_ahead_ms, one.name.clone());
@@ -96,11 +114,22 @@ fn of_replicas(check: Check, replicas: &[ReplicaStatus]) -> Vec<String> {
             }
         }
         Check::Lag => {
-            let committed =
-                |shard| replicas.iter().filter(|it| it.shard == shard).map(|it| it.committed).max();
-            let behind = |one: &ReplicaStatus| committed(one.shard).unwrap_or(0).saturating_sub(one.applied);
+            let committed = |shard| {
+                replicas
+                    .iter()
+                    .filter(|it| it.shard == shard)
+                    .map(|it| it.committed)
+                    .max()
+            };
+            let behind = |one: &ReplicaStatus| {
+                committed(one.shard)
+                    .unwrap_or(0)
+                    .saturating_sub(one.applied)
+            };
             let lagging = there.filter(|one| behind(one) > LAG_ENTRIES_MAX);
-            lagging.map(|one| format!("{} lags by {} entries", one.name, behind(one))).collect()
+            lagging
+                .map(|one| format!("{} lags by {} entries", one.name, behind(one)))
+                .collect()
         }
         Check::Parked => Vec::new(),
     }
@@ -113,7 +142,10 @@ async fn parked(client: &Client) -> Result<Vec<String>, Failure> {
         for subscription in client.subscriptions(&queue.name).list().await? {
             let parked = subscription.stat.parked;
             if parked > 0 {
-                problems.push(format!("{parked} parked in {}/{}", queue.name, subscription.name));
+                problems.push(format!(
+                    "{parked} parked in {}/{}",
+                    queue.name, subscription.name
+                ));
             }
         }
     }

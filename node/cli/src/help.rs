@@ -16,8 +16,8 @@ const GROUPS: [(&str, &[&str]); 7] = [
     (
         "Messages",
         &[
-            "publish", "route", "schedule", "receive", "request", "peek", "read", "copy", "trace", "parked",
-            "message", "delayed", "transact", "signal", "kv",
+            "publish", "route", "schedule", "receive", "request", "peek", "read", "copy", "trace",
+            "parked", "message", "delayed", "transact", "signal", "kv",
         ],
     ),
     (
@@ -38,9 +38,17 @@ const GROUPS: [(&str, &[&str]); 7] = [
             "amqp",
         ],
     ),
-    ("Cluster", &["cluster", "shard", "health", "backup", "inspect", "debug", "bench"]),
+    (
+        "Cluster",
+        &[
+            "cluster", "shard", "health", "backup", "inspect", "debug", "bench",
+        ],
+    ),
     ("Testing", &["chaos", "test-cluster"]),
-    ("Access control", &["login", "user", "token", "grant", "whoami", "can", "audit"]),
+    (
+        "Access control",
+        &["login", "user", "token", "grant", "whoami", "can", "audit"],
+    ),
     ("Command line", &["context", "completions", "man", "help"]),
 ];
 
@@ -54,10 +62,16 @@ const STYLES: Styles = Styles::styled()
 pub(super) fn command() -> Command {
     let plain = is_plain();
     let command = Cli::command().styles(STYLES);
-    let template =
-        format!("{{about}}\n\n{{usage-heading}} {{usage}}\n\n{}{{options}}{{after-help}}", verbs(&command));
+    let template = format!(
+        "{{about}}\n\n{{usage-heading}} {{usage}}\n\n{}{{options}}{{after-help}}",
+        verbs(&command)
+    );
     let command = laid_out(command).help_template(template);
-    command.color(if plain { ColorChoice::Never } else { ColorChoice::Auto })
+    command.color(if plain {
+        ColorChoice::Never
+    } else {
+        ColorChoice::Auto
+    })
 }
 
 /// The verbs in their groups, each with what it is for, and the heading of the options.
@@ -76,7 +90,9 @@ fn verbs(command: &Command) -> StyledStr {
         // Writing to a text cannot fail.
         let _ = writeln!(text, "{header}{group}:{header:#}");
         for name in names {
-            let about = command.find_subcommand(name).and_then(|subcommand| subcommand.get_about());
+            let about = command
+                .find_subcommand(name)
+                .and_then(|subcommand| subcommand.get_about());
             let about = about.map_or_else(
                 || "Show help for a command, such as: quorate help publish".into(),
                 ToString::to_string,
@@ -107,10 +123,16 @@ mod tests {
 
     #[test]
     fn every_subcommand_is_in_one_help_group() {
-        let grouped: Vec<&str> = GROUPS.iter().flat_map(|(_, names)| names.iter().copied()).collect();
+        let grouped: Vec<&str> = GROUPS
+            .iter()
+            .flat_map(|(_, names)| names.iter().copied())
+            .collect();
         let command = Cli::command();
-        let mut verbs =
-            command.get_subcommands().map(Command::get_name).chain(["help"]).collect::<BTreeSet<_>>();
+        let mut verbs = command
+            .get_subcommands()
+            .map(Command::get_name)
+            .chain(["help"])
+            .collect::<BTreeSet<_>>();
         if !cfg!(feature = "node") {
             verbs.extend(["dev", "serve", "chaos", "test-cluster"]);
         }

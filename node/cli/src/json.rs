@@ -20,12 +20,20 @@ pub(super) fn put_bytes(object: &mut Map<String, Value>, name: &str, bytes: &[u8
 }
 
 /// A message as every verb shows it; each adds what it knows beside.
-pub(super) fn message(position: u64, published_at_ms: u64, meta: &Meta, body: &[u8]) -> Map<String, Value> {
+pub(super) fn message(
+    position: u64,
+    published_at_ms: u64,
+    meta: &Meta,
+    body: &[u8],
+) -> Map<String, Value> {
     let mut object = Map::new();
     object.insert("position".into(), position.into());
     put_key(&mut object, &meta.key);
     put_bytes(&mut object, "body", body);
-    let pairs = meta.headers.iter().map(|(name, value)| (name.as_str(), &value[..]));
+    let pairs = meta
+        .headers
+        .iter()
+        .map(|(name, value)| (name.as_str(), &value[..]));
     object.insert("headers".into(), headers(pairs));
     object.insert("published_at".into(), rfc3339(published_at_ms).into());
     if !meta.id.is_empty() {
@@ -75,11 +83,16 @@ pub(super) fn headers<'a>(headers: impl Iterator<Item = (&'a str, &'a [u8])>) ->
 
 /// What [`put_bytes`] has put under `name`: a text, or bytes in Base64 if the name says so.
 pub(super) fn bytes(name: &str, value: &Value) -> Result<Bytes, String> {
-    let text = value.as_str().ok_or_else(|| format!("{name:?} is not a string"))?;
+    let text = value
+        .as_str()
+        .ok_or_else(|| format!("{name:?} is not a string"))?;
     if !name.ends_with(BASE64) {
         return Ok(Bytes::copy_from_slice(text.as_bytes()));
     }
-    STANDARD.decode(text).map(Bytes::from).map_err(|error| format!("{name:?} is not valid Base64: {error}"))
+    STANDARD
+        .decode(text)
+        .map(Bytes::from)
+        .map_err(|error| format!("{name:?} is not valid Base64: {error}"))
 }
 
 /// What [`headers`] has made an object of.
@@ -87,10 +100,13 @@ pub(super) fn read_headers(object: &Value) -> Result<Vec<(String, Bytes)>, Strin
     let object = object.as_object().ok_or("\"headers\" is not an object")?;
     let mut headers = Vec::new();
     for (name, value) in object {
-        let values = value.as_array().map_or_else(|| std::slice::from_ref(value), Vec::as_slice);
+        let values = value
+            .as_array()
+            .map_or_else(|| std::slice::from_ref(value), Vec::as_slice);
         let plain = name.strip_suffix(BASE64).unwrap_or(name);
         for value in values {
-            let value = bytes(name, value).map_err(|problem| format!("in \"headers\", {problem}"))?;
+            let value =
+                bytes(name, value).map_err(|problem| format!("in \"headers\", {problem}"))?;
             headers.push((plain.to_owned(), value));
         }
     }
@@ -100,8 +116,16 @@ pub(super) fn read_headers(object: &Value) -> Result<Vec<(String, Bytes)>, Strin
 /// Text that stands in for bytes in a table.
 pub(super) fn printable(bytes: &[u8], chars_max: usize) -> String {
     let text = String::from_utf8_lossy(bytes);
-    let shown: String = text.chars().take(chars_max).map(|c| if c.is_control() { '·' } else { c }).collect();
-    if text.chars().nth(chars_max).is_some() { format!("{shown}…") } else { shown }
+    let shown: String = text
+        .chars()
+        .take(chars_max)
+        .map(|c| if c.is_control() { '·' } else { c })
+        .collect();
+    if text.chars().nth(chars_max).is_some() {
+        format!("{shown}…")
+    } else {
+        shown
+    }
 }
 
 #[cfg(test)]
@@ -114,12 +138,21 @@ mod tests {
         put_bytes(&mut object, "body", "ä".as_bytes());
         put_bytes(&mut object, "other", &[0xff, 0]);
         put_key(&mut object, b"");
-        assert_eq!(Value::Object(object).to_string(), r#"{"body":"ä","key":null,"other_base64":"/wA="}"#);
+        assert_eq!(
+            Value::Object(object).to_string(),
+            r#"{"body":"ä","key":null,"other_base64":"/wA="}"#
+        );
     }
 
     #[test]
     fn repeated_headers_are_all_kept() {
-        let given: [(&str, &[u8]); 5] = [("a", b"1"), ("b", b"2"), ("a", b"3"), ("a", &[0xff]), ("a", b"4")];
+        let given: [(&str, &[u8]); 5] = [
+            ("a", b"1"),
+            ("b", b"2"),
+            ("a", b"3"),
+            ("a", &[0xff]),
+            ("a", b"4"),
+        ];
         assert_eq!(
             headers(given.into_iter()).to_string(),
             r#"{"a":["1","3","4"],"a_base64":"/w==","b":"2"}"#
@@ -128,14 +161,31 @@ mod tests {
 
     #[test]
     fn headers_round_trip_through_json() {
-        let given: [(&str, &[u8]); 6] =
-            [("a", b"1"), ("a", b"2"), ("a", &[0xff]), ("b_base64", b"/w=="), ("b_base64", &[0]), ("c", b"")];
+        let given: [(&str, &[u8]); 6] = [
+            ("a", b"1"),
+            ("a", b"2"),
+            ("a", &[0xff]),
+            ("b_base64", b"/w=="),
+            ("b_base64", &[0]),
+            ("c", b""),
+        ];
         let written = headers(given.into_iter());
         let read = read_headers(&written).unwrap();
-        let read: Vec<(&str, &[u8])> = read.iter().map(|(name, value)| (name.as_str(), &value[..])).collect();
+        let read: Vec<(&str, &[u8])> = read
+            .iter()
+            .map(|(name, value)| (name.as_str(), &value[..]))
+            .collect();
         assert_eq!(read, given);
-        for wrong in [r#"7"#, r#"{"a":7}"#, r#"{"a":["x",null]}"#, r#"{"a_base64":"x"}"#] {
-            assert!(read_headers(&serde_json::from_str(wrong).unwrap()).is_err(), "{wrong}");
+        for wrong in [
+            r#"7"#,
+            r#"{"a":7}"#,
+            r#"{"a":["x",null]}"#,
+            r#"{"a_base64":"x"}"#,
+        ] {
+            assert!(
+                read_headers(&serde_json::from_str(wrong).unwrap()).is_err(),
+                "{wrong}"
+            );
         }
     }
 

@@ -157,16 +157,37 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
                 for part in &parts {
                     list(part, &args.prefix, &mut out, frame).await?;
                 }
-                if frame.format == Format::Json { Ok(()) } else { frame.table(&out) }
+                if frame.format == Format::Json {
+                    Ok(())
+                } else {
+                    frame.table(&out)
+                }
             };
             args.watch.show(&args.options, look).await
         }
         Cmd::Put(args) => {
-            let transaction = args.part.bind(args.options.connect().await?).await.transaction();
+            let transaction = args
+                .part
+                .bind(args.options.connect().await?)
+                .await
+                .transaction();
             let transaction = transaction.put_for(&args.key, args.value, args.ttl);
-            write(transaction, &args.key, args.if_version, "written", args.options.output).await
+            write(
+                transaction,
+                &args.key,
+                args.if_version,
+                "written",
+                args.options.output,
+            )
+            .await
         }
-        Cmd::Delete(Delete { key, prefix: true, part, options, .. }) => {
+        Cmd::Delete(Delete {
+            key,
+            prefix: true,
+            part,
+            options,
+            ..
+        }) => {
             // An unset shell variable must not delete everything.
             if key.is_empty() {
                 return Err(Failure::usage(
@@ -176,17 +197,35 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
             }
             let mut deleted = 0;
             for part in part.each(&options.connect().await?).await? {
-                deleted += part.client.kv().delete_prefix(&key).await.map_err(|why| part.failed(why))?;
+                deleted += part
+                    .client
+                    .kv()
+                    .delete_prefix(&key)
+                    .await
+                    .map_err(|why| part.failed(why))?;
             }
             match options.output {
                 Format::Json => print_json(&json!({ "prefix": key, "deleted": deleted })),
-                Format::Table => print_line(&format!("deleted {}", super::units::many(deleted, "key"))),
+                Format::Table => {
+                    print_line(&format!("deleted {}", super::units::many(deleted, "key")))
+                }
             }
         }
         Cmd::Delete(args) => {
-            let transaction =
-                args.part.bind(args.options.connect().await?).await.transaction().delete(&args.key);
-            write(transaction, &args.key, args.if_version, "deleted", args.options.output).await
+            let transaction = args
+                .part
+                .bind(args.options.connect().await?)
+                .await
+                .transaction()
+                .delete(&args.key);
+            write(
+                transaction,
+                &args.key,
+                args.if_version,
+                "deleted",
+                args.options.output,
+            )
+            .await
         }
         Cmd::Wait(args) => {
             let kv = args.part.bind(args.options.connect().await?).await.kv();
@@ -224,29 +263,46 @@ async fn write(
 }
 
 async fn get(args: Get) -> Result<(), Failure> {
-    let kv = args.part.bind(args.watch.connect(&args.options).await?).await.kv();
+    let kv = args
+        .part
+        .bind(args.watch.connect(&args.options).await?)
+        .await
+        .kv();
     let look = async |frame: &mut Frame| match (kv.get(&args.key).await?, frame.format) {
         (Some(found), Format::Json) => frame.json(&object(&found)),
         (Some(found), Format::Table) => frame.bytes(&found.value),
         // Who watches a key waits for it.
-        (None, Format::Json) if args.watch.is_on() => frame.json(&json!({ "key": args.key, "version": 0 })),
+        (None, Format::Json) if args.watch.is_on() => {
+            frame.json(&json!({ "key": args.key, "version": 0 }))
+        }
         (None, Format::Table) if args.watch.is_on() => frame.line("absent"),
         (None, _) => {
             let action = format!(
                 "create it with `quorate kv put {} VALUE`, or see `quorate kv list`",
                 crate::terminal::quoted(&args.key)
             );
-            Err(Failure::new(format!("the key {:?} does not exist", args.key), action))
+            Err(Failure::new(
+                format!("the key {:?} does not exist", args.key),
+                action,
+            ))
         }
     };
     args.watch.show(&args.options, look).await
 }
 
-async fn list(part: &Part, prefix: &str, out: &mut Table, frame: &mut Frame) -> Result<(), Failure> {
+async fn list(
+    part: &Part,
+    prefix: &str,
+    out: &mut Table,
+    frame: &mut Frame,
+) -> Result<(), Failure> {
     let kv = part.client.kv();
     let mut after = String::new();
     loop {
-        let (entries, more) = kv.list(prefix, &after).await.map_err(|why| part.failed(why))?;
+        let (entries, more) = kv
+            .list(prefix, &after)
+            .await
+            .map_err(|why| part.failed(why))?;
         for entry in &entries {
             after.clone_from(&entry.key);
             if frame.format == Format::Json {
@@ -257,9 +313,16 @@ async fn list(part: &Part, prefix: &str, out: &mut Table, frame: &mut Frame) -> 
             if entry.key.starts_with("$schedule/") && !prefix.starts_with('$') {
                 continue;
             }
-            let expires = if entry.expires_ms == 0 { String::new() } else { rfc3339(entry.expires_ms) };
+            let expires = if entry.expires_ms == 0 {
+                String::new()
+            } else {
+                rfc3339(entry.expires_ms)
+            };
             let value = printable(&entry.value, VALUE_CHARS);
-            out.add_row_in(part, [entry.key.clone(), entry.version.to_string(), expires, value]);
+            out.add_row_in(
+                part,
+                [entry.key.clone(), entry.version.to_string(), expires, value],
+            );
         }
         if !more {
             return Ok(());

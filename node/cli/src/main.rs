@@ -383,12 +383,22 @@ fn main() -> ExitCode {
     let matches = match help::command().try_get_matches() {
         Ok(matches) => matches,
         // clap exits with 2 for wrong usage.
-        Err(error) => return habits::explain(&error).unwrap_or_else(|| error.exit()).report(Format::Table),
+        Err(error) => {
+            return habits::explain(&error)
+                .unwrap_or_else(|| error.exit())
+                .report(Format::Table);
+        }
     };
     let mut cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let typed = Typed::new(&matches);
     let options = Options::of(typed.given);
-    let format = typed.given.try_get_one("output").ok().flatten().copied().unwrap_or(Format::Table);
+    let format = typed
+        .given
+        .try_get_one("output")
+        .ok()
+        .flatten()
+        .copied()
+        .unwrap_or(Format::Table);
     if options.as_ref().is_some_and(|options| options.wide) {
         table::keep_columns();
     }
@@ -398,12 +408,16 @@ fn main() -> ExitCode {
     let runtime = match runtime_for(&mut cli.subcommand) {
         Ok(runtime) => runtime,
         Err(error) => {
-            return Failure::new(format!("failed to start the async runtime: {error}"), "").report(format);
+            return Failure::new(format!("failed to start the async runtime: {error}"), "")
+                .report(format);
         }
     };
     let outcome = runtime.block_on(async {
         let (failure, options) = match (run(cli.subcommand).await, &options) {
-            (Err(failure), Some(options)) => (suggest::meant(failure, options, typed.queue()).await, options),
+            (Err(failure), Some(options)) => (
+                suggest::meant(failure, options, typed.queue()).await,
+                options,
+            ),
             (outcome, _) => return outcome,
         };
         Err(outage::explained(advice::adapted(failure, &typed), options).await)

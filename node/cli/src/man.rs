@@ -29,33 +29,49 @@ pub(super) struct Args {
 }
 
 pub(super) fn run(args: &Args) -> Result<(), Failure> {
-    let mut command = help::command().disable_help_subcommand(true).help_template("{about}");
+    let mut command = help::command()
+        .disable_help_subcommand(true)
+        .help_template("{about}");
     command.build();
     if let Some(dir) = &args.dir {
         let unwritable = |error| {
-            let what = format!("failed to write the man pages to {}: {error}", dir.display());
+            let what = format!(
+                "failed to write the man pages to {}: {error}",
+                dir.display()
+            );
             Failure::new(what, "set --dir to a writable directory")
         };
-        let written =
-            std::fs::create_dir_all(dir).and_then(|()| write_all(&command, dir)).map_err(unwritable)?;
+        let written = std::fs::create_dir_all(dir)
+            .and_then(|()| write_all(&command, dir))
+            .map_err(unwritable)?;
         return print_line(&format!("{written} pages written to {}", dir.display()));
     }
     let mut of = &command;
     for word in &args.subcommand {
         of = of.find_subcommand(word).ok_or_else(|| {
-            let what = format!("unknown subcommand {word:?} in `{}`", of.get_bin_name().unwrap_or("quorate"));
+            let what = format!(
+                "unknown subcommand {word:?} in `{}`",
+                of.get_bin_name().unwrap_or("quorate")
+            );
             Failure::usage(what, "`quorate help` lists the subcommands")
         })?;
     }
-    let page =
-        page(of).map_err(|error| Failure::new(format!("failed to render the man page: {error}"), ""))?;
+    let page = page(of)
+        .map_err(|error| Failure::new(format!("failed to render the man page: {error}"), ""))?;
     print_bytes_line(page.trim_ascii_end())
 }
 
 /// Writes the page of a command and those below it. Returns how many.
 fn write_all(command: &Command, dir: &Path) -> io::Result<usize> {
-    std::fs::write(dir.join(Man::new(command.clone()).get_filename()), page(command)?)?;
-    command.get_subcommands().try_fold(1, |written, subcommand| Ok(written + write_all(subcommand, dir)?))
+    std::fs::write(
+        dir.join(Man::new(command.clone()).get_filename()),
+        page(command)?,
+    )?;
+    command
+        .get_subcommands()
+        .try_fold(1, |written, subcommand| {
+            Ok(written + write_all(subcommand, dir)?)
+        })
 }
 
 fn page(command: &Command) -> io::Result<Vec<u8>> {
@@ -69,7 +85,10 @@ fn page(command: &Command) -> io::Result<Vec<u8>> {
     if command.has_subcommands() {
         man.render_subcommands_section(&mut page)?;
     }
-    let after = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+    let after = command
+        .get_after_help()
+        .map(ToString::to_string)
+        .unwrap_or_default();
     page.extend_from_slice(examples(&after).as_bytes());
     man.render_version_section(&mut page)?;
     Ok(page)
@@ -81,7 +100,10 @@ fn examples(after_help: &str) -> String {
     let (examples, rest) = after_help.split_once("\n\n").unwrap_or((after_help, ""));
     let mut text = ".SH EXAMPLES\n".to_owned();
     let mut typed = false;
-    for line in examples.lines().skip_while(|line| line.starts_with(EXAMPLES.trim_end())) {
+    for line in examples
+        .lines()
+        .skip_while(|line| line.starts_with(EXAMPLES.trim_end()))
+    {
         let command = line.strip_prefix("    ");
         // Writing to a text cannot fail.
         let _ = match (typed, command) {
@@ -101,7 +123,8 @@ fn examples(after_help: &str) -> String {
     if !rest.is_empty() {
         text.push_str(".SH NOTES\n");
     }
-    rest.lines().for_each(|line| text.push_str(&format!(".PP\n{}\n", escaped(line))));
+    rest.lines()
+        .for_each(|line| text.push_str(&format!(".PP\n{}\n", escaped(line))));
     text
 }
 
@@ -109,7 +132,10 @@ fn examples(after_help: &str) -> String {
 fn escaped(line: &str) -> String {
     format!(
         "\\&{}",
-        line.replace('\\', "\\e").replace('-', "\\-").replace('\'', "\\(aq").replace('`', "\\(ga")
+        line.replace('\\', "\\e")
+            .replace('-', "\\-")
+            .replace('\'', "\\(aq")
+            .replace('`', "\\(ga")
     )
 }
 
@@ -119,7 +145,9 @@ mod tests {
 
     #[test]
     fn example_commands_are_escaped_for_roff() {
-        let text = examples("Examples:\n  A queue:\n    quorate publish q 'a' \\\n      --key .k\n\nNote.\n");
+        let text = examples(
+            "Examples:\n  A queue:\n    quorate publish q 'a' \\\n      --key .k\n\nNote.\n",
+        );
         let expected = ".SH EXAMPLES\n.PP\n\\&A queue:\n.RS 4\n.nf\n\\&quorate publish q \\(aqa\\(aq \\e\n\\&  \\-\\-key .k\n\
                         .fi\n.RE\n.SH NOTES\n.PP\n\\&Note.\n";
         assert_eq!(text, expected);

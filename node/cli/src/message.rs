@@ -60,18 +60,39 @@ pub(super) struct Named {
 
 pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
     match subcommand {
-        Cmd::Status { named: Named { queue, id, part, options }, sub, wait } => {
+        Cmd::Status {
+            named:
+                Named {
+                    queue,
+                    id,
+                    part,
+                    options,
+                },
+            sub,
+            wait,
+        } => {
             let client = options.connect().await?;
             let parts = part.each(&client, &queue, false).await?;
-            let client = if let [only] = &parts[..] { &only.client } else { &client };
-            let found = client.raw_queue(&queue).wait_in(&sub, &id, wait.unwrap_or_default()).await?;
-            let action = "check the id; finished messages are known only for the time of --keep-status";
-            let status =
-                found.ok_or_else(|| unknown(format!("no status is known for the id {id:?}"), action, &id))?;
+            let client = if let [only] = &parts[..] {
+                &only.client
+            } else {
+                &client
+            };
+            let found = client
+                .raw_queue(&queue)
+                .wait_in(&sub, &id, wait.unwrap_or_default())
+                .await?;
+            let action =
+                "check the id; finished messages are known only for the time of --keep-status";
+            let status = found.ok_or_else(|| {
+                unknown(format!("no status is known for the id {id:?}"), action, &id)
+            })?;
             let partition = partition_of(&status, &parts, [&queue, &sub, &id]).await;
             match options.output {
                 Format::Json => print_json(&labelled(partition, to_json(&status)))?,
-                Format::Table => lines(&status, partition).iter().try_for_each(|line| print_line(line))?,
+                Format::Table => lines(&status, partition)
+                    .iter()
+                    .try_for_each(|line| print_line(line))?,
             }
             match (wait, status.state) {
                 (None, _) => Ok(()),
@@ -85,7 +106,12 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
                 )),
             }
         }
-        Cmd::Cancel(Named { queue, id, part, options }) => {
+        Cmd::Cancel(Named {
+            queue,
+            id,
+            part,
+            options,
+        }) => {
             if !part
                 .bind(&options.connect().await?, &queue)
                 .await?
@@ -95,7 +121,11 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
                 .await?
             {
                 let action = "check the id; `quorate message status` shows whether it has finished";
-                return Err(unknown(format!("no unfinished message has the id {id:?}"), action, &id));
+                return Err(unknown(
+                    format!("no unfinished message has the id {id:?}"),
+                    action,
+                    &id,
+                ));
             }
             match options.output {
                 Format::Json => print_json(&json!({ "queue": queue, "id": id, "cancelled": true })),
@@ -106,11 +136,20 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
 }
 
 /// The partition that a status came from.
-async fn partition_of(status: &MessageStatus, parts: &[Part], [queue, sub, id]: [&str; 3]) -> Option<u32> {
+async fn partition_of(
+    status: &MessageStatus,
+    parts: &[Part],
+    [queue, sub, id]: [&str; 3],
+) -> Option<u32> {
     if let [only] = parts {
         return only.number;
     }
-    let ask = async |client: &Client| client.raw_queue(queue).wait_in(sub, id, Duration::ZERO).await;
+    let ask = async |client: &Client| {
+        client
+            .raw_queue(queue)
+            .wait_in(sub, id, Duration::ZERO)
+            .await
+    };
     let identity = |of: &MessageStatus| (of.position, of.published_at_ms);
     let mut answers = parts.iter().zip(ask_each(parts, ask).await);
     answers
@@ -129,8 +168,9 @@ fn word(variant: impl std::fmt::Debug) -> String {
 
 fn to_json(status: &MessageStatus) -> Value {
     let failures = status.failures.iter();
-    let failures = failures
-        .map(|it| json!({ "at": rfc3339(it.failed_at_ms), "attempt": it.attempt, "reason": it.reason }));
+    let failures = failures.map(
+        |it| json!({ "at": rfc3339(it.failed_at_ms), "attempt": it.attempt, "reason": it.reason }),
+    );
     let mut object = Map::new();
     for (name, value) in [
         ("position", status.position.into()),
@@ -156,10 +196,16 @@ fn lines(status: &MessageStatus, partition: Option<u32>) -> Vec<String> {
     let state = status.outcome.map_or_else(|| word(status.state), word);
     let facts = [
         ("state", state),
-        ("position", format!("{}{}", status.position, suffix(partition))),
+        (
+            "position",
+            format!("{}{}", status.position, suffix(partition)),
+        ),
         ("attempt", status.attempt.to_string()),
         ("published", rfc3339(status.published_at_ms)),
-        ("finished", status.finished_at_ms.map(rfc3339).unwrap_or_default()),
+        (
+            "finished",
+            status.finished_at_ms.map(rfc3339).unwrap_or_default(),
+        ),
         ("until", status.due_at_ms.map(rfc3339).unwrap_or_default()),
         ("consumer", text(status.consumer.as_bytes())),
         ("progress", text(&status.progress)),
@@ -174,6 +220,13 @@ fn lines(status: &MessageStatus, partition: Option<u32>) -> Vec<String> {
             text(it.reason.as_bytes())
         )
     });
-    let stack = status.stack.lines().map(|line| format!("  {}", text(line.as_bytes())));
-    facts.map(|(name, value)| format!("{name:<10} {value}")).chain(failures).chain(stack).collect()
+    let stack = status
+        .stack
+        .lines()
+        .map(|line| format!("  {}", text(line.as_bytes())));
+    facts
+        .map(|(name, value)| format!("{name:<10} {value}"))
+        .chain(failures)
+        .chain(stack)
+        .collect()
 }

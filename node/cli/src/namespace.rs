@@ -128,7 +128,9 @@ pub(super) struct Put {
 impl Put {
     async fn set_key_quotas(&self, namespaces: &Namespaces) -> Result<(), Failure> {
         if self.max_keys.or(self.max_idempotency_keys).is_some() {
-            namespaces.set_key_quotas(&self.name, self.max_keys, self.max_idempotency_keys).await?;
+            namespaces
+                .set_key_quotas(&self.name, self.max_keys, self.max_idempotency_keys)
+                .await?;
         }
         Ok(())
     }
@@ -140,7 +142,9 @@ impl Put {
             subscriptions: self.max_subscriptions.unwrap_or(now.subscriptions),
             consumers: self.max_consumers.unwrap_or(now.consumers),
             bytes: self.max_bytes.unwrap_or(now.bytes),
-            messages_per_second: self.max_messages_per_second.unwrap_or(now.messages_per_second),
+            messages_per_second: self
+                .max_messages_per_second
+                .unwrap_or(now.messages_per_second),
             connections: self.max_connections.unwrap_or(now.connections),
         }
     }
@@ -153,43 +157,71 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
         Cmd::List { .. } => {}
     }
     match subcommand {
-        Cmd::Create { partitions: Some(partitions), args } => {
+        Cmd::Create {
+            partitions: Some(partitions),
+            args,
+        } => {
             let namespaces = args.options.connect_to(Needs::Shard(0)).await?.namespaces();
-            let shard = namespaces.create_partitioned(&args.name, args.over(Quotas::default()), 1).await?;
+            let shard = namespaces
+                .create_partitioned(&args.name, args.over(Quotas::default()), 1)
+                .await?;
             args.set_key_quotas(&namespaces).await?;
             if shard == 1 {
                 warn(FIRST_DATA_SHARD);
             }
             if partitions > 1 {
-                let added = namespaces.add_partitions(&args.name, partitions, args.shards.unwrap_or(0)).await;
-                let what = "the namespace exists, but needs `quorate namespace update --partitions`";
+                let added = namespaces
+                    .add_partitions(&args.name, partitions, args.shards.unwrap_or(0))
+                    .await;
+                let what =
+                    "the namespace exists, but needs `quorate namespace update --partitions`";
                 added.map_err(|error| Failure::from(error).about(what))?;
             }
             match args.options.output {
-                Format::Table if partitions > 1 => {
-                    print_line(&format!("created {} with {partitions} partitions", args.name))
-                }
+                Format::Table if partitions > 1 => print_line(&format!(
+                    "created {} with {partitions} partitions",
+                    args.name
+                )),
                 Format::Json => print_json(&json!({ "name": args.name, "shard": shard })),
                 Format::Table => print_line(&format!("created {} in shard {shard}", args.name)),
             }
         }
-        Cmd::Create { partitions: None, args } => {
+        Cmd::Create {
+            partitions: None,
+            args,
+        } => {
             let namespaces = args.options.connect_to(Needs::Shard(0)).await?.namespaces();
-            namespaces.create(&args.name, args.over(Quotas::default())).await?;
+            namespaces
+                .create(&args.name, args.over(Quotas::default()))
+                .await?;
             args.set_key_quotas(&namespaces).await?;
             done(&args.name, "created", args.options.output)
         }
         Cmd::List { options } => show(
-            &options.connect_to(Needs::Shard(0)).await?.namespaces().list_details().await?,
+            &options
+                .connect_to(Needs::Shard(0))
+                .await?
+                .namespaces()
+                .list_details()
+                .await?,
             options.output,
         ),
         Cmd::Show(named) => {
             let namespaces = named.options.connect_to(Needs::All).await?.namespaces();
-            show(&[namespaces.details(&named.name).await?], named.options.output)
+            show(
+                &[namespaces.details(&named.name).await?],
+                named.options.output,
+            )
         }
         Cmd::Update { partitions, args } => update(&args, partitions).await,
         Cmd::Delete(named) => {
-            named.options.connect_to(Needs::Shard(0)).await?.namespaces().delete(&named.name).await?;
+            named
+                .options
+                .connect_to(Needs::Shard(0))
+                .await?
+                .namespaces()
+                .delete(&named.name)
+                .await?;
             done(&named.name, "deleted", named.options.output)
         }
     }
@@ -198,15 +230,23 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
 async fn update(args: &Put, partitions: Option<u32>) -> Result<(), Failure> {
     let client = args.options.connect_to(Needs::Shard(0)).await?;
     let namespaces = client.namespaces();
-    let NamespaceDetails { namespace: now, partition_shards, .. } = namespaces.details(&args.name).await?;
+    let NamespaceDetails {
+        namespace: now,
+        partition_shards,
+        ..
+    } = namespaces.details(&args.name).await?;
     let has = partition_shards.len();
     if partitions.is_some_and(|wanted| (wanted as usize) < has) {
-        let what =
-            format!("namespace {:?} has {has} partitions, and their number cannot be lowered", args.name);
+        let what = format!(
+            "namespace {:?} has {has} partitions, and their number cannot be lowered",
+            args.name
+        );
         return Err(Failure::new(what, "omit --partitions"));
     }
     check_spread(args, &partition_shards, partitions)?;
-    namespaces.update(&args.name, args.over(now.quotas), Some(now.revision)).await?;
+    namespaces
+        .update(&args.name, args.over(now.quotas), Some(now.revision))
+        .await?;
     args.set_key_quotas(&namespaces).await?;
     if let Some(partitions) = partitions {
         let add = namespaces.add_partitions(&args.name, partitions, args.shards.unwrap_or(0));
@@ -217,7 +257,11 @@ async fn update(args: &Put, partitions: Option<u32>) -> Result<(), Failure> {
 
 /// Refuses a request to spread partitions that are all in one shard already.
 fn check_spread(args: &Put, shards: &[u32], partitions: Option<u32>) -> Result<(), Failure> {
-    let Some(wanted) = args.shards.zip(partitions).map(|(shards, count)| shards.min(count) as usize) else {
+    let Some(wanted) = args
+        .shards
+        .zip(partitions)
+        .map(|(shards, count)| shards.min(count) as usize)
+    else {
         return Ok(());
     };
     let placed = &shards[..wanted.min(shards.len())];
@@ -241,22 +285,68 @@ fn check_spread(args: &Put, shards: &[u32], partitions: Option<u32>) -> Result<(
 
 fn show(namespaces: &[NamespaceDetails], format: Format) -> Result<(), Failure> {
     if format == Format::Json {
-        return namespaces.iter().try_for_each(|one| print_json(&to_json(one)));
+        return namespaces
+            .iter()
+            .try_for_each(|one| print_json(&to_json(one)));
     }
-    let mut columns =
-        vec!["NAME", "QUEUES", "SUBSCRIPTIONS", "CONSUMERS", "KEYS", "BYTES", "MSGS/S", "CONNECTIONS"];
+    let mut columns = vec![
+        "NAME",
+        "QUEUES",
+        "SUBSCRIPTIONS",
+        "CONSUMERS",
+        "KEYS",
+        "BYTES",
+        "MSGS/S",
+        "CONNECTIONS",
+    ];
     let has_partitions = namespaces.iter().any(|one| one.partition_shards.len() > 1);
-    columns.extend((has_partitions || namespaces.iter().any(|one| one.shard != 0)).then_some("SHARD"));
+    columns
+        .extend((has_partitions || namespaces.iter().any(|one| one.shard != 0)).then_some("SHARD"));
     columns.extend(has_partitions.then_some("PARTITIONS"));
     let mut out = table(&columns);
-    let of = |has: u64, most: u64| if most == 0 { has.to_string() } else { format!("{has} of {most}") };
-    let at_most = |most: u64| if most == 0 { String::new() } else { format!("at most {most}") };
-    for NamespaceDetails { namespace: one, keys, shard, available, partition_shards, .. } in namespaces {
+    let of = |has: u64, most: u64| {
+        if most == 0 {
+            has.to_string()
+        } else {
+            format!("{has} of {most}")
+        }
+    };
+    let at_most = |most: u64| {
+        if most == 0 {
+            String::new()
+        } else {
+            format!("at most {most}")
+        }
+    };
+    for NamespaceDetails {
+        namespace: one,
+        keys,
+        shard,
+        available,
+        partition_shards,
+        ..
+    } in namespaces
+    {
         let shards: BTreeSet<&u32> = partition_shards.iter().chain([shard]).collect();
-        let shard = shards.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+        let shard = shards
+            .iter()
+            .map(ToString::to_string)
+            .collect::<Vec<_>>()
+            .join(", ");
         // Usage is a sum over the partitions, and a quota applies to each.
-        let each = if partition_shards.len() > 1 { " per partition" } else { "" };
-        let Quotas { queues, subscriptions, consumers, bytes, messages_per_second, connections } = one.quotas;
+        let each = if partition_shards.len() > 1 {
+            " per partition"
+        } else {
+            ""
+        };
+        let Quotas {
+            queues,
+            subscriptions,
+            consumers,
+            bytes,
+            messages_per_second,
+            connections,
+        } = one.quotas;
         let mut row = vec![
             one.name.clone(),
             of(one.queues, queues),
@@ -265,11 +355,19 @@ fn show(namespaces: &[NamespaceDetails], format: Format) -> Result<(), Failure> 
             of(one.keys, keys.keys_max) + if keys.keys_max == 0 { "" } else { each },
             match bytes {
                 0 => bytes_for_people(one.bytes),
-                most => format!("{} of {}{each}", bytes_for_people(one.bytes), bytes_for_people(most)),
+                most => format!(
+                    "{} of {}{each}",
+                    bytes_for_people(one.bytes),
+                    bytes_for_people(most)
+                ),
             },
             at_most(messages_per_second),
             at_most(connections),
-            if *available { shard } else { format!("{shard}, unavailable") },
+            if *available {
+                shard
+            } else {
+                format!("{shard}, unavailable")
+            },
             partition_shards.len().max(1).to_string(),
         ];
         if !available {
@@ -282,9 +380,23 @@ fn show(namespaces: &[NamespaceDetails], format: Format) -> Result<(), Failure> 
 }
 
 fn to_json(details: &NamespaceDetails) -> Value {
-    let NamespaceDetails { namespace: one, keys, shard, available, partition_shards, .. } = details;
+    let NamespaceDetails {
+        namespace: one,
+        keys,
+        shard,
+        available,
+        partition_shards,
+        ..
+    } = details;
     let known = |count: u64| available.then_some(count);
-    let Quotas { queues, subscriptions, consumers, bytes, messages_per_second, connections } = one.quotas;
+    let Quotas {
+        queues,
+        subscriptions,
+        consumers,
+        bytes,
+        messages_per_second,
+        connections,
+    } = one.quotas;
     let mut object = json!({
         "name": one.name,
         "shard": shard,

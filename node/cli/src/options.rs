@@ -105,18 +105,31 @@ impl Options {
     }
 
     fn build(&self, at_most: Duration, nodes: &[&str]) -> Result<Client, Failure> {
-        let Context { endpoint, ca_cert, client_cert, client_key, token_file, namespace } =
-            self.connection()?;
+        let Context {
+            endpoint,
+            ca_cert,
+            client_cert,
+            client_key,
+            token_file,
+            namespace,
+        } = self.connection()?;
         let endpoint = endpoint.unwrap_or_else(|| "http://127.0.0.1:7400".into());
         let namespace = namespace.unwrap_or_else(|| "default".into());
         super::partition::check_namespace(&namespace)?;
-        let scheme = if endpoint.starts_with("https:") { "https" } else { "http" };
+        let scheme = if endpoint.starts_with("https:") {
+            "https"
+        } else {
+            "http"
+        };
         let more = nodes.iter().map(|addr| format!("{scheme}://{addr}"));
         let endpoints = endpoint.split(',').map(str::to_owned).chain(more);
         let mut builder = Client::builder().endpoints(endpoints).namespace(namespace);
         let action = "specify both --client-cert and --client-key, or neither";
         let tls = Tls::of_files([ca_cert, client_cert, client_key]);
-        if let Some(tls) = tls.map_err(|error| Failure { action: action.into(), ..error.into() })? {
+        if let Some(tls) = tls.map_err(|error| Failure {
+            action: action.into(),
+            ..error.into()
+        })? {
             builder = builder.tls(tls);
         }
         builder = match (&self.as_user, token_file) {
@@ -132,19 +145,28 @@ impl Options {
             (None, None) => builder,
         };
         let timeout = self.timeout.min(at_most);
-        builder.timeout(timeout).connector(WaitNotice::new(timeout)).build().map_err(|error| {
-            let failure = Failure::from(error.clone());
-            match error {
-                Error::Config(problem) => Failure { action: self.corrected(&problem).into(), ..failure },
-                _ => failure,
-            }
-        })
+        builder
+            .timeout(timeout)
+            .connector(WaitNotice::new(timeout))
+            .build()
+            .map_err(|error| {
+                let failure = Failure::from(error.clone());
+                match error {
+                    Error::Config(problem) => Failure {
+                        action: self.corrected(&problem).into(),
+                        ..failure
+                    },
+                    _ => failure,
+                }
+            })
     }
 
     /// Prompts only once, although a failed command builds another client to look for the cause.
     fn password(&self) -> Result<String, Failure> {
         static GIVEN: OnceLock<Result<String, Failure>> = OnceLock::new();
-        GIVEN.get_or_init(|| secret::password(self.password_file.as_deref())).clone()
+        GIVEN
+            .get_or_init(|| secret::password(self.password_file.as_deref()))
+            .clone()
     }
 
     /// How to reach the cluster: by options, else variables, else the context.
@@ -164,14 +186,27 @@ impl Options {
             given.map(|path| path_text(Path::new(&path))).or(kept)
         };
         let endpoint = (!self.endpoint.is_empty()).then(|| self.endpoint.join(","));
-        let token_file = self.token_file.as_ref().map(|path| path.display().to_string());
+        let token_file = self
+            .token_file
+            .as_ref()
+            .map(|path| path.display().to_string());
         Context {
-            endpoint: endpoint.or_else(|| variable("QUORATE_ENDPOINT")).or(context.endpoint),
+            endpoint: endpoint
+                .or_else(|| variable("QUORATE_ENDPOINT"))
+                .or(context.endpoint),
             ca_cert: file(&self.ca_cert, "QUORATE_CA_CERT", context.ca_cert),
-            client_cert: file(&self.client_cert, "QUORATE_CLIENT_CERT", context.client_cert),
+            client_cert: file(
+                &self.client_cert,
+                "QUORATE_CLIENT_CERT",
+                context.client_cert,
+            ),
             client_key: file(&self.client_key, "QUORATE_CLIENT_KEY", context.client_key),
             token_file: file(&token_file, "QUORATE_TOKEN_FILE", context.token_file),
-            namespace: self.namespace.clone().or_else(|| variable("QUORATE_NAMESPACE")).or(context.namespace),
+            namespace: self
+                .namespace
+                .clone()
+                .or_else(|| variable("QUORATE_NAMESPACE"))
+                .or(context.namespace),
         }
     }
 

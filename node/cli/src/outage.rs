@@ -56,14 +56,23 @@ pub(super) async fn impatient(client: Client, needs: Needs) -> Result<Client, Fa
         Needs::Shard(_) | Needs::All => None,
     };
     if let Some(name) = located {
-        match client.with_timeout(LOCATE_TIMEOUT).namespaces().leaderless_shards(name).await {
+        match client
+            .with_timeout(LOCATE_TIMEOUT)
+            .namespaces()
+            .leaderless_shards(name)
+            .await
+        {
             Ok(shards) if !shards.is_empty() => {}
             // A second attempt would count as another failed login.
-            Err(error) if error.reason() == Some(&Reason::Unauthenticated) => return Err(error.into()),
+            Err(error) if error.reason() == Some(&Reason::Unauthenticated) => {
+                return Err(error.into());
+            }
             _ => return Ok(client),
         }
     }
-    let Some(layout) = sharded_layout(&client).await else { return Ok(client) };
+    let Some(layout) = sharded_layout(&client).await else {
+        return Ok(client);
+    };
     if !layout
         .shards
         .iter()
@@ -80,53 +89,97 @@ pub(super) fn of_partition(client: &Client) -> Option<Failure> {
     let layout = FOUND.get()?;
     let name = client.namespace();
     let id = shard_of(layout, &name, client.bound_partition()?);
-    let shard = layout.shards.iter().find(|it| it.id == id && it.tolerance < 0)?;
+    let shard = layout
+        .shards
+        .iter()
+        .find(|it| it.id == id && it.tolerance < 0)?;
     Some(unavailable(shard, layout, &name))
 }
 
 /// Why a command that needs all shards has failed, if one was found to be down.
 pub(super) fn of_any_shard(client: &Client) -> Option<Failure> {
     let layout = FOUND.get()?;
-    let shard = layout.shards.iter().find(|it| it.active && it.tolerance < 0)?;
+    let shard = layout
+        .shards
+        .iter()
+        .find(|it| it.active && it.tolerance < 0)?;
     Some(unavailable(shard, layout, &client.namespace()))
 }
 
 fn unavailable(shard: &ShardInfo, layout: &Layout, namespace: &str) -> Failure {
     let failure = Failure::new(describe(shard, layout, namespace), advice(shard, layout));
-    Failure { code: 4, retry: true, ..failure }
+    Failure {
+        code: 4,
+        retry: true,
+        ..failure
+    }
 }
 
 /// Names the shards of the namespace that were found to be down.
 pub(super) fn warn_if_found(client: &Client) {
     let Some(layout) = FOUND.get() else { return };
     let name = client.namespace();
-    let down = layout.shards.iter().filter(|it| it.tolerance < 0 && !held(it, &name).is_empty());
+    let down = layout
+        .shards
+        .iter()
+        .filter(|it| it.tolerance < 0 && !held(it, &name).is_empty());
     for shard in down.take(NAMED_MAX) {
-        warn(&format!("{}; {}", describe(shard, layout, &name), advice(shard, layout)));
+        warn(&format!(
+            "{}; {}",
+            describe(shard, layout, &name),
+            advice(shard, layout)
+        ));
     }
 }
 
 /// Names the shards that a command has waited for in vain, if the cluster has data shards.
 pub(super) async fn explained(mut failure: Failure, options: &Options) -> Failure {
-    let Some(client) = options.client().ok().filter(|_| failure.has_waited) else { return failure };
-    let Some(layout) = sharded_layout(&client).await else { return failure };
+    let Some(client) = options.client().ok().filter(|_| failure.has_waited) else {
+        return failure;
+    };
+    let Some(layout) = sharded_layout(&client).await else {
+        return failure;
+    };
     let namespace = client.namespace();
     let mark = |shard: &ShardInfo| format!(" (shard {})", shard.id);
-    let (down, up): (Vec<_>, Vec<_>) =
-        layout.shards.iter().partition(|it| it.active && (it.tolerance < 0 || it.leader.is_none()));
+    let (down, up): (Vec<_>, Vec<_>) = layout
+        .shards
+        .iter()
+        .partition(|it| it.active && (it.tolerance < 0 || it.leader.is_none()));
     // The client names the data shard that it called, which may only have waited for another.
     let called = |shard: &ShardInfo| {
-        [mark(shard), format!("shard {} has no leader", shard.id)].iter().any(|it| failure.what.contains(it))
+        [mark(shard), format!("shard {} has no leader", shard.id)]
+            .iter()
+            .any(|it| failure.what.contains(it))
     };
     let in_namespace = |shard: &ShardInfo| Needs::Namespace.includes(shard, &layout, &namespace);
     let has_called_first = failure.code == 4 && !layout.shards.iter().any(called);
-    let rank = |shard: &&ShardInfo| (called(shard) || shard.id == 0 && has_called_first, in_namespace(shard));
-    let Some(best) = down.iter().map(rank).max().filter(|it| *it != (false, false)) else { return failure };
-    let blamed: Vec<&ShardInfo> = down.into_iter().filter(|it| rank(it) == best).take(NAMED_MAX).collect();
+    let rank = |shard: &&ShardInfo| {
+        (
+            called(shard) || shard.id == 0 && has_called_first,
+            in_namespace(shard),
+        )
+    };
+    let Some(best) = down
+        .iter()
+        .map(rank)
+        .max()
+        .filter(|it| *it != (false, false))
+    else {
+        return failure;
+    };
+    let blamed: Vec<&ShardInfo> = down
+        .into_iter()
+        .filter(|it| rank(it) == best)
+        .take(NAMED_MAX)
+        .collect();
     for shard in up {
         failure.what = failure.what.replace(&mark(shard), "");
     }
-    let facts: Vec<String> = blamed.iter().map(|shard| describe(shard, &layout, &namespace)).collect();
+    let facts: Vec<String> = blamed
+        .iter()
+        .map(|shard| describe(shard, &layout, &namespace))
+        .collect();
     let remedy = advice(blamed[0], &layout);
     failure.what = format!("{}: {}", facts.join("; "), failure.what);
     failure.action = match failure.retry {
@@ -143,8 +196,18 @@ async fn sharded_layout(client: &Client) -> Option<Layout> {
 
 /// The nodes that are to hold a replica of the shard, and do not answer.
 pub(super) fn unreachable<'a>(shard: &'a ShardInfo, layout: &Layout) -> Vec<&'a str> {
-    let is_up = |name: &&String| layout.nodes.iter().any(|node| node.name == **name && node.reachable);
-    shard.nodes.iter().filter(|name| !is_up(name)).map(String::as_str).collect()
+    let is_up = |name: &&String| {
+        layout
+            .nodes
+            .iter()
+            .any(|node| node.name == **name && node.reachable)
+    };
+    shard
+        .nodes
+        .iter()
+        .filter(|name| !is_up(name))
+        .map(String::as_str)
+        .collect()
 }
 
 fn describe(shard: &ShardInfo, layout: &Layout, namespace: &str) -> String {
@@ -154,7 +217,11 @@ fn describe(shard: &ShardInfo, layout: &Layout, namespace: &str) -> String {
         [0] => format!(", which holds the namespace {name},"),
         partitions => format!(", which holds {} of {name},", list_text(partitions)),
     };
-    let lacks = if shard.tolerance < 0 { "quorum" } else { "leader" };
+    let lacks = if shard.tolerance < 0 {
+        "quorum"
+    } else {
+        "leader"
+    };
     let away = match &unreachable(shard, layout)[..] {
         [] => String::new(),
         names => format!(" (unreachable: {})", names.join(", ")),
@@ -165,7 +232,9 @@ fn describe(shard: &ShardInfo, layout: &Layout, namespace: &str) -> String {
 fn advice(shard: &ShardInfo, layout: &Layout) -> String {
     let id = shard.id;
     match &unreachable(shard, layout)[..] {
-        names if names.is_empty() || shard.tolerance >= 0 => format!("see `quorate shard show {id}`"),
+        names if names.is_empty() || shard.tolerance >= 0 => {
+            format!("see `quorate shard show {id}`")
+        }
         names => format!(
             "restart {}; if the disks are lost, see `quorate cluster recover plan --shard {id}`",
             names.join(", ")
@@ -175,7 +244,11 @@ fn advice(shard: &ShardInfo, layout: &Layout) -> String {
 
 /// The partitions of a namespace that a data shard holds.
 fn held(shard: &ShardInfo, namespace: &str) -> Vec<u32> {
-    let own = shard.namespaces.iter().map(|name| split(name)).filter(|(name, _)| *name == split(namespace).0);
+    let own = shard
+        .namespaces
+        .iter()
+        .map(|name| split(name))
+        .filter(|(name, _)| *name == split(namespace).0);
     let mut partitions: Vec<u32> = own.map(|(_, partition)| partition.unwrap_or(0)).collect();
     partitions.sort_unstable();
     partitions

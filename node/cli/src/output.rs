@@ -19,9 +19,17 @@ pub(super) enum Format {
 
 /// Says on standard error what the user should know though the command goes on.
 pub(super) fn warn(what: &str) {
-    let (on, off) = if errors_are_coloured() { ("\x1b[1;33m", "\x1b[0m") } else { ("", "") };
+    let (on, off) = if errors_are_coloured() {
+        ("\x1b[1;33m", "\x1b[0m")
+    } else {
+        ("", "")
+    };
     // If it cannot be said there is nobody to say that to.
-    let _ = writeln!(std::io::stderr().lock(), "{on}warning:{off} {}", masked(what));
+    let _ = writeln!(
+        std::io::stderr().lock(),
+        "{on}warning:{off} {}",
+        masked(what)
+    );
 }
 
 /// One line of JSON. What could control a terminal is escaped, which changes no value.
@@ -30,7 +38,13 @@ pub(super) fn json_line(value: &Value) -> String {
     if !text.contains(controls) {
         return text;
     }
-    let escaped = |c: char| if controls(c) { format!("\\u{:04x}", u32::from(c)) } else { c.into() };
+    let escaped = |c: char| {
+        if controls(c) {
+            format!("\\u{:04x}", u32::from(c))
+        } else {
+            c.into()
+        }
+    };
     text.chars().map(escaped).collect()
 }
 
@@ -60,7 +74,9 @@ pub(super) fn print_line(line: &str) -> Result<(), Failure> {
 /// Writes bytes as a line. A reader that went away is no error: it has what it wanted.
 pub(super) fn print_bytes_line(bytes: &[u8]) -> Result<(), Failure> {
     let mut stdout = std::io::stdout().lock();
-    let written = stdout.write_all(bytes).and_then(|()| stdout.write_all(b"\n"));
+    let written = stdout
+        .write_all(bytes)
+        .and_then(|()| stdout.write_all(b"\n"));
     match written.and_then(|()| stdout.flush()) {
         Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => Err(unwritable(&error)),
         _ => Ok(()),
@@ -77,8 +93,10 @@ pub(super) fn unwritable(error: &std::io::Error) -> Failure {
 
 /// Says on standard error that a list goes on.
 pub(super) fn note_more(shown: u64) {
-    let _ =
-        writeln!(std::io::stderr().lock(), "note: only the first {shown} are listed; raise --count for more");
+    let _ = writeln!(
+        std::io::stderr().lock(),
+        "note: only the first {shown} are listed; raise --count for more"
+    );
 }
 
 /// Prints a hint on standard error.

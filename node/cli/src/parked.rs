@@ -152,7 +152,9 @@ enum Condition {
 
 fn condition(text: &str) -> Result<Condition, String> {
     let bad = || {
-        format!("{text:?} is not one of key=K, subject=PATTERN, header.NAME=VALUE, position=P, position=P..Q")
+        format!(
+            "{text:?} is not one of key=K, subject=PATTERN, header.NAME=VALUE, position=P, position=P..Q"
+        )
     };
     let (field, value) = text.split_once('=').ok_or_else(bad)?;
     match (field, field.strip_prefix("header.")) {
@@ -162,7 +164,10 @@ fn condition(text: &str) -> Result<Condition, String> {
         ("position", _) => {
             let (from, to) = value.split_once("..").unwrap_or((value, value));
             let number = |text: &str| text.parse::<u64>().ok().filter(|position| *position > 0);
-            Ok(Condition::Positions(number(from).ok_or_else(bad)?, number(to).ok_or_else(bad)?))
+            Ok(Condition::Positions(
+                number(from).ok_or_else(bad)?,
+                number(to).ok_or_else(bad)?,
+            ))
         }
         (_, Some(name)) if !name.is_empty() => Ok(Condition::Header(name.into(), value.into())),
         _ => Err(bad()),
@@ -171,8 +176,16 @@ fn condition(text: &str) -> Result<Condition, String> {
 
 impl Which {
     /// The partitions to search. The same position is another message in each, so it needs a choice.
-    async fn parts(&self, part: OfQueue, client: &Client, queue: &str) -> Result<Vec<Part>, Failure> {
-        let has_position = self.conditions.iter().any(|one| matches!(one, Condition::Positions(..)));
+    async fn parts(
+        &self,
+        part: OfQueue,
+        client: &Client,
+        queue: &str,
+    ) -> Result<Vec<Part>, Failure> {
+        let has_position = self
+            .conditions
+            .iter()
+            .any(|one| matches!(one, Condition::Positions(..)));
         part.each(client, queue, has_position).await
     }
 
@@ -201,7 +214,11 @@ impl Which {
                 }
             };
             // A selector holds one of each, and dropping a condition would select too much.
-            if is_single && seen.iter().any(|(other, earlier)| *other == field && *earlier != condition) {
+            if is_single
+                && seen
+                    .iter()
+                    .any(|(other, earlier)| *other == field && *earlier != condition)
+            {
                 return Err(Failure::usage(
                     format!("--where has two conditions on {field}"),
                     "give one of them",
@@ -247,30 +264,50 @@ async fn move_them(args: Move) -> Result<(), Failure> {
     }
     if !is_corrected && args.queue == args.target {
         let action = "specify another queue, supply a new body, or use `quorate parked redrive`";
-        return Err(Failure::usage("the message would be republished unchanged to the same queue", action));
+        return Err(Failure::usage(
+            "the message would be republished unchanged to the same queue",
+            action,
+        ));
     }
     let parts = args.which.parts(args.part, &client, &args.queue).await?;
     if args.dry_run {
         let found = peek::count_parked(&parts, &args.queue, &args.sub, &selector, true).await?;
         return would_be("moved", found, args.options.output);
     }
-    let client = if let [only] = &parts[..] { &only.client } else { &client };
-    let mut moving = client.move_parked(&args.queue, &args.target).subscription(&args.sub).which(selector);
+    let client = if let [only] = &parts[..] {
+        &only.client
+    } else {
+        &client
+    };
+    let mut moving = client
+        .move_parked(&args.queue, &args.target)
+        .subscription(&args.sub)
+        .which(selector);
     if let (true, Some(position)) = (is_corrected, one) {
-        let mut input = Input::open(args.body.as_deref(), args.file.as_deref(), Form::Whole).await?;
-        let body = input.next().await?.map(|line| line.body).unwrap_or_default();
+        let mut input =
+            Input::open(args.body.as_deref(), args.file.as_deref(), Form::Whole).await?;
+        let body = input
+            .next()
+            .await?
+            .map(|line| line.body)
+            .unwrap_or_default();
         moving = moving.corrected(position, body);
     }
     let done = moving.run().await;
     let moved = many(moving.moved(), "message");
     match (done, one) {
         (Err(error), _) if moving.moved() == 0 => Err(error.into()),
-        (Err(error), _) => Err(Failure::from(error).about(&format!("{moved} moved before the failure"))),
+        (Err(error), _) => {
+            Err(Failure::from(error).about(&format!("{moved} moved before the failure")))
+        }
         (Ok(()), Some(position)) if moving.moved() == 0 => {
             let what = format!("the message at position {position} is not parked");
             Err(Failure::new(
                 what,
-                format!("see `quorate parked list {}`", crate::terminal::quoted(&args.queue)),
+                format!(
+                    "see `quorate parked list {}`",
+                    crate::terminal::quoted(&args.queue)
+                ),
             ))
         }
         (Ok(()), _) => match args.options.output {
@@ -290,15 +327,31 @@ fn would_be(past: &str, found: u64, output: Format) -> Result<(), Failure> {
 async fn unpark(args: Unpark, redrive: bool) -> Result<(), Failure> {
     let selector = args.which.selector()?;
     let past = if redrive { "redriven" } else { "discarded" };
-    let parts = args.which.parts(args.part, &args.options.connect().await?, &args.queue).await?;
+    let parts = args
+        .which
+        .parts(args.part, &args.options.connect().await?, &args.queue)
+        .await?;
     if args.dry_run {
         let found = peek::count_parked(&parts, &args.queue, &args.sub, &selector, false).await?;
         return would_be(past, found, args.options.output);
     }
-    let rate = args.rate.filter(|rate| *rate > 0).map_or(0, |rate| (rate / parts.len() as u32).max(1));
+    let rate = args
+        .rate
+        .filter(|rate| *rate > 0)
+        .map_or(0, |rate| (rate / parts.len() as u32).max(1));
     let ask = async |client: &Client| match redrive {
-        true => client.subscriptions(&args.queue).redrive(&args.sub, &selector, rate).await,
-        false => client.subscriptions(&args.queue).discard(&args.sub, &selector, rate).await,
+        true => {
+            client
+                .subscriptions(&args.queue)
+                .redrive(&args.sub, &selector, rate)
+                .await
+        }
+        false => {
+            client
+                .subscriptions(&args.queue)
+                .discard(&args.sub, &selector, rate)
+                .await
+        }
     };
     let mut messages = 0;
     let mut jobs = Vec::new();
@@ -314,17 +367,24 @@ async fn unpark(args: Unpark, redrive: bool) -> Result<(), Failure> {
     }
     let rest = match jobs[..] {
         [] => String::new(),
-        [(number, job)] => format!("; job {job}{} continues with the rest in the background", suffix(number)),
-        _ => format!("; {} jobs continue with the rest in the background", jobs.len()),
+        [(number, job)] => format!(
+            "; job {job}{} continues with the rest in the background",
+            suffix(number)
+        ),
+        _ => format!(
+            "; {} jobs continue with the rest in the background",
+            jobs.len()
+        ),
     };
     let done = format!("{} {past}{rest}", many(messages, "message"));
     match (failed, args.options.output, jobs.first()) {
         (Some(failure), _, None) if messages == 0 => Err(failure),
         (Some(failure), ..) => Err(failure.about(&format!("{done}, but not everywhere"))),
         (None, Format::Json, None) => print_json(&json!({ "messages": messages })),
-        (None, Format::Json, Some((number, job))) => {
-            print_json(&labelled(*number, json!({ "messages": messages, "job": job })))
-        }
+        (None, Format::Json, Some((number, job))) => print_json(&labelled(
+            *number,
+            json!({ "messages": messages, "job": job }),
+        )),
         (None, Format::Table, _) => print_line(&done),
     }
 }
@@ -335,12 +395,22 @@ mod tests {
 
     #[test]
     fn conflicting_filter_conditions_are_rejected() {
-        let of = |texts: [&str; 2]| Which { conditions: texts.map(|text| condition(text).unwrap()).into() };
+        let of = |texts: [&str; 2]| Which {
+            conditions: texts.map(|text| condition(text).unwrap()).into(),
+        };
         assert!(condition("subject=").is_err());
-        for texts in [["key=a", "key=b"], ["subject=a", "subject=>"], ["position=1..2", "position=2..3"]] {
+        for texts in [
+            ["key=a", "key=b"],
+            ["subject=a", "subject=>"],
+            ["position=1..2", "position=2..3"],
+        ] {
             assert_eq!(of(texts).selector().unwrap_err().code, 2, "{texts:?}");
         }
-        for texts in [["key=a", "key=a"], ["key=a", "subject=b"], ["header.a=1", "header.b=2"]] {
+        for texts in [
+            ["key=a", "key=a"],
+            ["key=a", "subject=b"],
+            ["header.a=1", "header.b=2"],
+        ] {
             assert!(of(texts).selector().is_ok(), "{texts:?}");
         }
     }
@@ -350,7 +420,10 @@ mod tests {
         assert_eq!(condition("key=a=b"), Ok(Condition::Key("a=b".into())));
         assert_eq!(condition("position=7"), Ok(Condition::Positions(7, 7)));
         assert_eq!(condition("position=7..9"), Ok(Condition::Positions(7, 9)));
-        assert_eq!(condition("header.tenant=x"), Ok(Condition::Header("tenant".into(), "x".into())));
+        assert_eq!(
+            condition("header.tenant=x"),
+            Ok(Condition::Header("tenant".into(), "x".into()))
+        );
         for bad in ["key", "position=0", "position=a", "header.=x", "body=x", ""] {
             assert!(condition(bad).is_err(), "{bad}");
         }

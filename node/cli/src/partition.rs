@@ -40,7 +40,9 @@ pub(super) fn check_namespace(name: &str) -> Result<(), Failure> {
         (_, None) => Ok(()),
         (namespace, Some(partition)) => Err(Failure::usage(
             format!("{name:?} is not a namespace, but partition {partition} of {namespace:?}"),
-            format!("name the namespace {namespace}, and choose a partition with --partition {partition}"),
+            format!(
+                "name the namespace {namespace}, and choose a partition with --partition {partition}"
+            ),
         )),
     }
 }
@@ -55,12 +57,17 @@ pub(super) fn namespace_text(name: &str) -> String {
 
 /// `17`, or `3:17` in partition 3.
 pub(super) fn position_text(partition: Option<u32>, position: u64) -> String {
-    partition.map_or_else(|| position.to_string(), |partition| format!("{partition}:{position}"))
+    partition.map_or_else(
+        || position.to_string(),
+        |partition| format!("{partition}:{position}"),
+    )
 }
 
 /// What follows a position in a sentence.
 pub(super) fn suffix(partition: Option<u32>) -> String {
-    partition.map_or_else(String::new, |partition| format!(" in partition {partition}"))
+    partition.map_or_else(String::new, |partition| {
+        format!(" in partition {partition}")
+    })
 }
 
 /// Adds the key `partition` to an object, if there is a partition.
@@ -73,12 +80,17 @@ pub(super) fn labelled(partition: Option<u32>, mut object: Value) -> Value {
 
 /// `partition 3`, or `partitions 0-2, 7`, from ascending numbers.
 pub(super) fn list_text(partitions: &[u32]) -> String {
-    let ranges = partitions.chunk_by(|one, next| one + 1 == *next).map(|run| match run {
-        [first, .., last] => format!("{first}-{last}"),
-        _ => run[0].to_string(),
-    });
+    let ranges = partitions
+        .chunk_by(|one, next| one + 1 == *next)
+        .map(|run| match run {
+            [first, .., last] => format!("{first}-{last}"),
+            _ => run[0].to_string(),
+        });
     let plural = if partitions.len() == 1 { "" } else { "s" };
-    format!("partition{plural} {}", ranges.collect::<Vec<_>>().join(", "))
+    format!(
+        "partition{plural} {}",
+        ranges.collect::<Vec<_>>().join(", ")
+    )
 }
 
 /// A client bound to one partition, or without a number the plain client.
@@ -89,13 +101,18 @@ pub(super) struct Part {
 
 impl Part {
     pub(super) fn new(client: &Client, number: Option<u32>) -> Self {
-        Self { number, client: number.map_or_else(|| client.clone(), |number| client.partition(number)) }
+        Self {
+            number,
+            client: number.map_or_else(|| client.clone(), |number| client.partition(number)),
+        }
     }
 
     pub(super) fn all(client: &Client, partitions: u32) -> Vec<Self> {
         match partitions {
             0 | 1 => vec![Self::new(client, None)],
-            _ => (0..partitions).map(|number| Self::new(client, Some(number))).collect(),
+            _ => (0..partitions)
+                .map(|number| Self::new(client, Some(number)))
+                .collect(),
         }
     }
 
@@ -145,17 +162,28 @@ pub(super) async fn all_of(client: &Client, queue: &str) -> Result<Vec<Part>, Fa
 }
 
 /// Warns about the partitions of a queue that do not answer, unless they are those in `known`.
-pub(super) async fn warn_if_missing(client: &Client, queue: &str, partitions: u32, known: &mut Vec<u32>) {
+pub(super) async fn warn_if_missing(
+    client: &Client,
+    queue: &str,
+    partitions: u32,
+    known: &mut Vec<u32>,
+) {
     let parts = Part::all(client, partitions);
     let is_missing = async |client: &Client| {
         let answer = tokio::time::timeout(LOOKUP_MAX, client.queues().partitions(queue)).await;
-        Ok(answer.map_or(true, |answer| answer.is_err_and(|error| Failure::from(error).may_pass())))
+        Ok(answer.map_or(true, |answer| {
+            answer.is_err_and(|error| Failure::from(error).may_pass())
+        }))
     };
     let answers = parts.iter().zip(ask_each(&parts, is_missing).await);
-    let missing: Vec<u32> =
-        answers.filter_map(|(part, missing)| part.number.filter(|_| missing != Ok(false))).collect();
+    let missing: Vec<u32> = answers
+        .filter_map(|(part, missing)| part.number.filter(|_| missing != Ok(false)))
+        .collect();
     if !missing.is_empty() && missing != *known {
-        warn(&format!("no answer from {}, where messages may be waiting", list_text(&missing)));
+        warn(&format!(
+            "no answer from {}, where messages may be waiting",
+            list_text(&missing)
+        ));
     }
     *known = missing;
 }
@@ -171,18 +199,31 @@ pub(super) struct OfQueue {
 impl OfQueue {
     /// The chosen partition, or the plain client, which covers the whole queue.
     pub(super) async fn bind(self, client: &Client, queue: &str) -> Result<Part, Failure> {
-        let Some(number) = self.partition else { return Ok(Part::new(client, None)) };
+        let Some(number) = self.partition else {
+            return Ok(Part::new(client, None));
+        };
         // The partition itself is asked first, so that the command works while partition 0 is down.
         let part = Part::new(client, Some(number));
-        match part.client.queues().partitions(queue).await.map_err(|error| part.failed(error)) {
+        match part
+            .client
+            .queues()
+            .partitions(queue)
+            .await
+            .map_err(|error| part.failed(error))
+        {
             Ok(1..) => return Ok(part),
-            Err(failure) if failure.reason.as_deref() == Some("PERMISSION_DENIED") => return Ok(part),
+            Err(failure) if failure.reason.as_deref() == Some("PERMISSION_DENIED") => {
+                return Ok(part);
+            }
             Err(failure) if failure.may_pass() => return Err(failure),
             _ => {}
         }
         match client.queues().partitions(queue).await? {
             0 if number == 0 => Ok(Part::new(client, None)),
-            0 => Err(Failure::new(format!("queue {queue:?} has no partitions"), "omit --partition")),
+            0 => Err(Failure::new(
+                format!("queue {queue:?} has no partitions"),
+                "omit --partition",
+            )),
             count if number < count => Ok(part),
             count => Err(Failure::new(
                 format!("queue {queue:?} has no partition {number}"),
@@ -204,9 +245,12 @@ impl OfQueue {
         };
         if has_position && parts.len() > 1 {
             let count = parts.len().to_string();
-            let what = format!("queue {queue:?} has {count} partitions, each with its own positions");
+            let what =
+                format!("queue {queue:?} has {count} partitions, each with its own positions");
             let mut failure = Failure::new(what, "").because("PARTITION_REQUIRED", "queue", queue);
-            failure.details = [("queue", queue), ("partitions", &count)].into_iter().collect();
+            failure.details = [("queue", queue), ("partitions", &count)]
+                .into_iter()
+                .collect();
             return Err(failure);
         }
         Ok(parts)
@@ -261,7 +305,9 @@ pub(super) async fn adding<T>(client: &Client, change: impl Future<Output = T>) 
     // Also after a failure, which may have left some shards. The layout could be out of date here.
     if had_none
         && let Ok(namespaces) = client.namespaces().list_details().await
-        && namespaces.iter().any(|one| one.shard != 0 || one.partition_shards.iter().any(|shard| *shard != 0))
+        && namespaces
+            .iter()
+            .any(|one| one.shard != 0 || one.partition_shards.iter().any(|shard| *shard != 0))
     {
         warn(FIRST_DATA_SHARD);
     }

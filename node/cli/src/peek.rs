@@ -35,7 +35,12 @@ pub(super) struct Args {
     #[arg(long, value_name = "NAME", default_value = "default")]
     sub: String,
     /// Position to start at [default: the oldest message].
-    #[arg(long, value_name = "POSITION", default_value_t = 0, hide_default_value = true)]
+    #[arg(
+        long,
+        value_name = "POSITION",
+        default_value_t = 0,
+        hide_default_value = true
+    )]
     from: u64,
     /// Maximum number of messages to show.
     #[arg(long, value_name = "N", default_value_t = 20)]
@@ -124,7 +129,10 @@ async fn each_parked(
         let queues = part.client.queues();
         let mut next = Some(0);
         while let Some(from) = next {
-            let page = queues.parked(queue, sub, which, from).await.map_err(|why| part.failed(why))?;
+            let page = queues
+                .parked(queue, sub, which, from)
+                .await
+                .map_err(|why| part.failed(why))?;
             for peeked in &page.messages {
                 if found == count {
                     return Ok(true);
@@ -139,11 +147,22 @@ async fn each_parked(
 }
 
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
-    let parts = args.part.each(&args.options.connect().await?, &args.queue, args.from != 0).await?;
+    let parts = args
+        .part
+        .each(&args.options.connect().await?, &args.queue, args.from != 0)
+        .await?;
     let mut left = args.count;
-    let mut out = table(&["POSITION", "STATE", "CONSUMER", "ATTEMPT", "PUBLISHED", "KEY", "BODY"])
-        .partitioned(&parts)
-        .sparing(&["PUBLISHED", "CONSUMER", "KEY"]);
+    let mut out = table(&[
+        "POSITION",
+        "STATE",
+        "CONSUMER",
+        "ATTEMPT",
+        "PUBLISHED",
+        "KEY",
+        "BODY",
+    ])
+    .partitioned(&parts)
+    .sparing(&["PUBLISHED", "CONSUMER", "KEY"]);
     let mut has_more = false;
     for part in &parts {
         let mut what = Peek {
@@ -154,11 +173,18 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         };
         while !has_more {
             // One more, to learn whether the list goes on.
-            what.count = u32::try_from(left.saturating_add(1)).unwrap_or(PAGE_MAX).min(PAGE_MAX);
-            let mut page =
-                part.client.queues().peek(&args.queue, &what).await.map_err(|why| part.failed(why))?;
+            what.count = u32::try_from(left.saturating_add(1))
+                .unwrap_or(PAGE_MAX)
+                .min(PAGE_MAX);
+            let mut page = part
+                .client
+                .queues()
+                .peek(&args.queue, &what)
+                .await
+                .map_err(|why| part.failed(why))?;
             has_more = page.messages.len() as u64 > left;
-            page.messages.truncate(usize::try_from(left).unwrap_or(usize::MAX));
+            page.messages
+                .truncate(usize::try_from(left).unwrap_or(usize::MAX));
             left -= page.messages.len() as u64;
             for peeked in &page.messages {
                 match args.options.output {
@@ -185,7 +211,11 @@ fn row(peeked: &PeekedMessage) -> [String; 7] {
     [
         peeked.position.to_string(),
         state_name(peeked.state).to_owned(),
-        if peeked.consumer.is_empty() { "-".into() } else { peeked.consumer.clone() },
+        if peeked.consumer.is_empty() {
+            "-".into()
+        } else {
+            peeked.consumer.clone()
+        },
         peeked.attempt.to_string(),
         rfc3339(peeked.published_at_ms),
         printable(&peeked.meta.key, 24),
@@ -194,7 +224,12 @@ fn row(peeked: &PeekedMessage) -> [String; 7] {
 }
 
 fn to_json(peeked: &PeekedMessage) -> Value {
-    let mut object = message(peeked.position, peeked.published_at_ms, &peeked.meta, &peeked.body);
+    let mut object = message(
+        peeked.position,
+        peeked.published_at_ms,
+        &peeked.meta,
+        &peeked.body,
+    );
     object.insert("state".into(), state_name(peeked.state).into());
     if peeked.with_key {
         object.insert("with_key".into(), true.into());
@@ -220,7 +255,10 @@ fn to_json(peeked: &PeekedMessage) -> Value {
                 "reason": failure.reason,
             })
         };
-        object.insert("failures".into(), peeked.failures.iter().map(failure).collect());
+        object.insert(
+            "failures".into(),
+            peeked.failures.iter().map(failure).collect(),
+        );
     }
     Value::Object(object)
 }

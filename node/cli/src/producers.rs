@@ -43,7 +43,11 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
                 }
             }
         }
-        if frame.format == Format::Json { Ok(()) } else { frame.table(&out) }
+        if frame.format == Format::Json {
+            Ok(())
+        } else {
+            frame.table(&out)
+        }
     };
     args.watch.show(&args.options, look).await
 }

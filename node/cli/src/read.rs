@@ -88,7 +88,11 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
 }
 
 async fn read_all(args: &Args, start: Start) -> Result<(), Failure> {
-    let client = if args.follow { args.options.client()? } else { args.options.connect().await? };
+    let client = if args.follow {
+        args.options.client()?
+    } else {
+        args.options.connect().await?
+    };
     let has_position = matches!(start, Start::Position(_)) || args.excerpt.ends_at_position();
     let parts = loop {
         if args.follow && !has_position && args.part.partition.is_none() {
@@ -96,7 +100,9 @@ async fn read_all(args: &Args, start: Start) -> Result<(), Failure> {
             break vec![Part::new(&client, None)];
         }
         match args.part.each(&client, &args.queue, has_position).await {
-            Err(failure) if args.follow && failure.may_pass() => warn(&format!("{}; retrying", failure.what)),
+            Err(failure) if args.follow && failure.may_pass() => {
+                warn(&format!("{}; retrying", failure.what))
+            }
             parts => break parts?,
         }
         tokio::time::sleep(RETRY_AFTER).await;
@@ -112,13 +118,24 @@ async fn read_all(args: &Args, start: Start) -> Result<(), Failure> {
 async fn read(args: &Args, part: &Part, start: Start, left: &mut u64) -> Result<(), Failure> {
     // The node counts what it sends, and knows nothing of keys and ids.
     let picks = args.excerpt.key.is_some() || args.id.is_some();
-    let count = if picks || args.count.is_none() { 0 } else { *left };
-    let mut reader = part.client.queues().read(&args.queue, start, count, args.follow);
+    let count = if picks || args.count.is_none() {
+        0
+    } else {
+        *left
+    };
+    let mut reader = part
+        .client
+        .queues()
+        .read(&args.queue, start, count, args.follow);
     while *left > 0 {
         let next = reader.next().await;
         let partition = part.number.or_else(|| reader.partition());
-        let note_gap =
-            |gap: &Range<u64>| args.excerpt.part_of(gap).iter().for_each(|gap| note(partition, gap));
+        let note_gap = |gap: &Range<u64>| {
+            args.excerpt
+                .part_of(gap)
+                .iter()
+                .for_each(|gap| note(partition, gap))
+        };
         match next {
             None => {
                 reader.missing().for_each(|gap| note_gap(&gap));
@@ -129,7 +146,9 @@ async fn read(args: &Args, part: &Part, start: Start, left: &mut u64) -> Result<
                 if args.excerpt.is_over_at(&stored) {
                     break;
                 }
-                if args.excerpt.takes(&stored) && args.id.as_ref().is_none_or(|id| stored.meta.id == *id) {
+                if args.excerpt.takes(&stored)
+                    && args.id.as_ref().is_none_or(|id| stored.meta.id == *id)
+                {
                     show(args, partition, &stored)?;
                     *left -= 1;
                 }
@@ -167,14 +186,30 @@ fn show(args: &Args, partition: Option<u32>, stored: &StoredMessage) -> Result<(
     }
     let key = printable(&stored.meta.key, usize::MAX);
     let position = position_text(partition, stored.position);
-    print_line(&format!("{position}\t{key}\t{}", printable(&stored.body, usize::MAX)))
+    print_line(&format!(
+        "{position}\t{key}\t{}",
+        printable(&stored.body, usize::MAX)
+    ))
 }
 
 fn to_json(stored: &StoredMessage) -> Value {
-    let mut object = message(stored.position, stored.published_at_ms, &stored.meta, &stored.body);
+    let mut object = message(
+        stored.position,
+        stored.published_at_ms,
+        &stored.meta,
+        &stored.body,
+    );
     let published = UNIX_EPOCH + Duration::from_millis(stored.published_at_ms);
-    if let Some(due) = stored.meta.delay.map(|delay| published + delay).or(stored.meta.deliver_at) {
-        object.insert("at".into(), rfc3339(due.duration_since(UNIX_EPOCH).map_or(0, ms)).into());
+    if let Some(due) = stored
+        .meta
+        .delay
+        .map(|delay| published + delay)
+        .or(stored.meta.deliver_at)
+    {
+        object.insert(
+            "at".into(),
+            rfc3339(due.duration_since(UNIX_EPOCH).map_or(0, ms)).into(),
+        );
     }
     if !stored.missing.is_empty() {
         let range = |range: &Range<u64>| json!({ "first": range.start, "last": range.end - 1 });

@@ -112,11 +112,24 @@ enum End {
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let mut stop = Stop::listen()?;
     // More credit than messages wanted would lease what is not taken.
-    let wanted = u32::try_from(args.count.unwrap_or(u64::MAX)).unwrap_or(u32::MAX).max(1);
-    let client = args.options.connect_to(Needs::Partition(args.part.partition.unwrap_or(0))).await?;
+    let wanted = u32::try_from(args.count.unwrap_or(u64::MAX))
+        .unwrap_or(u32::MAX)
+        .max(1);
+    let client = args
+        .options
+        .connect_to(Needs::Partition(args.part.partition.unwrap_or(0)))
+        .await?;
     let attaching = async {
-        let queue = args.part.bind(&client, &args.queue).await?.client.raw_queue(&args.queue);
-        let consumer = queue.consumer().subscription(&args.sub).credit(args.credit.min(wanted));
+        let queue = args
+            .part
+            .bind(&client, &args.queue)
+            .await?
+            .client
+            .raw_queue(&args.queue);
+        let consumer = queue
+            .consumer()
+            .subscription(&args.sub)
+            .credit(args.credit.min(wanted));
         Ok::<_, Failure>(consumer.credit_bytes(args.credit_bytes).attach().await?)
     };
     let consumer = tokio::select! {
@@ -175,7 +188,11 @@ impl Run<'_> {
         let mut portion = Vec::new();
         let mut out = Vec::new();
         while self.args.count.is_none_or(|count| self.received < count) {
-            let wait = if self.args.follow { Duration::MAX } else { self.args.wait };
+            let wait = if self.args.follow {
+                Duration::MAX
+            } else {
+                self.args.wait
+            };
             let lease = self.consumer.lease();
             let held = [&self.held[..]];
             let first = tokio::select! {
@@ -213,7 +230,12 @@ impl Run<'_> {
     }
 
     /// Takes what has arrived, up to a portion, and formats it.
-    fn gather(&mut self, first: Delivery<Bytes>, portion: &mut Vec<Delivery<Bytes>>, out: &mut Vec<u8>) {
+    fn gather(
+        &mut self,
+        first: Delivery<Bytes>,
+        portion: &mut Vec<Delivery<Bytes>>,
+        out: &mut Vec<u8>,
+    ) {
         out.clear();
         let mut next = Some(first);
         while let Some(delivery) = next.take() {
@@ -245,9 +267,18 @@ impl Run<'_> {
             if let Some(answer) = &self.args.reply {
                 let position = delivery.position;
                 let token = delivery.token;
-                let answered = self.client.transaction().reply(&delivery, answer).commit().await;
+                let answered = self
+                    .client
+                    .transaction()
+                    .reply(&delivery, answer)
+                    .commit()
+                    .await;
                 if let Err(error) = answered {
-                    self.complain(&[FailedSettle { position, token, error }]);
+                    self.complain(&[FailedSettle {
+                        position,
+                        token,
+                        error,
+                    }]);
                 }
                 continue;
             }
@@ -260,9 +291,10 @@ impl Run<'_> {
     fn outcome(&self) -> Outcome {
         let reason = || self.args.reason.clone();
         match (self.args.retry, self.args.snooze) {
-            (Some(after), _) => {
-                Outcome::Retry { after: Some(after).filter(|after| !after.is_zero()), reason: reason() }
-            }
+            (Some(after), _) => Outcome::Retry {
+                after: Some(after).filter(|after| !after.is_zero()),
+                reason: reason(),
+            },
             (None, Some(after)) => Outcome::snooze(after),
             (None, None) if self.args.park => Outcome::park(reason()),
             (None, None) => Outcome::Ack,
@@ -271,7 +303,11 @@ impl Run<'_> {
 
     fn complain(&mut self, failures: &[FailedSettle]) {
         // A failed settle does not name its partition.
-        let place = if self.consumer.partitions() > 0 { " of one partition" } else { "" };
+        let place = if self.consumer.partitions() > 0 {
+            " of one partition"
+        } else {
+            ""
+        };
         for failure in failures {
             eprintln!(
                 "error: message {}{place} was printed but could not be settled: {}",
@@ -306,22 +342,33 @@ impl Run<'_> {
         if let Err(error) = self.consumer.detach().await
             && connected
         {
-            warn(&format!("failed to close the session: {error}; its leases will expire"));
+            warn(&format!(
+                "failed to close the session: {error}; its leases will expire"
+            ));
         }
         let end = ended?;
         if self.bad_acks > 0 {
             return Err(Failure::new(
-                format!("{} of {} messages were printed but not settled", self.bad_acks, self.received),
+                format!(
+                    "{} of {} messages were printed but not settled",
+                    self.bad_acks, self.received
+                ),
                 "expect these messages to be delivered again",
             ));
         }
         match (end, self.args.count) {
             (End::Waited, _) if !connected => Err(Failure {
                 code: 4,
-                ..Failure::new("lost the connection to the leader and could not reconnect", "try again")
+                ..Failure::new(
+                    "lost the connection to the leader and could not reconnect",
+                    "try again",
+                )
             }),
             (End::Waited, Some(count)) => Err(Failure::time(
-                format!("timed out after receiving {} of {count} messages", self.received),
+                format!(
+                    "timed out after receiving {} of {count} messages",
+                    self.received
+                ),
                 format!(
                     "allow more time with --wait, or run `quorate explain {}` to see why",
                     crate::terminal::quoted(&self.args.queue)
@@ -343,7 +390,11 @@ async fn keep(
         if let Some(consumer) = waiting {
             consumer.extend_untaken();
         }
-        let due = held.iter().copied().flatten().filter(|delivery| delivery.lease_left() < lease / 2);
+        let due = held
+            .iter()
+            .copied()
+            .flatten()
+            .filter(|delivery| delivery.lease_left() < lease / 2);
         // Who lost a lease has shown the message all the same.
         drop(join_all(due.map(|delivery| delivery.extend(None))).await);
     }
@@ -355,7 +406,13 @@ async fn write(stdout: &mut Stdout, out: &[u8]) -> std::io::Result<()> {
 }
 
 fn to_json(delivery: &Delivery<Bytes>) -> Value {
-    let Delivery { position, published_at_ms, meta, value, .. } = delivery;
+    let Delivery {
+        position,
+        published_at_ms,
+        meta,
+        value,
+        ..
+    } = delivery;
     let mut object = message(*position, *published_at_ms, meta, value);
     object.insert("attempt".into(), delivery.attempt.into());
     object.insert("token".into(), delivery.token.into());

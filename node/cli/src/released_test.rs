@@ -9,30 +9,64 @@ use clap::{Arg, Command, CommandFactory as _};
 fn walk(above: &str, command: &Command, lines: &mut Vec<String>) {
     for name in command.get_all_aliases().chain([command.get_name()]) {
         let path = format!("{above} {name}").trim_start().to_owned();
-        let required: Vec<String> =
-            command.get_arguments().filter(|arg| arg.is_required_set()).map(id).collect();
-        lines.extend([path.clone(), format!("{path} requires [{}]", required.join(" "))]);
-        lines.extend(command.get_arguments().flat_map(of_argument).map(|line| format!("{path} {line}")));
-        command.get_subcommands().for_each(|subcommand| walk(&path, subcommand, lines));
+        let required: Vec<String> = command
+            .get_arguments()
+            .filter(|arg| arg.is_required_set())
+            .map(id)
+            .collect();
+        lines.extend([
+            path.clone(),
+            format!("{path} requires [{}]", required.join(" ")),
+        ]);
+        lines.extend(
+            command
+                .get_arguments()
+                .flat_map(of_argument)
+                .map(|line| format!("{path} {line}")),
+        );
+        command
+            .get_subcommands()
+            .for_each(|subcommand| walk(&path, subcommand, lines));
     }
 }
 
 fn id(arg: &Arg) -> String {
-    arg.get_index()
-        .map_or_else(|| format!("--{}", arg.get_long().unwrap_or_default()), |index| format!("#{index}"))
+    arg.get_index().map_or_else(
+        || format!("--{}", arg.get_long().unwrap_or_default()),
+        |index| format!("#{index}"),
+    )
 }
 
 fn of_argument(arg: &Arg) -> Vec<String> {
-    let value = if arg.get_action().takes_values() { " VALUE" } else { "" };
-    let aliases = arg.get_all_aliases().unwrap_or_default().into_iter().map(|alias| format!("--{alias}"));
-    let names = aliases.chain(arg.get_short().map(|short| format!("-{short}"))).chain([id(arg)]);
+    let value = if arg.get_action().takes_values() {
+        " VALUE"
+    } else {
+        ""
+    };
+    let aliases = arg
+        .get_all_aliases()
+        .unwrap_or_default()
+        .into_iter()
+        .map(|alias| format!("--{alias}"));
+    let names = aliases
+        .chain(arg.get_short().map(|short| format!("-{short}")))
+        .chain([id(arg)]);
     let mut lines: Vec<String> = names.map(|name| name + value).collect();
-    lines.extend(arg.get_env().map(|name| format!("{} ${}", id(arg), name.display())));
     lines.extend(
-        arg.get_default_values().iter().map(|value| format!("{} default {}", id(arg), value.display())),
+        arg.get_env()
+            .map(|name| format!("{} ${}", id(arg), name.display())),
+    );
+    lines.extend(
+        arg.get_default_values()
+            .iter()
+            .map(|value| format!("{} default {}", id(arg), value.display())),
     );
     for value in arg.get_possible_values() {
-        lines.extend(value.get_name_and_aliases().map(|name| format!("{}={name}", id(arg))));
+        lines.extend(
+            value
+                .get_name_and_aliases()
+                .map(|name| format!("{}={name}", id(arg))),
+        );
     }
     lines
 }

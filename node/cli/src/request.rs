@@ -37,9 +37,16 @@ pub(super) struct Args {
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let client = args.options.connect().await?;
     let mut input = Input::open(args.body.as_deref(), None, Form::Whole).await?;
-    let body = input.next().await?.map(|whole| whole.body).unwrap_or_default();
+    let body = input
+        .next()
+        .await?
+        .map(|whole| whole.body)
+        .unwrap_or_default();
     let question = Message::new(body).key(args.key).subject(args.subject);
-    let asked = client.raw_queue(&args.queue).request_bytes(question, client.timeout()).await;
+    let asked = client
+        .raw_queue(&args.queue)
+        .request_bytes(question, client.timeout())
+        .await;
     let answer = asked.map_err(|error| match error.is_out_of_time() {
         true => Failure {
             action: format!(

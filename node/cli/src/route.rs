@@ -44,7 +44,10 @@ pub(super) struct Args {
 }
 
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
-    let mut message = Message::new(Bytes::from(args.body)).subject(args.subject).key(args.key).id(args.id);
+    let mut message = Message::new(Bytes::from(args.body))
+        .subject(args.subject)
+        .key(args.key)
+        .id(args.id);
     for (name, value) in args.header {
         message = message.header(name, value);
     }
@@ -56,9 +59,17 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     for Placed { queue, receipts } in &committed.published {
         // The message is stored, so a failed lookup must not fail the command.
         let partitions = count_of(&client, queue).await.unwrap_or(0);
-        for &Receipt { position, duplicate } in receipts {
+        for &Receipt {
+            position,
+            duplicate,
+        } in receipts
+        {
             // It entered at partition 0, and has a position only if it stayed there.
-            let partition = if position == 0 { of_message(&key, &id, partitions) } else { Some(0) };
+            let partition = if position == 0 {
+                of_message(&key, &id, partitions)
+            } else {
+                Some(0)
+            };
             let partition = partition.filter(|_| partitions > 0);
             let place = if position == 0 && partition.is_none() {
                 " in a partition".into()
@@ -67,11 +78,14 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
             };
             match args.options.output {
                 Format::Json => {
-                    let object = json!({ "queue": queue, "position": position, "duplicate": duplicate });
+                    let object =
+                        json!({ "queue": queue, "position": position, "duplicate": duplicate });
                     print_json(&labelled(partition, object))
                 }
                 Format::Table if position == 0 => print_line(&format!("stored{place} of {queue}")),
-                Format::Table => print_line(&format!("stored at position {position}{place} of {queue}")),
+                Format::Table => {
+                    print_line(&format!("stored at position {position}{place} of {queue}"))
+                }
             }?;
         }
     }

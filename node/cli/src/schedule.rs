@@ -103,12 +103,22 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
         Cmd::Create(args) => create(args).await,
         Cmd::List(args) => {
             let schedules = args.watch.connect(&args.options).await?.schedules();
-            let look =
-                async |frame: &mut Frame| list(&schedules.list().await?, &schedules.problems().await?, frame);
+            let look = async |frame: &mut Frame| {
+                list(
+                    &schedules.list().await?,
+                    &schedules.problems().await?,
+                    frame,
+                )
+            };
             args.watch.show(&args.options, look).await
         }
         Cmd::Delete(args) => {
-            args.options.connect().await?.schedules().delete(&args.name).await?;
+            args.options
+                .connect()
+                .await?
+                .schedules()
+                .delete(&args.name)
+                .await?;
             match args.options.output {
                 Format::Json => print_json(&serde_json::json!({ "name": args.name })),
                 Format::Table => print_line(&format!("deleted {}", args.name)),
@@ -126,15 +136,28 @@ async fn create(args: Create) -> Result<(), Failure> {
         message = message.header(name, value);
     }
     let queue = client.raw_queue(&args.queue);
-    let put = client.schedules().put(&args.name, &cron, &queue, message).await?;
+    let put = client
+        .schedules()
+        .put(&args.name, &cron, &queue, message)
+        .await?;
     // The schedule is stored, whatever comes of this.
-    let problem = client.schedules().problems().await.unwrap_or_default().remove(&put.name);
-    problem.iter().for_each(|problem| warn(&format!("{} cannot publish: {problem}", put.name)));
+    let problem = client
+        .schedules()
+        .problems()
+        .await
+        .unwrap_or_default()
+        .remove(&put.name);
+    problem
+        .iter()
+        .for_each(|problem| warn(&format!("{} cannot publish: {problem}", put.name)));
     match args.options.output {
         Format::Json => print_json(&object(&put, problem.as_ref())),
-        Format::Table => {
-            print_line(&format!("{} publishes to {} next at {}", put.name, put.queue, at(put.next)))
-        }
+        Format::Table => print_line(&format!(
+            "{} publishes to {} next at {}",
+            put.name,
+            put.queue,
+            at(put.next)
+        )),
     }
 }
 
@@ -161,16 +184,30 @@ fn list(
         ]);
     }
     frame.table(&out)?;
-    problems.iter().try_for_each(|(name, problem)| frame.line(&format!("{name} cannot publish: {problem}")))
+    problems
+        .iter()
+        .try_for_each(|(name, problem)| frame.line(&format!("{name} cannot publish: {problem}")))
 }
 
 fn at(time: Option<SystemTime>) -> String {
-    let ms = time.and_then(|time| time.duration_since(UNIX_EPOCH).ok()).map(|since| since.as_millis());
-    ms.map_or_else(|| "-".into(), |ms| rfc3339(u64::try_from(ms).unwrap_or(u64::MAX)))
+    let ms = time
+        .and_then(|time| time.duration_since(UNIX_EPOCH).ok())
+        .map(|since| since.as_millis());
+    ms.map_or_else(
+        || "-".into(),
+        |ms| rfc3339(u64::try_from(ms).unwrap_or(u64::MAX)),
+    )
 }
 
 fn object(schedule: &Schedule, problem: Option<&String>) -> Value {
-    let Schedule { name, cron, queue, message, next, last } = schedule;
+    let Schedule {
+        name,
+        cron,
+        queue,
+        message,
+        next,
+        last,
+    } = schedule;
     let mut object = Map::new();
     object.insert("name".into(), name.as_str().into());
     object.insert("queue".into(), queue.as_str().into());

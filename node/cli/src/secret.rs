@@ -23,7 +23,9 @@ pub(super) struct To {
 impl To {
     /// Into this file.
     pub(super) fn file(path: &Path) -> Self {
-        Self { to: Some(path.to_owned()) }
+        Self {
+            to: Some(path.to_owned()),
+        }
     }
 
     /// Keeps a token and hands it in. It stays if nobody knows whether that was done.
@@ -34,11 +36,19 @@ impl To {
         format: Format,
     ) -> Result<(), Failure> {
         if let Some(path) = &self.to {
-            let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
-            let written =
-                file.and_then(|mut file| writeln!(file, "{}", token.as_str()).and_then(|()| file.sync_all()));
+            let file = OpenOptions::new()
+                .write(true)
+                .create_new(true)
+                .mode(0o600)
+                .open(path);
+            let written = file.and_then(|mut file| {
+                writeln!(file, "{}", token.as_str()).and_then(|()| file.sync_all())
+            });
             written.map_err(|e| {
-                Failure::new(format!("failed to write {}: {e}", path.display()), "choose another --to")
+                Failure::new(
+                    format!("failed to write {}: {e}", path.display()),
+                    "choose another --to",
+                )
             })?;
         }
         let done = hand_in.await;
@@ -48,25 +58,44 @@ impl To {
             (Some(path), _) if is_lost => drop(std::fs::remove_file(path)),
             (None, _) if is_lost => {}
             (Some(path), Format::Json) => print_json(&json!({ "token_file": path }))?,
-            (Some(path), Format::Table) => print_line(&format!("wrote the token to {}", path.display()))?,
+            (Some(path), Format::Table) => {
+                print_line(&format!("wrote the token to {}", path.display()))?
+            }
             (None, Format::Json) => print_json(&json!({ "token": token.as_str() }))?,
             (None, Format::Table) => print_line(token.as_str())?,
         }
         let action = "keep this token: it may be valid. Try it with `quorate whoami --token-file FILE` before \
                       you repeat the command";
-        done.map_err(
-            |error| if is_lost { error.into() } else { Failure { action: action.into(), ..error.into() } },
-        )
+        done.map_err(|error| {
+            if is_lost {
+                error.into()
+            } else {
+                Failure {
+                    action: action.into(),
+                    ..error.into()
+                }
+            }
+        })
     }
 }
 
 /// The first line of a file that only its owner and their group may read.
 pub(super) fn read(path: &Path) -> Result<String, Failure> {
     let text = quorate_tls::secret(path).map_err(|e| {
-        Failure::usage(e.to_string(), "specify a token or password file that other users cannot read")
+        Failure::usage(
+            e.to_string(),
+            "specify a token or password file that other users cannot read",
+        )
     })?;
-    let empty = || Failure::usage(format!("{} is empty", path.display()), "put the secret on its first line");
-    quorate_terms::text::first_line(&text).map(str::to_owned).ok_or_else(empty)
+    let empty = || {
+        Failure::usage(
+            format!("{} is empty", path.display()),
+            "put the secret on its first line",
+        )
+    };
+    quorate_terms::text::first_line(&text)
+        .map(str::to_owned)
+        .ok_or_else(empty)
 }
 
 /// A password: the first line of a file, or what is typed at the terminal, which does not show it.
@@ -85,7 +114,8 @@ pub(super) fn password(file: Option<&Path>) -> Result<String, Failure> {
     hidden.local_modes.remove(termios::LocalModes::ECHO);
     let failed = |e: std::io::Error| Failure::new(format!("failed to read the password: {e}"), "");
     eprint!("password: ");
-    termios::tcsetattr(&input, termios::OptionalActions::Flush, &hidden).map_err(|e| failed(e.into()))?;
+    termios::tcsetattr(&input, termios::OptionalActions::Flush, &hidden)
+        .map_err(|e| failed(e.into()))?;
     let mut line = String::new();
     let typed = input.read_line(&mut line);
     let restored = termios::tcsetattr(&input, termios::OptionalActions::Flush, &shown);

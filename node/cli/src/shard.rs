@@ -112,17 +112,30 @@ the shard starts empty: its namespaces exist, but have no queues or keys.
 
 pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
     match subcommand {
-        Cmd::List { nodes, watch, options } => {
+        Cmd::List {
+            nodes,
+            watch,
+            options,
+        } => {
             let cluster = watch.client(&options)?.cluster();
             watch
                 .show(&options, async |frame: &mut Frame| {
                     let layout = cluster.layout().await?;
-                    if nodes { print_nodes(&layout, frame) } else { print(&layout, frame) }
+                    if nodes {
+                        print_nodes(&layout, frame)
+                    } else {
+                        print(&layout, frame)
+                    }
                 })
                 .await
         }
         Cmd::Show { id, watch, options } => status::run(Some(id), watch, &options).await,
-        Cmd::Move { id, from, to, options } => {
+        Cmd::Move {
+            id,
+            from,
+            to,
+            options,
+        } => {
             let cluster = options.connect_to(Needs::Shard(0)).await?.cluster();
             cluster.move_shard(id, &from, &to).await?;
             let layout = await_move(&cluster, id, &to).await?;
@@ -139,7 +152,10 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
         Cmd::Refound { id, on, options } => {
             let cluster = options.connect_to(Needs::Shard(0)).await?.cluster();
             cluster.refound_shard(id, &on).await?;
-            wait(&cluster, |layout| layout.shards.iter().any(|it| it.id == id && it.active)).await?;
+            wait(&cluster, |layout| {
+                layout.shards.iter().any(|it| it.id == id && it.active)
+            })
+            .await?;
             match options.output {
                 Format::Json => print_json(&json!({ "shard": id, "founder": on })),
                 Format::Table => print_line(&format!(
@@ -151,11 +167,19 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
 }
 
 async fn await_move(cluster: &Cluster, id: u32, to: &String) -> Result<Layout, Failure> {
-    let shard =
-        |layout: &Layout| layout.shards.iter().find(|it| it.id == id && it.nodes.contains(to)).cloned();
+    let shard = |layout: &Layout| {
+        layout
+            .shards
+            .iter()
+            .find(|it| it.id == id && it.nodes.contains(to))
+            .cloned()
+    };
     // The node that answers may not have heard of the move yet.
     wait(cluster, |layout| shard(layout).is_some()).await?;
-    let layout = wait(cluster, |layout| shard(layout).is_none_or(|it| it.to.as_ref() != Some(to))).await?;
+    let layout = wait(cluster, |layout| {
+        shard(layout).is_none_or(|it| it.to.as_ref() != Some(to))
+    })
+    .await?;
     match shard(&layout) {
         Some(_) => Ok(layout),
         None => Err(Failure::new(
@@ -166,22 +190,37 @@ async fn await_move(cluster: &Cluster, id: u32, to: &String) -> Result<Layout, F
 }
 
 /// Waits without a timeout until the layout is as wanted. Says on standard error what it waits for.
-pub(crate) async fn wait(cluster: &Cluster, is_done: impl Fn(&Layout) -> bool) -> Result<Layout, Failure> {
+pub(crate) async fn wait(
+    cluster: &Cluster,
+    is_done: impl Fn(&Layout) -> bool,
+) -> Result<Layout, Failure> {
     let mut told = Vec::new();
     loop {
         let layout = cluster.layout().await?;
         if is_done(&layout) {
             return Ok(layout);
         }
-        let stopped = layout.shards.iter().filter(|it| it.tolerance < 0 && it.active && it.blocked.is_none());
-        let stopped =
-            stopped.map(|it| format!("shard {} has no quorum, and cannot move until it has", it.id));
-        let down = layout.nodes.iter().filter(|it| !it.reachable && !it.leaving);
+        let stopped = layout
+            .shards
+            .iter()
+            .filter(|it| it.tolerance < 0 && it.active && it.blocked.is_none());
+        let stopped = stopped.map(|it| {
+            format!(
+                "shard {} has no quorum, and cannot move until it has",
+                it.id
+            )
+        });
+        let down = layout
+            .nodes
+            .iter()
+            .filter(|it| !it.reachable && !it.leaving);
         let down = down.map(|it| format!("{} is unreachable, which may hold up moves", it.name));
         for line in stopped.chain(down).chain(blocked(&layout)) {
             // Free space changes all the time, which is no news.
-            let gist =
-                line.split(" MiB").map(|part| part.trim_end_matches(char::is_numeric)).collect::<String>();
+            let gist = line
+                .split(" MiB")
+                .map(|part| part.trim_end_matches(char::is_numeric))
+                .collect::<String>();
             if !told.contains(&gist) {
                 warn(&line);
                 told.push(gist);
@@ -193,10 +232,13 @@ pub(crate) async fn wait(cluster: &Cluster, is_done: impl Fn(&Layout) -> bool) -
 
 /// A line for each shard whose move cannot go on.
 pub(crate) fn blocked(layout: &Layout) -> impl Iterator<Item = String> {
-    layout
-        .shards
-        .iter()
-        .filter_map(|it| Some(format!("shard {} is blocked: {}", it.id, it.blocked.as_ref()?)))
+    layout.shards.iter().filter_map(|it| {
+        Some(format!(
+            "shard {} is blocked: {}",
+            it.id,
+            it.blocked.as_ref()?
+        ))
+    })
 }
 
 /// A move in words. A shard that grows has no source, and one that shrinks no target.
@@ -211,10 +253,21 @@ pub(crate) fn route(from: Option<&str>, to: Option<&str>) -> String {
 
 fn print(layout: &Layout, frame: &mut Frame) -> Result<(), Failure> {
     if frame.format == Format::Json {
-        return layout.shards.iter().try_for_each(|shard| frame.json(&to_json(shard, layout)));
+        return layout
+            .shards
+            .iter()
+            .try_for_each(|shard| frame.json(&to_json(shard, layout)));
     }
-    let mut out = table(&["SHARD", "STATE", "LEADER", "NODES", "TOLERATES", "STATE SIZE", "NAMESPACES"])
-        .sparing(&["STATE SIZE"]);
+    let mut out = table(&[
+        "SHARD",
+        "STATE",
+        "LEADER",
+        "NODES",
+        "TOLERATES",
+        "STATE SIZE",
+        "NAMESPACES",
+    ])
+    .sparing(&["STATE SIZE"]);
     for shard in &layout.shards {
         let moving = route(shard.from.as_deref(), shard.to.as_deref());
         let state = match (state(shard), shard.lag_entries) {
@@ -222,10 +275,13 @@ fn print(layout: &Layout, frame: &mut Frame) -> Result<(), Failure> {
             ("moving", lag) => format!("moving: {moving}, {lag} entries behind"),
             (state, _) => state.replace('_', " "),
         };
-        let held = namespaces(shard, layout).into_iter().map(|(name, partitions)| match partitions[..] {
-            [] => name.to_owned(),
-            _ => format!("{name} ({})", list_text(&partitions)),
-        });
+        let held =
+            namespaces(shard, layout)
+                .into_iter()
+                .map(|(name, partitions)| match partitions[..] {
+                    [] => name.to_owned(),
+                    _ => format!("{name} ({})", list_text(&partitions)),
+                });
         out.add_row(vec![
             shard.id.to_string().into(),
             verdict(&state, shard.leader.is_some() && shard.tolerance >= 0),
@@ -233,7 +289,12 @@ fn print(layout: &Layout, frame: &mut Frame) -> Result<(), Failure> {
             shard.nodes.join(", ").into(),
             shard.tolerance.max(0).to_string().into(),
             bytes_for_people(shard.state_bytes).into(),
-            if shard.id == 0 { "all others".to_owned() } else { held.collect::<Vec<_>>().join(", ") }.into(),
+            if shard.id == 0 {
+                "all others".to_owned()
+            } else {
+                held.collect::<Vec<_>>().join(", ")
+            }
+            .into(),
         ]);
     }
     frame.table(&out)?;
@@ -244,9 +305,21 @@ fn print(layout: &Layout, frame: &mut Frame) -> Result<(), Failure> {
 
 fn print_nodes(layout: &Layout, frame: &mut Frame) -> Result<(), Failure> {
     let mut out = table(&["NODE", "KIND", "STATE", "ZONE", "REPLICAS", "LEADERS"]);
-    for NodeInfo { name, zone, data_node, leaving, reachable, .. } in &layout.nodes {
+    for NodeInfo {
+        name,
+        zone,
+        data_node,
+        leaving,
+        reachable,
+        ..
+    } in &layout.nodes
+    {
         let replicas = layout.shards.iter().filter(|it| it.uses(name)).count();
-        let leaders = layout.shards.iter().filter(|it| it.leader.as_ref() == Some(name)).count();
+        let leaders = layout
+            .shards
+            .iter()
+            .filter(|it| it.leader.as_ref() == Some(name))
+            .count();
         if frame.format == Format::Json {
             frame.json(&json!({
                 "name": name,
@@ -258,8 +331,11 @@ fn print_nodes(layout: &Layout, frame: &mut Frame) -> Result<(), Failure> {
                 "leaders": leaders,
             }))?;
         }
-        let state =
-            [if *reachable { "up" } else { "unreachable" }, if *leaving { ", leaving" } else { "" }].concat();
+        let state = [
+            if *reachable { "up" } else { "unreachable" },
+            if *leaving { ", leaving" } else { "" },
+        ]
+        .concat();
         out.add_row(vec![
             name.clone().into(),
             if *data_node { "data node" } else { "member" }.into(),
@@ -273,7 +349,11 @@ fn print_nodes(layout: &Layout, frame: &mut Frame) -> Result<(), Failure> {
         return Ok(());
     }
     frame.table(&out)?;
-    if layout.paused { frame.line("balancing is paused") } else { Ok(()) }
+    if layout.paused {
+        frame.line("balancing is paused")
+    } else {
+        Ok(())
+    }
 }
 
 fn state(shard: &ShardInfo) -> &'static str {
@@ -288,14 +368,24 @@ fn state(shard: &ShardInfo) -> &'static str {
 
 /// The namespaces in a shard, with the partitions that are there if the namespace has several.
 fn namespaces<'a>(shard: &'a ShardInfo, layout: &Layout) -> BTreeMap<&'a str, Vec<u32>> {
-    let everywhere = layout.shards.iter().flat_map(|shard| &shard.namespaces).map(|name| split(name));
-    let divided: BTreeSet<&str> =
-        everywhere.filter_map(|(name, partition)| partition.map(|_| name)).collect();
+    let everywhere = layout
+        .shards
+        .iter()
+        .flat_map(|shard| &shard.namespaces)
+        .map(|name| split(name));
+    let divided: BTreeSet<&str> = everywhere
+        .filter_map(|(name, partition)| partition.map(|_| name))
+        .collect();
     let mut found = BTreeMap::<_, Vec<u32>>::new();
     for (name, partition) in shard.namespaces.iter().map(|name| split(name)) {
-        found.entry(name).or_default().extend(partition.or_else(|| divided.contains(name).then_some(0)));
+        found
+            .entry(name)
+            .or_default()
+            .extend(partition.or_else(|| divided.contains(name).then_some(0)));
     }
-    found.values_mut().for_each(|partitions| partitions.sort_unstable());
+    found
+        .values_mut()
+        .for_each(|partitions| partitions.sort_unstable());
     found
 }
 

@@ -29,13 +29,20 @@ pub(super) struct Args {
 }
 
 fn parse_json(text: &str) -> Result<Box<RawValue>, String> {
-    serde_json::from_str(text).map_err(|error| format!("not JSON ({error}); put text in double quotes"))
+    serde_json::from_str(text)
+        .map_err(|error| format!("not JSON ({error}); put text in double quotes"))
 }
 
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let client = args.options.connect().await?;
-    let (_, outcomes) = client.transaction().signal(&args.name, &args.value).commit_with_outcomes().await?;
-    let outcome = outcomes.first().map_or("unknown", |outcome| outcome.as_str());
+    let (_, outcomes) = client
+        .transaction()
+        .signal(&args.name, &args.value)
+        .commit_with_outcomes()
+        .await?;
+    let outcome = outcomes
+        .first()
+        .map_or("unknown", |outcome| outcome.as_str());
     match args.options.output {
         Format::Table => print_line(outcome),
         Format::Json => print_json(&json!({ "outcome": outcome })),

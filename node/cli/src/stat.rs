@@ -54,8 +54,13 @@ pub(super) async fn run(Args { of }: Args) -> Result<(), Failure> {
         if frame.format == Format::Json {
             return frame.json(&figures.to_json());
         }
-        let now = (Instant::now(), figures.stats.iter().map(|one| one.stat.last_position).sum());
-        let rate = before.replace(now).and_then(|before| published(before, now));
+        let now = (
+            Instant::now(),
+            figures.stats.iter().map(|one| one.stat.last_position).sum(),
+        );
+        let rate = before
+            .replace(now)
+            .and_then(|before| published(before, now));
         figures.print(frame, of.watch.is_on().then(|| rate.unwrap_or_default()))
     };
     of.show(look).await?;
@@ -75,12 +80,23 @@ impl Figures {
     /// Fails if a partition does not answer, because the total would be too low.
     pub(super) async fn of(parts: Vec<Part>, queue: &str, sub: &str) -> Result<Self, Failure> {
         let ask = async |client: &Client| client.queues().stat_details(queue, sub).await;
-        let stats = ask_each(&parts, ask).await.into_iter().collect::<Result<_, _>>()?;
-        Ok(Self { parts, stats, is_partial: false })
+        let stats = ask_each(&parts, ask)
+            .await
+            .into_iter()
+            .collect::<Result<_, _>>()?;
+        Ok(Self {
+            parts,
+            stats,
+            is_partial: false,
+        })
     }
 
     pub(super) fn total(&self) -> QueueStat {
-        self.stats.iter().map(|one| one.stat).reduce(QueueStat::plus).unwrap_or_default()
+        self.stats
+            .iter()
+            .map(|one| one.stat)
+            .reduce(QueueStat::plus)
+            .unwrap_or_default()
     }
 
     fn in_transit(&self) -> u64 {
@@ -112,7 +128,11 @@ impl Figures {
     }
 
     /// A table, with the total last. In a watch, that row has the publish rate.
-    pub(super) fn print(&self, frame: &mut Frame, published: Option<String>) -> Result<(), Failure> {
+    pub(super) fn print(
+        &self,
+        frame: &mut Frame,
+        published: Option<String>,
+    ) -> Result<(), Failure> {
         let is_partitioned = self.parts.iter().any(|part| part.number.is_some());
         let mut names = COLUMNS.to_vec();
         let is_compressed = self.stored_bytes() < self.total().bytes;
@@ -124,14 +144,26 @@ impl Figures {
             .partitioned(&self.parts)
             .sparing(&["FIRST", "LAST", "STORED", "BYTES", "DELAYED", "RETRYING"]);
         let has_total = self.parts.len() > 1 && !self.is_partial;
-        for (part, StatDetails { stat, in_transit, stored_bytes, .. }) in self.parts.iter().zip(&self.stats) {
+        for (
+            part,
+            StatDetails {
+                stat,
+                in_transit,
+                stored_bytes,
+                ..
+            },
+        ) in self.parts.iter().zip(&self.stats)
+        {
             let rate = published.clone().filter(|_| !has_total);
-            let more =
-                stored(*stored_bytes).chain(is_partitioned.then(|| in_transit.to_string())).chain(rate);
+            let more = stored(*stored_bytes)
+                .chain(is_partitioned.then(|| in_transit.to_string()))
+                .chain(rate);
             out.add_row_in(part, row(stat, true).into_iter().chain(more));
         }
         if has_total {
-            let total = ["all".to_owned()].into_iter().chain(row(&self.total(), false));
+            let total = ["all".to_owned()]
+                .into_iter()
+                .chain(row(&self.total(), false));
             out.add_row(
                 total
                     .chain(stored(self.stored_bytes()))
@@ -152,15 +184,34 @@ fn published(before: (Instant, u64), now: (Instant, u64)) -> Option<String> {
 
 /// Length, ready, leased, parked, oldest and consumers, as lists have them.
 pub(super) fn short(stat: Option<QueueStat>) -> [String; 6] {
-    let Some(stat) = stat else { return ["-"; 6].map(str::to_owned) };
-    let oldest = if stat.length == 0 { "-".into() } else { age(stat.oldest_age) };
+    let Some(stat) = stat else {
+        return ["-"; 6].map(str::to_owned);
+    };
+    let oldest = if stat.length == 0 {
+        "-".into()
+    } else {
+        age(stat.oldest_age)
+    };
     let [length, ready, leased, parked] =
         [stat.length, stat.ready, stat.leased, stat.parked].map(|count| count.to_string());
-    [length, ready, leased, parked, oldest, stat.consumers.to_string()]
+    [
+        length,
+        ready,
+        leased,
+        parked,
+        oldest,
+        stat.consumers.to_string(),
+    ]
 }
 
 fn row(stat: &QueueStat, has_positions: bool) -> [String; 11] {
-    let position = |position: u64| if has_positions { position.to_string() } else { "-".into() };
+    let position = |position: u64| {
+        if has_positions {
+            position.to_string()
+        } else {
+            "-".into()
+        }
+    };
     [
         stat.length.to_string(),
         stat.ready.to_string(),

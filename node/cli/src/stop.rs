@@ -5,7 +5,8 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use super::Failure;
 
 pub(super) fn listen(kind: SignalKind) -> Result<Signal, Failure> {
-    signal(kind).map_err(|error| Failure::new(format!("failed to install a signal handler: {error}"), ""))
+    signal(kind)
+        .map_err(|error| Failure::new(format!("failed to install a signal handler: {error}"), ""))
 }
 
 /// Waits for the request to stop.
@@ -19,13 +20,20 @@ pub(super) struct Stop {
 impl Stop {
     pub(super) fn listen() -> Result<Self, Failure> {
         let [interrupt, terminate] = [SignalKind::interrupt(), SignalKind::terminate()].map(listen);
-        Ok(Self { interrupt: interrupt?, terminate: terminate?, hangup: None })
+        Ok(Self {
+            interrupt: interrupt?,
+            terminate: terminate?,
+            hangup: None,
+        })
     }
 
     /// For what a terminal leaves behind when it is closed.
     #[cfg(feature = "node")]
     pub(super) fn with_hangup() -> Result<Self, Failure> {
-        Ok(Self { hangup: Some(listen(SignalKind::hangup())?), ..Self::listen()? })
+        Ok(Self {
+            hangup: Some(listen(SignalKind::hangup())?),
+            ..Self::listen()?
+        })
     }
 
     /// Returns when one of the signals came. Cancel safe.

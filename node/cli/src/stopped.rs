@@ -12,13 +12,18 @@ use super::Failure;
 
 /// Those of the system, but damage is an error like any other: no promise depends on this process.
 pub(super) fn parts() -> Components {
-    Components { on_fatal: Arc::new(|_| {}), ..Components::system() }
+    Components {
+        on_fatal: Arc::new(|_| {}),
+        ..Components::system()
+    }
 }
 
 /// The directory of a shard's replica. `path` is a data directory, or that of the replica.
 pub(super) fn replica_path(path: &Path, shard: u32) -> PathBuf {
     let prefix = format!("{shard}.aside-");
-    let is_aside = path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(&prefix));
+    let is_aside = path
+        .file_name()
+        .is_some_and(|name| name.to_string_lossy().starts_with(&prefix));
     if is_aside || DataDir::data_shard_at(path) == Some(shard) {
         path.to_owned()
     } else {
@@ -29,14 +34,23 @@ pub(super) fn replica_path(path: &Path, shard: u32) -> PathBuf {
 /// Opens it to read from it.
 pub(super) async fn open(path: &Path, shard: u32) -> Result<Stopped, Failure> {
     if let Some(found) = DataDir::data_shard_at(path).filter(|found| *found != shard) {
-        return Err(Failure::new(format!("{} is a replica of shard {found}", path.display()), ""));
+        return Err(Failure::new(
+            format!("{} is a replica of shard {found}", path.display()),
+            "",
+        ));
     }
     let replica = replica_path(path, shard);
     if replica != path && !shard_dirs::list(path).is_ok_and(|all| all.contains(&shard)) {
-        return Err(Failure::new(format!("{} has no replica of shard {shard}", path.display()), ""));
+        return Err(Failure::new(
+            format!("{} has no replica of shard {shard}", path.display()),
+            "",
+        ));
     }
     let dir = DataDir::open_to_read(&replica).map_err(|error| match error {
-        Error::InUse { .. } => Failure::new(format!("{} is in use", path.display()), "stop its node first"),
+        Error::InUse { .. } => Failure::new(
+            format!("{} is in use", path.display()),
+            "stop its node first",
+        ),
         error => Failure::new(error.to_string(), ""),
     })?;
     let opened = Stopped::open_shard(&dir, shard, &Config::new("", path), &parts()).await;

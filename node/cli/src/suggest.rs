@@ -22,8 +22,14 @@ struct Unknown<'a> {
 
 /// Adds to a refused name those that are like it, or where names are listed. The exit code stays.
 pub(super) async fn meant(mut failure: Failure, options: &Options, queue: Option<&str>) -> Failure {
-    let Some(unknown) = unknown(&failure, queue) else { return failure };
-    let concerned = if unknown.kind == "queue" { Some(unknown.name) } else { queue };
+    let Some(unknown) = unknown(&failure, queue) else {
+        return failure;
+    };
+    let concerned = if unknown.kind == "queue" {
+        Some(unknown.name)
+    } else {
+        queue
+    };
     if let Some(name) = concerned.filter(|_| unknown.kind != "member")
         && let Ok(client) = options.client_within(LOOKUP_MAX)
         && let Some(partial) = restored::explained(&failure, &client, name).await
@@ -52,18 +58,25 @@ pub(super) async fn meant(mut failure: Failure, options: &Options, queue: Option
 fn unknown<'a>(failure: &'a Failure, queue: Option<&str>) -> Option<Unknown<'a>> {
     let (kind, list) = match failure.reason.as_deref()? {
         "UNKNOWN_QUEUE" => ("queue", "quorate queue list".to_owned()),
-        "UNKNOWN_SUBSCRIPTION" => {
-            ("subscription", format!("quorate sub list {}", crate::terminal::quoted(queue?)))
-        }
+        "UNKNOWN_SUBSCRIPTION" => (
+            "subscription",
+            format!("quorate sub list {}", crate::terminal::quoted(queue?)),
+        ),
         "UNKNOWN_MEMBER" => ("member", "quorate cluster status".to_owned()),
         _ => return None,
     };
-    Some(Unknown { kind, name: failure.details.get(kind)?, list })
+    Some(Unknown {
+        kind,
+        name: failure.details.get(kind)?,
+        list,
+    })
 }
 
 /// The names that there are. None if they cannot be had: the refusal is told anyway.
 async fn names(unknown: &Unknown<'_>, options: &Options, queue: Option<&str>) -> Vec<String> {
-    let Ok(client) = options.client_within(LOOK_MAX) else { return Vec::new() };
+    let Ok(client) = options.client_within(LOOK_MAX) else {
+        return Vec::new();
+    };
     match (unknown.kind, queue) {
         ("queue", _) => {
             let queues = client.queues().list().await.unwrap_or_default();
@@ -75,7 +88,11 @@ async fn names(unknown: &Unknown<'_>, options: &Options, queue: Option<&str>) ->
         }
         _ => {
             let members = client.cluster().members().await.unwrap_or_default();
-            members.members.into_iter().map(|member| member.name).collect()
+            members
+                .members
+                .into_iter()
+                .map(|member| member.name)
+                .collect()
         }
     }
 }
@@ -89,13 +106,18 @@ fn near(name: &str, names: &[String]) -> Vec<String> {
         .filter_map(|candidate| {
             let other = candidate.to_lowercase();
             let distance = strsim::damerau_levenshtein(&asked, &other);
-            let likes = distance <= (length / 3).max(1) && distance < length.min(other.chars().count());
+            let likes =
+                distance <= (length / 3).max(1) && distance < length.min(other.chars().count());
             let begins = length >= 3 && other.starts_with(&asked);
             (likes || begins).then_some((distance, candidate))
         })
         .collect();
     found.sort();
-    found.into_iter().take(NAMES_MAX).map(|(_, name)| name.clone()).collect()
+    found
+        .into_iter()
+        .take(NAMES_MAX)
+        .map(|(_, name)| name.clone())
+        .collect()
 }
 
 #[cfg(test)]
@@ -104,7 +126,15 @@ mod tests {
 
     #[test]
     fn similar_names_are_suggested() {
-        let names = ["orders", "order-events", "payments", "q", "orders-2", "Orders"].map(str::to_owned);
+        let names = [
+            "orders",
+            "order-events",
+            "payments",
+            "q",
+            "orders-2",
+            "Orders",
+        ]
+        .map(str::to_owned);
         assert_eq!(near("ordres", &names), ["Orders", "orders"]);
         assert_eq!(near("orders-3", &names), ["orders-2", "Orders", "orders"]);
         assert_eq!(near("pay", &names), ["payments"]);
@@ -115,12 +145,22 @@ mod tests {
 
     #[test]
     fn did_you_mean_hint_takes_the_misspelled_name_from_the_error_details() {
-        let mut failure = Failure::new("whatever it says", "").because("UNKNOWN_QUEUE", "queue", "ordres");
-        assert_eq!(unknown(&failure, None).map(|unknown| unknown.name), Some("ordres"));
+        let mut failure =
+            Failure::new("whatever it says", "").because("UNKNOWN_QUEUE", "queue", "ordres");
+        assert_eq!(
+            unknown(&failure, None).map(|unknown| unknown.name),
+            Some("ordres")
+        );
         failure.ask("did you mean \"orders\"?");
-        assert_eq!(failure.what, "whatever it says; did you mean \"orders\"? (UNKNOWN_QUEUE)");
+        assert_eq!(
+            failure.what,
+            "whatever it says; did you mean \"orders\"? (UNKNOWN_QUEUE)"
+        );
         failure.details = Default::default();
         assert!(unknown(&failure, None).is_none(), "it does not say which");
-        assert!(unknown(&Failure::new("there is no queue \"ordres\"", ""), None).is_none(), "no reason");
+        assert!(
+            unknown(&Failure::new("there is no queue \"ordres\"", ""), None).is_none(),
+            "no reason"
+        );
     }
 }

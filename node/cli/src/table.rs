@@ -33,23 +33,39 @@ pub(super) struct Cell {
 
 /// A table with these columns.
 pub(super) fn table(names: &[&'static str]) -> Table {
-    Table { names: names.to_vec(), spare: &[], rows: Vec::new() }
+    Table {
+        names: names.to_vec(),
+        spare: &[],
+        rows: Vec::new(),
+    }
 }
 
 /// A cell whose colour says whether it is good news.
 pub(super) fn verdict(text: &str, good: bool) -> Cell {
-    Cell { good: Some(good), ..text.into() }
+    Cell {
+        good: Some(good),
+        ..text.into()
+    }
 }
 
 /// A cell of several lines. A line break within a text never starts one, since it could forge a row.
 pub(super) fn lines(lines: impl Iterator<Item = String>) -> Cell {
-    Cell { text: lines.map(|line| Cell::from(line).text).collect::<Vec<_>>().join("\n"), good: None }
+    Cell {
+        text: lines
+            .map(|line| Cell::from(line).text)
+            .collect::<Vec<_>>()
+            .join("\n"),
+        good: None,
+    }
 }
 
 impl From<&str> for Cell {
     fn from(text: &str) -> Self {
         // Whoever published a message, or named a session, chose what stands here.
-        Self { text: text.replace(controls, "·"), good: None }
+        Self {
+            text: text.replace(controls, "·"),
+            good: None,
+        }
     }
 }
 
@@ -74,7 +90,11 @@ impl Table {
     }
 
     /// Adds a row to a [`Self::partitioned`] table.
-    pub(super) fn add_row_in(&mut self, part: &Part, cells: impl IntoIterator<Item = impl Into<Cell>>) {
+    pub(super) fn add_row_in(
+        &mut self,
+        part: &Part,
+        cells: impl IntoIterator<Item = impl Into<Cell>>,
+    ) {
         let number = part.number.map(|number| Cell::from(number.to_string()));
         self.add_row(number.into_iter().chain(cells.into_iter().map(Into::into)));
     }
@@ -85,7 +105,11 @@ impl Table {
 
     /// As it is shown where a line has so much room.
     pub(super) fn text(&self, room: usize) -> String {
-        let room = if WIDE.load(Ordering::Relaxed) { usize::MAX } else { room };
+        let room = if WIDE.load(Ordering::Relaxed) {
+            usize::MAX
+        } else {
+            room
+        };
         let mut shown: Vec<usize> = (0..self.names.len()).collect();
         for spare in self.spare {
             if shown.iter().map(|at| self.width(*at)).sum::<usize>() <= room {
@@ -95,27 +119,44 @@ impl Table {
         }
         let colours = coloured();
         let mut table = comfy_table::Table::new();
-        table.load_preset(presets::NOTHING).set_content_arrangement(ContentArrangement::Disabled);
+        table
+            .load_preset(presets::NOTHING)
+            .set_content_arrangement(ContentArrangement::Disabled);
         table.set_header(shown.iter().map(|at| {
             let cell = comfy_table::Cell::new(self.names[*at]);
-            if colours { cell.add_attribute(Attribute::Bold) } else { cell }
+            if colours {
+                cell.add_attribute(Attribute::Bold)
+            } else {
+                cell
+            }
         }));
         for row in &self.rows {
-            table.add_row(shown.iter().filter_map(|at| row.get(*at)).map(|Cell { text, good }| {
-                let cell = comfy_table::Cell::new(text);
-                match good.filter(|_| colours) {
-                    Some(good) => cell.fg(if good { Color::Green } else { Color::Red }),
-                    None => cell,
-                }
-            }));
+            table.add_row(
+                shown
+                    .iter()
+                    .filter_map(|at| row.get(*at))
+                    .map(|Cell { text, good }| {
+                        let cell = comfy_table::Cell::new(text);
+                        match good.filter(|_| colours) {
+                            Some(good) => cell.fg(if good { Color::Green } else { Color::Red }),
+                            None => cell,
+                        }
+                    }),
+            );
         }
         table.trim_fmt()
     }
 
     /// What a column takes, with a space to both sides.
     fn width(&self, column: usize) -> usize {
-        let cells = self.rows.iter().filter_map(|row| row.get(column)).flat_map(|cell| cell.text.lines());
-        let chars = cells.chain([self.names[column]]).map(|text| text.chars().count());
+        let cells = self
+            .rows
+            .iter()
+            .filter_map(|row| row.get(column))
+            .flat_map(|cell| cell.text.lines());
+        let chars = cells
+            .chain([self.names[column]])
+            .map(|text| text.chars().count());
         chars.max().unwrap_or(0) + 2
     }
 }
@@ -128,10 +169,17 @@ mod tests {
     fn least_important_columns_are_dropped_first() {
         let mut some = table(&["NAME", "ID", "STATE"]).sparing(&["ID", "STATE"]);
         some.add_row(["orders", "12345678", "ready"]);
-        assert_eq!(some.text(25), " NAME    ID        STATE\n orders  12345678  ready");
+        assert_eq!(
+            some.text(25),
+            " NAME    ID        STATE\n orders  12345678  ready"
+        );
         assert_eq!(some.text(24), " NAME    STATE\n orders  ready");
         assert_eq!(some.text(9), " NAME\n orders");
-        assert_eq!(some.text(1), " NAME\n orders", "what is no spare column stays");
+        assert_eq!(
+            some.text(1),
+            " NAME\n orders",
+            "what is no spare column stays"
+        );
     }
 
     #[test]

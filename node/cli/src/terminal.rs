@@ -28,13 +28,21 @@ pub(super) fn controls(c: char) -> bool {
 /// What may be shown to people: whoever wrote it does not control their terminal.
 pub(super) fn masked(text: &str) -> Cow<'_, str> {
     let controls = |c: char| controls(c) && !matches!(c, '\n' | '\t');
-    if text.contains(controls) { text.replace(controls, "·").into() } else { text.into() }
+    if text.contains(controls) {
+        text.replace(controls, "·").into()
+    } else {
+        text.into()
+    }
 }
 
 /// A name as one word of a suggested shell command.
 pub(super) fn quoted(name: &str) -> Cow<'_, str> {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-/:@".contains(c);
-    if name.chars().all(is_plain) { name.into() } else { format!("'{}'", name.replace('\'', r"'\''")).into() }
+    if name.chars().all(is_plain) {
+        name.into()
+    } else {
+        format!("'{}'", name.replace('\'', r"'\''")).into()
+    }
 }
 
 /// How many characters a line of standard output has room for.

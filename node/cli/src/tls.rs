@@ -9,8 +9,8 @@ use std::time::{Duration, UNIX_EPOCH};
 use clap::Subcommand;
 use quorate_tls::names;
 use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
-    KeyPair, KeyUsagePurpose, SanType,
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
+    Issuer, KeyPair, KeyUsagePurpose, SanType,
 };
 
 use super::Failure;
@@ -64,10 +64,20 @@ pub(super) struct IssueArgs {
     /// The node's --name, or a name for the client
     name: String,
     /// Names of the nodes that use the certificate, if there are several or they differ from NAME
-    #[arg(long, value_name = "NODE,…", value_delimiter = ',', conflicts_with = "client")]
+    #[arg(
+        long,
+        value_name = "NODE,…",
+        value_delimiter = ',',
+        conflicts_with = "client"
+    )]
     node: Vec<String>,
     /// Host names and IP addresses that clients use to reach the node
-    #[arg(long, value_name = "HOST,…", value_delimiter = ',', default_value = "localhost,127.0.0.1,::1")]
+    #[arg(
+        long,
+        value_name = "HOST,…",
+        value_delimiter = ',',
+        default_value = "localhost,127.0.0.1,::1"
+    )]
     host: Vec<String>,
     /// Issue a client certificate instead of a node certificate
     #[arg(long, conflicts_with = "host")]
@@ -99,7 +109,11 @@ fn init(args: &InitArgs) -> Result<(), Failure> {
 fn issue(args: &IssueArgs) -> Result<(), Failure> {
     let hosts = (!args.client).then_some(&args.host[..]);
     let name = std::slice::from_ref(&args.name);
-    let named = if args.node.is_empty() { name } else { &args.node };
+    let named = if args.node.is_empty() {
+        name
+    } else {
+        &args.node
+    };
     let cluster = sign(&args.dir, &args.name, named, hosts, args.days)?;
     let dir = args.dir.display();
     let name = &args.name;
@@ -108,7 +122,9 @@ fn issue(args: &IssueArgs) -> Result<(), Failure> {
         (false, 1) => "for a node of",
         (false, _) => "for nodes of",
     };
-    print_line(&format!("created {dir}/{name}.crt and {dir}/{name}.key {whose} the cluster {cluster}"))
+    print_line(&format!(
+        "created {dir}/{name}.crt and {dir}/{name}.key {whose} the cluster {cluster}"
+    ))
 }
 
 /// Makes the authority of a cluster in a directory.
@@ -116,7 +132,9 @@ pub(super) fn make_authority(dir: &Path, cluster: &str, days: u32) -> Result<(),
     check_name(cluster)?;
     fs::create_dir_all(dir).map_err(|e| unwritable(dir, &e))?;
     let key = KeyPair::generate().map_err(unmade)?;
-    let certificate = authority(cluster, days)?.self_signed(&key).map_err(unmade)?;
+    let certificate = authority(cluster, days)?
+        .self_signed(&key)
+        .map_err(unmade)?;
     write(dir, CA, &key, &certificate.pem())
 }
 
@@ -134,9 +152,11 @@ pub(super) fn sign(
     let ca = dir.join(CA).with_extension("crt");
     let uris = names::in_file(&ca).map_err(|e| no_authority(&e.to_string()))?;
     let cluster = uris.iter().find_map(|uri| names::cluster(uri));
-    let cluster =
-        cluster.ok_or_else(|| no_authority(&format!("{} does not contain a cluster name", ca.display())))?;
-    let pem = quorate_tls::text_file(&ca.with_extension("key")).map_err(|e| no_authority(&e.to_string()))?;
+    let cluster = cluster.ok_or_else(|| {
+        no_authority(&format!("{} does not contain a cluster name", ca.display()))
+    })?;
+    let pem = quorate_tls::text_file(&ca.with_extension("key"))
+        .map_err(|e| no_authority(&e.to_string()))?;
     let ca_key = KeyPair::from_pem(&pem).map_err(unmade)?;
     let issuer = Issuer::new(authority(cluster, 1)?, ca_key);
 
@@ -145,9 +165,15 @@ pub(super) fn sign(
     params.distinguished_name = common_name(name);
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
     if hosts.is_some() {
-        params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
+        params
+            .extended_key_usages
+            .push(ExtendedKeyUsagePurpose::ServerAuth);
     }
-    let of = if hosts.is_some() { names::of_node } else { names::of_user };
+    let of = if hosts.is_some() {
+        names::of_node
+    } else {
+        names::of_user
+    };
     for name in named {
         params.subject_alt_names.push(uri(&of(cluster, name))?);
     }
@@ -189,9 +215,18 @@ fn last(params: &mut CertificateParams, days: u32) -> Result<(), Failure> {
         let year = parts.next()??;
         let month = parts.next()??;
         let day = parts.next()??;
-        Some(rcgen::date_time_ymd(year, u8::try_from(month).ok()?, u8::try_from(day).ok()?))
+        Some(rcgen::date_time_ymd(
+            year,
+            u8::try_from(month).ok()?,
+            u8::try_from(day).ok()?,
+        ))
     };
-    let wrong = || Failure::new("the system clock's date is not valid for a certificate", "set the clock");
+    let wrong = || {
+        Failure::new(
+            "the system clock's date is not valid for a certificate",
+            "set the clock",
+        )
+    };
     params.not_before = date(now - BACKDATED).ok_or_else(wrong)?;
     params.not_after = date(now + DAY * days).ok_or_else(wrong)?;
     Ok(())
@@ -201,8 +236,13 @@ fn last(params: &mut CertificateParams, days: u32) -> Result<(), Failure> {
 fn write(dir: &Path, name: &str, key: &KeyPair, certificate: &str) -> Result<(), Failure> {
     let new = |extension: &str, mode: u32, text: &str| {
         let path = dir.join(format!("{name}.{extension}"));
-        let file = fs::OpenOptions::new().write(true).create_new(true).mode(mode).open(&path);
-        file.and_then(|mut file| file.write_all(text.as_bytes())).map_err(|e| unwritable(&path, &e))
+        let file = fs::OpenOptions::new()
+            .write(true)
+            .create_new(true)
+            .mode(mode)
+            .open(&path);
+        file.and_then(|mut file| file.write_all(text.as_bytes()))
+            .map_err(|e| unwritable(&path, &e))
     };
     new("key", 0o600, &key.serialize_pem())?;
     new("crt", 0o644, certificate)

@@ -72,7 +72,11 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
                 .users()
                 .revoke_token(&args.user, &args.name)
                 .await?;
-            print_done(&args.user, &format!("no longer has the token {}", args.name), args.options.output)
+            print_done(
+                &args.user,
+                &format!("no longer has the token {}", args.name),
+                args.options.output,
+            )
         }
     }
 }

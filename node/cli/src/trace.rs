@@ -30,12 +30,28 @@ pub(super) struct Args {
 }
 
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
-    let part = args.part.bind(&args.options.connect().await?, &args.queue).await?;
-    let events = part.client.queues().trace(&args.queue, args.position).await?;
+    let part = args
+        .part
+        .bind(&args.options.connect().await?, &args.queue)
+        .await?;
+    let events = part
+        .client
+        .queues()
+        .trace(&args.queue, args.position)
+        .await?;
     if args.options.output == Format::Json {
         return events.iter().try_for_each(|one| {
-            let MessageEvent { time_ms, event, subscription, consumer, token, attempt, name, user, reason } =
-                one;
+            let MessageEvent {
+                time_ms,
+                event,
+                subscription,
+                consumer,
+                token,
+                attempt,
+                name,
+                user,
+                reason,
+            } = one;
             print_json(&labelled(
                 part.number,
                 json!({
@@ -55,14 +71,42 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     if events.is_empty() {
         return print_line("no trace events are stored for this message");
     }
-    let mut out = table(&["AT", "EVENT", "SUBSCRIPTION", "ATTEMPT", "TOKEN", "NAME", "USER", "REASON"]);
-    let or_none = |number: u64| if number == 0 { String::new() } else { number.to_string() };
+    let mut out = table(&[
+        "AT",
+        "EVENT",
+        "SUBSCRIPTION",
+        "ATTEMPT",
+        "TOKEN",
+        "NAME",
+        "USER",
+        "REASON",
+    ]);
+    let or_none = |number: u64| {
+        if number == 0 {
+            String::new()
+        } else {
+            number.to_string()
+        }
+    };
     for one in events {
         let attempt = or_none(one.attempt.into());
         let token = or_none(one.token);
         let at = rfc3339(one.time_ms);
-        let reason = if one.event.contains("forward") { plain_forward(&one.reason) } else { one.reason };
-        out.add_row([at, one.event, one.subscription, attempt, token, one.name, one.user, reason]);
+        let reason = if one.event.contains("forward") {
+            plain_forward(&one.reason)
+        } else {
+            one.reason
+        };
+        out.add_row([
+            at,
+            one.event,
+            one.subscription,
+            attempt,
+            token,
+            one.name,
+            one.user,
+            reason,
+        ]);
     }
     print_table(&out)
 }
@@ -70,8 +114,20 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
 /// Rewords the stored reason of a failed forward for the table. JSON output keeps the stored text.
 fn plain_forward(reason: &str) -> String {
     reason
-        .replace("it has no room", "the target queue is full or a limit was reached")
-        .replace("too many wait to be forwarded", "too many messages are waiting to be forwarded")
-        .replace("it came from there", "forwarding would loop or pass through too many queues")
-        .replace("it does not take such messages", "the target queue rejected the message as invalid")
+        .replace(
+            "it has no room",
+            "the target queue is full or a limit was reached",
+        )
+        .replace(
+            "too many wait to be forwarded",
+            "too many messages are waiting to be forwarded",
+        )
+        .replace(
+            "it came from there",
+            "forwarding would loop or pass through too many queues",
+        )
+        .replace(
+            "it does not take such messages",
+            "the target queue rejected the message as invalid",
+        )
 }

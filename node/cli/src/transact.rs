@@ -83,14 +83,26 @@ impl FromStr for Lease {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = || "expected QUEUE[/SUBSCRIPTION]:POSITION:TOKEN, such as orders:7:12".to_owned();
+        let wrong =
+            || "expected QUEUE[/SUBSCRIPTION]:POSITION:TOKEN, such as orders:7:12".to_owned();
         let mut parts = text.rsplitn(3, ':');
-        let mut number = || parts.next().and_then(|part| part.parse().ok()).ok_or_else(wrong);
+        let mut number = || {
+            parts
+                .next()
+                .and_then(|part| part.parse().ok())
+                .ok_or_else(wrong)
+        };
         let token = number()?;
         let position = number()?;
         let (queue, subscription) = place(parts.next().ok_or_else(wrong)?);
         let (subscription, partition) = split(&subscription);
-        Ok(Self { queue, subscription: subscription.to_owned(), partition, position, token })
+        Ok(Self {
+            queue,
+            subscription: subscription.to_owned(),
+            partition,
+            position,
+            token,
+        })
     }
 }
 
@@ -102,19 +114,31 @@ fn place(text: &str) -> (String, String) {
 
 /// A name and what it is given.
 fn pair<T: FromStr>(text: &str) -> Result<(String, T), String> {
-    let split = text.split_once('=').ok_or_else(|| format!("{text:?} has no =; expected NAME=VALUE"))?;
-    let value = split.1.parse().map_err(|_| format!("{:?} is not a number", split.1))?;
+    let split = text
+        .split_once('=')
+        .ok_or_else(|| format!("{text:?} has no =; expected NAME=VALUE"))?;
+    let value = split
+        .1
+        .parse()
+        .map_err(|_| format!("{:?} is not a number", split.1))?;
     Ok((split.0.to_owned(), value))
 }
 
 impl Args {
     /// A client for the partition that the option or the leases name.
     async fn client(&self) -> Result<Client, Failure> {
-        let mut named = self.ack.iter().filter_map(|lease| lease.partition).chain(self.partition);
+        let mut named = self
+            .ack
+            .iter()
+            .filter_map(|lease| lease.partition)
+            .chain(self.partition);
         let partition = named.next();
         if named.any(|other| Some(other) != partition) {
             let action = "acknowledge the messages of each partition in a transaction of their own";
-            return Err(Failure::usage("a transaction runs in one partition, but several are named", action));
+            return Err(Failure::usage(
+                "a transaction runs in one partition, but several are named",
+                action,
+            ));
         }
         let has_keys = self.put.len() + self.delete.len() + self.require_version.len() > 0;
         let client = self.options.connect().await?;
@@ -129,8 +153,7 @@ impl Args {
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let taken = args.ack.len() + args.cancel.len() + args.take_parked.len();
     if taken + args.publish.len() + args.put.len() + args.delete.len() == 0 {
-        let action =
-            "specify --ack, --cancel, --take-parked, --publish, --put or --delete; each may be repeated";
+        let action = "specify --ack, --cancel, --take-parked, --publish, --put or --delete; each may be repeated";
         return Err(Failure::usage("the transaction has no operations", action));
     }
     let client = args.client().await?;
@@ -145,7 +168,14 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         let (queue, subscription) = place(at);
         transaction = transaction.require_length_below(&queue, &subscription, *length);
     }
-    for Lease { queue, subscription, position, token, .. } in &args.ack {
+    for Lease {
+        queue,
+        subscription,
+        position,
+        token,
+        ..
+    } in &args.ack
+    {
         transaction = transaction.ack_lease(queue, subscription, *position, *token);
     }
     for (queue, id) in &args.cancel {
@@ -174,7 +204,11 @@ async fn report(client: &Client, committed: &Committed, output: Format) -> Resul
     let mut partition = client.bound_partition();
     for placed in &committed.published {
         // The transaction is committed, so a failed lookup must not fail the command.
-        if partition.is_none() && count_of(client, &placed.queue).await.is_ok_and(|count| count > 0) {
+        if partition.is_none()
+            && count_of(client, &placed.queue)
+                .await
+                .is_ok_and(|count| count > 0)
+        {
             partition = Some(0);
         }
     }
@@ -182,9 +216,18 @@ async fn report(client: &Client, committed: &Committed, output: Format) -> Resul
     let versions = &committed.versions;
     let mut positions: Vec<u64> = positions.collect();
     if output == Format::Json {
-        return print_json(&labelled(partition, json!({ "positions": positions, "versions": versions })));
+        return print_json(&labelled(
+            partition,
+            json!({ "positions": positions, "versions": versions }),
+        ));
     }
-    let list = |values: &[u64]| values.iter().map(u64::to_string).collect::<Vec<_>>().join(", ");
+    let list = |values: &[u64]| {
+        values
+            .iter()
+            .map(u64::to_string)
+            .collect::<Vec<_>>()
+            .join(", ")
+    };
     let mut line = format!("committed{}", suffix(partition));
     let relayed = positions.extract_if(.., |position| *position == 0).count();
     if !positions.is_empty() {
@@ -206,10 +249,16 @@ mod tests {
     #[test]
     fn lease_argument_is_parsed_into_queue_subscription_position_and_token() {
         let lease: Lease = "orders/audit:7:12".parse().unwrap();
-        assert_eq!((lease.queue.as_str(), lease.subscription.as_str()), ("orders", "audit"));
+        assert_eq!(
+            (lease.queue.as_str(), lease.subscription.as_str()),
+            ("orders", "audit")
+        );
         assert_eq!((lease.position, lease.token), (7, 12));
         let lease: Lease = "a@1/default@2:7:12".parse().unwrap();
-        assert_eq!((&*lease.queue, &*lease.subscription, lease.partition), ("a@1", "default", Some(2)));
+        assert_eq!(
+            (&*lease.queue, &*lease.subscription, lease.partition),
+            ("a@1", "default", Some(2))
+        );
         for wrong in ["orders:7", "orders", "orders:x:1", "7:12"] {
             assert!(wrong.parse::<Lease>().is_err(), "{wrong}");
         }

@@ -47,7 +47,15 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
 
 fn show(all: Vec<KafkaTransaction>, format: Format) -> Result<(), Failure> {
     let mut out = table(&["ID", "STATE", "AGE", "TIMEOUT", "TOPICS"]);
-    for KafkaTransaction { id, state, age, timeout, topics, .. } in all {
+    for KafkaTransaction {
+        id,
+        state,
+        age,
+        timeout,
+        topics,
+        ..
+    } in all
+    {
         if format == Format::Json {
             let [age, timeout] = [age, timeout].map(|it| it.as_millis() as u64);
             print_json(
@@ -55,8 +63,18 @@ fn show(all: Vec<KafkaTransaction>, format: Format) -> Result<(), Failure> {
             )?;
         } else {
             let [age, timeout] = [age, timeout].map(|it| format!("{}s", it.as_secs()));
-            out.add_row([id.escape_debug().to_string(), state, age, timeout, topics.join(", ")]);
+            out.add_row([
+                id.escape_debug().to_string(),
+                state,
+                age,
+                timeout,
+                topics.join(", "),
+            ]);
         }
     }
-    if format == Format::Json { Ok(()) } else { print_table(&out) }
+    if format == Format::Json {
+        Ok(())
+    } else {
+        print_table(&out)
+    }
 }

@@ -12,7 +12,9 @@ pub(super) fn duration(text: &str) -> Result<Duration, String> {
         return Ok(Duration::ZERO);
     }
     if text.contains('M') {
-        return Err(format!("{text:?} could be minutes or months; write 10m or 10months"));
+        return Err(format!(
+            "{text:?} could be minutes or months; write 10m or 10months"
+        ));
     }
     humantime::parse_duration(text).map_err(|_| {
         format!("a duration is a number with a unit, such as 500ms, 5s, 10m or 7d; {text:?} is not")
@@ -22,19 +24,24 @@ pub(super) fn duration(text: &str) -> Result<Duration, String> {
 /// Reads a duration after which something is over.
 pub(super) fn lifetime(text: &str) -> Result<Duration, String> {
     match duration(text)? {
-        Duration::ZERO => Err("the duration must be greater than 0; omit it to use the default".into()),
+        Duration::ZERO => {
+            Err("the duration must be greater than 0; omit it to use the default".into())
+        }
         duration => Ok(duration),
     }
 }
 
 /// Reads `FIRST..LAST`, two durations.
 pub(super) fn duration_range(text: &str) -> Result<(Duration, Duration), String> {
-    let (first, last) =
-        text.split_once("..").ok_or_else(|| format!("{text:?} is not a duration range; write 1s..60s"))?;
+    let (first, last) = text
+        .split_once("..")
+        .ok_or_else(|| format!("{text:?} is not a duration range; write 1s..60s"))?;
     let first = duration(first)?;
     let last = duration(last)?;
     if first > last {
-        return Err(format!("the first duration of {text:?} must not be longer than the second"));
+        return Err(format!(
+            "the first duration of {text:?} must not be longer than the second"
+        ));
     }
     Ok((first, last))
 }
@@ -42,32 +49,56 @@ pub(super) fn duration_range(text: &str) -> Result<(Duration, Duration), String>
 /// Reads a time such as `2026-12-24T18:00:00Z` or `2026-12-24T19:00:00+01:00`.
 pub(super) fn time(text: &str) -> Result<SystemTime, String> {
     let read = |text: &str| humantime::parse_rfc3339(text).ok();
-    let bad =
-        || format!("{text:?} is not a valid time; write 2026-12-24T18:00:00Z or 2026-12-24T19:00:00+01:00");
+    let bad = || {
+        format!(
+            "{text:?} is not a valid time; write 2026-12-24T18:00:00Z or 2026-12-24T19:00:00+01:00"
+        )
+    };
     if let Some(time) = read(text) {
         return Ok(time);
     }
     if read(&format!("{text}Z")).is_some() {
-        return Err(format!("{text:?} has no time zone; write {text}Z, or {text}+01:00"));
+        return Err(format!(
+            "{text:?} has no time zone; write {text}Z, or {text}+01:00"
+        ));
     }
-    let (local, offset) =
-        text.len().checked_sub(6).and_then(|at| text.split_at_checked(at)).ok_or_else(bad)?;
-    let (hours, minutes) =
-        offset.strip_prefix(['+', '-']).and_then(|offset| offset.split_once(':')).ok_or_else(bad)?;
+    let (local, offset) = text
+        .len()
+        .checked_sub(6)
+        .and_then(|at| text.split_at_checked(at))
+        .ok_or_else(bad)?;
+    let (hours, minutes) = offset
+        .strip_prefix(['+', '-'])
+        .and_then(|offset| offset.split_once(':'))
+        .ok_or_else(bad)?;
     let [hours, minutes] = [(hours, 24), (minutes, 60)].map(|(digits, end)| {
         let are_two = digits.len() == 2 && digits.bytes().all(|byte| byte.is_ascii_digit());
-        digits.parse::<u64>().ok().filter(|number| are_two && *number < end)
+        digits
+            .parse::<u64>()
+            .ok()
+            .filter(|number| are_two && *number < end)
     });
-    let ahead = Duration::from_secs(hours.zip(minutes).map(|(h, m)| (h * 60 + m) * 60).ok_or_else(bad)?);
+    let ahead = Duration::from_secs(
+        hours
+            .zip(minutes)
+            .map(|(h, m)| (h * 60 + m) * 60)
+            .ok_or_else(bad)?,
+    );
     let local = read(&format!("{local}Z")).ok_or_else(bad)?;
-    let time = if offset.starts_with('+') { local.checked_sub(ahead) } else { local.checked_add(ahead) };
+    let time = if offset.starts_with('+') {
+        local.checked_sub(ahead)
+    } else {
+        local.checked_add(ahead)
+    };
     time.ok_or_else(bad)
 }
 
 /// Reads a time in the past: as such, or as how long ago it was, such as `1h`.
 pub(super) fn past(text: &str) -> Result<SystemTime, String> {
     match duration(text) {
-        Ok(ago) => Ok(now().checked_sub(ago).map_or(UNIX_EPOCH, |time| time.max(UNIX_EPOCH))),
+        Ok(ago) => Ok(now()
+            .checked_sub(ago)
+            .map_or(UNIX_EPOCH, |time| time.max(UNIX_EPOCH))),
         Err(_) => time(text).map_err(|problem| format!("{problem}, or a duration ago, such as 1h")),
     }
 }
@@ -114,7 +145,9 @@ pub(super) fn start(text: &str) -> Result<Start, String> {
 /// Reads `100`, `64KiB`, `10GiB`, also `1kB` and `1MB` in powers of ten; in bytes.
 pub(super) fn size(text: &str) -> Result<u64, String> {
     let bad = || format!("{text:?} is not a valid size; write 100, 64KiB, 10GiB");
-    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
+    let digits = text
+        .find(|c: char| !c.is_ascii_digit())
+        .unwrap_or(text.len());
     let (number, unit) = text.split_at(digits);
     let number: u64 = number.parse().map_err(|_| bad())?;
     let factor: u64 = match unit.trim().to_ascii_lowercase().as_str() {
@@ -129,15 +162,17 @@ pub(super) fn size(text: &str) -> Result<u64, String> {
         "tb" => 1_000_000_000_000,
         _ => return Err(bad()),
     };
-    number.checked_mul(factor).ok_or_else(|| format!("{text:?} is too large"))
+    number
+        .checked_mul(factor)
+        .ok_or_else(|| format!("{text:?} is too large"))
 }
 
 /// Reads bytes a second of work in the background; 0 means no limit.
 pub(super) fn rate(text: &str) -> Result<u64, String> {
     match size(text)? {
-        1..quorate_terms::limits::RATE_MIN => {
-            Err(format!("{text:?} is too slow; write 64KiB or more, or 0 for no limit"))
-        }
+        1..quorate_terms::limits::RATE_MIN => Err(format!(
+            "{text:?} is too slow; write 64KiB or more, or 0 for no limit"
+        )),
         rate => Ok(rate),
     }
 }
@@ -161,14 +196,20 @@ pub(super) fn bytes_for_people(bytes: u64) -> String {
 pub(super) fn rfc3339(ms: u64) -> String {
     match UNIX_EPOCH.checked_add(Duration::from_millis(ms)) {
         // humantime writes years up to 9999.
-        Some(time) if ms < 253_402_300_800_000 => humantime::format_rfc3339_millis(time).to_string(),
+        Some(time) if ms < 253_402_300_800_000 => {
+            humantime::format_rfc3339_millis(time).to_string()
+        }
         _ => format!("{ms} ms since 1970"),
     }
 }
 
 /// `1 message`, `2 messages`.
 pub(super) fn many(n: u64, one: &str) -> String {
-    if n == 1 { format!("1 {one}") } else { format!("{n} {one}s") }
+    if n == 1 {
+        format!("1 {one}")
+    } else {
+        format!("{n} {one}s")
+    }
 }
 
 /// Whole milliseconds, as JSON has them.
@@ -202,7 +243,10 @@ mod tests {
         assert_eq!(duration("0"), Ok(Duration::ZERO));
         assert!(lifetime("0").is_err() && lifetime("0s").is_err() && lifetime("1ms").is_ok());
         assert!(duration("5").is_err() && duration("soon").is_err() && duration("-5s").is_err());
-        assert_eq!(duration_range("1s..1m"), Ok((Duration::from_secs(1), Duration::from_secs(60))));
+        assert_eq!(
+            duration_range("1s..1m"),
+            Ok((Duration::from_secs(1), Duration::from_secs(60)))
+        );
         assert!(duration_range("2s..1s").is_err() && duration_range("1s").is_err());
     }
 
@@ -210,9 +254,11 @@ mod tests {
     fn parses_timestamps_with_time_zones() {
         let noon = time("2026-12-24T12:00:00Z");
         assert!(noon.is_ok());
-        for same in
-            ["2026-12-24T13:00:00+01:00", "2026-12-24T06:30:00-05:30", "2026-12-24T12:00:00.000+00:00"]
-        {
+        for same in [
+            "2026-12-24T13:00:00+01:00",
+            "2026-12-24T06:30:00-05:30",
+            "2026-12-24T12:00:00.000+00:00",
+        ] {
             assert_eq!(time(same), noon, "{same}");
         }
         for bad in [
@@ -241,7 +287,9 @@ mod tests {
         assert_eq!(start("17"), Ok(Start::Position(17)));
         let noon = UNIX_EPOCH + Duration::from_secs(1_700_000_000);
         assert_eq!(start("2023-11-14T22:13:20Z"), Ok(Start::Time(noon)));
-        assert!(start("").is_err() && start("-1").is_err() && start("99999999999999999999999").is_err());
+        assert!(
+            start("").is_err() && start("-1").is_err() && start("99999999999999999999999").is_err()
+        );
     }
 
     #[test]
@@ -253,8 +301,15 @@ mod tests {
         assert!(matches!(start("1h"), Ok(Start::Time(time)) if time >= ago));
         assert!(matches!(last("1h"), Ok(Last::Time(time)) if time >= ago));
         assert_eq!(last("17"), Ok(Last::Position(17)));
-        assert_eq!(last("2023-11-14T22:13:20Z"), past("2023-11-14T22:13:20Z").map(Last::Time));
-        assert_eq!(past("10000000years"), Ok(UNIX_EPOCH), "before there was anything");
+        assert_eq!(
+            last("2023-11-14T22:13:20Z"),
+            past("2023-11-14T22:13:20Z").map(Last::Time)
+        );
+        assert_eq!(
+            past("10000000years"),
+            Ok(UNIX_EPOCH),
+            "before there was anything"
+        );
         assert!(past("soon").is_err() && last("").is_err() && last("earliest").is_err());
     }
 

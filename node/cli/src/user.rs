@@ -110,13 +110,21 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
             let password = args.new_password.as_deref().map(secret::read).transpose()?;
             let users = args.options.connect_to(Needs::Shard(0)).await?.users();
             users.set_password(&args.name, password.as_deref()).await?;
-            let what = if password.is_some() { "has a new password" } else { "has no password" };
+            let what = if password.is_some() {
+                "has a new password"
+            } else {
+                "has no password"
+            };
             print_done(&args.name, what, args.options.output)
         }
         Cmd::Delete(args) => {
             let client = args.options.connect_to(Needs::Shard(0)).await?;
             let has_heirs = client.cluster().version().await?.active >= HEIRS_VERSION;
-            let is_own = client.users().who_am_i().await?.is_none_or(|(me, _)| me.name == args.name);
+            let is_own = client
+                .users()
+                .who_am_i()
+                .await?
+                .is_none_or(|(me, _)| me.name == args.name);
             client.users().delete(&args.name).await?;
             let topology = match has_heirs {
                 true if is_own => {
@@ -130,8 +138,9 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
                     "So do bindings, dead-letter and alternate exchanges that no other user has declared"
                 }
             };
-            let done =
-                format!("was deleted; any forward rules, routes and schedules of that user stop. {topology}");
+            let done = format!(
+                "was deleted; any forward rules, routes and schedules of that user stop. {topology}"
+            );
             print_done(&args.name, &done, args.options.output)
         }
     }
@@ -139,29 +148,56 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
 
 async fn create(args: Create) -> Result<(), Failure> {
     let password = args.new_password.as_deref().map(secret::read).transpose()?;
-    let grants = if args.admin { vec![Grant::admin()] } else { Vec::new() };
+    let grants = if args.admin {
+        vec![Grant::admin()]
+    } else {
+        Vec::new()
+    };
     let users = args.options.connect_to(Needs::Shard(0)).await?.users();
     let format = args.options.output;
     let Some(name) = args.token else {
-        users.create(&args.name, NewUser { password, token: None, grants }).await?;
+        users
+            .create(
+                &args.name,
+                NewUser {
+                    password,
+                    token: None,
+                    grants,
+                },
+            )
+            .await?;
         return print_done(&args.name, "was created", format);
     };
     let token = users.new_token(&args.name);
-    let user = NewUser { password, token: Some((name, token.clone())), grants };
-    args.to.keep(&token, users.create(&args.name, user), format).await
+    let user = NewUser {
+        password,
+        token: Some((name, token.clone())),
+        grants,
+    };
+    args.to
+        .keep(&token, users.create(&args.name, user), format)
+        .await
 }
 
 async fn list(options: &Options) -> Result<(), Failure> {
-    let users = options.connect_to(Needs::Shard(0)).await?.users().list().await?;
+    let users = options
+        .connect_to(Needs::Shard(0))
+        .await?
+        .users()
+        .list()
+        .await?;
     if options.output == Format::Json {
         return users.iter().try_for_each(|user| print_json(&to_json(user)));
     }
     let mut out = table(&["NAME", "PASSWORD", "TOKENS", "MAY"]);
     for user in &users {
-        let tokens = user.tokens.iter().map(|(name, expires_ms)| match expires_ms {
-            0 => name.clone(),
-            ms => format!("{name} until {}", rfc3339(*ms)),
-        });
+        let tokens = user
+            .tokens
+            .iter()
+            .map(|(name, expires_ms)| match expires_ms {
+                0 => name.clone(),
+                ms => format!("{name} until {}", rfc3339(*ms)),
+            });
         let may = user.grants.iter().map(grant::shown);
         out.add_row([
             user.name.as_str().into(),

@@ -26,7 +26,11 @@ pub(super) struct WaitNotice {
 impl WaitNotice {
     /// Of a client whose calls take no longer than `timeout`.
     pub(super) fn new(timeout: Duration) -> Self {
-        Self { since: Instant::now(), is_known: Arc::default(), timeout }
+        Self {
+            since: Instant::now(),
+            is_known: Arc::default(),
+            timeout,
+        }
     }
 }
 
@@ -45,7 +49,9 @@ impl Connector for WaitNotice {
                 && let Some(why) = why
             {
                 let advice = "Is a cluster running there? `quorate dev` starts one";
-                warn(&format!("cannot connect to {to}: {why}; retrying for {timeout} (--timeout). {advice}"));
+                warn(&format!(
+                    "cannot connect to {to}: {why}; retrying for {timeout} (--timeout). {advice}"
+                ));
             }
             connected
         })

@@ -65,7 +65,11 @@ impl Watch {
 
     /// A client for looks into the namespace. See [`Options::connect`].
     pub(super) async fn connect(self, options: &Options) -> Result<Client, Failure> {
-        if self.is_on() { self.client(options) } else { options.connect().await }
+        if self.is_on() {
+            self.client(options)
+        } else {
+            options.connect().await
+        }
     }
 
     /// Shows what `look` gathers, once or as often as it was asked for. A watch ends with Ctrl-C, when nobody
@@ -159,8 +163,17 @@ struct Screen {
 impl Screen {
     fn new(format: Format, interval: Duration) -> Self {
         let words: Vec<String> = std::env::args().skip(1).collect();
-        let title = format!("every {}: quorate {}", humantime::format_duration(interval), words.join(" "));
-        Self { format, title, redraws: format == Format::Table && coloured(), frames: 0 }
+        let title = format!(
+            "every {}: quorate {}",
+            humantime::format_duration(interval),
+            words.join(" ")
+        );
+        Self {
+            format,
+            title,
+            redraws: format == Format::Table && coloured(),
+            frames: 0,
+        }
     }
 
     /// Writes a frame in one piece; false if nobody reads any more.
@@ -177,7 +190,9 @@ impl Screen {
                 let head = format!("{}  {}\n\n", rfc3339(now_ms()), self.title);
                 text.extend_from_slice(head.as_bytes());
                 match failed {
-                    Some(failure) => text.extend_from_slice(failure.for_people(self.redraws).as_bytes()),
+                    Some(failure) => {
+                        text.extend_from_slice(failure.for_people(self.redraws).as_bytes())
+                    }
                     None => text.extend_from_slice(frame.shown()),
                 }
             }
@@ -200,12 +215,24 @@ impl Screen {
 /// A frame over the one before: each line ends what stood there, and nothing is cleared that is written
 /// again, so nothing flickers. Lines are cut at the edges of the terminal.
 fn redrawn(text: &[u8], rows: usize, first: bool) -> Vec<u8> {
-    let lines: Vec<&[u8]> = text.strip_suffix(b"\n").unwrap_or(text).split(|byte| *byte == b'\n').collect();
+    let lines: Vec<&[u8]> = text
+        .strip_suffix(b"\n")
+        .unwrap_or(text)
+        .split(|byte| *byte == b'\n')
+        .collect();
     // The last row is where the cursor rests.
     let room = rows.saturating_sub(1).max(1);
-    let shown = if lines.len() > room { room - 1 } else { lines.len() };
+    let shown = if lines.len() > room {
+        room - 1
+    } else {
+        lines.len()
+    };
     let mut out = Vec::with_capacity(text.len() + 16 * lines.len());
-    out.extend_from_slice(if first { b"\x1b[2J\x1b[H\x1b[?7l" } else { b"\x1b[H\x1b[?7l" });
+    out.extend_from_slice(if first {
+        b"\x1b[2J\x1b[H\x1b[?7l"
+    } else {
+        b"\x1b[H\x1b[?7l"
+    });
     for line in &lines[..shown] {
         out.extend_from_slice(line);
         out.extend_from_slice(b"\x1b[K\n");
@@ -227,9 +254,16 @@ fn rows() -> usize {
 /// Whether standard output is a pipe that nobody reads, or a terminal that is gone.
 fn reader_is_gone() -> bool {
     let stdout = std::io::stdout();
-    let wanted = if stdout.is_terminal() { PollFlags::HUP } else { PollFlags::ERR };
+    let wanted = if stdout.is_terminal() {
+        PollFlags::HUP
+    } else {
+        PollFlags::ERR
+    };
     let mut asked = [PollFd::new(&stdout, PollFlags::empty())];
-    let now = Timespec { tv_sec: 0, tv_nsec: 0 };
+    let now = Timespec {
+        tv_sec: 0,
+        tv_nsec: 0,
+    };
     poll(&mut asked, Some(&now)).is_ok() && asked[0].revents().intersects(wanted)
 }
 
@@ -249,8 +283,14 @@ mod tests {
     #[test]
     fn redraw_clips_to_the_screen_and_clears_old_output() {
         let text = String::from_utf8(redrawn(b"a\nb\nc\n", 24, true)).unwrap();
-        assert_eq!(text, "\x1b[2J\x1b[H\x1b[?7la\x1b[K\nb\x1b[K\nc\x1b[K\n\x1b[J\x1b[?7h");
+        assert_eq!(
+            text,
+            "\x1b[2J\x1b[H\x1b[?7la\x1b[K\nb\x1b[K\nc\x1b[K\n\x1b[J\x1b[?7h"
+        );
         let text = String::from_utf8(redrawn(b"a\nb\nc\n", 3, false)).unwrap();
-        assert_eq!(text, "\x1b[H\x1b[?7la\x1b[K\n… 2 more lines\x1b[K\n\x1b[J\x1b[?7h");
+        assert_eq!(
+            text,
+            "\x1b[H\x1b[?7la\x1b[K\n… 2 more lines\x1b[K\n\x1b[J\x1b[?7h"
+        );
     }
 }

@@ -49,7 +49,11 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     match (found, args.options.output) {
         (Some((me, by)), Format::Json) => {
             let mut object = user::to_json(&me);
-            object["token"] = if let Proof::Token(name) = by { name.into() } else { json!(null) };
+            object["token"] = if let Proof::Token(name) = by {
+                name.into()
+            } else {
+                json!(null)
+            };
             print_json(&object)
         }
         (Some((me, by)), Format::Table) => {
@@ -59,15 +63,25 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
                 _ => "a password".into(),
             };
             print_line(&format!("{}, authenticated with {by}", me.name))?;
-            me.grants.iter().try_for_each(|grant| print_line(&format!("  {}", grant::shown(grant))))
+            me.grants
+                .iter()
+                .try_for_each(|grant| print_line(&format!("  {}", grant::shown(grant))))
         }
         (None, Format::Json) => print_json(&json!({ "name": null })),
-        (None, Format::Table) => print_line("authentication is disabled because the cluster has no users"),
+        (None, Format::Table) => {
+            print_line("authentication is disabled because the cluster has no users")
+        }
     }
 }
 
 pub(super) async fn can(args: Can) -> Result<(), Failure> {
-    let Can { user, permission, name, of, options } = args;
+    let Can {
+        user,
+        permission,
+        name,
+        of,
+        options,
+    } = args;
     let can = options
         .connect_to(Needs::Shard(0))
         .await?

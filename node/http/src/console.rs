@@ -22,21 +22,42 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
 type File = (&'static str, &'static str, &'static str);
 
 const FILES: [File; 4] = [
-    ("/", "text/html; charset=utf-8", include_str!("../../console/dist/index.html")),
-    ("/console.js", "text/javascript; charset=utf-8", include_str!("../../console/dist/console.js")),
-    ("/console.css", "text/css; charset=utf-8", include_str!("../../console/dist/console.css")),
-    ("/favicon.svg", "image/svg+xml", include_str!("../../console/dist/favicon.svg")),
+    (
+        "/",
+        "text/html; charset=utf-8",
+        include_str!("../../console/dist/index.html"),
+    ),
+    (
+        "/console.js",
+        "text/javascript; charset=utf-8",
+        include_str!("../../console/dist/console.js"),
+    ),
+    (
+        "/console.css",
+        "text/css; charset=utf-8",
+        include_str!("../../console/dist/console.css"),
+    ),
+    (
+        "/favicon.svg",
+        "image/svg+xml",
+        include_str!("../../console/dist/favicon.svg"),
+    ),
 ];
 
 /// One tag for all files: they change together.
 static TAG: LazyLock<String> = LazyLock::new(|| {
-    let hash = FILES.iter().fold(Sha256::new(), |hash, (_, _, content)| hash.chain_update(content));
+    let hash = FILES.iter().fold(Sha256::new(), |hash, (_, _, content)| {
+        hash.chain_update(content)
+    });
     format!("\"{}\"", quorate_raft::hex(&hash.finalize()[..12]))
 });
 
 pub fn routes() -> Router<Node> {
     FILES.into_iter().fold(Router::new(), |router, file| {
-        router.route(file.0, get(move |headers: HeaderMap| async move { serve(file, &headers) }))
+        router.route(
+            file.0,
+            get(move |headers: HeaderMap| async move { serve(file, &headers) }),
+        )
     })
 }
 
@@ -49,7 +70,10 @@ fn serve((_, content_type, content): File, request: &HeaderMap) -> Response {
         (X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (REFERRER_POLICY, "same-origin"),
     ];
-    match request.get(IF_NONE_MATCH).is_some_and(|tag| tag == TAG.as_str()) {
+    match request
+        .get(IF_NONE_MATCH)
+        .is_some_and(|tag| tag == TAG.as_str())
+    {
         true => (StatusCode::NOT_MODIFIED, headers).into_response(),
         false => (headers, content).into_response(),
     }

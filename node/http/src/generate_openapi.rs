@@ -26,19 +26,37 @@ const GLOBAL: [&str; 7] = [
 ];
 
 const ERRORS: [(&str, &str); 14] = [
-    ("202", "Committed, but another partition has not taken it yet (`IN_TRANSIT`). Do not send it again."),
+    (
+        "202",
+        "Committed, but another partition has not taken it yet (`IN_TRANSIT`). Do not send it again.",
+    ),
     ("400", "The request is invalid."),
     ("401", "Credentials are missing or invalid."),
-    ("403", "The user lacks a permission, or the request comes from another web site."),
+    (
+        "403",
+        "The user lacks a permission, or the request comes from another web site.",
+    ),
     ("404", "Something that the request names does not exist."),
     ("408", "The body did not arrive in time."),
-    ("409", "The request conflicts with the current state, or a limit is reached."),
+    (
+        "409",
+        "The request conflicts with the current state, or a limit is reached.",
+    ),
     ("412", "A precondition does not hold."),
     ("413", "The body is too large."),
-    ("422", "The Idempotency-Key cannot be used for this request."),
-    ("429", "A rate or memory limit is reached. Nothing happened."),
+    (
+        "422",
+        "The Idempotency-Key cannot be used for this request.",
+    ),
+    (
+        "429",
+        "A rate or memory limit is reached. Nothing happened.",
+    ),
     ("503", "There is no leader at the moment. Nothing happened."),
-    ("504", "The leader changed, and the request may or may not have taken effect."),
+    (
+        "504",
+        "The leader changed, and the request may or may not have taken effect.",
+    ),
     ("507", "Disk space is low. Nothing happened."),
 ];
 
@@ -47,15 +65,24 @@ fn generated() -> String {
     let mut document = completed();
     if let Some(paths) = document["paths"].as_object_mut() {
         // OpenAPI has no syntax for a parameter that spans segments.
-        *paths =
-            std::mem::take(paths).into_iter().map(|(path, item)| (path.replace('*', ""), item)).collect();
+        *paths = std::mem::take(paths)
+            .into_iter()
+            .map(|(path, item)| (path.replace('*', ""), item))
+            .collect();
     }
     format!("{document:#}\n")
 }
 
 fn completed() -> Value {
-    let routes = crate::routes::ALL.iter().copied().flatten().map(|route| (route.describe)());
-    let router = routes.fold(OpenApiRouter::with_openapi(Base::openapi()), OpenApiRouter::routes);
+    let routes = crate::routes::ALL
+        .iter()
+        .copied()
+        .flatten()
+        .map(|route| (route.describe)());
+    let router = routes.fold(
+        OpenApiRouter::with_openapi(Base::openapi()),
+        OpenApiRouter::routes,
+    );
     let mut document = json!(router.into_openapi());
     document["info"] = json!({
         "title": "Quorate HTTP API",
@@ -70,7 +97,8 @@ fn completed() -> Value {
         "password": { "type": "http", "scheme": "basic" },
     });
     for (status, description) in ERRORS {
-        let content = json!({ MEDIA_TYPE: { "schema": { "$ref": "#/components/schemas/Problem" } } });
+        let content =
+            json!({ MEDIA_TYPE: { "schema": { "$ref": "#/components/schemas/Problem" } } });
         document["components"]["responses"][status] =
             json!({ "description": description, "content": content });
     }
@@ -79,7 +107,8 @@ fn completed() -> Value {
             add_parameters(path, operation);
             add_errors(path, method, operation);
             // utoipa describes an optional body as one that may be `null`.
-            if let Some(schema) = operation.pointer_mut("/requestBody/content/application~1json/schema")
+            if let Some(schema) =
+                operation.pointer_mut("/requestBody/content/application~1json/schema")
                 && let Some(object) = schema.pointer("/oneOf/0").cloned()
             {
                 *schema = object;
@@ -90,7 +119,9 @@ fn completed() -> Value {
 }
 
 fn add_parameters(path: &str, operation: &mut Value) {
-    let names = path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
+    let names = path
+        .split('/')
+        .filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
     let in_path = names.map(|name| {
         let schema = match name {
             "shard" => json!({ "type": "integer", "format": "int32", "minimum": 1 }),
@@ -99,7 +130,10 @@ fn add_parameters(path: &str, operation: &mut Value) {
         };
         json!({ "name": name.trim_start_matches('*'), "in": "path", "required": true, "schema": schema })
     });
-    let own = operation["parameters"].as_array().cloned().unwrap_or_default();
+    let own = operation["parameters"]
+        .as_array()
+        .cloned()
+        .unwrap_or_default();
     let namespace = (!GLOBAL.iter().any(|global| path.starts_with(global))).then(|| {
         let schema = json!({ "type": "string", "default": "default" });
         json!({ "name": "namespace", "in": "query", "description": "The namespace.", "schema": schema })
@@ -109,7 +143,11 @@ fn add_parameters(path: &str, operation: &mut Value) {
         let description = "Acts in this partition of the namespace alone.";
         json!({ "name": "partition", "in": "query", "description": description, "schema": schema })
     });
-    operation["parameters"] = in_path.chain(own).chain(namespace).chain(partition).collect();
+    operation["parameters"] = in_path
+        .chain(own)
+        .chain(namespace)
+        .chain(partition)
+        .collect();
 }
 
 fn add_errors(path: &str, method: &str, operation: &mut Value) {
@@ -122,7 +160,8 @@ fn add_errors(path: &str, method: &str, operation: &mut Value) {
             _ => true,
         };
         if applies {
-            operation["responses"][status] = json!({ "$ref": format!("#/components/responses/{status}") });
+            operation["responses"][status] =
+                json!({ "$ref": format!("#/components/responses/{status}") });
         }
     }
 }
@@ -152,11 +191,23 @@ mod tests {
             let kind = ["/$ref", "/oneOf/0/$ref", "/items/$ref", "/type/0", "/type"]
                 .iter()
                 .find_map(|at| property.pointer(at));
-            found.push(format!("{name}.{key}: {}", kind.and_then(Value::as_str).unwrap_or("any")));
+            found.push(format!(
+                "{name}.{key}: {}",
+                kind.and_then(Value::as_str).unwrap_or("any")
+            ));
         }
-        found
-            .extend(schema["enum"].as_array().into_iter().flatten().map(|value| format!("{name} = {value}")));
-        for part in ["allOf", "oneOf"].iter().filter_map(|list| schema[list].as_array()).flatten() {
+        found.extend(
+            schema["enum"]
+                .as_array()
+                .into_iter()
+                .flatten()
+                .map(|value| format!("{name} = {value}")),
+        );
+        for part in ["allOf", "oneOf"]
+            .iter()
+            .filter_map(|list| schema[list].as_array())
+            .flatten()
+        {
             list_schema(name, part, found);
         }
     }
@@ -168,7 +219,12 @@ mod tests {
         for (path, methods) in operations() {
             for (method, Accepts { query, headers, .. }) in methods {
                 found.push(format!("{method} {path}"));
-                found.extend(query.iter().chain(&headers).map(|name| format!("{method} {path} {name}")));
+                found.extend(
+                    query
+                        .iter()
+                        .chain(&headers)
+                        .map(|name| format!("{method} {path} {name}")),
+                );
             }
         }
         for (name, schema) in document["components"]["schemas"].as_object().unwrap() {
@@ -176,20 +232,29 @@ mod tests {
         }
         released::assert_kept(
             "http",
-            found.into_iter().map(|line| line.replace("#/components/schemas/", "")),
+            found
+                .into_iter()
+                .map(|line| line.replace("#/components/schemas/", "")),
         );
     }
 
     #[test]
     fn openapi_spec_has_no_dangling_references_or_duplicate_operation_ids() {
         let document: Value = serde_json::from_str(DOCUMENT).unwrap();
-        let values =
-            |key: &'static str| DOCUMENT.split(key).skip(1).map(|rest| rest.split('"').next().unwrap());
+        let values = |key: &'static str| {
+            DOCUMENT
+                .split(key)
+                .skip(1)
+                .map(|rest| rest.split('"').next().unwrap())
+        };
         for target in values("\"$ref\": \"#") {
             assert!(document.pointer(target).is_some(), "{target}");
         }
         let ids: Vec<&str> = values("\"operationId\": \"").collect();
-        assert_eq!(ids.iter().collect::<std::collections::BTreeSet<_>>().len(), ids.len());
+        assert_eq!(
+            ids.iter().collect::<std::collections::BTreeSet<_>>().len(),
+            ids.len()
+        );
         assert!(document["openapi"].as_str().unwrap().starts_with("3.1"));
     }
 }

@@ -32,28 +32,42 @@ use route::Api;
 pub fn routes(port: Port) -> Router {
     let port = Arc::new(port);
     let operations = Arc::new(openapi::operations());
-    let api = openapi::router(routes::ALL).merge(rabbitmq::routes()).merge(partitions::routes());
+    let api = openapi::router(routes::ALL)
+        .merge(rabbitmq::routes())
+        .merge(partitions::routes());
     // Two routers, because one that contained itself would never be dropped.
     let inner = Api::new(port.clone(), None);
-    let gate = from_fn_with_state(Gate::new(inner.clone(), operations.clone()), gate::pass_inner);
+    let gate = from_fn_with_state(
+        Gate::new(inner.clone(), operations.clone()),
+        gate::pass_inner,
+    );
     let node = Api::new(port, Some(api.clone().route_layer(gate).with_state(inner)));
     let gate = Gate::new(node.clone(), operations);
     let wrong_method = async |method: Method| {
         let problem = Problem::invalid(format!("this route does not support {method}"));
-        problem.status(StatusCode::METHOD_NOT_ALLOWED).action("use a method from the response's Allow header")
+        problem
+            .status(StatusCode::METHOD_NOT_ALLOWED)
+            .action("use a method from the response's Allow header")
     };
     let not_found = async |headers: axum::http::HeaderMap| {
         // A gRPC client at the wrong port would take a body for a broken message, and retry.
-        if headers.get("content-type").is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc")) {
+        if headers
+            .get("content-type")
+            .is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
+        {
             return Err(StatusCode::NOT_FOUND);
         }
         let problem = Problem::invalid("no such route").status(StatusCode::NOT_FOUND);
         Ok(problem.action("see /v1/openapi.json for the routes"))
     };
-    let api = api.route_layer(from_fn_with_state(gate, gate::pass)).method_not_allowed_fallback(wrong_method);
+    let api = api
+        .route_layer(from_fn_with_state(gate, gate::pass))
+        .method_not_allowed_fallback(wrong_method);
     let api = match gate::cors(&node.settings.cors_origins) {
         Some(cors) => api.layer(cors),
         None => api,
     };
-    api.merge(console::routes()).fallback(not_found).with_state(node)
+    api.merge(console::routes())
+        .fallback(not_found)
+        .with_state(node)
 }

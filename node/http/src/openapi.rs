@@ -14,7 +14,8 @@ pub const DOCUMENT: &str = include_str!("../openapi.json");
 
 /// Each operation, with its path as axum matches it and its method in lower case.
 fn each() -> impl Iterator<Item = (String, &'static String, &'static Value)> {
-    static PARSED: LazyLock<Value> = LazyLock::new(|| serde_json::from_str(DOCUMENT).expect("it is JSON"));
+    static PARSED: LazyLock<Value> =
+        LazyLock::new(|| serde_json::from_str(DOCUMENT).expect("it is JSON"));
     let members = |object: &'static Value| object.as_object().into_iter().flatten();
     members(&PARSED["paths"]).flat_map(move |(path, item)| {
         // A key, an id or an event's name may contain slashes, for which OpenAPI has no syntax.
@@ -28,12 +29,21 @@ fn each() -> impl Iterator<Item = (String, &'static String, &'static Value)> {
 
 pub fn router(routes: &[&[Route]]) -> Router<Node> {
     let described: Vec<_> = each().collect();
-    routes.iter().copied().flatten().fold(Router::new(), |router, route| {
-        let found = described.iter().find(|(.., operation)| operation["operationId"] == route.operation_id);
-        let (path, method, _) = found.expect("openapi.json is current");
-        let method: Method = method.to_uppercase().parse().expect("an HTTP method");
-        router.route(path, (route.serve)(method.try_into().expect("a standard method")))
-    })
+    routes
+        .iter()
+        .copied()
+        .flatten()
+        .fold(Router::new(), |router, route| {
+            let found = described
+                .iter()
+                .find(|(.., operation)| operation["operationId"] == route.operation_id);
+            let (path, method, _) = found.expect("openapi.json is current");
+            let method: Method = method.to_uppercase().parse().expect("an HTTP method");
+            router.route(
+                path,
+                (route.serve)(method.try_into().expect("a standard method")),
+            )
+        })
 }
 
 /// What each route accepts, by path and method.
@@ -53,7 +63,9 @@ pub fn operations() -> BTreeMap<String, BTreeMap<String, Accepts>> {
     };
     let mut all = BTreeMap::<_, BTreeMap<_, _>>::new();
     for (path, method, operation) in each() {
-        all.entry(path).or_default().insert(method.clone(), accepts(operation));
+        all.entry(path)
+            .or_default()
+            .insert(method.clone(), accepts(operation));
     }
     all
 }

@@ -56,24 +56,40 @@ impl Problem {
     fn of(mut description: Description) -> Self {
         // The shared hints name sessions and flags that HTTP callers do not have.
         description.action = match description.reason {
-            Reason::Unauthenticated => "send `Authorization: Bearer TOKEN`, or a user and password (Basic)",
+            Reason::Unauthenticated => {
+                "send `Authorization: Bearer TOKEN`, or a user and password (Basic)"
+            }
             Reason::Unknown => {
                 "retry; on routes that accept an Idempotency-Key, it makes the request take effect only once"
             }
-            Reason::NotLeader => "retry: this node could not reach the leader to forward the request",
-            Reason::PartitionRequired => "add ?partition=K, for K from 0 to one less than details.partitions",
-            Reason::TooFewPartitions => "ask an administrator to PUT /v1/namespaces/{name}/partitions",
+            Reason::NotLeader => {
+                "retry: this node could not reach the leader to forward the request"
+            }
+            Reason::PartitionRequired => {
+                "add ?partition=K, for K from 0 to one less than details.partitions"
+            }
+            Reason::TooFewPartitions => {
+                "ask an administrator to PUT /v1/namespaces/{name}/partitions"
+            }
             Reason::InTransit => {
                 "do not send it again: it takes effect when the other partition is available"
             }
             _ => description.action,
         };
-        let is_key = description.details.iter().any(|(_, value)| value == "Idempotency-Key");
+        let is_key = description
+            .details
+            .iter()
+            .any(|(_, value)| value == "Idempotency-Key");
         let status = match description.reason {
             Reason::Invalid if is_key => StatusCode::UNPROCESSABLE_ENTITY,
             reason => status(reason),
         };
-        let Description { reason, message, action, details } = description;
+        let Description {
+            reason,
+            message,
+            action,
+            details,
+        } = description;
         let (first, rest) = reason.name().split_at(1);
         let body = ProblemBody {
             kind: format!("urn:quorate:reason:{}", reason.name()),
@@ -84,9 +100,16 @@ impl Problem {
             action: action.into(),
             // HTTP has no session in which a repeat of a committed request would only wait.
             retry: reason.retry() && reason != Reason::InTransit,
-            details: details.into_iter().map(|(name, value)| (name.to_owned(), value)).collect(),
+            details: details
+                .into_iter()
+                .map(|(name, value)| (name.to_owned(), value))
+                .collect(),
         };
-        Self { status, reason, body: Box::new(body) }
+        Self {
+            status,
+            reason,
+            body: Box::new(body),
+        }
     }
 
     pub fn new(reason: Reason, message: impl Into<String>) -> Self {
@@ -103,7 +126,10 @@ impl Problem {
 
     /// A field, parameter or header is invalid.
     pub fn field(field: &str, problem: impl std::fmt::Display) -> Self {
-        Self::of(Description::new(Reason::Invalid, format!("{field}: {problem}")).with([("field", &field)]))
+        Self::of(
+            Description::new(Reason::Invalid, format!("{field}: {problem}"))
+                .with([("field", &field)]),
+        )
     }
 
     pub fn status(self, status: StatusCode) -> Self {
@@ -121,21 +147,34 @@ impl Problem {
 
     /// What another handler has answered.
     pub fn relayed(status: StatusCode, body: ProblemBody) -> Self {
-        let reason = Reason::ALL.iter().copied().find(|reason| reason.name() == body.reason);
-        Self { status, reason: reason.unwrap_or(Reason::Internal), body: Box::new(body) }
+        let reason = Reason::ALL
+            .iter()
+            .copied()
+            .find(|reason| reason.name() == body.reason);
+        Self {
+            status,
+            reason: reason.unwrap_or(Reason::Internal),
+            body: Box::new(body),
+        }
     }
 
     pub fn in_partition(mut self, partition: u32) -> Self {
         self.body.detail = format!("partition {partition}: {}", self.body.detail);
-        self.body.details.insert("partition".into(), partition.to_string());
+        self.body
+            .details
+            .insert("partition".into(), partition.to_string());
         self
     }
 
     /// Some partitions were changed, so the status must not say that nothing happened.
     pub fn after_changing(self, partitions: usize) -> Self {
-        let detail = format!("done in only {partitions} of the partitions; {}", self.body.detail);
+        let detail = format!(
+            "done in only {partitions} of the partitions; {}",
+            self.body.detail
+        );
         let mut problem = match self.is_temporary() {
-            true => Self::new(Reason::Unknown, "").action("repeat the request, or send it with ?partition="),
+            true => Self::new(Reason::Unknown, "")
+                .action("repeat the request, or send it with ?partition="),
             false => self.clone(),
         };
         problem.body.detail = detail;
@@ -145,7 +184,12 @@ impl Problem {
 
     /// The number of the queue's partitions, if the request had to name one.
     pub fn partitions(&self) -> Option<u32> {
-        self.body.details.get("partitions").filter(|_| self.reason == Reason::PartitionRequired)?.parse().ok()
+        self.body
+            .details
+            .get("partitions")
+            .filter(|_| self.reason == Reason::PartitionRequired)?
+            .parse()
+            .ok()
     }
 
     pub fn is_temporary(&self) -> bool {
@@ -153,7 +197,10 @@ impl Problem {
     }
 
     pub fn into_body(self) -> ProblemBody {
-        ProblemBody { status: self.status.as_u16(), ..*self.body }
+        ProblemBody {
+            status: self.status.as_u16(),
+            ..*self.body
+        }
     }
 }
 
@@ -162,13 +209,18 @@ impl IntoResponse for Problem {
         let status = self.status;
         let reason = self.reason;
         let retry = self.body.retry;
-        let mut response = (status, [(CONTENT_TYPE, MEDIA_TYPE)], Json(self.into_body())).into_response();
+        let mut response =
+            (status, [(CONTENT_TYPE, MEDIA_TYPE)], Json(self.into_body())).into_response();
         if retry {
-            response.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("1"));
+            response
+                .headers_mut()
+                .insert(RETRY_AFTER, HeaderValue::from_static("1"));
         }
         if reason == Reason::Unauthenticated {
             // Not Basic, for which browsers would show a dialog of their own.
-            response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+            response
+                .headers_mut()
+                .insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
         }
         response.extensions_mut().insert(reason);
         response
@@ -178,9 +230,10 @@ impl IntoResponse for Problem {
 fn status(reason: Reason) -> StatusCode {
     match reason {
         Reason::InTransit => StatusCode::ACCEPTED,
-        Reason::Invalid | Reason::OutOfRange | Reason::PartitionRequired | Reason::CrossPartition => {
-            StatusCode::BAD_REQUEST
-        }
+        Reason::Invalid
+        | Reason::OutOfRange
+        | Reason::PartitionRequired
+        | Reason::CrossPartition => StatusCode::BAD_REQUEST,
         Reason::Unauthenticated => StatusCode::UNAUTHORIZED,
         Reason::PermissionDenied => StatusCode::FORBIDDEN,
         Reason::UnknownNamespace

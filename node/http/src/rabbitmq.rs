@@ -25,9 +25,18 @@ const QUEUES_MAX: usize = 10_000;
 const REGEX_BYTES_MAX: usize = 64 * 1024;
 
 pub fn routes() -> Router<Node> {
-    let lists = ["/api/queues", "/api/queues/", "/api/queues/{vhost}", "/api/queues/{vhost}/"];
-    let router = lists.into_iter().fold(Router::new(), |router, path| router.route(path, get(list_queues)));
-    router.route("/api/overview", get(overview)).route("/api/queues/{vhost}/{name}", get(show_queue))
+    let lists = [
+        "/api/queues",
+        "/api/queues/",
+        "/api/queues/{vhost}",
+        "/api/queues/{vhost}/",
+    ];
+    let router = lists.into_iter().fold(Router::new(), |router, path| {
+        router.route(path, get(list_queues))
+    });
+    router
+        .route("/api/overview", get(overview))
+        .route("/api/queues/{vhost}/{name}", get(show_queue))
 }
 
 /// Other parameters, such as `columns`, only make RabbitMQ's responses smaller.
@@ -42,11 +51,16 @@ struct Listing {
 }
 
 fn parameter<'a>(path: &'a RawPathParams, name: &str) -> Option<&'a str> {
-    path.iter().find(|(key, _)| *key == name).map(|(_, value)| value)
+    path.iter()
+        .find(|(key, _)| *key == name)
+        .map(|(_, value)| value)
 }
 
 async fn enter(caller: &Caller, vhost: &str) -> Result<Context> {
-    Ok(caller.service().admit_another(&caller.context, namespace_of_vhost(vhost).into()).await?)
+    Ok(caller
+        .service()
+        .admit_another(&caller.context, namespace_of_vhost(vhost).into())
+        .await?)
 }
 
 /// Calls `each` for the visible queues of one virtual host, or of all. Returns false without a
@@ -60,8 +74,10 @@ async fn walk(
     let mut more = vhost.is_none();
     while more {
         let page;
-        (page, more) =
-            caller.service().namespaces(&caller.context, names.last().map_or("", |it| it), 0).await?;
+        (page, more) = caller
+            .service()
+            .namespaces(&caller.context, names.last().map_or("", |it| it), 0)
+            .await?;
         names.extend(page.iter().map(|one| one.info.name.clone()));
         if page.iter().any(|one| one.shard != FIRST) {
             return Ok(false);
@@ -75,7 +91,14 @@ async fn walk(
             }
             true
         };
-        summaries::walk(caller, &context, Selection::after(String::new()), Partial::NO, &mut visit).await?;
+        summaries::walk(
+            caller,
+            &context,
+            Selection::after(String::new()),
+            Partial::NO,
+            &mut visit,
+        )
+        .await?;
     }
     Ok(true)
 }
@@ -100,7 +123,12 @@ fn message_stats(stats: &Stats) -> Value {
 fn queue(context: &Context, name: &str, stat: &Stats, unseen: u64) -> Value {
     let mut queue = totals(ready(stat, unseen), stat.leased);
     queue["name"] = name.into();
-    queue["vhost"] = if context.namespace() == "default" { "/" } else { context.namespace() }.into();
+    queue["vhost"] = if context.namespace() == "default" {
+        "/"
+    } else {
+        context.namespace()
+    }
+    .into();
     queue["state"] = "running".into();
     queue["consumers"] = stat.consumers.into();
     queue["message_bytes"] = stat.bytes.into();
@@ -133,15 +161,31 @@ async fn overview(caller: Caller) -> Result<Response> {
     caller.large(&shown)
 }
 
-async fn list_queues(caller: Caller, path: RawPathParams, RawQuery(query): RawQuery) -> Result<Response> {
-    let query: Listing =
-        serde_urlencoded::from_str(&query.unwrap_or_default()).map_err(|why| Problem::field("query", why))?;
-    let pattern = if query.use_regex { query.name } else { regex_lite::escape(&query.name) };
-    let pattern = RegexBuilder::new(&pattern).case_insensitive(true).size_limit(REGEX_BYTES_MAX).build();
+async fn list_queues(
+    caller: Caller,
+    path: RawPathParams,
+    RawQuery(query): RawQuery,
+) -> Result<Response> {
+    let query: Listing = serde_urlencoded::from_str(&query.unwrap_or_default())
+        .map_err(|why| Problem::field("query", why))?;
+    let pattern = if query.use_regex {
+        query.name
+    } else {
+        regex_lite::escape(&query.name)
+    };
+    let pattern = RegexBuilder::new(&pattern)
+        .case_insensitive(true)
+        .size_limit(REGEX_BYTES_MAX)
+        .build();
     let pattern = pattern.map_err(|why| Problem::field("name", why))?;
-    let size = query.page.map_or(QUEUES_MAX, |_| query.page_size.unwrap_or(PAGE_SIZE_DEFAULT));
+    let size = query
+        .page
+        .map_or(QUEUES_MAX, |_| query.page_size.unwrap_or(PAGE_SIZE_DEFAULT));
     let (Some(before), 1..=QUEUES_MAX) = (query.page.unwrap_or(1).checked_sub(1), size) else {
-        return Err(Problem::field("page", format!("must be at least 1, and page_size 1 to {QUEUES_MAX}")));
+        return Err(Problem::field(
+            "page",
+            format!("must be at least 1, and page_size 1 to {QUEUES_MAX}"),
+        ));
     };
     let mut items = Vec::new();
     let mut total = 0;
@@ -149,15 +193,23 @@ async fn list_queues(caller: Caller, path: RawPathParams, RawQuery(query): RawQu
     let add = |context: &Context, name: &str, sub: &Sub| {
         total += 1;
         if pattern.is_match(name) {
-            items.extend((matching / size == before).then(|| queue(context, name, &sub.stats, sub.unseen)));
+            items.extend(
+                (matching / size == before).then(|| queue(context, name, &sub.stats, sub.unseen)),
+            );
             matching += 1;
         }
     };
     if !walk(&caller, parameter(&path, "vhost"), add).await? {
-        return Err(Problem::field("vhost", "is required, because the virtual hosts are in several shards"));
+        return Err(Problem::field(
+            "vhost",
+            "is required, because the virtual hosts are in several shards",
+        ));
     }
     match query.page {
-        None if matching > size => Err(Problem::field("page", format!("is required for over {size} queues"))),
+        None if matching > size => Err(Problem::field(
+            "page",
+            format!("is required for over {size} queues"),
+        )),
         None => caller.large(&items),
         Some(page) => caller.large(&json!({
             "page": page,
@@ -177,9 +229,10 @@ async fn show_queue(caller: Caller, path: RawPathParams) -> Result<Response> {
     let service = caller.service();
     let declared = declared(&caller, &context, name).await?;
     let (stats, unseen) = match Outcome::of(service.stat(&context, name, String::new()).await)? {
-        Outcome::Done((stat, _)) => {
-            (Stats::new(&stat, service.current_rates(&context).of(name, "default")), stat.unseen)
-        }
+        Outcome::Done((stat, _)) => (
+            Stats::new(&stat, service.current_rates(&context).of(name, "default")),
+            stat.unseen,
+        ),
         Outcome::Partitioned(_) => {
             let mut found = None;
             let mut keep = |queue: Summary| {
@@ -188,7 +241,11 @@ async fn show_queue(caller: Caller, path: RawPathParams) -> Result<Response> {
             };
             // A prefix of the name comes shortly before it.
             let after = name[..name.floor_char_boundary(name.len().saturating_sub(1))].to_owned();
-            let wanted = Selection { after, names: &|it| it == name, at_once: 1 };
+            let wanted = Selection {
+                after,
+                names: &|it| it == name,
+                at_once: 1,
+            };
             summaries::walk(&caller, &context, wanted, Partial::NO, &mut keep).await?;
             let sub = found.ok_or_else(|| Refusal::UnknownSubscription("default".into()))?;
             (sub.stats, sub.unseen)
@@ -196,7 +253,12 @@ async fn show_queue(caller: Caller, path: RawPathParams) -> Result<Response> {
     };
     let mut shown = queue(&context, name, &stats, unseen);
     let labels = &declared.options.labels;
-    let label = |name| labels.iter().find(|label| label.name == name).map(|label| &*label.value);
+    let label = |name| {
+        labels
+            .iter()
+            .find(|label| label.name == name)
+            .map(|label| &*label.value)
+    };
     shown["type"] = label("x-queue-type").unwrap_or("classic").into();
     shown["durable"] = (label(AMQP_DURABLE_LABEL) != Some("false")).into();
     shown["exclusive"] = label(AMQP_EXCLUSIVE_LABEL).is_some().into();
@@ -207,8 +269,12 @@ async fn show_queue(caller: Caller, path: RawPathParams) -> Result<Response> {
         (_, Ok(flag)) => flag.into(),
         _ => text.into(),
     };
-    let arguments = labels.iter().filter(|label| !label.name.starts_with("amqp."));
-    shown["arguments"] =
-        arguments.map(|it| (it.name.clone(), typed(&it.value))).collect::<Map<_, _>>().into();
+    let arguments = labels
+        .iter()
+        .filter(|label| !label.name.starts_with("amqp."));
+    shown["arguments"] = arguments
+        .map(|it| (it.name.clone(), typed(&it.value)))
+        .collect::<Map<_, _>>()
+        .into();
     caller.large(&shown)
 }

@@ -20,7 +20,11 @@ pub struct Api {
 
 impl Api {
     pub fn new(port: Arc<Port>, inner: Option<Router>) -> Node {
-        Arc::new(Self { port, inner, polls: Polls::default() })
+        Arc::new(Self {
+            port,
+            inner,
+            polls: Polls::default(),
+        })
     }
 }
 

@@ -1,7 +1,8 @@
 //! The audit log: the last [`ACTS_MAX`] administrative events, in order.
 
 use crate::command::{
-    Act, Action, Bind, Condition, Pause, PutNamespace, PutUser, Recorded, SCHEDULE_PREFIX, Transact, Unpark,
+    Act, Action, Bind, Condition, Pause, PutNamespace, PutUser, Recorded, SCHEDULE_PREFIX,
+    Transact, Unpark,
 };
 use crate::limits::ACTS_MAX;
 use crate::reply::Outcome;
@@ -22,42 +23,86 @@ pub(crate) fn on_queue<'a>(act: Act, namespace: &'a str, queue: &str) -> Option<
     Some((act, or_default(namespace), queue.to_owned()))
 }
 
-pub(crate) fn on_sub<'a>(act: Act, namespace: &'a str, queue: &str, sub: &str) -> Option<AuditEvent<'a>> {
-    Some((act, or_default(namespace), format!("{queue}/{}", or_default(sub))))
+pub(crate) fn on_sub<'a>(
+    act: Act,
+    namespace: &'a str,
+    queue: &str,
+    sub: &str,
+) -> Option<AuditEvent<'a>> {
+    Some((
+        act,
+        or_default(namespace),
+        format!("{queue}/{}", or_default(sub)),
+    ))
 }
 
 pub(crate) fn bind(op: &Bind) -> Option<AuditEvent<'_>> {
-    let act = if op.remove { Act::DeleteBinding } else { Act::CreateBinding };
-    Some((act, or_default(&op.namespace), format!("{} -> {}", op.binding.source, op.binding.target)))
+    let act = if op.remove {
+        Act::DeleteBinding
+    } else {
+        Act::CreateBinding
+    };
+    Some((
+        act,
+        or_default(&op.namespace),
+        format!("{} -> {}", op.binding.source, op.binding.target),
+    ))
 }
 
 pub(crate) fn pause(op: &Pause) -> Option<AuditEvent<'_>> {
-    let act = if op.paused { Act::PauseSubscription } else { Act::ResumeSubscription };
+    let act = if op.paused {
+        Act::PauseSubscription
+    } else {
+        Act::ResumeSubscription
+    };
     on_sub(act, &op.namespace, &op.queue, &op.name)
 }
 
 pub(crate) fn unpark(op: &Unpark) -> Option<AuditEvent<'_>> {
-    let act = if op.action == Action::Redrive as i32 { Act::RedriveMessages } else { Act::DiscardMessages };
+    let act = if op.action == Action::Redrive as i32 {
+        Act::RedriveMessages
+    } else {
+        Act::DiscardMessages
+    };
     on_sub(act, &op.namespace, &op.queue, &op.subscription)
 }
 
 pub(crate) fn put_user(op: &PutUser) -> Option<AuditEvent<'_>> {
     let acts = [Act::CreateUser, Act::UpdateUser, Act::DeleteUser];
-    Some((change(op.revision == 0, op.user.is_none(), acts), "", op.name.clone()))
+    Some((
+        change(op.revision == 0, op.user.is_none(), acts),
+        "",
+        op.name.clone(),
+    ))
 }
 
 pub(crate) fn put_namespace(op: &PutNamespace) -> Option<AuditEvent<'_>> {
-    let acts = [Act::CreateNamespace, Act::UpdateNamespace, Act::DeleteNamespace];
-    Some((change(op.revision == 0, op.quotas.is_none(), acts), "", op.name.clone()))
+    let acts = [
+        Act::CreateNamespace,
+        Act::UpdateNamespace,
+        Act::DeleteNamespace,
+    ];
+    Some((
+        change(op.revision == 0, op.quotas.is_none(), acts),
+        "",
+        op.name.clone(),
+    ))
 }
 
 /// A schedule changes by a transaction that writes its key and requires the key's version.
 pub(crate) fn schedule(op: &Transact) -> Option<AuditEvent<'_>> {
     let put = op.put.first()?;
     let name = put.key.strip_prefix(SCHEDULE_PREFIX)?;
-    let condition = op.require.first().and_then(|require| require.condition.as_ref());
+    let condition = op
+        .require
+        .first()
+        .and_then(|require| require.condition.as_ref());
     let is_new = matches!(condition, Some(Condition::Version(key)) if key.version == 0);
-    let acts = [Act::CreateSchedule, Act::UpdateSchedule, Act::DeleteSchedule];
+    let acts = [
+        Act::CreateSchedule,
+        Act::UpdateSchedule,
+        Act::DeleteSchedule,
+    ];
     on_queue(change(is_new, put.delete, acts), &op.namespace, name)
 }
 
@@ -81,7 +126,11 @@ pub(crate) fn record<S: Store>(
     let mut ids: Ids = row::get(&tx.rows, &key::ids())?.unwrap_or_default();
     ids.last_act += 1;
     tx.put_message(&key::ids(), &ids)?;
-    let act = Recorded { time_ms: tx.now_ms, done: act.done && outcome.is_ok(), ..act };
+    let act = Recorded {
+        time_ms: tx.now_ms,
+        done: act.done && outcome.is_ok(),
+        ..act
+    };
     tx.put_message(&key::act(ids.last_act), &act)?;
     match ids.last_act.checked_sub(ACTS_MAX) {
         Some(oldest) if oldest > 0 => tx.rows.delete(&key::act(oldest)),

@@ -44,7 +44,11 @@ pub struct Applied {
 impl Applied {
     /// The steps that the command with this index rolled back.
     pub fn undone_by(&self, command: usize) -> Vec<Step> {
-        self.undone.iter().filter(|(index, _)| *index == command).map(|(_, step)| *step).collect()
+        self.undone
+            .iter()
+            .filter(|(index, _)| *index == command)
+            .map(|(_, step)| *step)
+            .collect()
     }
 }
 
@@ -56,13 +60,26 @@ pub fn apply<S: Store>(store: &mut S, entry: &Bytes) -> Result<Applied, ApplyErr
 /// Applies one entry, an encoded [`Batch`](crate::command::Batch), as a program of these versions. Total:
 /// whatever the bytes are, it answers and never panics. See [`ApplyError`] for what is to be done with the
 /// store then.
-pub fn apply_as<S: Store>(versions: Versions, store: &mut S, entry: &Bytes) -> Result<Applied, ApplyError> {
-    within(versions, store, entry, quorate_simpoint::entry_rows(ENTRY_ROWS))
+pub fn apply_as<S: Store>(
+    versions: Versions,
+    store: &mut S,
+    entry: &Bytes,
+) -> Result<Applied, ApplyError> {
+    within(
+        versions,
+        store,
+        entry,
+        quorate_simpoint::entry_rows(ENTRY_ROWS),
+    )
 }
 
 /// Applies one entry with another bound of what it may do than [`ENTRY_ROWS`], for tests: all replicas have
 /// to have the same.
-pub fn apply_within<S: Store>(store: &mut S, entry: &Bytes, rows_max: u64) -> Result<Applied, ApplyError> {
+pub fn apply_within<S: Store>(
+    store: &mut S,
+    entry: &Bytes,
+    rows_max: u64,
+) -> Result<Applied, ApplyError> {
     within(Versions::OWN, store, entry, rows_max)
 }
 
@@ -110,8 +127,23 @@ fn within<S: Store>(
     ops::end_credit_once(&mut tx)?;
     ready_limit::mark(&mut tx)?;
     trace::write(&mut tx)?;
-    let Finished { rows, queues, effects, steps, next_deadline_ms } = tx.finish()?;
-    Ok(Applied { replies, effects, next_deadline_ms, version, steps, undone, rows, queues })
+    let Finished {
+        rows,
+        queues,
+        effects,
+        steps,
+        next_deadline_ms,
+    } = tx.finish()?;
+    Ok(Applied {
+        replies,
+        effects,
+        next_deadline_ms,
+        version,
+        steps,
+        undone,
+        rows,
+        queues,
+    })
 }
 
 /// The audit record of a command, still without time and outcome. An invalid command has none, since its
@@ -121,7 +153,14 @@ fn audit_record(by: Option<Actor>, op: &Op, version: u32) -> Option<Recorded> {
     let (act, namespace, subject) = op.audit()?;
     validate(op, version).ok()?;
     let done = !matches!(op, Op::RecordAudit(RecordAudit { done: false, .. }));
-    Some(Recorded { time_ms: 0, by, act: act.into(), namespace: namespace.into(), subject, done })
+    Some(Recorded {
+        time_ms: 0,
+        by,
+        act: act.into(),
+        namespace: namespace.into(),
+        subject,
+        done,
+    })
 }
 
 /// Whether the caller is still the one by whose revision the command was permitted.
@@ -161,7 +200,11 @@ fn validate(op: &Op, version: u32) -> Result<(), Refusal> {
     if version < versions::OUTBOXES {
         op.check_before_outboxes()?;
     }
-    if version < versions::JOINS { op.check_before_joins() } else { Ok(()) }
+    if version < versions::JOINS {
+        op.check_before_joins()
+    } else {
+        Ok(())
+    }
 }
 
 fn carry_out<S: Store>(tx: &mut Tx<'_, S>, op: Op) -> Result<Outcome, StoreError> {

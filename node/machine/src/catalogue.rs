@@ -64,19 +64,27 @@ enum Record {
 impl Catalogue {
     /// The user of that name.
     pub fn user(&self, name: &str) -> Option<&UserCopy> {
-        self.users.binary_search_by(|user| user.name.as_str().cmp(name)).ok().map(|at| &self.users[at])
+        self.users
+            .binary_search_by(|user| user.name.as_str().cmp(name))
+            .ok()
+            .map(|at| &self.users[at])
     }
 
     /// The placement of a namespace, unless it is in shard 0.
     pub fn placement(&self, name: &str) -> Option<&Placement> {
-        let at = self.placements.binary_search_by(|one| one.name.as_str().cmp(name)).ok()?;
+        let at = self
+            .placements
+            .binary_search_by(|one| one.name.as_str().cmp(name))
+            .ok()?;
         Some(&self.placements[at])
     }
 
     /// The shard that holds a namespace or partition, or would if it existed.
     pub fn shard_of(&self, namespace: &str) -> u32 {
         let placement = self.placement(quorate_terms::partitions::stored(namespace));
-        placement.and_then(|placement| placement.shards.first().copied()).unwrap_or(0)
+        placement
+            .and_then(|placement| placement.shards.first().copied())
+            .unwrap_or(0)
     }
 
     /// The commands that turn `copy` into this catalogue. `steps` is [`Progress::steps`] of the copy.
@@ -117,15 +125,41 @@ impl Catalogue {
     /// Heirs come first, so that topology never lacks an owner between two steps.
     fn differences(&self, copy: &Self) -> impl Iterator<Item = Record> {
         let has_heir = |heir: &HeirCopy| {
-            copy.heirs.binary_search_by_key(&heir.id, |one| one.id).is_ok_and(|at| copy.heirs[at] == *heir)
+            copy.heirs
+                .binary_search_by_key(&heir.id, |one| one.id)
+                .is_ok_and(|at| copy.heirs[at] == *heir)
         };
-        let heirs = self.heirs.iter().filter(move |heir| !has_heir(heir)).cloned();
-        let deleted = copy.users.iter().filter(|user| self.user(&user.name).is_none());
-        let deleted = deleted.map(|user| UserCopy { user: None, ..user.clone() });
-        let users = self.users.iter().filter(|user| copy.user(&user.name) != Some(user)).cloned();
-        let removed = copy.placements.iter().filter(|one| self.placement(&one.name).is_none());
-        let removed = removed.map(|one| Placement { shards: Vec::new(), ..one.clone() });
-        let placed = self.placements.iter().filter(|one| copy.placement(&one.name) != Some(one)).cloned();
+        let heirs = self
+            .heirs
+            .iter()
+            .filter(move |heir| !has_heir(heir))
+            .cloned();
+        let deleted = copy
+            .users
+            .iter()
+            .filter(|user| self.user(&user.name).is_none());
+        let deleted = deleted.map(|user| UserCopy {
+            user: None,
+            ..user.clone()
+        });
+        let users = self
+            .users
+            .iter()
+            .filter(|user| copy.user(&user.name) != Some(user))
+            .cloned();
+        let removed = copy
+            .placements
+            .iter()
+            .filter(|one| self.placement(&one.name).is_none());
+        let removed = removed.map(|one| Placement {
+            shards: Vec::new(),
+            ..one.clone()
+        });
+        let placed = self
+            .placements
+            .iter()
+            .filter(|one| copy.placement(&one.name) != Some(one))
+            .cloned();
         (heirs.map(Record::Heir))
             .chain(deleted.chain(users).map(Record::User))
             .chain(removed.chain(placed).map(Record::Placement))

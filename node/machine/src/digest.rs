@@ -111,7 +111,8 @@ impl<'a, S: Store> Digested<'a, S> {
     }
 
     fn touch(&self, bytes: usize) {
-        self.touched.set(self.touched.get() + 1 + (bytes / LONG_ROW_BYTES) as u64);
+        self.touched
+            .set(self.touched.get() + 1 + (bytes / LONG_ROW_BYTES) as u64);
     }
 
     /// Sets a row whose former value is not at hand.
@@ -121,7 +122,12 @@ impl<'a, S: Store> Digested<'a, S> {
     }
 
     /// Sets a row whose former value the caller read: saves reading it again.
-    pub(crate) fn replace(&mut self, key: &Key, old: Option<&[u8]>, value: Bytes) -> Result<(), StoreError> {
+    pub(crate) fn replace(
+        &mut self,
+        key: &Key,
+        old: Option<&[u8]>,
+        value: Bytes,
+    ) -> Result<(), StoreError> {
         if let Some(old) = old {
             self.subtract(key, old);
         }
@@ -165,7 +171,12 @@ impl<'a, S: Store> Digested<'a, S> {
 
     /// Removes a row whose value is known.
     pub(crate) fn remove(&mut self, key: &Key, old: &[u8]) -> Result<(), StoreError> {
-        if CHECKS_WRITES && self.store.get_for_check(key).is_ok_and(|row| row.is_none_or(|row| row != old)) {
+        if CHECKS_WRITES
+            && self
+                .store
+                .get_for_check(key)
+                .is_ok_and(|row| row.is_none_or(|row| row != old))
+        {
             return Err(contradiction("has an unexpected value", key));
         }
         self.subtract(key, old);
@@ -200,7 +211,9 @@ impl<'a, S: Store> Digested<'a, S> {
 
     /// Takes back the writes since [`Digested::begin`].
     pub(crate) fn take_back(&mut self) -> Result<(), StoreError> {
-        let Some(sum) = self.sum_before.take() else { return Ok(()) };
+        let Some(sum) = self.sum_before.take() else {
+            return Ok(());
+        };
         self.memos.borrow_mut().clear();
         self.sum = sum;
         self.undo.take_back(self.store)
@@ -215,18 +228,25 @@ impl<'a, S: Store> Digested<'a, S> {
 
     /// Writes the digest itself.
     pub(crate) fn finish(self) -> Result<(), StoreError> {
-        self.store.put(&key::digest(), Bytes::copy_from_slice(&self.sum.to_be_bytes()))
+        self.store.put(
+            &key::digest(),
+            Bytes::copy_from_slice(&self.sum.to_be_bytes()),
+        )
     }
 
     fn add(&mut self, key: &Key, value: &[u8]) {
         if counted(key) {
-            self.sum = self.sum.wrapping_add(row_hash(&mut self.scratch, key, value));
+            self.sum = self
+                .sum
+                .wrapping_add(row_hash(&mut self.scratch, key, value));
         }
     }
 
     fn subtract(&mut self, key: &Key, value: &[u8]) {
         if counted(key) {
-            self.sum = self.sum.wrapping_sub(row_hash(&mut self.scratch, key, value));
+            self.sum = self
+                .sum
+                .wrapping_sub(row_hash(&mut self.scratch, key, value));
         }
     }
 }
@@ -239,7 +259,11 @@ impl<S: Store> Read for Digested<'_, S> {
     }
 
     fn first(&self, from: &[u8], to: &[u8]) -> Result<Option<(Bytes, Bytes)>, StoreError> {
-        let found = if self.is_nothing_left(from, to)? { None } else { self.store.first(from, to)? };
+        let found = if self.is_nothing_left(from, to)? {
+            None
+        } else {
+            self.store.first(from, to)?
+        };
         self.touch(found.as_ref().map_or(0, |(_, value)| value.len()));
         Ok(found)
     }
@@ -252,7 +276,9 @@ impl<S: Store> Read for Digested<'_, S> {
 
     fn recall(&self, to: &[u8]) -> Option<(Bytes, Bytes)> {
         let memos = self.memos.borrow();
-        let memo = memos.iter().rfind(|memo| memo.key[..] < *to && *to <= memo.until[..])?;
+        let memo = memos
+            .iter()
+            .rfind(|memo| memo.key[..] < *to && *to <= memo.until[..])?;
         self.touch(0);
         Some((memo.key.clone(), memo.value.clone()))
     }
@@ -284,9 +310,12 @@ fn row_hash(scratch: &mut Vec<u8>, key: &[u8], value: &[u8]) -> u128 {
 
 /// The digest as the state holds it; zero for a state without rows.
 pub(crate) fn stored(store: &impl Read) -> Result<u128, StoreError> {
-    let Some(row) = store.get(&key::digest())? else { return Ok(0) };
-    let bytes: [u8; 16] =
-        row[..].try_into().map_err(|_| StoreError("the state checksum is not 16 bytes".into()))?;
+    let Some(row) = store.get(&key::digest())? else {
+        return Ok(0);
+    };
+    let bytes: [u8; 16] = row[..]
+        .try_into()
+        .map_err(|_| StoreError("the state checksum is not 16 bytes".into()))?;
     Ok(u128::from_be_bytes(bytes))
 }
 
@@ -301,7 +330,9 @@ impl Recount {
     /// Counts a row.
     pub fn add(&mut self, key: &[u8], value: &[u8]) {
         if counted(key) {
-            self.sum = self.sum.wrapping_add(row_hash(&mut self.scratch, key, value));
+            self.sum = self
+                .sum
+                .wrapping_add(row_hash(&mut self.scratch, key, value));
         }
     }
 
@@ -328,7 +359,10 @@ pub fn recount(store: &impl Read) -> Result<[u8; 16], StoreError> {
 /// Rows that do not go together: the disk holds an older one than it was given, which no checksum tells, or
 /// the machine has a bug.
 fn contradiction(what: &str, key: &Key) -> StoreError {
-    StoreError(format!("corrupt state: record {} {what}", key.escape_ascii()))
+    StoreError(format!(
+        "corrupt state: record {} {what}",
+        key.escape_ascii()
+    ))
 }
 
 #[cfg(test)]
@@ -339,23 +373,42 @@ mod tests {
 
     #[test]
     fn writes_invalidate_cached_lookups() {
-        let at = |first: u64| key::chunk(QueueId { namespace: 1, queue: 1 }, first);
+        let at = |first: u64| {
+            key::chunk(
+                QueueId {
+                    namespace: 1,
+                    queue: 1,
+                },
+                first,
+            )
+        };
         let mut memory = MemoryStore::default();
         let mut rows = Digested::open(&mut memory).expect("a digest");
         for first in [10, 20, 30, 40] {
-            rows.put(&at(first), Bytes::from_static(b"old")).expect("a row");
+            rows.put(&at(first), Bytes::from_static(b"old"))
+                .expect("a row");
             let key = Bytes::copy_from_slice(&at(first));
             let row = Bytes::from_static(b"old");
             rows.remember(&key, &row, &at(first + 10));
         }
-        let recalled =
-            |rows: &Digested<_>| [15, 25, 30, 45].map(|to| rows.recall(&at(to)).map(|row| row.0.to_vec()));
+        let recalled = |rows: &Digested<_>| {
+            [15, 25, 30, 45].map(|to| rows.recall(&at(to)).map(|row| row.0.to_vec()))
+        };
         let found = |first| Some(at(first).to_vec());
-        assert_eq!(recalled(&rows), [found(10), found(20), found(20), found(40)]);
-        rows.put(&at(20), Bytes::from_static(b"new")).expect("a row");
+        assert_eq!(
+            recalled(&rows),
+            [found(10), found(20), found(20), found(40)]
+        );
+        rows.put(&at(20), Bytes::from_static(b"new"))
+            .expect("a row");
         rows.delete(&at(40)).expect("a row");
         assert_eq!(recalled(&rows), [found(10), None, None, None]);
-        rows.put(&at(12), Bytes::from_static(b"new")).expect("a row");
-        assert_eq!(recalled(&rows), [None, None, None, None], "another lies between");
+        rows.put(&at(12), Bytes::from_static(b"new"))
+            .expect("a row");
+        assert_eq!(
+            recalled(&rows),
+            [None, None, None, None],
+            "another lies between"
+        );
     }
 }

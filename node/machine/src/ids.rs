@@ -38,8 +38,13 @@ pub(crate) fn resolve<S: Store>(
             (id, None) => find(tx, queue, id, &mut gone)?,
         };
         if tx.rows.touched() - begun > COMMAND_ROWS_MAX {
-            let what = "rows in which a publish looks up the ids of its messages (publish fewer at once)";
-            return Err(Refusal::LimitReached { what, limit: COMMAND_ROWS_MAX }.into());
+            let what =
+                "rows in which a publish looks up the ids of its messages (publish fewer at once)";
+            return Err(Refusal::LimitReached {
+                what,
+                limit: COMMAND_ROWS_MAX,
+            }
+            .into());
         }
         if at.is_none() {
             new.insert(*id, next);
@@ -56,7 +61,11 @@ pub(crate) fn position_of<S: Store>(
     queue: QueueId,
     id: &str,
 ) -> Result<Option<u64>, StoreError> {
-    if id.is_empty() { Ok(None) } else { find(tx, queue, id_of(id), &mut (0..0)) }
+    if id.is_empty() {
+        Ok(None)
+    } else {
+        find(tx, queue, id_of(id), &mut (0..0))
+    }
 }
 
 /// The position of the message with this id, if it is in the queue. `gone`: where the last one stood that is
@@ -85,18 +94,27 @@ fn is_in_queue<S: Store>(
     gone: &mut Range<u64>,
 ) -> Result<bool, StoreError> {
     // Its batch may have been deleted, and the id not yet.
-    let Some(chunk) = chunk::at(&tx.rows, queue, position)? else { return Ok(false) };
+    let Some(chunk) = chunk::at(&tx.rows, queue, position)? else {
+        return Ok(false);
+    };
     let batch = chunk.first..chunk.end();
     let mut all_are_gone = true;
     for at in 0..tx.queue(queue)?.subs.len() {
-        let sub = SubId { queue, sub: tx.queue(queue)?.subs[at] };
+        let sub = SubId {
+            queue,
+            sub: tx.queue(queue)?.subs[at],
+        };
         let row = tx.sub(sub)?;
         let cursor = row.cursor;
         let in_runs = row.in_runs();
         if position >= cursor {
             return Ok(true);
         }
-        let last = if in_runs > 0 { runs::before(&tx.rows, sub, batch.end)? } else { None };
+        let last = if in_runs > 0 {
+            runs::before(&tx.rows, sub, batch.end)?
+        } else {
+            None
+        };
         let some_are_left = last.is_some_and(|run| run.end() > batch.start);
         if some_are_left && runs::at(&tx.rows, sub, position)?.is_some() {
             return Ok(true);
@@ -124,7 +142,11 @@ pub(crate) fn pairs(ids: impl Iterator<Item = (u64, u128)>) -> Bytes {
 
 /// A chunk is deleted: what points to its messages goes too, or with the ticks if the entry has no room for
 /// all of it. Until then it points to what is not in the queue, which is nothing.
-pub(crate) fn forget<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId, chunk: &Chunk) -> Result<(), StoreError> {
+pub(crate) fn forget<S: Store>(
+    tx: &mut Tx<'_, S>,
+    queue: QueueId,
+    chunk: &Chunk,
+) -> Result<(), StoreError> {
     let pairs = pairs(chunk.ids());
     if tx.room(2) < (pairs.len() / PAIR_BYTES) as u64 {
         return tx.rows.insert(&key::garbage_ids(queue, chunk.first), pairs);

@@ -45,7 +45,9 @@ impl Joining {
         match parcel.is_join {
             false => Self::No,
             // The headers that it has gained include its event.
-            true if parcel.messages.len() <= KEPT_MESSAGE_BYTES_MAX + 2 * EVENT_BYTES_MAX => Self::Exempt,
+            true if parcel.messages.len() <= KEPT_MESSAGE_BYTES_MAX + 2 * EVENT_BYTES_MAX => {
+                Self::Exempt
+            }
             true => Self::Yes,
         }
     }
@@ -143,7 +145,12 @@ pub(crate) struct Rejection {
 
 impl Children {
     pub(crate) fn new(of: u32) -> Self {
-        Self { of, remaining: of, done: String::new(), queue: String::new() }
+        Self {
+            of,
+            remaining: of,
+            done: String::new(),
+            queue: String::new(),
+        }
     }
 
     fn bits(&self) -> Vec<u8> {
@@ -157,7 +164,9 @@ impl Children {
         let mut bits = self.bits();
         let is_new = !is_set(&bits, index);
         bits[index as usize / 8] |= 1 << (index % 8);
-        self.remaining = self.of.saturating_sub(bits.iter().map(|byte| byte.count_ones()).sum());
+        self.remaining = self
+            .of
+            .saturating_sub(bits.iter().map(|byte| byte.count_ones()).sum());
         self.done = STANDARD.encode(bits);
         is_new
     }
@@ -169,7 +178,10 @@ impl Children {
     /// The first children that are not done.
     pub(crate) fn missing(&self) -> Vec<u32> {
         let bits = self.bits();
-        (0..self.of).filter(|index| !is_set(&bits, *index)).take(MISSING_MAX).collect()
+        (0..self.of)
+            .filter(|index| !is_set(&bits, *index))
+            .take(MISSING_MAX)
+            .collect()
     }
 }
 
@@ -218,7 +230,10 @@ impl Record {
     /// Whether it is an incomplete fan-in, or an event that lacks its signal or its waiter.
     pub(crate) fn is_open(&self) -> bool {
         self.open_children().is_some()
-            || matches!(self, Self::Waiting(_) | Self::WaitingWithoutTimer(_) | Self::Early(_))
+            || matches!(
+                self,
+                Self::Waiting(_) | Self::WaitingWithoutTimer(_) | Self::Early(_)
+            )
     }
 
     /// Whether a deletion beside a child or a signal leaves it. Otherwise late children would start anew.
@@ -241,7 +256,10 @@ impl Record {
 /// the name may still be in the queue.
 pub(crate) fn is_waiter(message: &Message) -> bool {
     message.id.starts_with(EVENT_PREFIX)
-        && message.headers.iter().any(|header| header.name == EVENT_HEADER || header.name == TIMEOUT_HEADER)
+        && message
+            .headers
+            .iter()
+            .any(|header| header.name == EVENT_HEADER || header.name == TIMEOUT_HEADER)
 }
 
 /// Tags a relayed step by the queue and key of its message, if that has a key.
@@ -269,7 +287,9 @@ pub(crate) fn encode(value: &impl Serialize) -> Bytes {
 /// Any user with a grant on the key can write it, so the parts that publish without a further check of
 /// permissions count only if the state machine wrote them.
 pub(crate) fn read(rows: &impl Read, namespace: u32, name: KvKey<'_>) -> Result<Found, StoreError> {
-    let Some(value) = row::get::<Value>(rows, &key::kv(namespace, name))? else { return Ok(Found::Nothing) };
+    let Some(value) = row::get::<Value>(rows, &key::kv(namespace, name))? else {
+        return Ok(Found::Nothing);
+    };
     Ok(match serde_json::from_slice(&value.value) {
         Ok(Record::Relayed) => Found::Nothing,
         Ok(record) if value.is_join => Found::Record(record),
@@ -286,7 +306,8 @@ pub(crate) fn read(rows: &impl Read, namespace: u32, name: KvKey<'_>) -> Result<
 
 /// Whether a write replaces another value with an incomplete fan-in.
 pub(crate) fn reopens(put: &Put, old: &[u8]) -> bool {
-    let is_open = |value| serde_json::from_slice(value).is_ok_and(|it: Record| it.open_children().is_some());
+    let is_open =
+        |value| serde_json::from_slice(value).is_ok_and(|it: Record| it.open_children().is_some());
     put.key.starts_with(FAN_IN_PREFIX) && is_open(&put.value) && !is_open(old)
 }
 
@@ -298,7 +319,9 @@ pub(crate) fn untimed_waiter(
     epoch: [u64; 2],
     id: &str,
 ) -> Result<Option<Continuation>, StoreError> {
-    let Some(key) = KvKey::of(id).ok().filter(|_| id.starts_with(EVENT_PREFIX)) else { return Ok(None) };
+    let Some(key) = KvKey::of(id).ok().filter(|_| id.starts_with(EVENT_PREFIX)) else {
+        return Ok(None);
+    };
     let then = match read(rows, queue.namespace, key)? {
         Found::Record(Record::WaitingWithoutTimer(then)) => then,
         Found::Record(Record::Waiting(then)) if then.cancelled_ms.is_some() => then,
@@ -318,9 +341,13 @@ impl Found {
     /// The record, if the step fits it.
     pub(crate) fn fitting(self, join: &Join) -> Result<Option<Record>, Refusal> {
         let refuse = |problem: String| {
-            Err(Refusal::Invalid { field: STEP_FIELD, problem: format!("{:?} {problem}", join.key).into() })
+            Err(Refusal::Invalid {
+                field: STEP_FIELD,
+                problem: format!("{:?} {problem}", join.key).into(),
+            })
         };
-        let unfit = || refuse("holds a value that is no record of this step; use another name".into());
+        let unfit =
+            || refuse("holds a value that is no record of this step; use another name".into());
         let record = match self {
             Self::Nothing => return Ok(None),
             Self::Other => return unfit(),
@@ -333,12 +360,12 @@ impl Found {
             _ => None,
         };
         match (join.kind(), of) {
-            (JoinKind::Child | JoinKind::Timeout, Some(of)) if of != join.of => {
-                refuse(format!("was started with another number of children than {}", join.of))
-            }
-            (JoinKind::Child | JoinKind::Timeout, None) | (JoinKind::Wait | JoinKind::Signal, Some(_)) => {
-                unfit()
-            }
+            (JoinKind::Child | JoinKind::Timeout, Some(of)) if of != join.of => refuse(format!(
+                "was started with another number of children than {}",
+                join.of
+            )),
+            (JoinKind::Child | JoinKind::Timeout, None)
+            | (JoinKind::Wait | JoinKind::Signal, Some(_)) => unfit(),
             (JoinKind::Wait, None) if !matches!(record, Record::Early(_)) => {
                 refuse("has had a waiter already; use another name, or delete that key".into())
             }
@@ -349,18 +376,26 @@ impl Found {
 
 /// The index rows of a KV value. They have no values of their own.
 pub(crate) fn index_rows(namespace: u32, name: KvKey<'_>, value: &Value) -> Vec<Key> {
-    let record = value.is_join.then(|| serde_json::from_slice::<Record>(&value.value).ok()).flatten();
-    let Some(record) = record else { return Vec::new() };
+    let record = value
+        .is_join
+        .then(|| serde_json::from_slice::<Record>(&value.value).ok())
+        .flatten();
+    let Some(record) = record else {
+        return Vec::new();
+    };
     let queue = match &record {
         Record::Waiting(then) if then.due_ms != 0 => Some(&then.queue),
         _ => record.open_children().map(|children| &children.queue),
     };
     let open = queue.map(|queue| key::open_join(namespace, queue, name));
-    let timer = (record.due_ms() != 0).then(|| key::deadline_join(record.due_ms(), namespace, name));
+    let timer =
+        (record.due_ms() != 0).then(|| key::deadline_join(record.due_ms(), namespace, name));
     open.into_iter().chain(timer).collect()
 }
 
 pub(crate) fn rejections(rows: &impl Read, namespace: u32) -> Result<Rejections, StoreError> {
     let value: Option<Value> = row::get(rows, &key::kv(namespace, KvKey::stored(REJECTED_KEY)?))?;
-    Ok(value.and_then(|value| serde_json::from_slice(&value.value).ok()).unwrap_or_default())
+    Ok(value
+        .and_then(|value| serde_json::from_slice(&value.value).ok())
+        .unwrap_or_default())
 }

@@ -36,31 +36,48 @@ struct Page {
 
 impl LaneStore {
     /// The encoded lane, as the last entry left it.
-    pub(crate) fn get(&mut self, store: &impl Read, id: LaneId) -> Result<Option<Bytes>, StoreError> {
+    pub(crate) fn get(
+        &mut self,
+        store: &impl Read,
+        id: LaneId,
+    ) -> Result<Option<Bytes>, StoreError> {
         let page = &self.page(store, id)?.stored;
         if let Some(lane) = lane_page::around(page, id.lane)?.lane {
             return Ok(Some(page.slice_ref(lane)));
         }
-        if self.has_singles(store, id.sub)? { store.get(&key::lane(id.sub, id.lane)) } else { Ok(None) }
+        if self.has_singles(store, id.sub)? {
+            store.get(&key::lane(id.sub, id.lane))
+        } else {
+            Ok(None)
+        }
     }
 
     fn has_singles(&mut self, store: &impl Read, sub: SubId) -> Result<bool, StoreError> {
         if let Some(known) = self.has_singles.get(&sub) {
             return Ok(*known);
         }
-        let found = store.first(&key::of_sub(Table::Lane, sub), &key::lane_page(sub, 0))?.is_some();
+        let found = store
+            .first(&key::of_sub(Table::Lane, sub), &key::lane_page(sub, 0))?
+            .is_some();
         self.has_singles.insert(sub, found);
         Ok(found)
     }
 
     fn page(&mut self, store: &impl Read, id: LaneId) -> Result<&mut Page, StoreError> {
         let (bound, stored) = match self.pages.range(id..).next() {
-            Some((bound, page)) if bound.sub == id.sub && page.from <= id.lane => (bound.lane, Bytes::new()),
+            Some((bound, page)) if bound.sub == id.sub && page.from <= id.lane => {
+                (bound.lane, Bytes::new())
+            }
             _ => page_from(store, id)?.unwrap_or_else(|| (u64::MAX, Bytes::new())),
         };
-        let from = lane_page::take(&mut &stored[..])?.map_or(id.lane, |(first, _)| first.min(id.lane));
+        let from =
+            lane_page::take(&mut &stored[..])?.map_or(id.lane, |(first, _)| first.min(id.lane));
         let page = self.pages.entry(LaneId { lane: bound, ..id });
-        let page = page.or_insert_with(|| Page { from, stored, changes: Vec::new() });
+        let page = page.or_insert_with(|| Page {
+            from,
+            stored,
+            changes: Vec::new(),
+        });
         page.from = page.from.min(from);
         Ok(page)
     }
@@ -94,16 +111,27 @@ impl LaneStore {
             }
         }
         // From the last, so that a page is merged only into one that is final.
-        let mut changed = self.pages.into_iter().rev().filter(|(_, page)| !page.changes.is_empty());
+        let mut changed = self
+            .pages
+            .into_iter()
+            .rev()
+            .filter(|(_, page)| !page.changes.is_empty());
         changed.try_for_each(|(bound, page)| write_page(rows, bound, &page))
     }
 }
 
-fn write_page<S: Store>(rows: &mut Digested<'_, S>, bound: LaneId, page: &Page) -> Result<(), StoreError> {
+fn write_page<S: Store>(
+    rows: &mut Digested<'_, S>,
+    bound: LaneId,
+    page: &Page,
+) -> Result<(), StoreError> {
     let mut records = lane_page::edited(&page.stored, &page.changes)?;
     let mut rest = &records[..];
     while let Some((last, front)) = lane_page::split_off(&mut rest)? {
-        rows.insert(&key::lane_page(bound.sub, last), Bytes::copy_from_slice(front))?;
+        rows.insert(
+            &key::lane_page(bound.sub, last),
+            Bytes::copy_from_slice(front),
+        )?;
     }
     if rest.len() < records.len() {
         records = rest.to_vec();
@@ -114,20 +142,37 @@ fn write_page<S: Store>(rows: &mut Digested<'_, S>, bound: LaneId, page: &Page) 
         && records.len() + next.len() <= lane_page::BYTES_MAX - PAGE_BYTES_MIN
     {
         let merged = [&std::mem::take(&mut records)[..], &next].concat();
-        rows.replace(&key::lane_page(bound.sub, next_bound), Some(&next), merged.into())?;
+        rows.replace(
+            &key::lane_page(bound.sub, next_bound),
+            Some(&next),
+            merged.into(),
+        )?;
     }
     let old = Some(&page.stored[..]).filter(|old| !old.is_empty());
-    rows.change(&key::lane_page(bound.sub, bound.lane), old, Some(records).filter(|new| !new.is_empty()))
+    rows.change(
+        &key::lane_page(bound.sub, bound.lane),
+        old,
+        Some(records).filter(|new| !new.is_empty()),
+    )
 }
 
 /// The page that covers a hash, with its bound.
 fn page_from(store: &impl Read, id: LaneId) -> Result<Option<(u64, Bytes)>, StoreError> {
-    let found = store.first(&key::lane_page(id.sub, id.lane), &key::of_sub(Table::Lane, id.sub).end())?;
-    found.map(|(key, page)| Ok((key::last_u64(&key)?, page))).transpose()
+    let found = store.first(
+        &key::lane_page(id.sub, id.lane),
+        &key::of_sub(Table::Lane, id.sub).end(),
+    )?;
+    found
+        .map(|(key, page)| Ok((key::last_u64(&key)?, page)))
+        .transpose()
 }
 
 /// The first encoded lanes of a subscription, in ascending order of their hashes.
-pub(crate) fn list(store: &impl Read, sub: SubId, most: usize) -> Result<Vec<(u64, Bytes)>, StoreError> {
+pub(crate) fn list(
+    store: &impl Read,
+    sub: SubId,
+    most: usize,
+) -> Result<Vec<(u64, Bytes)>, StoreError> {
     let mut singles = Vec::new();
     let mut from = key::of_sub(Table::Lane, sub);
     while singles.len() < most
@@ -145,7 +190,9 @@ pub(crate) fn list(store: &impl Read, sub: SubId, most: usize) -> Result<Vec<(u6
         let mut lowest = lane;
         while let Some((hash, lane)) = lane_page::take(&mut rest)? {
             if !(lowest..=bound).contains(&hash) {
-                return Err(StoreError(format!("{sub:?}: ordering group {hash:x} is out of order")));
+                return Err(StoreError(format!(
+                    "{sub:?}: ordering group {hash:x} is out of order"
+                )));
             }
             lowest = hash;
             lanes.push((hash, page.slice_ref(lane)));
@@ -167,15 +214,31 @@ mod tests {
     use crate::memory::MemoryStore;
     use crate::tables::QueueId;
 
-    const SUB: SubId = SubId { queue: QueueId { namespace: 1, queue: 1 }, sub: 1 };
+    const SUB: SubId = SubId {
+        queue: QueueId {
+            namespace: 1,
+            queue: 1,
+        },
+        sub: 1,
+    };
 
     fn apply(store: &mut MemoryStore, version: u32, changes: &BTreeMap<u64, Option<Vec<u8>>>) {
         let mut lanes = LaneStore::default();
-        let id = |lane: &u64| LaneId { sub: SUB, lane: *lane };
-        let old: Vec<_> = changes.keys().map(|lane| lanes.get(store, id(lane)).unwrap()).collect();
-        let changes =
-            changes.iter().zip(&old).map(|((lane, new), old)| (id(lane), old.as_deref(), new.clone()));
-        lanes.write(&mut Digested::open(store).unwrap(), version, changes).unwrap();
+        let id = |lane: &u64| LaneId {
+            sub: SUB,
+            lane: *lane,
+        };
+        let old: Vec<_> = changes
+            .keys()
+            .map(|lane| lanes.get(store, id(lane)).unwrap())
+            .collect();
+        let changes = changes
+            .iter()
+            .zip(&old)
+            .map(|((lane, new), old)| (id(lane), old.as_deref(), new.clone()));
+        lanes
+            .write(&mut Digested::open(store).unwrap(), version, changes)
+            .unwrap();
     }
 
     fn changes() -> impl Strategy<Value = BTreeMap<u64, Option<Vec<u8>>>> {
@@ -183,7 +246,11 @@ mod tests {
         let lane = (length, any::<u8>()).prop_map(|(length, byte)| vec![byte; length]);
         let hash = (0..150_u64).prop_map(|hash| hash.wrapping_sub(20));
         (0.01..0.99).prop_flat_map(move |set| {
-            btree_map(hash.clone(), proptest::option::weighted(set, lane.clone()), 0..80)
+            btree_map(
+                hash.clone(),
+                proptest::option::weighted(set, lane.clone()),
+                0..80,
+            )
         })
     }
 
@@ -209,16 +276,31 @@ mod tests {
     #[test]
     fn pages_of_per_key_state_split_as_keys_are_added_and_merge_as_they_are_removed() {
         let mut store = MemoryStore::default();
-        apply(&mut store, PAGED_LANES, &(1..=6400).map(|hash| (hash, Some(vec![7; 5]))).collect());
-        assert!(store.rows().all(|(_, page)| page.len() <= lane_page::BYTES_MAX));
+        apply(
+            &mut store,
+            PAGED_LANES,
+            &(1..=6400).map(|hash| (hash, Some(vec![7; 5]))).collect(),
+        );
+        assert!(
+            store
+                .rows()
+                .all(|(_, page)| page.len() <= lane_page::BYTES_MAX)
+        );
         assert_eq!(store.rows().count(), 99);
         apply(
             &mut store,
             PAGED_LANES,
-            &(1..=6400).filter(|hash| hash % 50 != 0).map(|hash| (hash, None)).collect(),
+            &(1..=6400)
+                .filter(|hash| hash % 50 != 0)
+                .map(|hash| (hash, None))
+                .collect(),
         );
         assert_eq!(store.rows().count(), 2);
-        apply(&mut store, PAGED_LANES, &(1..=6400).map(|hash| (hash, None)).collect());
+        apply(
+            &mut store,
+            PAGED_LANES,
+            &(1..=6400).map(|hash| (hash, None)).collect(),
+        );
         assert_eq!(store.rows().count(), 0);
     }
 }

@@ -31,20 +31,45 @@ type Done = Result<(), StoreError>;
 /// Rewrites a state in place, digest included. Messages, leases, positions and tokens stay as they are.
 pub fn upgrade<S: Store>(store: &mut S) -> Done {
     let mut rows = Digested::open(store)?;
-    each(&mut rows, &key::all(Table::Held), |rows, key, value| rows.remove(key, &value))?;
+    each(&mut rows, &key::all(Table::Held), |rows, key, value| {
+        rows.remove(key, &value)
+    })?;
     each(&mut rows, &key::all(Table::Queue), |rows, key, value| {
         let id = Fields::of(key).queue()?;
         let old = row::decode::<Queue>(key, value)?;
         let subscriptions = old.subs.len() as u64;
-        rows.put(key, Queue { first_token: 1, seats: old.subs.clone(), ..old }.encode_to_vec().into())?;
-        change(rows, &key::namespace(id.namespace), |row: &mut Namespace| row.subscriptions += subscriptions)
+        rows.put(
+            key,
+            Queue {
+                first_token: 1,
+                seats: old.subs.clone(),
+                ..old
+            }
+            .encode_to_vec()
+            .into(),
+        )?;
+        change(
+            rows,
+            &key::namespace(id.namespace),
+            |row: &mut Namespace| row.subscriptions += subscriptions,
+        )
     })?;
     each(&mut rows, &key::all(Table::Consumer), |rows, key, value| {
         let old: Consumer = row::decode(key, value)?;
-        change(rows, &key::namespace(old.namespace), |row: &mut Namespace| row.consumers += 1)?;
+        change(
+            rows,
+            &key::namespace(old.namespace),
+            |row: &mut Namespace| row.consumers += 1,
+        )?;
         rows.put(
             key,
-            Consumer { seat: old.sub, credit_bytes: CREDIT_BYTES_MAX, ..old }.encode_to_vec().into(),
+            Consumer {
+                seat: old.sub,
+                credit_bytes: CREDIT_BYTES_MAX,
+                ..old
+            }
+            .encode_to_vec()
+            .into(),
         )
     })?;
     each(&mut rows, &key::all(Table::Sub), subscription)?;
@@ -53,7 +78,11 @@ pub fn upgrade<S: Store>(store: &mut S) -> Done {
         let mut fields = Fields::of(key);
         fields.u64()?;
         let bytes = chunk.bytes(chunk.first, chunk.end());
-        change(rows, &key::namespace(fields.queue()?.namespace), |row: &mut Namespace| row.bytes += bytes)
+        change(
+            rows,
+            &key::namespace(fields.queue()?.namespace),
+            |row: &mut Namespace| row.bytes += bytes,
+        )
     })?;
     rows.finish()
 }
@@ -63,20 +92,36 @@ fn subscription<S: Store>(rows: &mut Digested<'_, S>, key: &Key, value: Bytes) -
     let now_ms = time::now_ms(rows)?;
     let old: OldCounts = row::decode(key, value.clone())?;
     // Fields are stored in the order of their tags.
-    let mut sub: Sub = row::decode(key, value.slice(..value.len().saturating_sub(old.encoded_len())))?;
-    let OldCounts { expired, discarded, dropped } = old;
-    sub.counts = Counts { expired, discarded, dropped, ..Counts::default() };
+    let mut sub: Sub = row::decode(
+        key,
+        value.slice(..value.len().saturating_sub(old.encoded_len())),
+    )?;
+    let OldCounts {
+        expired,
+        discarded,
+        dropped,
+    } = old;
+    sub.counts = Counts {
+        expired,
+        discarded,
+        dropped,
+        ..Counts::default()
+    };
     // The default, so that a program that creates its queues at every start finds the same settings.
     sub.settings.max_deaths = DEATHS_DEFAULT;
     sub.seat = id.sub;
     sub.paused_ms = if sub.paused { now_ms } else { 0 };
     sub.left_ms = if sub.consumers == 0 { now_ms } else { 0 };
     rows.put(key, sub.encode_to_vec().into())?;
-    each(rows, &key::of_sub(Table::Run, id), |rows, key, value| lease(rows, id, &Run::decode(key, value)?))
+    each(rows, &key::of_sub(Table::Run, id), |rows, key, value| {
+        lease(rows, id, &Run::decode(key, value)?)
+    })
 }
 
 fn lease<S: Store>(rows: &mut Digested<'_, S>, sub: SubId, run: &Run) -> Done {
-    let State::Leased { consumer, .. } = run.state else { return Ok(()) };
+    let State::Leased { consumer, .. } = run.state else {
+        return Ok(());
+    };
     rows.put(&key::held(sub, consumer, run.first), Bytes::new())?;
     let bytes = chunk::bytes_of(rows, sub.queue, run.first, run.end())?;
     change(rows, &key::consumer(consumer), |row: &mut Consumer| {

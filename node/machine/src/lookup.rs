@@ -10,7 +10,8 @@ use crate::tables::{Key, QueueId, SubId, Table, key, row};
 
 pub(crate) fn namespace(rows: &impl Read, name: &str) -> Result<u32, Stop> {
     let name = Name::namespace("namespace", name)?;
-    find_namespace(rows, name)?.ok_or_else(|| Refusal::UnknownNamespace(name.as_str().into()).into())
+    find_namespace(rows, name)?
+        .ok_or_else(|| Refusal::UnknownNamespace(name.as_str().into()).into())
 }
 
 /// The same, where there may be none.
@@ -23,7 +24,11 @@ pub(crate) fn find_namespace(rows: &impl Read, name: Name<'_>) -> Result<Option<
 
 /// A queue, for a request that concerns its messages or consumers.
 pub(crate) fn queue(rows: &impl Read, namespace_name: &str, name: &str) -> Result<QueueId, Stop> {
-    Ok(in_partition(whole_queue(rows, namespace_name, name)?, namespace_name, name)?)
+    Ok(in_partition(
+        whole_queue(rows, namespace_name, name)?,
+        namespace_name,
+        name,
+    )?)
 }
 
 /// Refuses a partitioned queue unless the request names a partition, so that none sees a part by mistake.
@@ -33,9 +38,10 @@ pub(crate) fn in_partition(
     name: &str,
 ) -> Result<QueueId, Refusal> {
     match found {
-        (_, partitions @ 1..) if !namespace_name.contains('@') => {
-            Err(Refusal::PartitionRequired { queue: name.into(), partitions })
-        }
+        (_, partitions @ 1..) if !namespace_name.contains('@') => Err(Refusal::PartitionRequired {
+            queue: name.into(),
+            partitions,
+        }),
         (id, _) => Ok(id),
     }
 }
@@ -48,7 +54,8 @@ pub(crate) fn whole_queue(
 ) -> Result<(QueueId, u32), Stop> {
     let namespace = namespace(rows, namespace_name)?;
     let name = Name::queue("queue", name)?;
-    find_partitioned(rows, namespace, name)?.ok_or_else(|| Refusal::UnknownQueue(name.as_str().into()).into())
+    find_partitioned(rows, namespace, name)?
+        .ok_or_else(|| Refusal::UnknownQueue(name.as_str().into()).into())
 }
 
 pub(crate) fn find_queue(
@@ -64,8 +71,11 @@ pub(crate) fn find_partitioned(
     namespace: u32,
     name: Name<'_>,
 ) -> Result<Option<(QueueId, u32)>, StoreError> {
-    let found =
-        rows.get(&key::queue_name(namespace, name))?.as_deref().map(row::to_queue_name).transpose()?;
+    let found = rows
+        .get(&key::queue_name(namespace, name))?
+        .as_deref()
+        .map(row::to_queue_name)
+        .transpose()?;
     Ok(found.map(|(queue, partitions)| (QueueId { namespace, queue }, partitions)))
 }
 
@@ -86,7 +96,10 @@ pub(crate) fn subs(rows: &impl Read, queue: QueueId) -> Result<Vec<(String, SubI
     while let Some((row, value)) = rows.first(&from, &names.end())? {
         let name = row.get(names.len()..).ok_or_else(unreadable)?.to_vec();
         let name = String::from_utf8(name).map_err(|_| unreadable())?;
-        let sub = value[..].try_into().map(u32::from_be_bytes).map_err(|_| unreadable())?;
+        let sub = value[..]
+            .try_into()
+            .map(u32::from_be_bytes)
+            .map_err(|_| unreadable())?;
         found.push((name, SubId { queue, sub }));
         from = Key::read(&row)?.next();
     }
@@ -99,6 +112,10 @@ pub(crate) fn has_come(at_ms: u64, now_ms: u64) -> Result<(), Refusal> {
     if at_ms <= now_ms.saturating_add(START_AHEAD_MS_MAX) {
         return Ok(());
     }
-    let problem = "the time is in the future; use an earlier time or start at the latest message".into();
-    Err(Refusal::Invalid { field: "start", problem })
+    let problem =
+        "the time is in the future; use an earlier time or start at the latest message".into();
+    Err(Refusal::Invalid {
+        field: "start",
+        problem,
+    })
 }

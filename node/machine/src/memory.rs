@@ -34,10 +34,15 @@ impl MemoryStore {
         self.rows.is_empty()
     }
 
-    fn range(&self, from: &[u8], to: &[u8]) -> std::collections::btree_map::Range<'_, Vec<u8>, Bytes> {
+    fn range(
+        &self,
+        from: &[u8],
+        to: &[u8],
+    ) -> std::collections::btree_map::Range<'_, Vec<u8>, Bytes> {
         // BTreeMap panics on an inverted range; a store answers it with nothing.
         let to = to.max(from);
-        self.rows.range::<[u8], _>((Bound::Included(from), Bound::Excluded(to)))
+        self.rows
+            .range::<[u8], _>((Bound::Included(from), Bound::Excluded(to)))
     }
 }
 
@@ -61,7 +66,9 @@ pub fn check(store: &MemoryStore) -> Result<(), String> {
 /// Collects rows; of two with one key the last stays.
 impl FromIterator<(Vec<u8>, Bytes)> for MemoryStore {
     fn from_iter<I: IntoIterator<Item = (Vec<u8>, Bytes)>>(rows: I) -> Self {
-        Self { rows: rows.into_iter().collect() }
+        Self {
+            rows: rows.into_iter().collect(),
+        }
     }
 }
 

@@ -47,18 +47,31 @@ pub struct Message {
 impl Message {
     /// The values of the headers of this name.
     pub fn values<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Bytes> {
-        self.headers.iter().filter(move |header| header.name == name).map(|header| &header.value)
+        self.headers
+            .iter()
+            .filter(move |header| header.name == name)
+            .map(|header| &header.value)
     }
 
     /// The exchange that it names; empty: its routing keys name queues.
     pub fn exchange(&self) -> Cow<'_, str> {
-        self.values(EXCHANGE_HEADER).next().map(|name| String::from_utf8_lossy(name)).unwrap_or_default()
+        self.values(EXCHANGE_HEADER)
+            .next()
+            .map(|name| String::from_utf8_lossy(name))
+            .unwrap_or_default()
     }
 
     /// Its routing keys, at least one.
     pub fn routing_keys(&self) -> Vec<Cow<'_, str>> {
-        let keys: Vec<_> = self.values(ROUTING_KEY_HEADER).map(|key| String::from_utf8_lossy(key)).collect();
-        if keys.is_empty() { vec![Cow::from(&self.subject)] } else { keys }
+        let keys: Vec<_> = self
+            .values(ROUTING_KEY_HEADER)
+            .map(|key| String::from_utf8_lossy(key))
+            .collect();
+        if keys.is_empty() {
+            vec![Cow::from(&self.subject)]
+        } else {
+            keys
+        }
     }
 }
 

@@ -4,8 +4,8 @@ use quorate_terms::names::{is_name, is_queue_name};
 use quorate_terms::partitions;
 
 use crate::limits::{
-    KV_KEY_BYTES_MAX, NAME_BYTES_MAX, PRODUCER_NAME_BYTES_MAX, QUEUE_NAME_BYTES_MAX, SESSION_NAME_BYTES,
-    USER_NAME_BYTES_MAX,
+    KV_KEY_BYTES_MAX, NAME_BYTES_MAX, PRODUCER_NAME_BYTES_MAX, QUEUE_NAME_BYTES_MAX,
+    SESSION_NAME_BYTES, USER_NAME_BYTES_MAX,
 };
 use crate::reply::Refusal;
 use crate::store::StoreError;
@@ -39,12 +39,19 @@ impl<'a> Name<'a> {
         }
         let rule = "characters from a-z A-Z 0-9 . _ - and start with a letter or a digit";
         let problem = format!("{} must be 1 to {NAME_BYTES_MAX} {rule}", shown(name));
-        Err(Refusal::Invalid { field, problem: problem.into() })
+        Err(Refusal::Invalid {
+            field,
+            problem: problem.into(),
+        })
     }
 
     /// The same, where an empty name means `default`.
     pub(crate) fn or_default(field: &'static str, name: &'a str) -> Result<Self, Refusal> {
-        if name.is_empty() { Ok(Name::DEFAULT) } else { Self::of(field, name) }
+        if name.is_empty() {
+            Ok(Name::DEFAULT)
+        } else {
+            Self::of(field, name)
+        }
     }
 
     /// The name under which a namespace or one of its partitions is stored. An empty one means `default`.
@@ -70,12 +77,16 @@ impl<'a> Name<'a> {
         }
         let rule = "bytes, without control characters or a space at either end, and not ., .. or $exchanges";
         let problem = format!("{} must be 1 to {QUEUE_NAME_BYTES_MAX} {rule}", shown(name));
-        Err(Refusal::Invalid { field, problem: problem.into() })
+        Err(Refusal::Invalid {
+            field,
+            problem: problem.into(),
+        })
     }
 
     /// A name that a row has.
     pub(crate) fn stored(name: &'a str) -> Result<Self, StoreError> {
-        Self::queue("name", name).map_err(|refusal| StoreError(format!("invalid stored name: {refusal}")))
+        Self::queue("name", name)
+            .map_err(|refusal| StoreError(format!("invalid stored name: {refusal}")))
     }
 
     pub(crate) fn as_str(self) -> &'a str {
@@ -96,7 +107,10 @@ impl<'a> UserName<'a> {
         }
         let rule = "printable ASCII characters, without a space at either end";
         let problem = format!("{} must be 1 to {USER_NAME_BYTES_MAX} {rule}", shown(name));
-        Err(Refusal::Invalid { field: "name", problem: problem.into() })
+        Err(Refusal::Invalid {
+            field: "name",
+            problem: problem.into(),
+        })
     }
 
     pub(crate) fn as_str(self) -> &'a str {
@@ -113,13 +127,20 @@ impl<'a> ProducerName<'a> {
         if (1..=PRODUCER_NAME_BYTES_MAX).contains(&name.len()) {
             return Ok(Self(name));
         }
-        let problem = format!("got {} bytes, must be 1 to {PRODUCER_NAME_BYTES_MAX}", name.len());
-        Err(Refusal::Invalid { field: "session", problem: problem.into() })
+        let problem = format!(
+            "got {} bytes, must be 1 to {PRODUCER_NAME_BYTES_MAX}",
+            name.len()
+        );
+        Err(Refusal::Invalid {
+            field: "session",
+            problem: problem.into(),
+        })
     }
 
     /// A name that a row has.
     pub(crate) fn stored(name: &'a str) -> Result<Self, StoreError> {
-        Self::of(name).map_err(|refusal| StoreError(format!("invalid stored producer name: {refusal}")))
+        Self::of(name)
+            .map_err(|refusal| StoreError(format!("invalid stored producer name: {refusal}")))
     }
 
     pub(crate) fn as_str(self) -> &'a str {
@@ -134,14 +155,17 @@ pub(crate) struct SessionName<'a>(&'a [u8; SESSION_NAME_BYTES]);
 impl<'a> SessionName<'a> {
     pub(crate) fn of(name: &'a [u8]) -> Result<Self, Refusal> {
         let problem = || format!("got {} bytes, must be {SESSION_NAME_BYTES}", name.len());
-        let fits =
-            name.try_into().map_err(|_| Refusal::Invalid { field: "session", problem: problem().into() });
+        let fits = name.try_into().map_err(|_| Refusal::Invalid {
+            field: "session",
+            problem: problem().into(),
+        });
         fits.map(Self)
     }
 
     /// A name that a row has.
     pub(crate) fn stored(name: &'a [u8]) -> Result<Self, StoreError> {
-        Self::of(name).map_err(|refusal| StoreError(format!("invalid stored consumer session: {refusal}")))
+        Self::of(name)
+            .map_err(|refusal| StoreError(format!("invalid stored consumer session: {refusal}")))
     }
 
     pub(crate) fn bytes(self) -> &'a [u8] {
@@ -159,7 +183,10 @@ impl<'a> KvKey<'a> {
             return Ok(Self(key));
         }
         let problem = format!("got {} bytes, must be 1 to {KV_KEY_BYTES_MAX}", key.len());
-        Err(Refusal::Invalid { field: "key", problem: problem.into() })
+        Err(Refusal::Invalid {
+            field: "key",
+            problem: problem.into(),
+        })
     }
 
     /// A key that a row has.
@@ -190,7 +217,9 @@ mod tests {
         assert_eq!(shown("a b"), "\"a b\"");
         let long = "ü".repeat(20_000);
         assert!(shown(&long).len() < 120 && shown(&long).ends_with("of 40000 bytes"));
-        let Err(refusal) = Name::of("queue", &long) else { panic!("it is no name") };
+        let Err(refusal) = Name::of("queue", &long) else {
+            panic!("it is no name")
+        };
         assert!(refusal.to_string().len() < 250, "{refusal}");
     }
 

@@ -6,7 +6,8 @@
 use bytes::Bytes;
 
 use crate::limits::{
-    OUTBOX_RETRY_MS_MAX, OUTBOX_RETRY_MS_MIN, OUTBOXES_AT_FULL_RATE, PENDING_BYTES_MAX, PENDING_COPIES_MAX,
+    OUTBOX_RETRY_MS_MAX, OUTBOX_RETRY_MS_MIN, OUTBOXES_AT_FULL_RATE, PENDING_BYTES_MAX,
+    PENDING_COPIES_MAX,
 };
 use crate::reply::Refusal;
 use crate::shared;
@@ -23,12 +24,19 @@ pub(crate) fn exists<S: Store>(tx: &Tx<'_, S>, of: &Unsent) -> Result<bool, Stor
 
 /// Whether deleting a queue now could discard its dead letters or forwarded copies.
 pub(crate) fn has_outbound<S: Store>(tx: &mut Tx<'_, S>, id: QueueId) -> Result<bool, StoreError> {
-    let Queue { pending, inbound, .. } = *tx.queue(id)?;
-    Ok(tx.version >= OUTBOXES && (pending > inbound || tx.unsent.iter().any(|one| one.source() == id)))
+    let Queue {
+        pending, inbound, ..
+    } = *tx.queue(id)?;
+    Ok(tx.version >= OUTBOXES
+        && (pending > inbound || tx.unsent.iter().any(|one| one.source() == id)))
 }
 
 /// Appends copies to their outbox. `blocked` matters only for a new outbox.
-pub(crate) fn push<S: Store>(tx: &mut Tx<'_, S>, mut of: Unsent, blocked: Blocked) -> Result<(), StoreError> {
+pub(crate) fn push<S: Store>(
+    tx: &mut Tx<'_, S>,
+    mut of: Unsent,
+    blocked: Blocked,
+) -> Result<(), StoreError> {
     let place = key::outbox(&of);
     let count = of.count() as u64;
     let mut outbox = match row::get(&tx.rows, &place)? {
@@ -43,7 +51,10 @@ pub(crate) fn push<S: Store>(tx: &mut Tx<'_, S>, mut of: Unsent, blocked: Blocke
         of.purges = queue.purges;
     }
     tx.namespace(of.namespace)?.inbound += inbound;
-    tx.rows.insert(&key::pending(outbox.id, outbox.next), prost::Message::encode_to_vec(&of).into())?;
+    tx.rows.insert(
+        &key::pending(outbox.id, outbox.next),
+        prost::Message::encode_to_vec(&of).into(),
+    )?;
     outbox.next += 1;
     outbox.messages += count;
     tx.put_message(&place, &outbox)?;
@@ -62,8 +73,12 @@ fn create<S: Store>(
     if let Some(queue) = tx.find_queue(of.source())? {
         queue.outboxes += 1;
     }
-    let mut outbox =
-        Outbox { id: ids.last_outbox, to: of.target(), since_ms: tx.now_ms, ..Outbox::default() };
+    let mut outbox = Outbox {
+        id: ids.last_outbox,
+        to: of.target(),
+        since_ms: tx.now_ms,
+        ..Outbox::default()
+    };
     schedule(tx, place, &mut outbox, blocked)?;
     Ok(outbox)
 }
@@ -88,13 +103,22 @@ pub(crate) fn schedule<S: Store>(
 ) -> Result<(), StoreError> {
     let wait_ms = match blocked {
         Blocked::Unspecified => 0,
-        _ => tx.now_ms.saturating_sub(outbox.since_ms).clamp(OUTBOX_RETRY_MS_MIN, OUTBOX_RETRY_MS_MAX),
+        _ => tx
+            .now_ms
+            .saturating_sub(outbox.since_ms)
+            .clamp(OUTBOX_RETRY_MS_MIN, OUTBOX_RETRY_MS_MAX),
     };
-    let outboxes = tx.find_queue(key::source_of_outbox(place)?)?.as_ref().map_or(1, |queue| queue.outboxes);
+    let outboxes = tx
+        .find_queue(key::source_of_outbox(place)?)?
+        .as_ref()
+        .map_or(1, |queue| queue.outboxes);
     let wait_ms = wait_ms * outboxes.div_ceil(OUTBOXES_AT_FULL_RATE);
     outbox.blocked = blocked.into();
     outbox.due_ms = tx.now_ms.saturating_add(wait_ms);
-    tx.rows.insert(&key::deadline_outbox(outbox.due_ms, outbox.id, place), Bytes::new())
+    tx.rows.insert(
+        &key::deadline_outbox(outbox.due_ms, outbox.id, place),
+        Bytes::new(),
+    )
 }
 
 /// Removes the first `count` copies of a row.
@@ -131,7 +155,10 @@ pub(crate) fn check_pressure(queue: &Queue) -> Result<(), Refusal> {
     if queue.inbound == 0 && !is_full(queue) {
         return Ok(());
     }
-    Err(Refusal::CopiesPending { messages: queue.pending, bytes: queue.pending_bytes })
+    Err(Refusal::CopiesPending {
+        messages: queue.pending,
+        bytes: queue.pending_bytes,
+    })
 }
 
 /// Whether too many copies of the queue's own messages are pending.

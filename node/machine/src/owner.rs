@@ -22,7 +22,11 @@ const HEIRS_MAX: usize = 16;
 
 /// The owner of what the current command sets up in a namespace.
 pub(crate) fn current<S: Store>(tx: &Tx<'_, S>, namespace: &str) -> Option<Owner> {
-    let namespace = if namespace.is_empty() { "default" } else { namespace };
+    let namespace = if namespace.is_empty() {
+        "default"
+    } else {
+        namespace
+    };
     (tx.version >= OWNERS && tx.caller != 0).then(|| Owner {
         user: tx.caller,
         namespace: namespace.into(),
@@ -36,9 +40,12 @@ pub(crate) fn joined<S: Store>(
     namespace: &str,
     before: Option<&Owner>,
 ) -> Result<Option<Owner>, StoreError> {
-    let Some(mut owner) = current(tx, namespace) else { return Ok(None) };
+    let Some(mut owner) = current(tx, namespace) else {
+        return Ok(None);
+    };
     for id in before.into_iter().flat_map(Owner::users) {
-        if id != owner.user && owner.others.len() + 1 < OWNERS_MAX && user(&tx.rows, id)?.is_some() {
+        if id != owner.user && owner.others.len() + 1 < OWNERS_MAX && user(&tx.rows, id)?.is_some()
+        {
             owner.others.push(id);
         }
     }
@@ -53,8 +60,12 @@ impl Owner {
 
 /// A user's name and record, by id.
 pub(crate) fn user(rows: &impl Read, id: u64) -> Result<Option<(String, row::User)>, StoreError> {
-    let Some(Caller { name, .. }) = row::get(rows, &key::caller(id))? else { return Ok(None) };
-    let Ok(valid) = UserName::of(&name) else { return Ok(None) };
+    let Some(Caller { name, .. }) = row::get(rows, &key::caller(id))? else {
+        return Ok(None);
+    };
+    let Ok(valid) = UserName::of(&name) else {
+        return Ok(None);
+    };
     Ok(row::get(rows, &key::user(valid))?.map(|user| (name, user)))
 }
 
@@ -70,11 +81,18 @@ pub(crate) struct Owners {
 impl Owners {
     /// For bindings, dead-letter exchanges and alternate exchanges, in an entry of this version.
     pub(crate) fn of_topology(version: u32) -> Self {
-        Self { known: BTreeMap::new(), is_current_topology: version >= OUTBOXES }
+        Self {
+            known: BTreeMap::new(),
+            is_current_topology: version >= OUTBOXES,
+        }
     }
 
     /// Whether one of a binding's owners may read its source, and write to its target.
-    pub(crate) fn may_bind(&mut self, rows: &impl Read, row: &OwnedBinding) -> Result<bool, StoreError> {
+    pub(crate) fn may_bind(
+        &mut self,
+        rows: &impl Read,
+        row: &OwnedBinding,
+    ) -> Result<bool, StoreError> {
         let from = Subject::Queue(&row.binding.source);
         let to = Subject::Queue(&row.binding.target);
         let checks_target = self.is_current_topology;
@@ -105,7 +123,8 @@ impl Owners {
         let from = Subject::Queue(from);
         let to = Subject::Queue(to);
         self.any(rows, owner, |may| {
-            may(Permission::Publish, to) && (may(Permission::Consume, from) || may(Permission::Peek, from))
+            may(Permission::Publish, to)
+                && (may(Permission::Consume, from) || may(Permission::Peek, from))
         })
     }
 
@@ -115,7 +134,9 @@ impl Owners {
         owner: Option<&Owner>,
         suffices: impl Fn(&dyn Fn(Permission, Subject<'_>) -> bool) -> bool,
     ) -> Result<bool, StoreError> {
-        let Some(owner) = owner.filter(|_| !planted(Bug::OwnerIgnored)) else { return Ok(true) };
+        let Some(owner) = owner.filter(|_| !planted(Bug::OwnerIgnored)) else {
+            return Ok(true);
+        };
         for id in owner.users() {
             let lists = match self.known.entry(id) {
                 Entry::Occupied(known) => known.into_mut(),
@@ -137,8 +158,15 @@ fn grants_of(rows: &impl Read, id: u64, inherits: bool) -> Result<Vec<Vec<Grant>
     if let Some((_, row)) = user(rows, id)? {
         return Ok(vec![row.user.grants]);
     }
-    let heir = if inherits && !planted(Bug::HeirIgnored) { row::get(rows, &key::heir(id))? } else { None };
-    let Heir { user: mut next, grants } = heir.unwrap_or_default();
+    let heir = if inherits && !planted(Bug::HeirIgnored) {
+        row::get(rows, &key::heir(id))?
+    } else {
+        None
+    };
+    let Heir {
+        user: mut next,
+        grants,
+    } = heir.unwrap_or_default();
     for _ in 0..HEIRS_MAX {
         if next == 0 {
             break;

@@ -19,7 +19,11 @@ use crate::{lookup, outbox, quotas, receipts};
 ///
 /// # Errors
 /// The store failed.
-pub fn is_limited(store: &impl Read, namespace: &str, queue: &str) -> Result<Option<bool>, StoreError> {
+pub fn is_limited(
+    store: &impl Read,
+    namespace: &str,
+    queue: &str,
+) -> Result<Option<bool>, StoreError> {
     let id = match lookup::whole_queue(store, namespace, queue) {
         Ok((id, _)) => id,
         Err(Stop::Refused(_)) => return Ok(None),
@@ -28,7 +32,9 @@ pub fn is_limited(store: &impl Read, namespace: &str, queue: &str) -> Result<Opt
     let (row, subs) = rows(store, id)?;
     let quota = quotas::holds(store, id.namespace)?.quotas().bytes;
     let has_limit = row.settings.max_length != 0 || row.settings.max_bytes != 0 || quota != 0;
-    Ok(Some(has_limit || row.pending > 0 || subs.iter().any(|(_, sub)| sub.settings.max_lag != 0)))
+    Ok(Some(
+        has_limit || row.pending > 0 || subs.iter().any(|(_, sub)| sub.settings.max_lag != 0),
+    ))
 }
 
 pub(crate) fn queue(store: &impl Read, namespace: &str, queue: &str) -> Result<(), Stop> {
@@ -48,7 +54,11 @@ fn session(store: &impl Read, producer: u64, epoch: u64) -> Result<Option<Produc
     let row: Option<Producer> = row::get(store, &key::producer(producer))?;
     let row = row.ok_or(Refusal::UnknownProducer)?;
     if row.epoch != epoch {
-        return Err(Refusal::ProducerFenced { given: epoch, current: row.epoch }.into());
+        return Err(Refusal::ProducerFenced {
+            given: epoch,
+            current: row.epoch,
+        }
+        .into());
     }
     Ok(Some(row))
 }
@@ -65,12 +75,23 @@ pub(crate) fn publish(store: &impl Read, command: &Publish) -> Result<(), Stop> 
 
 pub(crate) fn transact(store: &impl Read, command: &Transact) -> Result<(), Stop> {
     let row = session(store, command.producer, command.epoch)?;
-    let is_known = row.is_some() && receipts::stored(store, command.producer, command.seq)?.is_some();
+    let is_known =
+        row.is_some() && receipts::stored(store, command.producer, command.seq)?.is_some();
     // Other partitions than the first pass on what is for queues that they lack.
-    if is_known || matches!(quorate_terms::partitions::split(&command.namespace), (_, Some(1..))) {
+    if is_known
+        || matches!(
+            quorate_terms::partitions::split(&command.namespace),
+            (_, Some(1..))
+        )
+    {
         return Ok(());
     }
-    for PublishTo { queue, lengths, attributes, .. } in command
+    for PublishTo {
+        queue,
+        lengths,
+        attributes,
+        ..
+    } in command
         .publish
         .iter()
         .filter(|to| !["", quorate_terms::routing::EXCHANGES].contains(&to.queue.as_str()))
@@ -111,7 +132,10 @@ fn rows(store: &impl Read, id: QueueId) -> Result<(Queue, Vec<(SubId, Sub)>), St
     let queue: Queue = row::get(store, &key::queue(id))?.ok_or_else(|| missing("the queue"))?;
     let mut subs = Vec::with_capacity(queue.subs.len());
     for sub in &queue.subs {
-        let sub = SubId { queue: id, sub: *sub };
+        let sub = SubId {
+            queue: id,
+            sub: *sub,
+        };
         let row: Sub = row::get(store, &key::sub(sub))?.ok_or_else(|| missing("a subscription"))?;
         subs.push((sub, row));
     }

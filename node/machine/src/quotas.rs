@@ -20,7 +20,11 @@ pub(crate) fn holds(rows: &impl Read, namespace: u32) -> Result<Namespace, Store
 
 /// Refuses what would be more than a quota; 0 is none.
 pub(crate) fn check(what: &'static str, would_be: u64, quota: u64) -> Result<(), Refusal> {
-    if quota == 0 || would_be <= quota { Ok(()) } else { Err(Refusal::QuotaReached { what, limit: quota }) }
+    if quota == 0 || would_be <= quota {
+        Ok(())
+    } else {
+        Err(Refusal::QuotaReached { what, limit: quota })
+    }
 }
 
 /// The same of so many more bytes.
@@ -29,15 +33,34 @@ pub(crate) fn check_bytes(namespace: &Namespace, more: u64) -> Result<(), Refusa
 }
 
 /// The same if they may exceed the quota by `allowance`.
-pub(crate) fn check_bytes_beyond(namespace: &Namespace, more: u64, allowance: u64) -> Result<(), Refusal> {
-    let would_be = namespace.stored_bytes().saturating_add(more).saturating_sub(allowance);
-    if more == 0 { Ok(()) } else { check("bytes", would_be, namespace.quotas().bytes) }
+pub(crate) fn check_bytes_beyond(
+    namespace: &Namespace,
+    more: u64,
+    allowance: u64,
+) -> Result<(), Refusal> {
+    let would_be = namespace
+        .stored_bytes()
+        .saturating_add(more)
+        .saturating_sub(allowance);
+    if more == 0 {
+        Ok(())
+    } else {
+        check("bytes", would_be, namespace.quotas().bytes)
+    }
 }
 
 /// The same with the allowance of the current command.
-pub(crate) fn check_stored<S: Store>(tx: &mut Tx<'_, S>, namespace: u32, more: u64) -> Result<(), Stop> {
+pub(crate) fn check_stored<S: Store>(
+    tx: &mut Tx<'_, S>,
+    namespace: u32,
+    more: u64,
+) -> Result<(), Stop> {
     let allowance = tx.quota_allowance;
-    Ok(check_bytes_beyond(tx.namespace(namespace)?, more, allowance)?)
+    Ok(check_bytes_beyond(
+        tx.namespace(namespace)?,
+        more,
+        allowance,
+    )?)
 }
 
 /// Lets a step above the quota reuse the bytes that its acknowledgements free. It must not add more messages
@@ -50,13 +73,25 @@ pub(crate) fn draining_allowance<S: Store>(
     let counts = tx.namespace(namespace)?;
     let quota = counts.quotas().bytes;
     let stored = counts.stored_bytes();
-    let is_routed = || command.publish.iter().any(|one| one.queue.is_empty() || one.queue == EXCHANGES);
+    let is_routed = || {
+        command
+            .publish
+            .iter()
+            .any(|one| one.queue.is_empty() || one.queue == EXCHANGES)
+    };
     if tx.version < JOINS || quota == 0 || stored <= quota || is_routed() {
         return Ok(0);
     }
-    let acks = command.settle.iter().filter(|lease| lease.range.outcome() == Outcome::Ack);
+    let acks = command
+        .settle
+        .iter()
+        .filter(|lease| lease.range.outcome() == Outcome::Ack);
     let acknowledged: usize = acks.map(|lease| lease.range.count as usize).sum();
     let published: usize = command.publish.iter().map(|one| one.lengths.len()).sum();
     let names = BTreeSet::from_iter(command.joins.iter().map(|join| &join.key));
-    Ok(if published + names.len() <= acknowledged { stored - quota } else { 0 })
+    Ok(if published + names.len() <= acknowledged {
+        stored - quota
+    } else {
+        0
+    })
 }

@@ -43,7 +43,11 @@ struct Page {
 }
 
 /// A receipt as the last entry left it.
-pub(crate) fn stored(store: &impl Read, producer: u64, seq: u64) -> Result<Option<Transacted>, StoreError> {
+pub(crate) fn stored(
+    store: &impl Read,
+    producer: u64,
+    seq: u64,
+) -> Result<Option<Transacted>, StoreError> {
     match row::get(store, &key::receipt(producer, seq))? {
         None => Page::read(store, producer, seq)?.find(seq),
         found => Ok(found),
@@ -61,8 +65,12 @@ pub(crate) fn find<S: Store>(
     {
         return Ok(Some(found));
     }
-    let is_paged = tx.find_producer(producer)?.as_ref().is_some_and(|row| row.paged);
-    if !is_paged || planted(Bug::RegroupedStepRepeated) && !tx.receipts.0.get(&producer).is_some_and(has_new)
+    let is_paged = tx
+        .find_producer(producer)?
+        .as_ref()
+        .is_some_and(|row| row.paged);
+    if !is_paged
+        || planted(Bug::RegroupedStepRepeated) && !tx.receipts.0.get(&producer).is_some_and(has_new)
     {
         return Ok(None);
     }
@@ -90,7 +98,10 @@ pub(crate) fn keep<S: Store>(
         row.paged |= is_paged;
     }
     if is_paged {
-        page(tx, producer, seq)?.row.receipts.push(Receipt { seq, done });
+        page(tx, producer, seq)?
+            .row
+            .receipts
+            .push(Receipt { seq, done });
     } else {
         tx.rows.put(&key::receipt(producer, seq), done)?;
     }
@@ -114,7 +125,8 @@ pub(crate) fn write<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
             let key = key::receipt_page(producer, number);
             match stored {
                 _ if !row.receipts.is_empty() => {
-                    tx.rows.replace(&key, stored.as_deref(), row.encode_to_vec().into())?;
+                    tx.rows
+                        .replace(&key, stored.as_deref(), row.encode_to_vec().into())?;
                 }
                 Some(stored) => tx.rows.remove(&key, &stored)?,
                 None => {}
@@ -129,8 +141,16 @@ pub(crate) fn write<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     Ok(())
 }
 
-fn delete_singles<S: Store>(tx: &mut Tx<'_, S>, producer: u64, acked: u64) -> Result<(), StoreError> {
-    delete(tx, &key::receipts(producer), &key::receipt(producer, acked).next())
+fn delete_singles<S: Store>(
+    tx: &mut Tx<'_, S>,
+    producer: u64,
+    acked: u64,
+) -> Result<(), StoreError> {
+    delete(
+        tx,
+        &key::receipts(producer),
+        &key::receipt(producer, acked).next(),
+    )
 }
 
 fn delete<S: Store>(tx: &mut Tx<'_, S>, from: &Key, to: &Key) -> Result<(), StoreError> {
@@ -143,28 +163,51 @@ fn delete<S: Store>(tx: &mut Tx<'_, S>, from: &Key, to: &Key) -> Result<(), Stor
 fn has_singles<S: Store>(tx: &mut Tx<'_, S>, producer: u64) -> Result<bool, StoreError> {
     let known = &mut tx.receipts.0.entry(producer).or_default().has_singles;
     if known.is_none() {
-        *known = Some(tx.rows.first(&key::receipts(producer), &key::receipt_page(producer, 0))?.is_some());
+        *known = Some(
+            tx.rows
+                .first(&key::receipts(producer), &key::receipt_page(producer, 0))?
+                .is_some(),
+        );
     }
     Ok(*known == Some(true))
 }
 
-fn page<'t, S: Store>(tx: &'t mut Tx<'_, S>, producer: u64, seq: u64) -> Result<&'t mut Page, StoreError> {
-    Ok(match tx.receipts.0.entry(producer).or_default().pages.entry(seq / PAGE_NUMBERS) {
-        Entry::Occupied(page) => page.into_mut(),
-        Entry::Vacant(page) => page.insert(Page::read(&tx.rows, producer, seq)?),
-    })
+fn page<'t, S: Store>(
+    tx: &'t mut Tx<'_, S>,
+    producer: u64,
+    seq: u64,
+) -> Result<&'t mut Page, StoreError> {
+    Ok(
+        match tx
+            .receipts
+            .0
+            .entry(producer)
+            .or_default()
+            .pages
+            .entry(seq / PAGE_NUMBERS)
+        {
+            Entry::Occupied(page) => page.into_mut(),
+            Entry::Vacant(page) => page.insert(Page::read(&tx.rows, producer, seq)?),
+        },
+    )
 }
 
 impl Page {
     fn read(store: &impl Read, producer: u64, seq: u64) -> Result<Self, StoreError> {
         let key = key::receipt_page(producer, seq / PAGE_NUMBERS);
         let stored = store.get(&key)?;
-        let row = stored.clone().map(|value| row::decode(&key, value)).transpose()?.unwrap_or_default();
+        let row = stored
+            .clone()
+            .map(|value| row::decode(&key, value))
+            .transpose()?
+            .unwrap_or_default();
         Ok(Self { stored, row })
     }
 
     fn find(&self, seq: u64) -> Result<Option<Transacted>, StoreError> {
         let found = self.row.receipts.iter().find(|receipt| receipt.seq == seq);
-        found.map(|receipt| row::decode(b"receipt", receipt.done.clone())).transpose()
+        found
+            .map(|receipt| row::decode(b"receipt", receipt.done.clone()))
+            .transpose()
     }
 }

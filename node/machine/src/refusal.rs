@@ -58,7 +58,10 @@ impl Refusal {
         if found <= limit {
             return Ok(());
         }
-        Err(Self::Invalid { field, problem: Problem::Over { found, limit, unit } })
+        Err(Self::Invalid {
+            field,
+            problem: Problem::Over { found, limit, unit },
+        })
     }
 }
 
@@ -132,7 +135,9 @@ pub enum Refusal {
         shard: u32,
     },
     /// A message would overtake that of a relayed step, which is stuck.
-    #[error("an earlier fan-in or event for this queue and key waits for a partition which is down or full")]
+    #[error(
+        "an earlier fan-in or event for this queue and key waits for a partition which is down or full"
+    )]
     BehindStep,
     /// No such subscription.
     #[error("subscription {0:?} does not exist")]
@@ -199,7 +204,9 @@ pub enum Refusal {
     #[error("the message at position {0} is no longer delayed")]
     NotDelayed(u64),
     /// A limit of the queue's settings is reached.
-    #[error("the queue is full: its limit is {limit} {what}, it holds {holds}, and the publish adds {more}")]
+    #[error(
+        "the queue is full: its limit is {limit} {what}, it holds {holds}, and the publish adds {more}"
+    )]
     QueueFull {
         /// What there is too much of: `messages` or `bytes`.
         what: &'static str,
@@ -262,7 +269,9 @@ pub enum Refusal {
         keys: u32,
     },
     /// A subscription's `max_lag` is reached.
-    #[error("subscription {subscription} is full: {holds} of {limit} messages, and the publish adds {more}")]
+    #[error(
+        "subscription {subscription} is full: {holds} of {limit} messages, and the publish adds {more}"
+    )]
     LagReached {
         /// Its name.
         subscription: String,
@@ -314,7 +323,9 @@ pub enum Refusal {
         epoch: u64,
     },
     /// A batch before this one is missing.
-    #[error("sequence number {given} does not follow {last}: an earlier batch is missing or was rejected")]
+    #[error(
+        "sequence number {given} does not follow {last}: an earlier batch is missing or was rejected"
+    )]
     SequenceGap {
         /// First sequence number in the command.
         given: u64,
@@ -322,7 +333,9 @@ pub enum Refusal {
         last: u64,
     },
     /// The producer said it has these receipts and asked for them again.
-    #[error("sequence number {given} was resent, but receipts up to {acked} were acknowledged and discarded")]
+    #[error(
+        "sequence number {given} was resent, but receipts up to {acked} were acknowledged and discarded"
+    )]
     ReceiptForgotten {
         /// First sequence number in the command.
         given: u64,
@@ -396,12 +409,18 @@ pub enum Found {
     )]
     NotHeld(u64),
     /// This message is not parked, or only with its key.
-    #[error("the message at position {0} is not parked: it was redriven or discarded, or never was")]
+    #[error(
+        "the message at position {0} is not parked: it was redriven or discarded, or never was"
+    )]
     NotParked(u64),
 }
 
 fn key_with(version: u64) -> String {
-    if version == 0 { "the key is absent".into() } else { format!("the key has version {version}") }
+    if version == 0 {
+        "the key is absent".into()
+    } else {
+        format!("the key has version {version}")
+    }
 }
 
 /// The wording of a limit for people. Clients still receive `what` unchanged in the error details.

@@ -150,7 +150,11 @@ pub struct PositionRun {
 impl PositionRun {
     /// The position of the message that would continue the run.
     pub fn end(&self) -> u64 {
-        if self.first_position == 0 { 0 } else { self.first_position + u64::from(self.count) }
+        if self.first_position == 0 {
+            0
+        } else {
+            self.first_position + u64::from(self.count)
+        }
     }
 }
 

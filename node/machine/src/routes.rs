@@ -20,13 +20,20 @@ use crate::tx::Tx;
 
 /// Whether a queue can have these routes.
 pub(crate) fn check(routes: &[String]) -> Result<(), Refusal> {
-    let invalid = |problem: String| Err(Refusal::Invalid { field: "routes", problem: problem.into() });
+    let invalid = |problem: String| {
+        Err(Refusal::Invalid {
+            field: "routes",
+            problem: problem.into(),
+        })
+    };
     if routes.len() > ROUTES_MAX {
         return invalid(format!("at most {ROUTES_MAX} routes are allowed"));
     }
     for (at, route) in routes.iter().enumerate() {
         if route.is_empty() {
-            return invalid("a route is empty; use a subject pattern such as orders.*.created".into());
+            return invalid(
+                "a route is empty; use a subject pattern such as orders.*.created".into(),
+            );
         }
         if let Err(problem) = pattern::check(route) {
             return invalid(problem);
@@ -45,8 +52,13 @@ pub(crate) fn of(rows: &impl Read, id: QueueId) -> Result<Vec<String>, StoreErro
 
 /// The user who set the routes of a queue.
 pub(crate) fn owner_of(rows: &impl Read, id: QueueId) -> Result<Option<Owner>, StoreError> {
-    let Some(route) = of(rows, id)?.pop() else { return Ok(None) };
-    let row: Option<Routed> = row::get(rows, &key::route(id.namespace, hash(first_token(&route)), id.queue))?;
+    let Some(route) = of(rows, id)?.pop() else {
+        return Ok(None);
+    };
+    let row: Option<Routed> = row::get(
+        rows,
+        &key::route(id.namespace, hash(first_token(&route)), id.queue),
+    )?;
     Ok(row.and_then(|row| row.owner))
 }
 
@@ -69,11 +81,20 @@ pub(crate) fn set<S: Store>(
     }
     remove(tx, id)?;
     for (token, patterns) in after {
-        let row = Routed { name: name.into(), patterns, owner: owner::current(tx, namespace) };
+        let row = Routed {
+            name: name.into(),
+            patterns,
+            owner: owner::current(tx, namespace),
+        };
         tx.put_message(&key::route(id.namespace, token, id.queue), &row)?;
     }
     if !routes.is_empty() {
-        tx.put_message(&key::routes(id), &Routes { patterns: routes.to_vec() })?;
+        tx.put_message(
+            &key::routes(id),
+            &Routes {
+                patterns: routes.to_vec(),
+            },
+        )?;
     }
     Ok(true)
 }
@@ -81,7 +102,8 @@ pub(crate) fn set<S: Store>(
 /// Takes a queue's routes away.
 pub(crate) fn remove<S: Store>(tx: &mut Tx<'_, S>, id: QueueId) -> Result<(), StoreError> {
     for token in by_token(&of(&tx.rows, id)?).keys() {
-        tx.rows.delete(&key::route(id.namespace, *token, id.queue))?;
+        tx.rows
+            .delete(&key::route(id.namespace, *token, id.queue))?;
     }
     tx.rows.delete(&key::routes(id))
 }
@@ -97,7 +119,10 @@ pub(crate) struct Matched {
 
 impl Matched {
     /// With `refuses`, a stopped route is an error instead of being skipped.
-    pub(crate) fn unless_stopped(self, refuses: bool) -> Result<BTreeMap<String, QueueId>, Refusal> {
+    pub(crate) fn unless_stopped(
+        self,
+        refuses: bool,
+    ) -> Result<BTreeMap<String, QueueId>, Refusal> {
         match self.stopped {
             Some(queue) if refuses => Err(Refusal::Stopped(queue)),
             _ => Ok(self.queues),
@@ -116,10 +141,28 @@ pub(crate) fn find(
         let all = key::routes_of_token(namespace, hash(token));
         let mut from = all.clone();
         while let Some((key, value)) = rows.first(&from, &all.end())? {
-            let Routed { name, patterns, owner } = row::decode(&key, value)?;
-            if patterns.iter().any(|route| pattern::matches(route, subject)) {
-                if owners.may(rows, owner.as_ref(), Permission::Consume, Subject::Subject(subject))? {
-                    found.queues.insert(name, QueueId { namespace, queue: key::last_u64(&key)? });
+            let Routed {
+                name,
+                patterns,
+                owner,
+            } = row::decode(&key, value)?;
+            if patterns
+                .iter()
+                .any(|route| pattern::matches(route, subject))
+            {
+                if owners.may(
+                    rows,
+                    owner.as_ref(),
+                    Permission::Consume,
+                    Subject::Subject(subject),
+                )? {
+                    found.queues.insert(
+                        name,
+                        QueueId {
+                            namespace,
+                            queue: key::last_u64(&key)?,
+                        },
+                    );
                 } else {
                     found.stopped = found.stopped.into_iter().chain([name]).min();
                 }
@@ -139,7 +182,11 @@ fn check_bucket<S: Store>(tx: &Tx<'_, S>, namespace: u32, token: u64) -> Result<
         queues += 1;
         if queues >= ROUTE_QUEUES_MAX {
             let what = "queues whose routes begin with the same token";
-            return Err(Refusal::LimitReached { what, limit: ROUTE_QUEUES_MAX }.into());
+            return Err(Refusal::LimitReached {
+                what,
+                limit: ROUTE_QUEUES_MAX,
+            }
+            .into());
         }
         from = Key::read(&key)?.next();
     }
@@ -150,7 +197,10 @@ fn check_bucket<S: Store>(tx: &Tx<'_, S>, namespace: u32, token: u64) -> Result<
 fn by_token(routes: &[String]) -> BTreeMap<u64, Vec<String>> {
     let mut found: BTreeMap<u64, Vec<String>> = BTreeMap::new();
     for route in routes {
-        found.entry(hash(first_token(route))).or_default().push(route.clone());
+        found
+            .entry(hash(first_token(route)))
+            .or_default()
+            .push(route.clone());
     }
     found
 }

@@ -3,13 +3,16 @@
 use crate::command::{Compression, OnExhausted, OnFull, Order, QueueSettings, Retain, Settings};
 use crate::limits::{
     BACKOFF_FIRST_MS_DEFAULT, BACKOFF_LAST_MS_DEFAULT, BACKOFF_MS_MAX, DEATHS_DEFAULT, DEATHS_MAX,
-    DEATHS_MIN, JITTER_PERCENT_DEFAULT, JITTER_PERCENT_MAX, LEASE_MS_DEFAULT, LEASE_MS_MAX, LEASE_MS_MIN,
-    PER_KEY_INFLIGHT_MAX, TRACE_BYTES_MAX, TRACE_BYTES_MIN, TTL_MS_MAX,
+    DEATHS_MIN, JITTER_PERCENT_DEFAULT, JITTER_PERCENT_MAX, LEASE_MS_DEFAULT, LEASE_MS_MAX,
+    LEASE_MS_MIN, PER_KEY_INFLIGHT_MAX, TRACE_BYTES_MAX, TRACE_BYTES_MIN, TTL_MS_MAX,
 };
 use crate::reply::{Problem, Refusal};
 
 fn invalid<T>(field: &'static str, problem: impl Into<Problem>) -> Result<T, Refusal> {
-    Err(Refusal::Invalid { field, problem: problem.into() })
+    Err(Refusal::Invalid {
+        field,
+        problem: problem.into(),
+    })
 }
 
 /// A number with a default at zero and a range.
@@ -23,7 +26,14 @@ pub(crate) fn in_range(
     match given {
         0 => Ok(default),
         given if (min..=max).contains(&given) => Ok(given),
-        given => Err(Refusal::Invalid { field, problem: Problem::NotWithin { found: given, min, max } }),
+        given => Err(Refusal::Invalid {
+            field,
+            problem: Problem::NotWithin {
+                found: given,
+                min,
+                max,
+            },
+        }),
     }
 }
 
@@ -35,10 +45,20 @@ pub(crate) fn resolve(given: &Settings) -> Result<Settings, Refusal> {
         Ok(order) => order,
         Err(_) => return invalid("order", format!("unknown value {}", given.order)),
     };
-    let lease_ms = in_range("lease_ms", given.lease_ms, LEASE_MS_DEFAULT, LEASE_MS_MIN, LEASE_MS_MAX)?;
+    let lease_ms = in_range(
+        "lease_ms",
+        given.lease_ms,
+        LEASE_MS_DEFAULT,
+        LEASE_MS_MIN,
+        LEASE_MS_MAX,
+    )?;
     let first = given.backoff_first_ms;
     let last = given.backoff_last_ms;
-    let first_default = if last == 0 { BACKOFF_FIRST_MS_DEFAULT } else { BACKOFF_FIRST_MS_DEFAULT.min(last) };
+    let first_default = if last == 0 {
+        BACKOFF_FIRST_MS_DEFAULT
+    } else {
+        BACKOFF_FIRST_MS_DEFAULT.min(last)
+    };
     let backoff_first_ms = in_range("backoff_first_ms", first, first_default, 1, BACKOFF_MS_MAX)?;
     let last_default = BACKOFF_LAST_MS_DEFAULT.max(backoff_first_ms);
     let backoff_last_ms = in_range("backoff_last_ms", last, last_default, 1, BACKOFF_MS_MAX)?;
@@ -66,7 +86,12 @@ pub(crate) fn resolve(given: &Settings) -> Result<Settings, Refusal> {
         per_key_inflight: per_key(given, order)?,
         auto_ack: given.auto_ack,
         max_lag: given.max_lag,
-        on_lag: full("on_lag", given.on_lag, given.max_lag != 0, "requires max_lag")?,
+        on_lag: full(
+            "on_lag",
+            given.on_lag,
+            given.max_lag != 0,
+            "requires max_lag",
+        )?,
         max_deaths: deaths(given.max_deaths)?,
     })
 }
@@ -81,14 +106,19 @@ fn deaths(given: u32) -> Result<u32, Refusal> {
 
 fn exhausted(given: &Settings, order: Order) -> Result<OnExhausted, Refusal> {
     let field = "on_exhausted";
-    match (OnExhausted::try_from(given.on_exhausted), given.max_attempts) {
+    match (
+        OnExhausted::try_from(given.on_exhausted),
+        given.max_attempts,
+    ) {
         (Err(_), _) => invalid(field, format!("unknown value {}", given.on_exhausted)),
         (Ok(OnExhausted::Unspecified), 0) => Ok(OnExhausted::Unspecified),
         (Ok(_), 0) => invalid(
             field,
             "requires max_attempts; without it, a message is exhausted only by consumer deaths and is parked",
         ),
-        (Ok(OnExhausted::ParkKey), _) if order != Order::Key => invalid(field, "park_key requires order key"),
+        (Ok(OnExhausted::ParkKey), _) if order != Order::Key => {
+            invalid(field, "park_key requires order key")
+        }
         (Ok(OnExhausted::Block), _) if order == Order::None => {
             invalid(field, "block requires order total or key")
         }
@@ -101,7 +131,10 @@ fn per_key(given: &Settings, order: Order) -> Result<u32, Refusal> {
     match (given.per_key_inflight, order) {
         (0, Order::Key) => Ok(1),
         (most, Order::Key) if most <= PER_KEY_INFLIGHT_MAX => Ok(most),
-        (_, Order::Key) => invalid("per_key_inflight", format!("must be at most {PER_KEY_INFLIGHT_MAX}")),
+        (_, Order::Key) => invalid(
+            "per_key_inflight",
+            format!("must be at most {PER_KEY_INFLIGHT_MAX}"),
+        ),
         (0 | 1, _) => Ok(0),
         _ => invalid("per_key_inflight", "requires order key"),
     }
@@ -113,26 +146,53 @@ pub(crate) fn resolve_queue(given: &QueueSettings) -> Result<QueueSettings, Refu
         return invalid("ttl_ms", format!("must be at most {TTL_MS_MAX}"));
     }
     let limited = given.max_length != 0 || given.max_bytes != 0;
-    let on_full = full("on_full", given.on_full, limited, "requires max_length or max_bytes")?;
+    let on_full = full(
+        "on_full",
+        given.on_full,
+        limited,
+        "requires max_length or max_bytes",
+    )?;
     let retain = retain(&given.retain)?;
-    in_range("trace_bytes", given.trace_bytes, 0, TRACE_BYTES_MIN, TRACE_BYTES_MAX)?;
+    in_range(
+        "trace_bytes",
+        given.trace_bytes,
+        0,
+        TRACE_BYTES_MIN,
+        TRACE_BYTES_MAX,
+    )?;
     if Compression::try_from(given.compression).is_err() {
-        return invalid("compression", format!("unknown value {}", given.compression));
+        return invalid(
+            "compression",
+            format!("unknown value {}", given.compression),
+        );
     }
-    Ok(QueueSettings { on_full, retain, ..*given })
+    Ok(QueueSettings {
+        on_full,
+        retain,
+        ..*given
+    })
 }
 
 fn retain(given: &Retain) -> Result<Retain, Refusal> {
     if given.for_ms > TTL_MS_MAX {
-        return invalid("retain", format!("the retention time must be at most {TTL_MS_MAX} ms"));
+        return invalid(
+            "retain",
+            format!("the retention time must be at most {TTL_MS_MAX} ms"),
+        );
     }
-    Ok(Retain { until_done: given.until_done || !given.has_bounds(), ..*given })
+    Ok(Retain {
+        until_done: given.until_done || !given.has_bounds(),
+        ..*given
+    })
 }
 
 /// Which messages are the latest of their keys is kept from the first one on, or not at all.
 pub(crate) fn check_retain(now: &Retain, given: &Retain) -> Result<(), Refusal> {
     if now.latest_per_key != given.latest_per_key {
-        return invalid("retain", "latest_per_key cannot be changed after the queue is created");
+        return invalid(
+            "retain",
+            "latest_per_key cannot be changed after the queue is created",
+        );
     }
     Ok(())
 }

@@ -29,37 +29,71 @@ pub(crate) fn create<S: Store>(
     let place = QueueId::shared(namespace);
     let length = bytes.len() as u64;
     holds.iter().try_for_each(|held| pin(tx, (place, *held)))?;
-    let row = Pin { rows: 1, orphan_bytes: Some(length), hash: XxHash3_64::oneshot(&bytes), holds };
-    tx.rows.insert(&key::pin(place, ids.last_shared), row.encode_to_vec().into())?;
+    let row = Pin {
+        rows: 1,
+        orphan_bytes: Some(length),
+        hash: XxHash3_64::oneshot(&bytes),
+        holds,
+    };
+    tx.rows.insert(
+        &key::pin(place, ids.last_shared),
+        row.encode_to_vec().into(),
+    )?;
     tx.rows.insert(&key::body(place, ids.last_shared), bytes)?;
     tx.namespace(namespace)?.pinned_bytes += length;
     Ok(ids.last_shared)
 }
 
-pub(crate) fn release<S: Store>(tx: &mut Tx<'_, S>, namespace: u32, id: u64) -> Result<(), StoreError> {
+pub(crate) fn release<S: Store>(
+    tx: &mut Tx<'_, S>,
+    namespace: u32,
+    id: u64,
+) -> Result<(), StoreError> {
     unpin(tx, (QueueId::shared(namespace), id))
 }
 
 /// Adds a reference to a body row, whether it is shared or belongs to a chunk.
-pub(crate) fn pin<S: Store>(tx: &mut Tx<'_, S>, (queue, first): (QueueId, u64)) -> Result<(), StoreError> {
+pub(crate) fn pin<S: Store>(
+    tx: &mut Tx<'_, S>,
+    (queue, first): (QueueId, u64),
+) -> Result<(), StoreError> {
     let place = key::pin(queue, first);
     let pin: Pin = row::get(&tx.rows, &place)?.unwrap_or_default();
-    tx.put_message(&place, &Pin { rows: pin.rows + 1, ..pin })
+    tx.put_message(
+        &place,
+        &Pin {
+            rows: pin.rows + 1,
+            ..pin
+        },
+    )
 }
 
 /// Removes a reference. The last one deletes a body row that has no chunk.
-pub(crate) fn unpin<S: Store>(tx: &mut Tx<'_, S>, (queue, first): (QueueId, u64)) -> Result<(), StoreError> {
+pub(crate) fn unpin<S: Store>(
+    tx: &mut Tx<'_, S>,
+    (queue, first): (QueueId, u64),
+) -> Result<(), StoreError> {
     let place = key::pin(queue, first);
     let pin: Pin = row::get(&tx.rows, &place)?.unwrap_or_default();
     if pin.rows > 1 {
-        return tx.put_message(&place, &Pin { rows: pin.rows - 1, ..pin });
+        return tx.put_message(
+            &place,
+            &Pin {
+                rows: pin.rows - 1,
+                ..pin
+            },
+        );
     }
     tx.rows.delete(&place)?;
-    let Some(bytes) = pin.orphan_bytes else { return compact::after_unpin(tx, queue, first) };
+    let Some(bytes) = pin.orphan_bytes else {
+        return compact::after_unpin(tx, queue, first);
+    };
     delete_body(tx, queue, first)?;
     let counts = tx.namespace(queue.namespace)?;
     counts.pinned_bytes = counts.pinned_bytes.saturating_sub(bytes);
-    pin.holds.into_iter().try_for_each(|held| release(tx, queue.namespace, held))
+    pin.holds
+        .into_iter()
+        .try_for_each(|held| release(tx, queue.namespace, held))
 }
 
 /// Deletes the body row of a deleted chunk, unless pending copies need it.
@@ -70,11 +104,26 @@ pub(crate) fn release_body<S: Store>(
 ) -> Result<(), StoreError> {
     let place = key::pin(queue, chunk);
     // Not counted: entries of earlier versions must touch as many rows as they did.
-    let pin = if tx.may_have_pending(queue) { row::get::<Pin>(tx.rows.uncounted(), &place)? } else { None };
-    let Some(pin) = pin else { return delete_body(tx, queue, chunk) };
-    let bytes = tx.rows.get(&key::body(queue, chunk))?.map_or(0, |body| plain_bytes(&body) as u64);
+    let pin = if tx.may_have_pending(queue) {
+        row::get::<Pin>(tx.rows.uncounted(), &place)?
+    } else {
+        None
+    };
+    let Some(pin) = pin else {
+        return delete_body(tx, queue, chunk);
+    };
+    let bytes = tx
+        .rows
+        .get(&key::body(queue, chunk))?
+        .map_or(0, |body| plain_bytes(&body) as u64);
     tx.namespace(queue.namespace)?.pinned_bytes += bytes;
-    tx.put_message(&place, &Pin { orphan_bytes: Some(bytes), ..pin })
+    tx.put_message(
+        &place,
+        &Pin {
+            orphan_bytes: Some(bytes),
+            ..pin
+        },
+    )
 }
 
 fn delete_body<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId, first: u64) -> Result<(), StoreError> {
@@ -92,7 +141,8 @@ pub(crate) fn link<S: Store>(
     first: u64,
     link: Link,
 ) -> Result<(), StoreError> {
-    tx.rows.insert(&key::link(queue, first), link.encode_to_vec().into())?;
+    tx.rows
+        .insert(&key::link(queue, first), link.encode_to_vec().into())?;
     pin(tx, (QueueId::shared(queue.namespace), link.shared))
 }
 
@@ -115,8 +165,20 @@ pub(crate) fn read(rows: &impl Read, namespace: u32, id: u64) -> Result<Bytes, S
 }
 
 /// Completes the body row of a chunk with the shared body that it links to, if any.
-pub(crate) fn join(rows: &impl Read, queue: QueueId, first: u64, stored: Bytes) -> Result<Bytes, StoreError> {
-    let Some(link) = row::get::<Link>(rows, &key::link(queue, first))? else { return Ok(stored) };
+pub(crate) fn join(
+    rows: &impl Read,
+    queue: QueueId,
+    first: u64,
+    stored: Bytes,
+) -> Result<Bytes, StoreError> {
+    let Some(link) = row::get::<Link>(rows, &key::link(queue, first))? else {
+        return Ok(stored);
+    };
     let rest: Message = row::decode(&key::body(queue, first), stored)?;
-    Ok(Message { body: read(rows, queue.namespace, link.shared)?, ..rest }.encode_to_vec().into())
+    Ok(Message {
+        body: read(rows, queue.namespace, link.shared)?,
+        ..rest
+    }
+    .encode_to_vec()
+    .into())
 }

@@ -92,10 +92,18 @@ struct Slot<T> {
 
 impl<T: Header> Slots<T> {
     pub(crate) fn new() -> Self {
-        Self { slots: BTreeMap::new(), is_begun: false, undo: Vec::new() }
+        Self {
+            slots: BTreeMap::new(),
+            is_begun: false,
+            undo: Vec::new(),
+        }
     }
 
-    pub(crate) fn load(&mut self, rows: &impl Read, id: T::Id) -> Result<&mut Option<T>, StoreError> {
+    pub(crate) fn load(
+        &mut self,
+        rows: &impl Read,
+        id: T::Id,
+    ) -> Result<&mut Option<T>, StoreError> {
         self.load_with(id, |key| rows.get(key))
     }
 
@@ -110,8 +118,15 @@ impl<T: Header> Slots<T> {
             Entry::Vacant(slot) => {
                 let key = T::key(id);
                 let stored = read(&key)?;
-                let row = stored.clone().map(|value| row::decode(&key, value)).transpose()?;
-                slot.insert(Box::new(Slot { stored, row, is_noted: false }))
+                let row = stored
+                    .clone()
+                    .map(|value| row::decode(&key, value))
+                    .transpose()?;
+                slot.insert(Box::new(Slot {
+                    stored,
+                    row,
+                    is_noted: false,
+                }))
             }
         };
         if self.is_begun && !slot.is_noted {
@@ -159,7 +174,11 @@ impl<T: Header> Slots<T> {
     /// The rows that have changed, in ascending order, with their old and new values.
     pub(crate) fn changes(&self) -> impl Iterator<Item = (T::Id, Option<&[u8]>, Option<Vec<u8>>)> {
         self.slots.iter().filter_map(|(id, slot)| {
-            let new = slot.row.as_ref().filter(|row| !row.is_void()).map(T::encode_to_vec);
+            let new = slot
+                .row
+                .as_ref()
+                .filter(|row| !row.is_void())
+                .map(T::encode_to_vec);
             let old = slot.stored.as_deref();
             (old != new.as_deref()).then_some((*id, old, new))
         })
@@ -172,6 +191,7 @@ impl<T: Header> Slots<T> {
 
     /// Writes the rows that have changed.
     pub(crate) fn write<S: Store>(&self, rows: &mut Digested<'_, S>) -> Result<(), StoreError> {
-        self.changes().try_for_each(|(id, old, new)| rows.change(&T::key(id), old, new))
+        self.changes()
+            .try_for_each(|(id, old, new)| rows.change(&T::key(id), old, new))
     }
 }

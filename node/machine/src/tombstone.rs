@@ -35,9 +35,18 @@ pub(crate) fn keep<S: Store>(
     counters.last_former += 1;
     counters.tombstones += 1;
     let number = counters.last_former;
-    tx.put_message(&key::tombstone(namespace, name), &Tombstone { next_position, next_token, number })?;
-    tx.rows
-        .insert(&key::tombstone_order(namespace, number), Bytes::copy_from_slice(name.as_str().as_bytes()))?;
+    tx.put_message(
+        &key::tombstone(namespace, name),
+        &Tombstone {
+            next_position,
+            next_token,
+            number,
+        },
+    )?;
+    tx.rows.insert(
+        &key::tombstone_order(namespace, number),
+        Bytes::copy_from_slice(name.as_str().as_bytes()),
+    )?;
     if counters.tombstones > TOMBSTONES_MAX {
         forget_oldest(tx, counters, namespace)?;
     }
@@ -55,7 +64,8 @@ pub(crate) fn take<S: Store>(
     let mut begin = match row::get::<Tombstone>(&tx.rows, &key)? {
         Some(former) => {
             tx.rows.delete(&key)?;
-            tx.rows.delete(&key::tombstone_order(namespace, former.number))?;
+            tx.rows
+                .delete(&key::tombstone_order(namespace, former.number))?;
             counters.tombstones = counters.tombstones.saturating_sub(1);
             former
         }
@@ -74,7 +84,11 @@ pub(crate) fn take<S: Store>(
 fn floor(counters: &Namespace) -> Tombstone {
     let next_position = counters.floor_position.max(1);
     let next_token = counters.floor_token.max(1);
-    Tombstone { next_position, next_token, number: 0 }
+    Tombstone {
+        next_position,
+        next_token,
+        number: 0,
+    }
 }
 
 /// The name that was given up first becomes part of the floor.
@@ -84,9 +98,14 @@ fn forget_oldest<S: Store>(
     namespace: u32,
 ) -> Result<(), StoreError> {
     let all = key::tombstone_orders(namespace);
-    let Some((order, name)) = tx.rows.first(&all, &all.end())? else { return Ok(()) };
+    let Some((order, name)) = tx.rows.first(&all, &all.end())? else {
+        return Ok(());
+    };
     let unreadable = |_| StoreError("cannot decode the name of a deleted queue".into());
-    let key = key::tombstone(namespace, Name::stored(std::str::from_utf8(&name).map_err(unreadable)?)?);
+    let key = key::tombstone(
+        namespace,
+        Name::stored(std::str::from_utf8(&name).map_err(unreadable)?)?,
+    );
     let former: Tombstone = row::get(&tx.rows, &key)?.unwrap_or_default();
     counters.floor_position = counters.floor_position.max(former.next_position);
     counters.floor_token = counters.floor_token.max(former.next_token);

@@ -10,7 +10,9 @@ use crate::command::{Cargo, Op, Parcel, TrimRelayed};
 use crate::effect::Effect;
 use crate::error::{Done, Stop};
 use crate::joins::Joining;
-use crate::limits::{DEFINITIONS_IN_TRANSIT_MAX, ENTRY_PARCELS_MAX, PENDING_COPIES_MAX, TRANSIT_BYTES_MAX};
+use crate::limits::{
+    DEFINITIONS_IN_TRANSIT_MAX, ENTRY_PARCELS_MAX, PENDING_COPIES_MAX, TRANSIT_BYTES_MAX,
+};
 use crate::reply::{Refusal, Reply, Span};
 use crate::shared;
 use crate::store::{Store, StoreError};
@@ -74,10 +76,18 @@ pub(crate) fn is_passing<S: Store>(tx: &Tx<'_, S>) -> bool {
 }
 
 /// Backpressure: refuses more for an outbox that is full.
-pub(crate) fn check_room<S: Store>(tx: &Tx<'_, S>, namespace: u32, to: &Transit) -> Result<(), Stop> {
+pub(crate) fn check_room<S: Store>(
+    tx: &Tx<'_, S>,
+    namespace: u32,
+    to: &Transit,
+) -> Result<(), Stop> {
     if tx.sent.parcels - tx.sent.earlier > ENTRY_PARCELS_MAX {
         let what = "batches that one request sends to other partitions (publish fewer at a time)";
-        return Err(Refusal::LimitReached { what, limit: ENTRY_PARCELS_MAX }.into());
+        return Err(Refusal::LimitReached {
+            what,
+            limit: ENTRY_PARCELS_MAX,
+        }
+        .into());
     }
     // Only the state knows how many parcels a batch makes, so the leader cannot limit them.
     if tx.sent.parcels > ENTRY_PARCELS_MAX {
@@ -87,16 +97,26 @@ pub(crate) fn check_room<S: Store>(tx: &Tx<'_, S>, namespace: u32, to: &Transit)
     if is_passing(tx) {
         return Ok(());
     }
-    let Transit { messages, bytes, .. } =
-        row::get(&tx.rows, &key::transit(namespace, to))?.unwrap_or_default();
+    let Transit {
+        messages, bytes, ..
+    } = row::get(&tx.rows, &key::transit(namespace, to))?.unwrap_or_default();
     if to.cargo() == Cargo::Definitions
         && (messages >= DEFINITIONS_IN_TRANSIT_MAX || bytes >= TRANSIT_BYTES_MAX)
     {
         let what = "changes of queues that wait for a partition";
-        return Err(Refusal::LimitReached { what, limit: DEFINITIONS_IN_TRANSIT_MAX }.into());
+        return Err(Refusal::LimitReached {
+            what,
+            limit: DEFINITIONS_IN_TRANSIT_MAX,
+        }
+        .into());
     }
     if messages >= PENDING_COPIES_MAX || bytes >= TRANSIT_BYTES_MAX {
-        return Err(Refusal::TransitFull { partition: to.target, messages, bytes }.into());
+        return Err(Refusal::TransitFull {
+            partition: to.target,
+            messages,
+            bytes,
+        }
+        .into());
     }
     Ok(())
 }
@@ -110,7 +130,10 @@ pub(crate) fn push<S: Store>(
     mut stored: StoredParcel,
 ) -> Result<u64, StoreError> {
     let place = key::transit(namespace, &to);
-    let new = Transit { progress_ms: progress_ms(tx), ..to };
+    let new = Transit {
+        progress_ms: progress_ms(tx),
+        ..to
+    };
     let mut outbox = row::get(&tx.rows, &place)?.unwrap_or(new);
     let count = stored.parcel.lengths.len() as u64;
     let messages = std::mem::take(&mut stored.parcel.messages);
@@ -132,14 +155,24 @@ pub(crate) fn push<S: Store>(
     stored.parcel.is_behind = tx.sent.is_behind;
     stored.via = tx.sent.via;
     if let Some(via) = stored.via {
-        tx.rows.insert(&key::onward(namespace, via, first), Bytes::new())?;
+        tx.rows
+            .insert(&key::onward(namespace, via, first), Bytes::new())?;
     }
     for tag in &stored.tags {
-        tx.rows.insert(&key::tagged(&place, *tag, first), Bytes::new())?;
+        tx.rows
+            .insert(&key::tagged(&place, *tag, first), Bytes::new())?;
     }
-    tx.rows.insert(&key::parcel(first), stored.encode_to_vec().into())?;
-    tx.rows.insert(&key::transit_order(&place, first), Bytes::new())?;
-    tx.sent.span = Span::join(tx.sent.span, Some(Span { first, last: ids.last_relayed }));
+    tx.rows
+        .insert(&key::parcel(first), stored.encode_to_vec().into())?;
+    tx.rows
+        .insert(&key::transit_order(&place, first), Bytes::new())?;
+    tx.sent.span = Span::join(
+        tx.sent.span,
+        Some(Span {
+            first,
+            last: ids.last_relayed,
+        }),
+    );
     tx.sent.parcels += 1;
     if tx.effects.last() != Some(&Effect::InTransit) {
         tx.effects.push(Effect::InTransit);
@@ -149,12 +182,16 @@ pub(crate) fn push<S: Store>(
 
 pub(crate) fn trim<S: Store>(tx: &mut Tx<'_, S>, command: &TrimRelayed) -> Done {
     for number in &command.numbers {
-        let Some(stored) = row::get::<StoredParcel>(&tx.rows, &key::parcel(*number))? else { continue };
+        let Some(stored) = row::get::<StoredParcel>(&tx.rows, &key::parcel(*number))? else {
+            continue;
+        };
         let place = Key::read(&stored.outbox)?;
         let Parcel { lengths, .. } = stored.parcel;
         let mut outbox: Transit = row::get(&tx.rows, &place)?.unwrap_or_default();
         outbox.messages = outbox.messages.saturating_sub(lengths.len() as u64);
-        outbox.bytes = outbox.bytes.saturating_sub(lengths.into_iter().map(u64::from).sum());
+        outbox.bytes = outbox
+            .bytes
+            .saturating_sub(lengths.into_iter().map(u64::from).sum());
         outbox.progress_ms = progress_ms(tx);
         match outbox.messages {
             0 => tx.rows.delete(&place)?,

@@ -17,7 +17,9 @@ use crate::ops::deferred::Deferred;
 use crate::receipts::Receipts;
 use crate::slots::Slots;
 use crate::store::{Read, Store, StoreError};
-use crate::tables::row::{self, Caller, Consumer, Event, Lane, Namespace, Producer, Queue, Sub, Unsent};
+use crate::tables::row::{
+    self, Caller, Consumer, Event, Lane, Namespace, Producer, Queue, Sub, Unsent,
+};
 use crate::tables::{Key, LaneId, QueueId, SubId, key, time};
 use crate::transit::{Placing, Sent};
 use crate::work::{Budget, Kind, Step, rows_per_message};
@@ -87,12 +89,20 @@ pub(crate) struct Finished {
 
 impl<'a, S: Store> Tx<'a, S> {
     /// Begins an entry that was stamped `time_ms`. Replicated time never goes back.
-    pub(crate) fn begin(store: &'a mut S, time_ms: u64, budget: Budget) -> Result<Self, StoreError> {
+    pub(crate) fn begin(
+        store: &'a mut S,
+        time_ms: u64,
+        budget: Budget,
+    ) -> Result<Self, StoreError> {
         let mut rows = Digested::open(store)?;
         let old = rows.get(&key::now())?;
         rows.work(1); // the format counts this read twice
         let before_ms = old.as_deref().map_or(Ok(0), row::to_u64)?;
-        let now_ms = if planted(Bug::TimeGoesBack) { time_ms } else { before_ms.max(time_ms) };
+        let now_ms = if planted(Bug::TimeGoesBack) {
+            time_ms
+        } else {
+            before_ms.max(time_ms)
+        };
         rows.replace(&key::now(), old.as_deref(), row::of_u64(now_ms))?;
         Ok(Self {
             rows,
@@ -138,16 +148,26 @@ impl<'a, S: Store> Tx<'a, S> {
         self.subs.write(&mut self.rows)?;
         self.consumers.write(&mut self.rows)?;
         self.producers.write(&mut self.rows)?;
-        self.lane_store.write(&mut self.rows, self.version, self.lanes.changes())?;
+        self.lane_store
+            .write(&mut self.rows, self.version, self.lanes.changes())?;
         let rows = self.rows.touched();
         let next_deadline_ms = time::next_deadline_ms(&self.rows)?;
         self.rows.finish()?;
         let queues = self.queues.ids().map(|id| id.queue).collect();
-        Ok(Finished { rows, queues, effects: self.effects, steps: self.steps, next_deadline_ms })
+        Ok(Finished {
+            rows,
+            queues,
+            effects: self.effects,
+            steps: self.steps,
+            next_deadline_ms,
+        })
     }
 
     /// Carries out something that is refused as a whole: what it did until then is taken back.
-    pub(crate) fn whole<T>(&mut self, work: impl FnOnce(&mut Self) -> Result<T, Stop>) -> Result<T, Stop> {
+    pub(crate) fn whole<T>(
+        &mut self,
+        work: impl FnOnce(&mut Self) -> Result<T, Stop>,
+    ) -> Result<T, Stop> {
         self.rows.begin();
         self.namespaces.begin();
         self.queues.begin();
@@ -217,7 +237,10 @@ impl<'a, S: Store> Tx<'a, S> {
     pub(crate) fn room_everywhere(&mut self, queue: QueueId) -> Result<u64, StoreError> {
         let mut rows = 0;
         for at in 0..self.queue(queue)?.subs.len() {
-            let sub = SubId { queue, sub: self.queue(queue)?.subs[at] };
+            let sub = SubId {
+                queue,
+                sub: self.queue(queue)?.subs[at],
+            };
             rows += rows_per_message(self.sub(sub)?.is_keyed());
         }
         Ok(self.room(rows))
@@ -226,7 +249,14 @@ impl<'a, S: Store> Tx<'a, S> {
     /// Says what was done of what was left to do in a subscription.
     pub(crate) fn did(&mut self, kind: Kind, id: SubId, first: u64, end: u64) {
         let SubId { queue, sub } = id;
-        self.steps.push(Step { time_ms: self.now_ms, kind, queue: queue.queue, sub, first, end });
+        self.steps.push(Step {
+            time_ms: self.now_ms,
+            kind,
+            queue: queue.queue,
+            sub,
+            first,
+            end,
+        });
     }
 
     /// Up to how many rows in all something may go on that is to touch so many in any case.
@@ -249,7 +279,10 @@ impl<'a, S: Store> Tx<'a, S> {
         if let Some(known) = self.some_unsent {
             return Ok(known);
         }
-        let found = self.rows.first(&key::all_unsent(), &key::all_garbage_bodies().end())?.is_some();
+        let found = self
+            .rows
+            .first(&key::all_unsent(), &key::all_garbage_bodies().end())?
+            .is_some();
         self.some_unsent = Some(found);
         Ok(found)
     }
@@ -261,7 +294,9 @@ impl<'a, S: Store> Tx<'a, S> {
 
     /// False if the namespace is known to have no shared bodies. Reads nothing.
     pub(crate) fn may_have_links(&self, namespace: u32) -> bool {
-        self.namespaces.loaded(namespace).is_none_or(|row| row.pinned_bytes > 0)
+        self.namespaces
+            .loaded(namespace)
+            .is_none_or(|row| row.pinned_bytes > 0)
     }
 
     /// A queue that this entry has read already.
@@ -271,9 +306,14 @@ impl<'a, S: Store> Tx<'a, S> {
 
     /// The subscriptions that this entry has read, of the queues that limit their ready messages.
     pub(crate) fn ready_limited_subs(&self) -> Vec<SubId> {
-        let is_limited =
-            |id: &SubId| self.loaded_queue(id.queue).is_some_and(|row| row.ready_limit.is_some());
-        self.subs.ids().filter(|id| is_limited(id) && self.subs.loaded(*id).is_some()).collect()
+        let is_limited = |id: &SubId| {
+            self.loaded_queue(id.queue)
+                .is_some_and(|row| row.ready_limit.is_some())
+        };
+        self.subs
+            .ids()
+            .filter(|id| is_limited(id) && self.subs.loaded(*id).is_some())
+            .collect()
     }
 
     /// How many queues get a routed message in the entry that routes it.
@@ -355,7 +395,10 @@ impl<'a, S: Store> Tx<'a, S> {
 
     /// What a namespace has and may have; nothing, if there is no such namespace.
     pub(crate) fn namespace(&mut self, id: u32) -> Result<&mut Namespace, StoreError> {
-        Ok(self.namespaces.load(&self.rows, id)?.get_or_insert_default())
+        Ok(self
+            .namespaces
+            .load(&self.rows, id)?
+            .get_or_insert_default())
     }
 
     pub(crate) fn find_queue(&mut self, id: QueueId) -> Result<&mut Option<Queue>, StoreError> {
@@ -364,7 +407,9 @@ impl<'a, S: Store> Tx<'a, S> {
 
     /// A queue that is known to exist.
     pub(crate) fn queue(&mut self, id: QueueId) -> Result<&mut Queue, StoreError> {
-        self.find_queue(id)?.as_mut().ok_or_else(|| StoreError(format!("{id:?} has no record")))
+        self.find_queue(id)?
+            .as_mut()
+            .ok_or_else(|| StoreError(format!("{id:?} has no record")))
     }
 
     pub(crate) fn find_sub(&mut self, id: SubId) -> Result<&mut Option<Sub>, StoreError> {
@@ -373,7 +418,9 @@ impl<'a, S: Store> Tx<'a, S> {
 
     /// A subscription that is known to exist.
     pub(crate) fn sub(&mut self, id: SubId) -> Result<&mut Sub, StoreError> {
-        self.find_sub(id)?.as_mut().ok_or_else(|| StoreError(format!("{id:?} has no record")))
+        self.find_sub(id)?
+            .as_mut()
+            .ok_or_else(|| StoreError(format!("{id:?} has no record")))
     }
 
     pub(crate) fn find_producer(&mut self, id: u64) -> Result<&mut Option<Producer>, StoreError> {
@@ -397,14 +444,18 @@ impl<'a, S: Store> Tx<'a, S> {
 
     /// The subscription that has a seat.
     pub(crate) fn seated(&mut self, seat: SubId) -> Result<Option<SubId>, StoreError> {
-        let Some(queue) = self.find_queue(seat.queue)? else { return Ok(None) };
+        let Some(queue) = self.find_queue(seat.queue)? else {
+            return Ok(None);
+        };
         Ok(queue.seated(seat.sub).map(|sub| SubId { sub, ..seat }))
     }
 
     /// The subscription of a consumer, as it is numbered now; none if there is no such consumer, or its
     /// subscription was deleted.
     pub(crate) fn sub_of(&mut self, consumer: u64) -> Result<Option<SubId>, StoreError> {
-        let Some(row) = self.consumers.load(&self.rows, consumer)? else { return Ok(None) };
+        let Some(row) = self.consumers.load(&self.rows, consumer)? else {
+            return Ok(None);
+        };
         let sub = row.sub_id();
         let seat = row.seat_id();
         match self.find_sub(sub)? {
@@ -420,7 +471,8 @@ impl<'a, S: Store> Tx<'a, S> {
 
     /// A consumer whose row is known to be there; its subscription may be gone.
     pub(crate) fn consumer(&mut self, id: u64) -> Result<&Consumer, StoreError> {
-        self.find_consumer(id)?.ok_or_else(|| StoreError(format!("consumer {id} has no record")))
+        self.find_consumer(id)?
+            .ok_or_else(|| StoreError(format!("consumer {id} has no record")))
     }
 
     /// Changes, adds or removes a consumer. The only way to: it keeps the index of who waits with credit
@@ -430,7 +482,11 @@ impl<'a, S: Store> Tx<'a, S> {
         id: u64,
         change: impl FnOnce(&mut Option<Consumer>),
     ) -> Result<(), StoreError> {
-        let waits = |row: &Option<Consumer>| row.as_ref().filter(|row| row.free() > 0).map(Consumer::sub_id);
+        let waits = |row: &Option<Consumer>| {
+            row.as_ref()
+                .filter(|row| row.free() > 0)
+                .map(Consumer::sub_id)
+        };
         let row = self.consumers.load(&self.rows, id)?;
         let before = waits(row);
         change(row);

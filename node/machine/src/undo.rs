@@ -36,7 +36,9 @@ impl Undo {
 
     /// Ends a transaction whose writes stay.
     pub(crate) fn keep(&mut self, store: &mut impl Store) -> Result<(), StoreError> {
-        self.bodies.drain(..).try_for_each(|key| store.delete(&self.bytes[key]))?;
+        self.bodies
+            .drain(..)
+            .try_for_each(|key| store.delete(&self.bytes[key]))?;
         self.rows.clear();
         self.bytes.clear();
         Ok(())
@@ -46,7 +48,9 @@ impl Undo {
     pub(crate) fn take_back(&mut self, store: &mut impl Store) -> Result<(), StoreError> {
         for (key, old) in self.rows.drain(..).rev() {
             match old {
-                Some(old) => store.put(&self.bytes[key], Bytes::copy_from_slice(&self.bytes[old]))?,
+                Some(old) => {
+                    store.put(&self.bytes[key], Bytes::copy_from_slice(&self.bytes[old]))?
+                }
                 None => store.delete(&self.bytes[key])?,
             }
         }

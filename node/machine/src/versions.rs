@@ -62,7 +62,11 @@ pub struct Versions {
 
 impl Versions {
     /// Those of this program.
-    pub const OWN: Self = Self { reads_from: FIRST, reads_to: FORMAT_VERSION, writes: FORMAT_VERSION };
+    pub const OWN: Self = Self {
+        reads_from: FIRST,
+        reads_to: FORMAT_VERSION,
+        writes: FORMAT_VERSION,
+    };
 
     /// Whether a program of these versions can read what is of `version`.
     pub fn read(&self, version: u32) -> bool {
@@ -161,7 +165,12 @@ pub fn active(store: &impl Read) -> Result<u32, StoreError> {
 /// Why a program of these versions cannot.
 pub fn read(versions: Versions, entry: &Bytes) -> Result<Batch, Unreadable> {
     let mut batch = read_stored(versions, entry)?;
-    for part in batch.commands.iter_mut().filter_map(|command| command.op.as_mut()).flat_map(Op::batches) {
+    for part in batch
+        .commands
+        .iter_mut()
+        .filter_map(|command| command.op.as_mut())
+        .flat_map(Op::batches)
+    {
         let plain = crate::compression::decompress(part.messages);
         *part.messages = plain.map_err(|error| Unreadable::Undecodable(error.0))?;
     }
@@ -172,31 +181,54 @@ pub fn read(versions: Versions, entry: &Bytes) -> Result<Batch, Unreadable> {
 pub(crate) fn read_stored(versions: Versions, entry: &Bytes) -> Result<Batch, Unreadable> {
     // Of another version nothing else can be trusted to be what it looks like, so that is what is said first.
     if let Some(found) = of_entry(entry).filter(|version| !versions.read(*version)) {
-        return Err(Unreadable::Version { found, reads: versions });
+        return Err(Unreadable::Version {
+            found,
+            reads: versions,
+        });
     }
     // A clone shares the bytes, so that the bodies of the batch are slices of the entry.
-    let mut batch = Batch { commands: Vec::with_capacity(count_fields(entry)), ..Batch::default() };
-    batch.merge(entry.clone()).map_err(|error| Unreadable::Undecodable(error.to_string()))?;
+    let mut batch = Batch {
+        commands: Vec::with_capacity(count_fields(entry)),
+        ..Batch::default()
+    };
+    batch
+        .merge(entry.clone())
+        .map_err(|error| Unreadable::Undecodable(error.to_string()))?;
     let found = batch.format_version;
     if !versions.read(found) {
-        return Err(Unreadable::Version { found, reads: versions });
+        return Err(Unreadable::Version {
+            found,
+            reads: versions,
+        });
     }
     for (nth, command) in batch.commands.iter().enumerate() {
         match &command.op {
             None => return Err(Unreadable::UnknownOp { nth }),
             Some(Op::RaiseVersion(raise)) if raise.to > versions.reads_to => {
-                return Err(Unreadable::Raised { to: raise.to, reads: versions });
+                return Err(Unreadable::Raised {
+                    to: raise.to,
+                    reads: versions,
+                });
             }
             Some(_) => {}
         }
     }
     // What was dropped is missing from the length: entries are written by the same code, which has one
     // encoding for a batch.
-    let bodies = if found >= BATCHED { Bodies::of(entry)? } else { Bodies::default() };
-    match entry.len().checked_sub(batch.encoded_len() + bodies.encoded_len()) {
+    let bodies = if found >= BATCHED {
+        Bodies::of(entry)?
+    } else {
+        Bodies::default()
+    };
+    match entry
+        .len()
+        .checked_sub(batch.encoded_len() + bodies.encoded_len())
+    {
         Some(0) => bodies.restore(batch),
         Some(bytes) => Err(Unreadable::UnknownFields { bytes }),
-        None => Err(Unreadable::Undecodable("its encoding is not canonical".into())),
+        None => Err(Unreadable::Undecodable(
+            "its encoding is not canonical".into(),
+        )),
     }
 }
 

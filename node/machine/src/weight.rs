@@ -29,7 +29,11 @@ const REQUIRE_ROWS: u64 = 4;
 const RANGE_ROWS: u64 = 16;
 
 pub(crate) fn batch(messages: usize, attributes: u32) -> u64 {
-    let ids = if attributes & IDENTIFIED == 0 { 0 } else { ID_ROWS };
+    let ids = if attributes & IDENTIFIED == 0 {
+        0
+    } else {
+        ID_ROWS
+    };
     let expiries = u64::from(attributes & EXPIRES != 0);
     BATCH_ROWS + messages as u64 * (ids + expiries)
 }
@@ -47,11 +51,17 @@ pub(crate) fn range(range: &SettleRange) -> u64 {
 
 pub(crate) fn transaction(command: &Transact) -> u64 {
     let settles: u64 = command.settle.iter().map(|lease| range(&lease.range)).sum();
-    let publishes: u64 =
-        command.publish.iter().map(|publish| batch(publish.lengths.len(), publish.attributes)).sum();
+    let publishes: u64 = command
+        .publish
+        .iter()
+        .map(|publish| batch(publish.lengths.len(), publish.attributes))
+        .sum();
     let taken = (command.cancel.len() + command.take_parked.len()) as u64 * SMALL;
     // Only the state knows how many queues an exchange reaches.
-    let is_routed = command.publish.iter().any(|publish| publish.queue == quorate_terms::routing::EXCHANGES);
+    let is_routed = command
+        .publish
+        .iter()
+        .any(|publish| publish.queue == quorate_terms::routing::EXCHANGES);
     settles
         + if is_routed { INCREMENTAL / 4 } else { 0 }
         + taken
@@ -62,13 +72,25 @@ pub(crate) fn transaction(command: &Transact) -> u64 {
 }
 
 pub(crate) fn append(command: &crate::command::Append) -> u64 {
-    2 * BATCH_ROWS * command.lengths.len().div_ceil(crate::limits::CHUNK_MESSAGES_WITH_ROWS_MAX) as u64
+    2 * BATCH_ROWS
+        * command
+            .lengths
+            .len()
+            .div_ceil(crate::limits::CHUNK_MESSAGES_WITH_ROWS_MAX) as u64
 }
 
 pub(crate) fn relay(command: &Relay) -> u64 {
-    let messages: u64 = command.parcels.iter().map(|one| batch(one.lengths.len(), one.attributes)).sum();
+    let messages: u64 = command
+        .parcels
+        .iter()
+        .map(|one| batch(one.lengths.len(), one.attributes))
+        .sum();
     // A definition touches the subscriptions that it lists, and each takes some bytes of it.
-    let definitions = command.parcels.iter().map(|one| 4 * SMALL + one.messages.len() as u64).sum();
+    let definitions = command
+        .parcels
+        .iter()
+        .map(|one| 4 * SMALL + one.messages.len() as u64)
+        .sum();
     // It stops when the entry is full.
     WHOLE_ENTRY.min(match command.cargo() {
         Cargo::Definitions => definitions,
@@ -85,14 +107,30 @@ mod tests {
 
     #[test]
     fn estimated_command_cost_is_higher_for_message_ids_and_retries() {
-        let plain = Op::Publish(Publish { lengths: vec![100; 4096], ..Publish::default() });
-        let with_ids =
-            Op::Publish(Publish { lengths: vec![100; 4096], attributes: IDENTIFIED, ..Publish::default() });
-        assert!(1024 * Op::weight(&plain) <= ENTRY_WEIGHT, "an entry may be full of plain publishes");
+        let plain = Op::Publish(Publish {
+            lengths: vec![100; 4096],
+            ..Publish::default()
+        });
+        let with_ids = Op::Publish(Publish {
+            lengths: vec![100; 4096],
+            attributes: IDENTIFIED,
+            ..Publish::default()
+        });
+        assert!(
+            1024 * Op::weight(&plain) <= ENTRY_WEIGHT,
+            "an entry may be full of plain publishes"
+        );
         assert!(Op::weight(&with_ids) > 100 * Op::weight(&plain));
         let settle = |outcome: Outcome, count| {
-            let range = SettleRange { count, outcome: outcome.into(), ..SettleRange::default() };
-            Op::weight(&Op::Settle(Settle { ranges: vec![range], ..Settle::default() }))
+            let range = SettleRange {
+                count,
+                outcome: outcome.into(),
+                ..SettleRange::default()
+            };
+            Op::weight(&Op::Settle(Settle {
+                ranges: vec![range],
+                ..Settle::default()
+            }))
         };
         assert!(settle(Outcome::Retry, 100) > settle(Outcome::Ack, 100));
         assert!(settle(Outcome::Ack, 500) < ENTRY_WEIGHT);

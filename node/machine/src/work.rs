@@ -142,7 +142,11 @@ const ROWS_PER_KEYED_MESSAGE: u64 = 56;
 
 /// Rows that are touched at most for a message in a subscription.
 pub(crate) fn rows_per_message(keyed: bool) -> u64 {
-    if keyed { ROWS_PER_KEYED_MESSAGE } else { ROWS_PER_MESSAGE }
+    if keyed {
+        ROWS_PER_KEYED_MESSAGE
+    } else {
+        ROWS_PER_MESSAGE
+    }
 }
 
 impl Budget {

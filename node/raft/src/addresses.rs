@@ -22,7 +22,10 @@ pub struct Place {
 
 impl Place {
     pub(crate) fn of(peer: &Peer) -> Self {
-        Self { peer_addr: peer.peer_addr.clone(), client_addr: peer.client_addr.clone() }
+        Self {
+            peer_addr: peer.peer_addr.clone(),
+            client_addr: peer.client_addr.clone(),
+        }
     }
 
     fn is_known(&self) -> bool {
@@ -44,7 +47,10 @@ pub struct Addresses {
 impl Addresses {
     /// What a node knows when it starts.
     pub(crate) fn of(node_id: u64, place: Place) -> Self {
-        Self { own: (node_id, place), ..Self::default() }
+        Self {
+            own: (node_id, place),
+            ..Self::default()
+        }
     }
 
     /// A member says where it is. Nobody has looked yet. `written` is what the membership has of it.
@@ -71,9 +77,14 @@ impl Addresses {
     /// Puts into `written` where the member is. Returns whether that is elsewhere.
     pub(crate) fn correct(&self, id: u64, written: &mut Peer) -> bool {
         let moved = self.moved.lock();
-        let found = moved.get(&id).filter(|(from, _)| *from == Place::of(written)).map(|(_, to)| to);
+        let found = moved
+            .get(&id)
+            .filter(|(from, _)| *from == Place::of(written))
+            .map(|(_, to)| to);
         let own = Some(&self.own.1).filter(|place| id == self.own.0 && place.is_known());
-        let Some(place) = own.or(found) else { return false };
+        let Some(place) = own.or(found) else {
+            return false;
+        };
         let is_elsewhere = *place != Place::of(written);
         written.peer_addr = place.peer_addr.clone();
         written.client_addr = place.client_addr.clone();
@@ -86,12 +97,22 @@ mod tests {
     use super::*;
 
     fn place(port: u16) -> Place {
-        Place { peer_addr: format!("host:{port}"), client_addr: format!("host:{}", port + 1) }
+        Place {
+            peer_addr: format!("host:{port}"),
+            client_addr: format!("host:{}", port + 1),
+        }
     }
 
     fn peer(port: u16) -> Peer {
-        let Place { peer_addr, client_addr } = place(port);
-        Peer { peer_addr, client_addr, ..Peer::default() }
+        let Place {
+            peer_addr,
+            client_addr,
+        } = place(port);
+        Peer {
+            peer_addr,
+            client_addr,
+            ..Peer::default()
+        }
     }
 
     #[test]
@@ -114,6 +135,10 @@ mod tests {
         addresses.claim(1, &peer(10), place(30));
         assert!(addresses.take_claims().is_empty(), "that is known");
         addresses.claim(1, &peer(10), place(10));
-        assert_eq!(addresses.take_claims(), [(1, place(10))].into(), "it is back");
+        assert_eq!(
+            addresses.take_claims(),
+            [(1, place(10))].into(),
+            "it is back"
+        );
     }
 }

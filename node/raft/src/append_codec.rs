@@ -27,7 +27,9 @@ const ENTRIES_TAG: u32 = 4;
 const PAYLOAD_TAG: u32 = 3;
 
 /// The body's frames for requests of at most [`PEER_MESSAGE_BYTES_MAX`].
-pub(crate) fn encode(requests: impl Stream<Item = wire::AppendRequest> + Unpin) -> impl Stream<Item = Bytes> {
+pub(crate) fn encode(
+    requests: impl Stream<Item = wire::AppendRequest> + Unpin,
+) -> impl Stream<Item = Bytes> {
     let mut requests = requests.fuse();
     let mut out = Pieces::new();
     futures::stream::poll_fn(move |cx| {
@@ -44,7 +46,8 @@ pub(crate) fn encode(requests: impl Stream<Item = wire::AppendRequest> + Unpin) 
 
 fn put(mut request: wire::AppendRequest, out: &mut Pieces) {
     out.tail.put_u8(0);
-    out.tail.put_u32(u32::try_from(request.encoded_len()).unwrap_or(u32::MAX));
+    out.tail
+        .put_u32(u32::try_from(request.encoded_len()).unwrap_or(u32::MAX));
     // Protobuf allows fields in any order.
     let entries = std::mem::take(&mut request.entries);
     request.encode_raw(&mut out.tail);
@@ -79,7 +82,11 @@ pub(crate) fn decode(
             match ready!(frames.poll_next_unpin(cx)?) {
                 Some(frame) => arrived.push(frame),
                 None if expected.is_none() && !arrived.has_remaining() => return Poll::Ready(None),
-                None => return Poll::Ready(Some(Err(Status::cancelled("the stream ended in a request")))),
+                None => {
+                    return Poll::Ready(Some(Err(Status::cancelled(
+                        "the stream ended in a request",
+                    ))));
+                }
             }
         }
     })
@@ -106,7 +113,11 @@ struct Pieces {
 
 impl Pieces {
     fn new() -> Self {
-        Self { pieces: VecDeque::new(), pieces_bytes: 0, tail: BytesMut::with_capacity(SHARED_BYTES_MIN) }
+        Self {
+            pieces: VecDeque::new(),
+            pieces_bytes: 0,
+            tail: BytesMut::with_capacity(SHARED_BYTES_MIN),
+        }
     }
 
     fn push(&mut self, bytes: Bytes) {
@@ -114,7 +125,11 @@ impl Pieces {
             return self.tail.extend_from_slice(&bytes);
         }
         self.pieces_bytes += self.tail.len() + bytes.len();
-        self.pieces.extend([self.tail.split().freeze(), bytes].into_iter().filter(|it| !it.is_empty()));
+        self.pieces.extend(
+            [self.tail.split().freeze(), bytes]
+                .into_iter()
+                .filter(|it| !it.is_empty()),
+        );
     }
 }
 
@@ -124,7 +139,9 @@ impl Buf for Pieces {
     }
 
     fn chunk(&self) -> &[u8] {
-        self.pieces.front().map_or(&self.tail[..], |first| &first[..])
+        self.pieces
+            .front()
+            .map_or(&self.tail[..], |first| &first[..])
     }
 
     fn advance(&mut self, mut count: usize) {
@@ -166,22 +183,44 @@ mod tests {
     use super::*;
 
     fn request(lengths: &[usize]) -> wire::AppendRequest {
-        let id = |index| Some(wire::LogId { index, ..wire::LogId::default() });
+        let id = |index| {
+            Some(wire::LogId {
+                index,
+                ..wire::LogId::default()
+            })
+        };
         let entry = |(index, length): (u64, &usize)| {
             let payload = (0..*length).map(|at| (at % 251) as u8).collect();
-            wire::Entry { id: id(index), kind: 1, payload }
+            wire::Entry {
+                id: id(index),
+                kind: 1,
+                payload,
+            }
         };
         let entries = (1..).zip(lengths).map(entry).collect();
-        wire::AppendRequest { entries, prev: id(0), committed: id(7), ..wire::AppendRequest::default() }
+        wire::AppendRequest {
+            entries,
+            prev: id(0),
+            committed: id(7),
+            ..wire::AppendRequest::default()
+        }
     }
 
     fn requests() -> Vec<wire::AppendRequest> {
         let large = SHARED_BYTES_MIN;
-        vec![request(&[]), request(&[0, 9, large, 3 * large, large - 1]), request(&[large]), request(&[1])]
+        vec![
+            request(&[]),
+            request(&[0, 9, large, 3 * large, large - 1]),
+            request(&[large]),
+            request(&[1]),
+        ]
     }
 
     async fn decoded(frames: Vec<Bytes>) -> Vec<wire::AppendRequest> {
-        decode(iter(frames).map(Ok)).map(Result::unwrap).collect().await
+        decode(iter(frames).map(Ok))
+            .map(Result::unwrap)
+            .collect()
+            .await
     }
 
     #[tokio::test]
@@ -190,8 +229,15 @@ mod tests {
         let received = decoded(encode(iter(sent.clone())).collect().await).await;
         assert_eq!(received, sent);
         let large = |requests: &[wire::AppendRequest]| {
-            let payloads = requests.iter().flat_map(|it| &it.entries).map(|entry| &entry.payload);
-            Vec::from_iter(payloads.filter(|it| it.len() >= SHARED_BYTES_MIN).map(|it| it.as_ptr()))
+            let payloads = requests
+                .iter()
+                .flat_map(|it| &it.entries)
+                .map(|entry| &entry.payload);
+            Vec::from_iter(
+                payloads
+                    .filter(|it| it.len() >= SHARED_BYTES_MIN)
+                    .map(|it| it.as_ptr()),
+            )
         };
         assert_eq!((large(&received), large(&sent).len()), (large(&sent), 3));
     }
@@ -201,7 +247,10 @@ mod tests {
         let mut body = Bytes::from(encode(iter(requests())).collect::<Vec<_>>().await.concat());
         for sent in requests() {
             let length = length(&mut body).unwrap();
-            assert_eq!(wire::AppendRequest::decode(body.split_to(length)).unwrap(), sent);
+            assert_eq!(
+                wire::AppendRequest::decode(body.split_to(length)).unwrap(),
+                sent
+            );
         }
         assert!(body.is_empty());
     }
@@ -209,11 +258,26 @@ mod tests {
     #[tokio::test]
     async fn standard_grpc_messages_are_decoded_from_frames_of_any_size() {
         let framed = |request: &wire::AppendRequest| {
-            [&[0][..], &(request.encoded_len() as u32).to_be_bytes(), &request.encode_to_vec()].concat()
+            [
+                &[0][..],
+                &(request.encoded_len() as u32).to_be_bytes(),
+                &request.encode_to_vec(),
+            ]
+            .concat()
         };
         let body: Bytes = requests().iter().flat_map(framed).collect();
-        for size in [1, 3, 1000, SHARED_BYTES_MIN, SHARED_BYTES_MIN + 1, body.len()] {
-            let frames = body.chunks(size).map(|frame| body.slice_ref(frame)).collect();
+        for size in [
+            1,
+            3,
+            1000,
+            SHARED_BYTES_MIN,
+            SHARED_BYTES_MIN + 1,
+            body.len(),
+        ] {
+            let frames = body
+                .chunks(size)
+                .map(|frame| body.slice_ref(frame))
+                .collect();
             assert_eq!(decoded(frames).await, requests(), "{size}");
         }
     }
@@ -227,7 +291,9 @@ mod tests {
             (&[0, 0, 0, 0, 9], Code::Cancelled),
             (&[0, 0, 0, 0, 2, 0x22, 9], Code::Internal),
         ] {
-            let first = decode(iter([Ok(Bytes::copy_from_slice(body))])).next().await;
+            let first = decode(iter([Ok(Bytes::copy_from_slice(body))]))
+                .next()
+                .await;
             assert_eq!(first.unwrap().unwrap_err().code(), code, "{body:?}");
         }
     }

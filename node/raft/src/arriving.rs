@@ -20,7 +20,10 @@ pub(crate) struct Digest(u128);
 impl Digest {
     /// With one more chunk.
     pub fn and(self, chunk: &[u8]) -> Self {
-        let both = [self.0.to_be_bytes(), XxHash3_128::oneshot(chunk).to_be_bytes()];
+        let both = [
+            self.0.to_be_bytes(),
+            XxHash3_128::oneshot(chunk).to_be_bytes(),
+        ];
         Self(XxHash3_128::oneshot(both.as_flattened()))
     }
 
@@ -63,7 +66,12 @@ impl Arriving {
         let ticket = Ticket::default();
         let digest = Digest::default();
         let stream = Arc::downgrade(&ticket.0);
-        *self.0.lock().await = Some(Part { installer, digest, stream, grown_at: Instant::now() });
+        *self.0.lock().await = Some(Part {
+            installer,
+            digest,
+            stream,
+            grown_at: Instant::now(),
+        });
         ticket
     }
 
@@ -79,7 +87,10 @@ impl Arriving {
     pub async fn resume(&self, after: &[u8]) -> Result<Ticket, NotTaken> {
         let mut part = self.0.lock().await;
         let ticket = Ticket::default();
-        let part = part.as_mut().filter(|part| part.digest.to_wire() == after).ok_or(NotTaken::Replaced)?;
+        let part = part
+            .as_mut()
+            .filter(|part| part.digest.to_wire() == after)
+            .ok_or(NotTaken::Replaced)?;
         part.stream = Arc::downgrade(&ticket.0);
         Ok(ticket)
     }
@@ -87,22 +98,35 @@ impl Arriving {
     /// Takes the next chunk. Cancel safe: the digest and the installer have it both, or neither.
     pub async fn chunk(&self, ticket: &Ticket, chunk: Bytes) -> Result<(), NotTaken> {
         let mut slot = self.0.lock().await;
-        let part = slot.as_mut().filter(|part| part.is_of(ticket)).ok_or(NotTaken::Replaced)?;
+        let part = slot
+            .as_mut()
+            .filter(|part| part.is_of(ticket))
+            .ok_or(NotTaken::Replaced)?;
         part.digest = part.digest.and(&chunk);
         part.grown_at = Instant::now();
-        part.installer.chunk(chunk).await.map_err(NotTaken::Store).inspect_err(|_| *slot = None)
+        part.installer
+            .chunk(chunk)
+            .await
+            .map_err(NotTaken::Store)
+            .inspect_err(|_| *slot = None)
     }
 
     /// The stream has brought its last chunk.
     pub async fn end(&self, ticket: &Ticket) -> Result<(Installer, Digest), NotTaken> {
-        let part = self.0.lock().await.take_if(|part| part.is_of(ticket)).ok_or(NotTaken::Replaced)?;
+        let part = self
+            .0
+            .lock()
+            .await
+            .take_if(|part| part.is_of(ticket))
+            .ok_or(NotTaken::Replaced)?;
         Ok((part.installer, part.digest))
     }
 
     /// Frees the room of a part without a stream: when nobody will resume it, or at once if room is short.
     pub fn expire(&self, is_low_on_space: bool) {
         if let Ok(mut part) = self.0.try_lock() {
-            let is_due = |part: &Part| is_low_on_space || part.grown_at.elapsed() > 2 * RESUME_WITHIN;
+            let is_due =
+                |part: &Part| is_low_on_space || part.grown_at.elapsed() > 2 * RESUME_WITHIN;
             part.take_if(|part| part.stream.strong_count() == 0 && is_due(part));
         }
     }

@@ -27,12 +27,23 @@ impl Clocks {
     /// For the node with this id and this clock.
     pub fn agreed(&self, (me, own_ms): (u64, u64), voters: &BTreeSet<u64>) -> AgreedTime {
         let heard = self.0.lock();
-        let by_now = |(wall_ms, at): &(u64, Instant)| wall_ms.saturating_add(at.elapsed().as_millis() as u64);
-        let of = |id: &u64| if *id == me { Some(own_ms) } else { heard.get(id).map(by_now) };
+        let by_now = |(wall_ms, at): &(u64, Instant)| {
+            wall_ms.saturating_add(at.elapsed().as_millis() as u64)
+        };
+        let of = |id: &u64| {
+            if *id == me {
+                Some(own_ms)
+            } else {
+                heard.get(id).map(by_now)
+            }
+        };
         let mut shown: Vec<u64> = voters.iter().filter_map(of).collect();
         shown.sort_unstable_by(|a, b| b.cmp(a));
         let wall_ms = shown.get(voters.len() / 2).copied().unwrap_or(0);
-        AgreedTime { wall_ms, unheard: voters.len() - shown.len() }
+        AgreedTime {
+            wall_ms,
+            unheard: voters.len() - shown.len(),
+        }
     }
 }
 
@@ -46,12 +57,33 @@ mod tests {
         let voters = [1, 2, 3].into();
         let agreed = |own_ms| clocks.agreed((1, own_ms), &voters);
         clocks.note(9, 9000); // a learner
-        assert_eq!(agreed(9000), AgreedTime { wall_ms: 0, unheard: 2 });
+        assert_eq!(
+            agreed(9000),
+            AgreedTime {
+                wall_ms: 0,
+                unheard: 2
+            }
+        );
         clocks.note(2, 50);
         tokio::time::advance(std::time::Duration::from_millis(7)).await;
-        assert_eq!(agreed(9000), AgreedTime { wall_ms: 57, unheard: 1 });
+        assert_eq!(
+            agreed(9000),
+            AgreedTime {
+                wall_ms: 57,
+                unheard: 1
+            }
+        );
         clocks.note(3, 60);
-        assert_eq!([9000, 58, 0].map(|own_ms| agreed(own_ms).wall_ms), [60, 58, 57]);
-        assert_eq!(clocks.agreed((1, 9000), &[1].into()), AgreedTime { wall_ms: 9000, unheard: 0 });
+        assert_eq!(
+            [9000, 58, 0].map(|own_ms| agreed(own_ms).wall_ms),
+            [60, 58, 57]
+        );
+        assert_eq!(
+            clocks.agreed((1, 9000), &[1].into()),
+            AgreedTime {
+                wall_ms: 9000,
+                unheard: 0
+            }
+        );
     }
 }

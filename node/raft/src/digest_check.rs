@@ -46,21 +46,30 @@ pub struct Checkpoint {
 
 impl From<Checkpoint> for wire::Checkpoint {
     fn from(checkpoint: Checkpoint) -> Self {
-        Self { index: checkpoint.index, digest: Bytes::copy_from_slice(&checkpoint.digest) }
+        Self {
+            index: checkpoint.index,
+            digest: Bytes::copy_from_slice(&checkpoint.digest),
+        }
     }
 }
 
 /// What a peer sent; nothing if it is none.
 pub(crate) fn from_wire(checkpoint: Option<&wire::Checkpoint>) -> Option<Checkpoint> {
     let checkpoint = checkpoint?;
-    Some(Checkpoint { index: checkpoint.index, digest: checkpoint.digest.as_ref().try_into().ok()? })
+    Some(Checkpoint {
+        index: checkpoint.index,
+        digest: checkpoint.digest.as_ref().try_into().ok()?,
+    })
 }
 
 /// Where a state stands; nothing if it cannot be read, which is its own to say.
 pub(crate) fn now(state: &State) -> Option<Checkpoint> {
     let reader = state.read();
     let index = reader.applied().last?.index;
-    Some(Checkpoint { index, digest: quorate_machine::read::digest(&reader).ok()? })
+    Some(Checkpoint {
+        index,
+        digest: quorate_machine::read::digest(&reader).ok()?,
+    })
 }
 
 /// The digests of this replica at its last checkpoints. Clones share them.
@@ -79,7 +88,9 @@ impl Checkpoints {
 
     fn at(&self, index: u64) -> Option<Checkpoint> {
         let kept = self.0.lock();
-        let place = kept.binary_search_by_key(&index, |checkpoint| checkpoint.index).ok()?;
+        let place = kept
+            .binary_search_by_key(&index, |checkpoint| checkpoint.index)
+            .ok()?;
         kept.get(place).copied()
     }
 
@@ -89,7 +100,10 @@ impl Checkpoints {
 
     fn keep(&self, checkpoint: Checkpoint) {
         let mut kept = self.0.lock();
-        if kept.back().is_some_and(|last| last.index >= checkpoint.index) {
+        if kept
+            .back()
+            .is_some_and(|last| last.index >= checkpoint.index)
+        {
             return;
         }
         if kept.len() == KEPT_MAX {
@@ -100,9 +114,15 @@ impl Checkpoints {
 
     /// What to answer to whoever asks for an index: that one, or the newest that there is. `now` is where the
     /// state stands.
-    pub(crate) fn answer(&self, asked: Option<Checkpoint>, now: Option<Checkpoint>) -> Option<Checkpoint> {
+    pub(crate) fn answer(
+        &self,
+        asked: Option<Checkpoint>,
+        now: Option<Checkpoint>,
+    ) -> Option<Checkpoint> {
         let index = asked?.index;
-        let there = self.at(index).or_else(|| now.filter(|now| now.index == index));
+        let there = self
+            .at(index)
+            .or_else(|| now.filter(|now| now.index == index));
         there.or_else(|| self.newest())
     }
 
@@ -110,13 +130,18 @@ impl Checkpoints {
     /// only as long as it stands there: a replica that had moved on could not be heard about it.
     pub(crate) fn against(&self, theirs: Checkpoint, now: Option<Checkpoint>) -> Option<Fatal> {
         let mine = self.answer(Some(theirs), now);
-        let mine = mine.filter(|mine| mine.index == theirs.index && mine.digest != theirs.digest)?;
+        let mine =
+            mine.filter(|mine| mine.index == theirs.index && mine.digest != theirs.digest)?;
         Some(differs(mine, theirs))
     }
 }
 
 fn differs(mine: Checkpoint, theirs: Checkpoint) -> Fatal {
-    Fatal::Differs { index: mine.index, mine: hex(&mine.digest), theirs: hex(&theirs.digest) }
+    Fatal::Differs {
+        index: mine.index,
+        mine: hex(&mine.digest),
+        theirs: hex(&theirs.digest),
+    }
 }
 
 /// The leader's side.
@@ -147,7 +172,11 @@ struct Dispute {
 
 impl Comparison {
     pub(crate) fn new(me: u64, mine: Checkpoints) -> Self {
-        Self { me, mine, found: Mutex::default() }
+        Self {
+            me,
+            mine,
+            found: Mutex::default(),
+        }
     }
 
     /// What to ask the others for. `now` is where the state stands: if that is where it stood before, it is a
@@ -170,7 +199,10 @@ impl Comparison {
         let dispute = found.dispute.as_ref()?;
         let digest = dispute.right?;
         let its = dispute.heard.get(&node)?;
-        (*its != digest).then_some(Checkpoint { digest, ..dispute.at })
+        (*its != digest).then_some(Checkpoint {
+            digest,
+            ..dispute.at
+        })
     }
 
     /// Up to which checkpoint each other replica was found to agree with this one.
@@ -192,7 +224,9 @@ impl Comparison {
         }
         let mine = self.mine.at(answer.index)?;
         let mut found = self.found.lock();
-        found.dispute.take_if(|dispute| now - dispute.since > FORGOTTEN_AFTER);
+        found
+            .dispute
+            .take_if(|dispute| now - dispute.since > FORGOTTEN_AFTER);
         if mine == answer {
             let agreed = found.agreed.entry(node).or_default();
             *agreed = answer.index.max(*agreed);
@@ -205,16 +239,30 @@ impl Comparison {
                 hex(&mine.digest)
             );
             let heard = BTreeMap::from([(self.me, mine.digest)]);
-            found.dispute = Some(Dispute { at: mine, since: now, heard, right: None });
+            found.dispute = Some(Dispute {
+                at: mine,
+                since: now,
+                heard,
+                right: None,
+            });
         }
-        let dispute = found.dispute.as_mut().filter(|dispute| dispute.at.index == answer.index)?;
+        let dispute = found
+            .dispute
+            .as_mut()
+            .filter(|dispute| dispute.at.index == answer.index)?;
         dispute.heard.insert(node, answer.digest);
         dispute.right = dispute.of_most(&voters());
         if dispute.right.is_none() && now - dispute.since > WAIT_TIMEOUT {
             dispute.right = Some(mine.digest);
         }
         let right = dispute.right.filter(|right| *right != mine.digest)?;
-        Some(differs(mine, Checkpoint { digest: right, ..mine }))
+        Some(differs(
+            mine,
+            Checkpoint {
+                digest: right,
+                ..mine
+            },
+        ))
     }
 }
 
@@ -225,7 +273,10 @@ impl Dispute {
         for (_, digest) in self.heard.iter().filter(|(node, _)| voters.contains(node)) {
             *votes.entry(*digest).or_default() += 1;
         }
-        votes.into_iter().find(|(_, count)| 2 * count > voters.len()).map(|(digest, _)| digest)
+        votes
+            .into_iter()
+            .find(|(_, count)| 2 * count > voters.len())
+            .map(|(digest, _)| digest)
     }
 }
 

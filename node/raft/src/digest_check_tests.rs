@@ -3,7 +3,10 @@ use super::*;
 const AT: u64 = 10 * EVERY_ENTRIES;
 
 fn checkpoint(digest: u8) -> Checkpoint {
-    Checkpoint { index: AT, digest: [digest; 16] }
+    Checkpoint {
+        index: AT,
+        digest: [digest; 16],
+    }
 }
 
 fn applied(digest: u8) -> Checkpoints {
@@ -22,15 +25,27 @@ impl Cluster {
     }
 
     fn answered(&self, node: u64, digest: u8, after: Duration) -> Option<Fatal> {
-        self.0.answered(node, checkpoint(digest), self.1 + after, || (1..=3).collect())
+        self.0
+            .answered(node, checkpoint(digest), self.1 + after, || {
+                (1..=3).collect()
+            })
     }
 }
 
 #[test]
 fn replicas_with_matching_digests_keep_running() {
     let cluster = Cluster::new();
-    assert_eq!((cluster.answered(2, 7, WAIT_TIMEOUT), cluster.answered(3, 7, WAIT_TIMEOUT)), (None, None));
-    assert_eq!((cluster.0.verdict_on(2), cluster.0.verdict_on(3)), (None, None));
+    assert_eq!(
+        (
+            cluster.answered(2, 7, WAIT_TIMEOUT),
+            cluster.answered(3, 7, WAIT_TIMEOUT)
+        ),
+        (None, None)
+    );
+    assert_eq!(
+        (cluster.0.verdict_on(2), cluster.0.verdict_on(3)),
+        (None, None)
+    );
     assert_eq!(cluster.0.agreed(), BTreeMap::from([(2, AT), (3, AT)]));
     assert_eq!(cluster.0.question(None), Some(checkpoint(7)));
 }
@@ -39,13 +54,20 @@ fn replicas_with_matching_digests_keep_running() {
 fn follower_whose_state_digest_differs_from_the_majority_is_stopped() {
     let cluster = Cluster::new();
     assert_eq!(cluster.answered(2, 8, Duration::ZERO), None);
-    assert_eq!(cluster.0.verdict_on(2), None, "two of three are asked first");
+    assert_eq!(
+        cluster.0.verdict_on(2),
+        None,
+        "two of three are asked first"
+    );
     assert_eq!(cluster.answered(3, 7, Duration::ZERO), None);
     assert_eq!(cluster.0.verdict_on(2), Some(checkpoint(7)));
     assert_eq!(cluster.0.verdict_on(3), None);
     // And it does what it is told.
     let its = applied(8);
-    assert!(matches!(its.against(checkpoint(7), None), Some(Fatal::Differs { index: AT, .. })));
+    assert!(matches!(
+        its.against(checkpoint(7), None),
+        Some(Fatal::Differs { index: AT, .. })
+    ));
     assert_eq!(applied(7).against(checkpoint(7), None), None);
 }
 
@@ -54,7 +76,10 @@ fn leader_whose_state_digest_differs_from_the_majority_stops() {
     let cluster = Cluster::new();
     assert_eq!(cluster.answered(2, 8, Duration::ZERO), None);
     let ending = cluster.answered(3, 8, Duration::ZERO);
-    assert!(matches!(ending, Some(Fatal::Differs { index: AT, .. })), "{ending:?}");
+    assert!(
+        matches!(ending, Some(Fatal::Differs { index: AT, .. })),
+        "{ending:?}"
+    );
 }
 
 #[test]
@@ -65,7 +90,11 @@ fn followers_eventually_stop_if_no_digest_has_a_majority() {
     assert_eq!(cluster.0.verdict_on(2), None);
     assert_eq!(cluster.answered(2, 8, WAIT_TIMEOUT * 2), None);
     assert_eq!(cluster.0.verdict_on(2), Some(checkpoint(7)));
-    assert_eq!(cluster.answered(3, 9, WAIT_TIMEOUT * 2), None, "all three differ");
+    assert_eq!(
+        cluster.answered(3, 9, WAIT_TIMEOUT * 2),
+        None,
+        "all three differ"
+    );
     assert_eq!(cluster.0.verdict_on(3), Some(checkpoint(7)));
 }
 
@@ -92,7 +121,12 @@ fn follower_is_no_longer_marked_as_diverged_once_its_old_digest_expires() {
 #[test]
 fn idle_leader_compares_state_digests_at_its_current_index() {
     let cluster = Cluster::new();
-    let at = |index| Some(Checkpoint { index, digest: [9; 16] });
+    let at = |index| {
+        Some(Checkpoint {
+            index,
+            digest: [9; 16],
+        })
+    };
     assert_eq!(cluster.0.question(at(AT + 1)), Some(checkpoint(7)));
     assert_eq!(cluster.0.question(at(AT + 2)), Some(checkpoint(7)));
     assert_eq!(cluster.0.question(at(AT + 2)), at(AT + 2));
@@ -104,14 +138,30 @@ fn lagging_follower_answers_a_digest_request_with_an_earlier_checkpoint() {
     let behind = Checkpoints::default();
     let index = |answer: Option<Checkpoint>| answer.map(|answer| answer.index);
     assert_eq!(behind.answer(Some(checkpoint(7)), None), None);
-    assert_eq!(behind.answer(None, Some(checkpoint(7))), None, "nobody asks");
-    assert_eq!(behind.answer(Some(checkpoint(7)), Some(checkpoint(8))), Some(checkpoint(8)));
+    assert_eq!(
+        behind.answer(None, Some(checkpoint(7))),
+        None,
+        "nobody asks"
+    );
+    assert_eq!(
+        behind.answer(Some(checkpoint(7)), Some(checkpoint(8))),
+        Some(checkpoint(8))
+    );
     behind.applied(EVERY_ENTRIES, || Some([1; 16]));
-    assert_eq!(index(behind.answer(Some(checkpoint(7)), None)), Some(EVERY_ENTRIES));
+    assert_eq!(
+        index(behind.answer(Some(checkpoint(7)), None)),
+        Some(EVERY_ENTRIES)
+    );
     for nth in 2..2 * KEPT_MAX as u64 {
         behind.applied(nth * EVERY_ENTRIES, || Some([1; 16]));
     }
     assert_eq!(behind.0.lock().len(), KEPT_MAX, "a bounded number is kept");
-    let asked = Checkpoint { index: 500 * EVERY_ENTRIES, digest: [0; 16] };
-    assert_eq!(index(behind.answer(Some(asked), Some(checkpoint(7)))), Some(asked.index));
+    let asked = Checkpoint {
+        index: 500 * EVERY_ENTRIES,
+        digest: [0; 16],
+    };
+    assert_eq!(
+        index(behind.answer(Some(asked), Some(checkpoint(7)))),
+        Some(asked.index)
+    );
 }

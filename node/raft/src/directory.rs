@@ -12,8 +12,8 @@ use parking_lot::Mutex;
 use quorate_proto::peer::v1::directory_client::DirectoryClient;
 use quorate_proto::peer::v1::{FetchRequest, GatewayCall};
 pub use quorate_proto::peer::v1::{
-    NamespaceUsage, NodeReport, NodeSpace, RelayRequest, RelayResponse, ReplicaReport, ReportResponse,
-    ShardRequest, ShardSize,
+    NamespaceUsage, NodeReport, NodeSpace, RelayRequest, RelayResponse, ReplicaReport,
+    ReportResponse, ShardRequest, ShardSize,
 };
 use tonic::transport::Channel;
 use tonic::{Response, Status};
@@ -42,12 +42,20 @@ pub struct Links {
 impl Links {
     /// Connections are opened when they are first used.
     pub fn new(transport: Arc<dyn Transport>) -> Self {
-        Self { transport, open: Mutex::default() }
+        Self {
+            transport,
+            open: Mutex::default(),
+        }
     }
 
     /// Reports to the leader of shard 0.
     pub async fn report(&self, addr: &str, report: NodeReport) -> Result<ReportResponse, String> {
-        self.within(addr, REPORT_INTERVAL + ANSWER_TIMEOUT, self.to(addr).report(report)).await
+        self.within(
+            addr,
+            REPORT_INTERVAL + ANSWER_TIMEOUT,
+            self.to(addr).report(report),
+        )
+        .await
     }
 
     /// The node's encoded catalogue.
@@ -55,8 +63,13 @@ impl Links {
         let mut all = BytesMut::new();
         let mut revision = None;
         loop {
-            let request = FetchRequest { cluster_id: cluster_id.clone(), offset: all.len() as u64 };
-            let part = self.within(addr, SLOW_TIMEOUT, self.to(addr).fetch(request)).await?;
+            let request = FetchRequest {
+                cluster_id: cluster_id.clone(),
+                offset: all.len() as u64,
+            };
+            let part = self
+                .within(addr, SLOW_TIMEOUT, self.to(addr).fetch(request))
+                .await?;
             if *revision.get_or_insert(part.revision) != part.revision || part.data.is_empty() {
                 return Err("the catalogue changed during the transfer".into());
             }
@@ -69,23 +82,36 @@ impl Links {
 
     /// Whether the node leads the shard. An error if it has no replica.
     pub async fn leads(&self, addr: &str, request: ShardRequest) -> Result<bool, String> {
-        Ok(self.within(addr, ANSWER_TIMEOUT / 2, self.to(addr).find_leader(request)).await?.leads)
+        Ok(self
+            .within(addr, ANSWER_TIMEOUT / 2, self.to(addr).find_leader(request))
+            .await?
+            .leads)
     }
 
     /// Asks a shard's leader to hand over.
     pub async fn hand_over(&self, addr: &str, request: ShardRequest) -> Result<(), String> {
-        self.within(addr, SLOW_TIMEOUT, self.to(addr).hand_over(request)).await.map(drop)
+        self.within(addr, SLOW_TIMEOUT, self.to(addr).hand_over(request))
+            .await
+            .map(drop)
     }
 
     /// Asks a shard's leader what namespaces hold.
-    pub async fn usage(&self, addr: &str, request: ShardRequest) -> Result<Vec<NamespaceUsage>, String> {
-        Ok(self.within(addr, ANSWER_TIMEOUT, self.to(addr).usage(request)).await?.namespaces)
+    pub async fn usage(
+        &self,
+        addr: &str,
+        request: ShardRequest,
+    ) -> Result<Vec<NamespaceUsage>, String> {
+        Ok(self
+            .within(addr, ANSWER_TIMEOUT, self.to(addr).usage(request))
+            .await?
+            .namespaces)
     }
 
     /// Hands an encoded relay command to a shard's leader.
     pub async fn relay(&self, addr: &str, request: RelayRequest) -> Result<RelayResponse, String> {
         let transfer = Duration::from_secs((request.command.len() / RELAY_BYTES_PER_SECOND) as u64);
-        self.within(addr, SLOW_TIMEOUT + transfer, self.to(addr).relay(request)).await
+        self.within(addr, SLOW_TIMEOUT + transfer, self.to(addr).relay(request))
+            .await
     }
 
     /// Calls a node's Kafka gateway.
@@ -96,7 +122,14 @@ impl Links {
         data: Bytes,
         deadline: Duration,
     ) -> Result<Bytes, String> {
-        Ok(self.within(addr, deadline, self.to(addr).gateway(GatewayCall { cluster_id, data })).await?.data)
+        Ok(self
+            .within(
+                addr,
+                deadline,
+                self.to(addr).gateway(GatewayCall { cluster_id, data }),
+            )
+            .await?
+            .data)
     }
 
     /// A shard's part of a backup. It has a connection of its own, so that it delays no report.
@@ -110,8 +143,12 @@ impl Links {
         let call: futures::future::BoxFuture<'_, _> = Box::pin(client.backup(requests));
         let parts = self.within(addr, SLOW_TIMEOUT, call).await?;
         let next = |mut parts: tonic::Streaming<quorate_proto::peer::v1::BackupPart>| async move {
-            let part = tokio::time::timeout(BACKUP_TIMEOUT, parts.message()).await.map_err(|_| TIMED_OUT)?;
-            Ok(part.map_err(|status| status.message().to_owned())?.map(|part| (part.data, parts)))
+            let part = tokio::time::timeout(BACKUP_TIMEOUT, parts.message())
+                .await
+                .map_err(|_| TIMED_OUT)?;
+            Ok(part
+                .map_err(|status| status.message().to_owned())?
+                .map(|part| (part.data, parts)))
         };
         Ok(futures::stream::try_unfold(parts, next).boxed())
     }
@@ -121,13 +158,18 @@ impl Links {
         if open.len() >= LINKS_MAX {
             open.clear();
         }
-        open.entry(addr.to_owned()).or_insert_with(|| self.connect(addr)).clone()
+        open.entry(addr.to_owned())
+            .or_insert_with(|| self.connect(addr))
+            .clone()
     }
 
     fn connect(&self, addr: &str) -> DirectoryClient<Channel> {
         let addr = addr.to_owned();
-        DirectoryClient::new(peers::channel(&self.transport, Arc::new(move || addr.clone())))
-            .max_decoding_message_size(PEER_MESSAGE_BYTES_MAX)
+        DirectoryClient::new(peers::channel(
+            &self.transport,
+            Arc::new(move || addr.clone()),
+        ))
+        .max_decoding_message_size(PEER_MESSAGE_BYTES_MAX)
     }
 
     async fn within<T>(
@@ -141,7 +183,9 @@ impl Links {
             self.open.lock().remove(addr);
             return Err(TIMED_OUT.into());
         };
-        answer.map(Response::into_inner).map_err(|status| status.message().to_owned())
+        answer
+            .map(Response::into_inner)
+            .map_err(|status| status.message().to_owned())
     }
 }
 

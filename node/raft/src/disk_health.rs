@@ -54,13 +54,19 @@ impl Progress {
         silent_after: Duration,
         now: Instant,
     ) -> Duration {
-        let core_waits = self.unanswered.is_some_and(|at| now.duration_since(at) < silent_after);
+        let core_waits = self
+            .unanswered
+            .is_some_and(|at| now.duration_since(at) < silent_after);
         let waits = durable < last || core_waits;
         if !waits || self.durable != durable {
             self.since = waits.then_some(now);
         }
         self.durable = durable;
-        if waits { now.duration_since(*self.since.get_or_insert(now)) } else { Duration::ZERO }
+        if waits {
+            now.duration_since(*self.since.get_or_insert(now))
+        } else {
+            Duration::ZERO
+        }
     }
 }
 
@@ -87,15 +93,29 @@ impl Health {
             progress.note_chores(self.log.chores());
             progress.look(durable, last, self.silent_after, Instant::now())
         };
-        let FreeSpace { free_bytes, reserve_bytes, waiting, .. } = self.log.room().tighter(self.state.room());
+        let FreeSpace {
+            free_bytes,
+            reserve_bytes,
+            waiting,
+            ..
+        } = self.log.room().tighter(self.state.room());
         let drained = self.is_drained();
         let last_index = last.unwrap_or(0);
-        Report { free_bytes, reserve_bytes, waiting, stalled, drained, ahead_ms: 0, last_index }
+        Report {
+            free_bytes,
+            reserve_bytes,
+            waiting,
+            stalled,
+            drained,
+            ahead_ms: 0,
+            last_index,
+        }
     }
 
     /// From now on others are to lead, or this one may again.
     pub fn set_drained(&self, drained: bool) {
-        self.drained.store(drained && !planted(Bug::DrainIgnored), Ordering::Relaxed);
+        self.drained
+            .store(drained && !planted(Bug::DrainIgnored), Ordering::Relaxed);
     }
 
     /// A node counts as drained while it compacts its state, whatever an operator has said.
@@ -134,15 +154,27 @@ mod tests {
             progress.look(durable, last, SECOND, now)
         };
         assert_eq!(look(None, None), Duration::ZERO);
-        assert_eq!(look(Some(7), Some(7)), Duration::ZERO, "nothing waits, however long");
+        assert_eq!(
+            look(Some(7), Some(7)),
+            Duration::ZERO,
+            "nothing waits, however long"
+        );
         assert_eq!(look(Some(7), Some(8)), Duration::ZERO);
         assert_eq!(look(Some(7), Some(9)), SECOND);
         assert_eq!(look(Some(7), Some(90)), 2 * SECOND);
-        assert_eq!(look(Some(8), Some(90)), Duration::ZERO, "slow, and not stalled");
+        assert_eq!(
+            look(Some(8), Some(90)),
+            Duration::ZERO,
+            "slow, and not stalled"
+        );
         assert_eq!(look(Some(8), Some(90)), SECOND);
         assert_eq!(look(Some(90), Some(90)), Duration::ZERO);
         assert_eq!(look(Some(90), Some(91)), Duration::ZERO);
-        assert_eq!(look(Some(80), Some(80)), Duration::ZERO, "what was cut off waits no more");
+        assert_eq!(
+            look(Some(80), Some(80)),
+            Duration::ZERO,
+            "what was cut off waits no more"
+        );
     }
 
     #[test]
@@ -151,7 +183,10 @@ mod tests {
         let mut now = Instant::now();
         for (chores, waited) in [(0, 0), (0, 1), (1, 0), (2, 0), (2, 1), (2, 2)] {
             progress.note_chores(chores);
-            assert_eq!(progress.look(Some(7), Some(8), SECOND, now), waited * SECOND);
+            assert_eq!(
+                progress.look(Some(7), Some(8), SECOND, now),
+                waited * SECOND
+            );
             now += SECOND;
         }
     }
@@ -162,11 +197,18 @@ mod tests {
         let mut now = Instant::now();
         for waited in 0..4 {
             progress.unanswered = Some(now);
-            assert_eq!(progress.look(Some(7), Some(7), 2 * SECOND, now), waited * SECOND);
+            assert_eq!(
+                progress.look(Some(7), Some(7), 2 * SECOND, now),
+                waited * SECOND
+            );
             now += SECOND;
         }
         progress.unanswered = Some(now);
-        assert_eq!(progress.look(Some(8), Some(8), 2 * SECOND, now), Duration::ZERO, "the log goes on");
+        assert_eq!(
+            progress.look(Some(8), Some(8), 2 * SECOND, now),
+            Duration::ZERO,
+            "the log goes on"
+        );
         now += 2 * SECOND;
         let stalled = progress.look(Some(8), Some(8), 2 * SECOND, now);
         assert_eq!(stalled, Duration::ZERO, "no leader speaks any more");

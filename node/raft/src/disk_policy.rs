@@ -62,7 +62,12 @@ impl Report {
 
     /// Whether it has less than three quarters of its reserve; once it is spared, less than all of it.
     pub fn is_nearly_full(&self, is_spared: bool) -> bool {
-        self.free_bytes < if is_spared { self.reserve_bytes } else { self.reserve_bytes / 4 * 3 }
+        self.free_bytes
+            < if is_spared {
+                self.reserve_bytes
+            } else {
+                self.reserve_bytes / 4 * 3
+            }
     }
 
     /// Whether the log does not go on.
@@ -113,7 +118,11 @@ impl Voters<'_> {
             Some(report) => report.level() > Level::Short && !report.is_stalled(self.stall_after),
             None => self.is_new,
         };
-        let is_short = |id: &&u64| self.reports.get(id).is_some_and(|r| r.level() == Level::Short);
+        let is_short = |id: &&u64| {
+            self.reports
+                .get(id)
+                .is_some_and(|r| r.level() == Level::Short)
+        };
         for set in self.sets {
             let short: BTreeSet<u64> = set.iter().filter(is_short).copied().collect();
             let majority = set.len() / 2 + 1;
@@ -130,19 +139,26 @@ impl Voters<'_> {
     /// follower lacks fits into its room.
     pub fn spared(&self, already: &BTreeSet<u64>, fits: impl Fn(&Report) -> bool) -> BTreeSet<u64> {
         let is_able = |id: &u64| {
-            self.reports.get(id).is_some_and(|report| !report.waiting && !report.is_stalled(self.stall_after))
+            self.reports
+                .get(id)
+                .is_some_and(|report| !report.waiting && !report.is_stalled(self.stall_after))
         };
         let followers = self.reports.iter().filter(|(id, _)| **id != self.leader);
-        let nearly_full = followers.filter(|(id, report)| report.is_nearly_full(already.contains(id)));
-        let rank =
-            |(id, report): (&u64, &Report)| (fits(report), !already.contains(id), report.free_bytes, *id);
+        let nearly_full =
+            followers.filter(|(id, report)| report.is_nearly_full(already.contains(id)));
+        let rank = |(id, report): (&u64, &Report)| {
+            (fits(report), !already.contains(id), report.free_bytes, *id)
+        };
         let mut nearly_full: Vec<(bool, bool, u64, u64)> = nearly_full.map(rank).collect();
         nearly_full.sort_unstable();
         let mut spared = BTreeSet::new();
         for (.., id) in nearly_full {
             spared.insert(id);
             let is_enough = |set: &BTreeSet<u64>| {
-                set.iter().filter(|id| is_able(id) && !spared.contains(id)).count() > set.len() / 2
+                set.iter()
+                    .filter(|id| is_able(id) && !spared.contains(id))
+                    .count()
+                    > set.len() / 2
             };
             if !self.sets.iter().all(is_enough) {
                 spared.remove(&id);
@@ -168,13 +184,25 @@ impl Voters<'_> {
             false => other.level() as u8 >= own.level() as u8 + 2,
         };
         // Who waits as long for a disk as a leader that is blocked would be blocked next.
-        let too_long = self.blocked.map_or(self.stall_after, |after| after.min(self.stall_after));
-        let able = self.sets.last()?.iter().filter(|id| **id != self.leader).filter_map(|id| {
-            let report = self.reports.get(id)?;
-            let fit = !report.is_stalled(too_long) && is_better(report);
-            let matched = matched(*id).filter(|matched| matched + LAG_ENTRIES_MAX >= last)?;
-            fit.then_some((!report.drained, report.level(), matched, std::cmp::Reverse(*id)))
-        });
+        let too_long = self
+            .blocked
+            .map_or(self.stall_after, |after| after.min(self.stall_after));
+        let able = self
+            .sets
+            .last()?
+            .iter()
+            .filter(|id| **id != self.leader)
+            .filter_map(|id| {
+                let report = self.reports.get(id)?;
+                let fit = !report.is_stalled(too_long) && is_better(report);
+                let matched = matched(*id).filter(|matched| matched + LAG_ENTRIES_MAX >= last)?;
+                fit.then_some((
+                    !report.drained,
+                    report.level(),
+                    matched,
+                    std::cmp::Reverse(*id),
+                ))
+            });
         able.max().map(|(.., std::cmp::Reverse(id))| id)
     }
 }
@@ -189,20 +217,35 @@ mod tests {
     const TOO_LITTLE: u64 = 33;
 
     fn with(free_bytes: u64) -> Report {
-        Report { free_bytes, reserve_bytes: RESERVE, ..Report::default() }
+        Report {
+            free_bytes,
+            reserve_bytes: RESERVE,
+            ..Report::default()
+        }
     }
 
     fn stalled(free_bytes: u64) -> Report {
-        Report { stalled: STALL, ..with(free_bytes) }
+        Report {
+            stalled: STALL,
+            ..with(free_bytes)
+        }
     }
 
     /// The voters 1, 2, … with these reports; 1 leads.
     fn judge(reports: &[Option<Report>], is_new: bool) -> Result<(), Vec<u64>> {
         let all = (1..).zip(reports);
         let set: BTreeSet<u64> = all.clone().map(|(id, _)| id).collect();
-        let reports: BTreeMap<u64, Report> = all.filter_map(|(id, report)| Some((id, (*report)?))).collect();
-        let voters =
-            Voters { sets: &[set], leader: 1, reports: &reports, is_new, stall_after: STALL, blocked: None };
+        let reports: BTreeMap<u64, Report> = all
+            .filter_map(|(id, report)| Some((id, (*report)?)))
+            .collect();
+        let voters = Voters {
+            sets: &[set],
+            leader: 1,
+            reports: &reports,
+            is_new,
+            stall_after: STALL,
+            blocked: None,
+        };
         voters.admit().map_err(|short| short.into_iter().collect())
     }
 
@@ -211,9 +254,20 @@ mod tests {
         let levels = [0, 99, 100, 124, 125, 149, 150, 9000].map(|free| with(free).level());
         use Level::{Fair, Low, Roomy, Short};
         assert_eq!(levels, [Short, Short, Low, Low, Fair, Fair, Roomy, Roomy]);
-        assert_eq!(Report { waiting: true, ..with(9000) }.level(), Short);
         assert_eq!(
-            Report { reserve_bytes: 0, ..with(0) }.level(),
+            Report {
+                waiting: true,
+                ..with(9000)
+            }
+            .level(),
+            Short
+        );
+        assert_eq!(
+            Report {
+                reserve_bytes: 0,
+                ..with(0)
+            }
+            .level(),
             Roomy,
             "without a reserve there is no line"
         );
@@ -224,22 +278,49 @@ mod tests {
         let room = Some(with(500));
         let short = Some(with(99));
         assert_eq!(judge(&[room, room, room], false), Ok(()));
-        assert_eq!(judge(&[room, room, short], false), Ok(()), "a minority that is full stops nobody");
+        assert_eq!(
+            judge(&[room, room, short], false),
+            Ok(()),
+            "a minority that is full stops nobody"
+        );
         assert_eq!(judge(&[room, short, short], false), Err(vec![2, 3]));
-        assert_eq!(judge(&[short, room, room], false), Ok(()), "the leader is one of them");
+        assert_eq!(
+            judge(&[short, room, room], false),
+            Ok(()),
+            "the leader is one of them"
+        );
         assert_eq!(judge(&[short], false), Err(vec![1]));
-        assert_eq!(judge(&[room, short], false), Err(vec![2]), "of two, both are the majority");
+        assert_eq!(
+            judge(&[room, short], false),
+            Err(vec![2]),
+            "of two, both are the majority"
+        );
         assert_eq!(judge(&[room, room, room, short, short], false), Ok(()));
-        assert_eq!(judge(&[room, room, short, short, short], false), Err(vec![3, 4, 5]));
+        assert_eq!(
+            judge(&[room, room, short, short, short], false),
+            Err(vec![3, 4, 5])
+        );
     }
 
     #[test]
     fn voter_without_a_disk_report_counts_as_neither_full_nor_having_space() {
         let room = Some(with(500));
         let short = Some(with(99));
-        assert_eq!(judge(&[room, short, None], false), Err(vec![2]), "the full one is the other half");
-        assert_eq!(judge(&[room, None, None], false), Ok(()), "a quorum is missing, not room");
-        assert_eq!(judge(&[room, short, None], true), Ok(()), "a new leader gives them time to report");
+        assert_eq!(
+            judge(&[room, short, None], false),
+            Err(vec![2]),
+            "the full one is the other half"
+        );
+        assert_eq!(
+            judge(&[room, None, None], false),
+            Ok(()),
+            "a quorum is missing, not room"
+        );
+        assert_eq!(
+            judge(&[room, short, None], true),
+            Ok(()),
+            "a new leader gives them time to report"
+        );
         assert_eq!(judge(&[room, short, short], true), Err(vec![2, 3]));
     }
 
@@ -255,8 +336,14 @@ mod tests {
 
     #[test]
     fn joint_consensus_requires_free_space_in_both_majorities() {
-        let reports: BTreeMap<u64, Report> =
-            [(1, with(500)), (2, with(500)), (3, with(9)), (4, with(9)), (5, with(9))].into();
+        let reports: BTreeMap<u64, Report> = [
+            (1, with(500)),
+            (2, with(500)),
+            (3, with(9)),
+            (4, with(9)),
+            (5, with(9)),
+        ]
+        .into();
         let admit = |sets: &[BTreeSet<u64>]| {
             let voters = Voters {
                 sets,
@@ -269,7 +356,10 @@ mod tests {
             voters.admit()
         };
         assert_eq!(admit(&[[1, 2, 3].into()]), Ok(()));
-        assert_eq!(admit(&[[1, 2, 3].into(), [1, 4, 5].into()]), Err([4, 5].into()));
+        assert_eq!(
+            admit(&[[1, 2, 3].into(), [1, 4, 5].into()]),
+            Err([4, 5].into())
+        );
     }
 
     const NOBODY: [u64; 0] = [];
@@ -277,7 +367,9 @@ mod tests {
     fn spared(reports: &[Option<Report>], already: &[u64]) -> Vec<u64> {
         let all = (1..).zip(reports);
         let set: BTreeSet<u64> = all.clone().map(|(id, _)| id).collect();
-        let reports: BTreeMap<u64, Report> = all.filter_map(|(id, report)| Some((id, (*report)?))).collect();
+        let reports: BTreeMap<u64, Report> = all
+            .filter_map(|(id, report)| Some((id, (*report)?)))
+            .collect();
         let voters = Voters {
             sets: &[set],
             leader: 1,
@@ -287,7 +379,9 @@ mod tests {
             blocked: None,
         };
         voters
-            .spared(&already.iter().copied().collect(), |report| report.free_bytes != TOO_LITTLE)
+            .spared(&already.iter().copied().collect(), |report| {
+                report.free_bytes != TOO_LITTLE
+            })
             .into_iter()
             .collect()
     }
@@ -299,9 +393,17 @@ mod tests {
         let less = Some(with(74));
         assert_eq!(spared(&[room, room, more], &[]), NOBODY);
         assert_eq!(spared(&[room, room, less], &[]), [3]);
-        assert_eq!(spared(&[room, room, Some(with(99))], &[3]), [3], "not before it has clearly more");
+        assert_eq!(
+            spared(&[room, room, Some(with(99))], &[3]),
+            [3],
+            "not before it has clearly more"
+        );
         assert_eq!(spared(&[room, room, Some(with(100))], &[3]), NOBODY);
-        assert_eq!(spared(&[less, room, room], &[]), NOBODY, "whoever leads has what it takes already");
+        assert_eq!(
+            spared(&[less, room, room], &[]),
+            NOBODY,
+            "whoever leads has what it takes already"
+        );
         assert_eq!(spared(&[room, less], &[]), NOBODY, "both of two are needed");
     }
 
@@ -310,14 +412,37 @@ mod tests {
         let room = Some(with(500));
         let less = Some(with(49));
         let hung = Some(stalled(500));
-        assert_eq!(spared(&[room, Some(with(20)), Some(with(10))], &[]), [3], "the fullest");
-        assert_eq!(spared(&[room, Some(with(20)), Some(with(10))], &[2]), [2], "who is spared already");
-        assert_eq!(spared(&[room, Some(with(20)), Some(with(TOO_LITTLE))], &[2]), [3], "who cannot catch up");
+        assert_eq!(
+            spared(&[room, Some(with(20)), Some(with(10))], &[]),
+            [3],
+            "the fullest"
+        );
+        assert_eq!(
+            spared(&[room, Some(with(20)), Some(with(10))], &[2]),
+            [2],
+            "who is spared already"
+        );
+        assert_eq!(
+            spared(&[room, Some(with(20)), Some(with(TOO_LITTLE))], &[2]),
+            [3],
+            "who cannot catch up"
+        );
         assert_eq!(spared(&[less, less, less, less, less], &[5]), [2, 5]);
-        assert_eq!(spared(&[room, hung, less], &[]), NOBODY, "instead of one that hangs");
+        assert_eq!(
+            spared(&[room, hung, less], &[]),
+            NOBODY,
+            "instead of one that hangs"
+        );
         assert_eq!(spared(&[room, None, less], &[3]), NOBODY, "or says nothing");
-        let waits = Report { waiting: true, ..with(0) };
-        assert_eq!(spared(&[room, Some(waits), less], &[]), [2], "who waits for room helps no majority");
+        let waits = Report {
+            waiting: true,
+            ..with(0)
+        };
+        assert_eq!(
+            spared(&[room, Some(waits), less], &[]),
+            [2],
+            "who waits for room helps no majority"
+        );
     }
 
     #[test]
@@ -352,64 +477,146 @@ mod tests {
     #[test]
     fn leadership_moves_to_a_node_with_a_clearly_healthier_disk() {
         let up = [1000, 1000, 1000];
-        assert_eq!(successor(&[with(500), with(900), with(900)], &up), None, "nobody is in need");
+        assert_eq!(
+            successor(&[with(500), with(900), with(900)], &up),
+            None,
+            "nobody is in need"
+        );
         assert_eq!(successor(&[with(110), with(500), with(500)], &up), Some(2));
         assert_eq!(successor(&[with(110), with(140), with(500)], &up), Some(3));
-        assert_eq!(successor(&[with(110), with(140), with(110)], &up), None, "not better by two levels");
+        assert_eq!(
+            successor(&[with(110), with(140), with(110)], &up),
+            None,
+            "not better by two levels"
+        );
         assert_eq!(successor(&[with(9), with(140), with(9)], &up), Some(2));
-        assert_eq!(successor(&[with(9), with(9), with(9)], &up), None, "all are full: nobody hands over");
-        assert_eq!(successor(&[with(110), with(500), with(500)], &[1000, 700, 999]), Some(3), "2 lags");
-        assert_eq!(successor(&[with(110), with(500), with(500)], &[1000, 1, 1]), None);
+        assert_eq!(
+            successor(&[with(9), with(9), with(9)], &up),
+            None,
+            "all are full: nobody hands over"
+        );
+        assert_eq!(
+            successor(&[with(110), with(500), with(500)], &[1000, 700, 999]),
+            Some(3),
+            "2 lags"
+        );
+        assert_eq!(
+            successor(&[with(110), with(500), with(500)], &[1000, 1, 1]),
+            None
+        );
     }
 
     #[test]
     fn stalled_leader_picks_a_successor_that_is_not_stalled() {
         let up = [1000, 1000, 1000];
-        assert_eq!(successor(&[stalled(500), with(500), with(500)], &up), Some(2));
-        assert_eq!(successor(&[stalled(500), stalled(500), with(110)], &up), Some(3));
+        assert_eq!(
+            successor(&[stalled(500), with(500), with(500)], &up),
+            Some(2)
+        );
+        assert_eq!(
+            successor(&[stalled(500), stalled(500), with(110)], &up),
+            Some(3)
+        );
         assert_eq!(successor(&[stalled(500), stalled(500), with(9)], &up), None);
-        assert_eq!(successor(&[stalled(500), stalled(500), stalled(500)], &up), None);
+        assert_eq!(
+            successor(&[stalled(500), stalled(500), stalled(500)], &up),
+            None
+        );
         assert_eq!(successor(&[with(9), stalled(500), with(9)], &up), None);
     }
 
     #[test]
     fn leader_blocked_on_its_disk_picks_a_successor_whose_disk_keeps_up() {
         let soon = STALL / 10;
-        let waits = |stalled| Report { stalled, ..with(500) };
+        let waits = |stalled| Report {
+            stalled,
+            ..with(500)
+        };
         let successor = |blocked, others: [Report; 2]| {
             let reports = [(1, waits(soon)), (2, others[0]), (3, others[1])].into();
             let sets = [[1, 2, 3].into()];
             let leader = 1;
             let stall_after = STALL;
-            let voters =
-                Voters { sets: &sets, leader, reports: &reports, is_new: false, stall_after, blocked };
+            let voters = Voters {
+                sets: &sets,
+                leader,
+                reports: &reports,
+                is_new: false,
+                stall_after,
+                blocked,
+            };
             voters.successor(|_| Some(1000), 1000)
         };
-        assert_eq!(successor(None, [with(500), with(500)]), None, "it has room for what waits");
+        assert_eq!(
+            successor(None, [with(500), with(500)]),
+            None,
+            "it has room for what waits"
+        );
         assert_eq!(successor(Some(soon), [with(500), with(500)]), Some(2));
-        assert_eq!(successor(Some(soon), [waits(soon), waits(soon / 2)]), Some(3));
-        assert_eq!(successor(Some(soon), [waits(soon), waits(soon)]), None, "all disks are slow");
+        assert_eq!(
+            successor(Some(soon), [waits(soon), waits(soon / 2)]),
+            Some(3)
+        );
+        assert_eq!(
+            successor(Some(soon), [waits(soon), waits(soon)]),
+            None,
+            "all disks are slow"
+        );
         assert_eq!(successor(Some(soon), [with(9), with(9)]), None);
     }
 
     #[test]
     fn drained_leader_picks_an_undrained_successor() {
         let up = [1000, 1000, 1000];
-        let drained = |free| Report { drained: true, ..with(free) };
-        assert_eq!(successor(&[drained(500), with(110), with(500)], &up), Some(3), "the best of the others");
-        assert_eq!(successor(&[drained(500), drained(500), with(110)], &up), Some(3));
-        assert_eq!(successor(&[drained(500), drained(500), with(9)], &up), None, "it would be full next");
-        assert_eq!(successor(&[drained(500), drained(500), drained(500)], &up), None, "somebody has to");
-        assert_eq!(successor(&[with(110), drained(500), drained(500)], &up), None);
-        assert_eq!(successor(&[with(9), drained(500), with(9)], &up), Some(2), "rather than nobody");
-        assert_eq!(successor(&[stalled(500), drained(500), with(110)], &up), Some(3));
+        let drained = |free| Report {
+            drained: true,
+            ..with(free)
+        };
+        assert_eq!(
+            successor(&[drained(500), with(110), with(500)], &up),
+            Some(3),
+            "the best of the others"
+        );
+        assert_eq!(
+            successor(&[drained(500), drained(500), with(110)], &up),
+            Some(3)
+        );
+        assert_eq!(
+            successor(&[drained(500), drained(500), with(9)], &up),
+            None,
+            "it would be full next"
+        );
+        assert_eq!(
+            successor(&[drained(500), drained(500), drained(500)], &up),
+            None,
+            "somebody has to"
+        );
+        assert_eq!(
+            successor(&[with(110), drained(500), drained(500)], &up),
+            None
+        );
+        assert_eq!(
+            successor(&[with(9), drained(500), with(9)], &up),
+            Some(2),
+            "rather than nobody"
+        );
+        assert_eq!(
+            successor(&[stalled(500), drained(500), with(110)], &up),
+            Some(3)
+        );
     }
 
     /// Whoever hands over to another is never handed it back by that one with the same figures.
     #[test]
     fn leadership_does_not_flap() {
-        let drained = |report| Report { drained: true, ..report };
-        let figures = [0, 99, 110, 130, 160].map(with).into_iter().chain([0, 110, 500].map(stalled));
+        let drained = |report| Report {
+            drained: true,
+            ..report
+        };
+        let figures = [0, 99, 110, 130, 160]
+            .map(with)
+            .into_iter()
+            .chain([0, 110, 500].map(stalled));
         let figures = figures.clone().chain(figures.map(drained));
         for one in figures.clone() {
             for other in figures.clone() {

@@ -50,7 +50,11 @@ const ROUNDS_MAX: u32 = 20;
 pub async fn run(replica: Replica, transport: Arc<dyn Transport>) {
     let mut leadership = replica.leadership();
     loop {
-        let Ok(led) = leadership.wait_for(|l| l.leader.is_some() && !l.mine).await.map(|l| l.clone()) else {
+        let Ok(led) = leadership
+            .wait_for(|l| l.leader.is_some() && !l.mine)
+            .await
+            .map(|l| l.clone())
+        else {
             return;
         };
         let gone = async {
@@ -99,10 +103,18 @@ async fn refused(transport: &dyn Transport, addr: &str) {
                 until_broken(connection).await;
                 unreachable = RECONNECT_INTERVAL;
                 let has_held = since.elapsed() > RECONNECT_INTERVAL;
-                tokio::time::sleep(if has_held { RECONNECT_INTERVAL_FIRST } else { RECONNECT_INTERVAL })
-                    .await;
+                tokio::time::sleep(if has_held {
+                    RECONNECT_INTERVAL_FIRST
+                } else {
+                    RECONNECT_INTERVAL
+                })
+                .await;
             }
-            Ok(Err(e)) if e.kind() == ErrorKind::ConnectionRefused && !planted(Bug::RefusalIgnored) => return,
+            Ok(Err(e))
+                if e.kind() == ErrorKind::ConnectionRefused && !planted(Bug::RefusalIgnored) =>
+            {
+                return;
+            }
             Ok(Err(_)) | Err(_) => {
                 tokio::time::sleep(unreachable).await;
                 unreachable = (2 * unreachable).min(UNREACHABLE_INTERVAL_MAX);
@@ -113,17 +125,25 @@ async fn refused(transport: &dyn Transport, addr: &str) {
 
 async fn until_broken(mut connection: BoxedIo) {
     let mut ignored = [0; 256];
-    while connection.read(&mut ignored).await.is_ok_and(|read| read > 0) {}
+    while connection
+        .read(&mut ignored)
+        .await
+        .is_ok_and(|read| read > 0)
+    {}
 }
 
 /// Gives up the lease of `led` and asks for votes, until somebody else leads or it is time to leave it to the
 /// timers.
 async fn campaign(replica: &Replica, led: &Leadership) {
-    let Some(rank) = replica.rank_among_followers(led.leader) else { return };
+    let Some(rank) = replica.rank_among_followers(led.leader) else {
+        return;
+    };
     let mut others = None;
     for round in 0..ROUNDS_MAX {
         let vote: Vote = replica.raft().server_metrics().borrow_watched().vote;
-        if vote.committed && (Some(vote.leader_id.node_id) != led.leader || vote.leader_id.term != led.term) {
+        if vote.committed
+            && (Some(vote.leader_id.node_id) != led.leader || vote.leader_id.term != led.term)
+        {
             return; // there is a new leader
         }
         if !vote.committed && others != Some(vote) {
@@ -154,7 +174,11 @@ async fn campaign(replica: &Replica, led: &Leadership) {
 /// lease, and of nothing more. False if the replica has stopped.
 async fn let_go(replica: &Replica, vote: Vote, led: &Leadership) -> bool {
     let handed_over = TransferLeaderRequest::new(vote, led.leader.unwrap_or_default(), None);
-    replica.raft().handle_transfer_leader(handed_over).await.is_ok()
+    replica
+        .raft()
+        .handle_transfer_leader(handed_over)
+        .await
+        .is_ok()
 }
 
 #[cfg(test)]
@@ -192,7 +216,11 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn leader_crash_probe_retries_on_unreachable_host_and_stops_on_connection_refused() {
-        for away in [ErrorKind::HostUnreachable, ErrorKind::NetworkUnreachable, ErrorKind::NotFound] {
+        for away in [
+            ErrorKind::HostUnreachable,
+            ErrorKind::NetworkUnreachable,
+            ErrorKind::NotFound,
+        ] {
             let began = tokio::time::Instant::now();
             let steps = VecDeque::from([(away, 126), (ErrorKind::ConnectionRefused, 1)]);
             let transport = Failing(Mutex::new((steps, 0)));

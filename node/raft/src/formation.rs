@@ -99,12 +99,25 @@ pub enum FormationError {
 
 impl Formation {
     fn position(&self) -> Result<usize, FormationError> {
-        let bad = || FormationError::BadList { name: self.name.clone() };
-        let mut names: Vec<&str> = self.bootstrap.iter().map(|(name, _)| name.as_str()).collect();
-        let position = names.iter().position(|name| *name == self.name).ok_or_else(bad)?;
+        let bad = || FormationError::BadList {
+            name: self.name.clone(),
+        };
+        let mut names: Vec<&str> = self
+            .bootstrap
+            .iter()
+            .map(|(name, _)| name.as_str())
+            .collect();
+        let position = names
+            .iter()
+            .position(|name| *name == self.name)
+            .ok_or_else(bad)?;
         names.sort_unstable();
         names.dedup();
-        if names.len() == self.bootstrap.len() { Ok(position) } else { Err(bad()) }
+        if names.len() == self.bootstrap.len() {
+            Ok(position)
+        } else {
+            Err(bad())
+        }
     }
 
     /// Waits until this node is adopted, or may found the cluster. Asks without end: a node that waits for
@@ -122,7 +135,11 @@ impl Formation {
                     if let Some(member) = answer.members.iter().find(|m| m.name == self.name) {
                         let cluster_id = answer.cluster_id.clone();
                         let node_id = member.id;
-                        return adopted(&wire::AdoptRequest { cluster_id, node_id, ..Default::default() });
+                        return adopted(&wire::AdoptRequest {
+                            cluster_id,
+                            node_id,
+                            ..Default::default()
+                        });
                     }
                 }
             }
@@ -131,14 +148,20 @@ impl Formation {
             }
             match tokio::time::timeout(ASK_INTERVAL, adoptions.recv()).await {
                 Ok(Some(adoption)) => return adopted(&adoption),
-                Ok(None) => return Err(FormationError::Confused("the peer API has stopped".into())),
+                Ok(None) => {
+                    return Err(FormationError::Confused("the peer API has stopped".into()));
+                }
                 Err(_) => {}
             }
         }
     }
 
     /// Tells every other node who it is, until all of them have it on disk. Returns the members.
-    pub async fn adopt_all(&self, me: &Me, client_addr: &str) -> Result<BTreeMap<u64, Peer>, FormationError> {
+    pub async fn adopt_all(
+        &self,
+        me: &Me,
+        client_addr: &str,
+    ) -> Result<BTreeMap<u64, Peer>, FormationError> {
         self.position()?;
         let mut told = Told::new();
         loop {
@@ -151,7 +174,16 @@ impl Formation {
                     let client_addr = client_addr.to_owned();
                     let incarnation = me.incarnation;
                     let versions = me.versions;
-                    members.insert(id, Peer { name, peer_addr, client_addr, incarnation, versions });
+                    members.insert(
+                        id,
+                        Peer {
+                            name,
+                            peer_addr,
+                            client_addr,
+                            incarnation,
+                            versions,
+                        },
+                    );
                     continue;
                 }
                 let Some((_, hello)) = answer else { continue };
@@ -159,16 +191,29 @@ impl Formation {
                     self.adopt(me, id, &peer_addr, hello).await;
                 } else if hello.cluster_id.as_ref() == me.cluster_id && hello.node_id == id {
                     let incarnation = hello.incarnation.as_ref().try_into();
-                    let incarnation =
-                        incarnation.map_err(|_| FormationError::Confused("invalid incarnation id".into()))?;
+                    let incarnation = incarnation
+                        .map_err(|_| FormationError::Confused("invalid incarnation id".into()))?;
                     let client_addr = hello.client_addr.clone();
                     let versions = versions_from_wire(hello.versions)
                         .map_err(|why| FormationError::Confused(format!("{name}: {why}")))?;
-                    members.insert(id, Peer { name, peer_addr, client_addr, incarnation, versions });
+                    members.insert(
+                        id,
+                        Peer {
+                            name,
+                            peer_addr,
+                            client_addr,
+                            incarnation,
+                            versions,
+                        },
+                    );
                 } else {
                     let at = name;
                     let name = me.name.clone();
-                    return Err(FormationError::AlreadyFormed { name, at, cluster: hex(&hello.cluster_id) });
+                    return Err(FormationError::AlreadyFormed {
+                        name,
+                        at,
+                        cluster: hex(&hello.cluster_id),
+                    });
                 }
             }
             if members.len() == self.bootstrap.len() {
@@ -198,11 +243,20 @@ impl Formation {
 
     /// Every node's own account, in the order of the list; this node's is made up, silent ones are `None`.
     async fn ask_all(&self, told: &mut Told) -> Vec<Option<Answer>> {
-        let asked = self.bootstrap.iter().map(|(name, addr)| self.ask(name, addr));
+        let asked = self
+            .bootstrap
+            .iter()
+            .map(|(name, addr)| self.ask(name, addr));
         let mut answers = Vec::new();
-        for ((name, addr), answer) in self.bootstrap.iter().zip(futures::future::join_all(asked).await) {
+        for ((name, addr), answer) in self
+            .bootstrap
+            .iter()
+            .zip(futures::future::join_all(asked).await)
+        {
             match &answer {
-                Ok(_) if told.remove(name).is_some() => tracing::info!("{name} at {addr} is reachable"),
+                Ok(_) if told.remove(name).is_some() => {
+                    tracing::info!("{name} at {addr} is reachable")
+                }
                 Err(why) if told.get(name) != Some(why) => {
                     tracing::info!("waiting for {name} at {addr}: {why}");
                     told.insert(name.clone(), why.clone());
@@ -216,7 +270,10 @@ impl Formation {
 
     async fn ask(&self, name: &str, addr: &str) -> Result<wire::HelloResponse, String> {
         if name == self.name {
-            return Ok(wire::HelloResponse { name: name.to_owned(), ..Default::default() });
+            return Ok(wire::HelloResponse {
+                name: name.to_owned(),
+                ..Default::default()
+            });
         }
         let request = wire::HelloRequest {
             name: self.name.clone(),
@@ -225,7 +282,10 @@ impl Formation {
         };
         let answer = peers::greet(&self.transport, addr, request).await?;
         if answer.name != name {
-            return Err(format!("found node {:?} at that address; check --bootstrap", answer.name));
+            return Err(format!(
+                "found node {:?} at that address; check --bootstrap",
+                answer.name
+            ));
         }
         Ok(answer)
     }
@@ -235,7 +295,11 @@ impl Formation {
 ///
 /// One node's word shows that there is a cluster. That there is none takes the word of all.
 fn conclude(answers: &[Option<Answer>], first: bool) -> Result<Option<Founding>, FormationError> {
-    if answers.iter().flatten().any(|(_, hello)| !hello.members.is_empty()) {
+    if answers
+        .iter()
+        .flatten()
+        .any(|(_, hello)| !hello.members.is_empty())
+    {
         return Ok(Some(Founding::Late));
     }
     if !first {
@@ -264,8 +328,12 @@ fn has_empty_log(hello: &wire::HelloResponse) -> bool {
 
 fn adopted(request: &wire::AdoptRequest) -> Result<Founding, FormationError> {
     let cluster_id = request.cluster_id.as_ref().try_into();
-    let cluster_id = cluster_id.map_err(|_| FormationError::Confused("invalid cluster id".into()))?;
-    Ok(Founding::Adopted { cluster_id, node_id: request.node_id })
+    let cluster_id =
+        cluster_id.map_err(|_| FormationError::Confused("invalid cluster id".into()))?;
+    Ok(Founding::Adopted {
+        cluster_id,
+        node_id: request.node_id,
+    })
 }
 
 #[cfg(test)]
@@ -278,19 +346,45 @@ mod tests {
 
     /// A node with an identity that names no members. `None` is a log that is not open yet.
     fn node(node_id: u64, entries: Option<u64>) -> Option<Answer> {
-        let last = |index| (index > 0).then_some(wire::LogId { term: 1, node: 1, index });
-        let tails = Vec::from_iter(entries.map(|index| wire::ShardTail { shard: 0, last: last(index) }));
+        let last = |index| {
+            (index > 0).then_some(wire::LogId {
+                term: 1,
+                node: 1,
+                index,
+            })
+        };
+        let tails = Vec::from_iter(entries.map(|index| wire::ShardTail {
+            shard: 0,
+            last: last(index),
+        }));
         let cluster_id = Bytes::from_static(&[7; 16]);
-        Some((String::new(), wire::HelloResponse { node_id, cluster_id, tails, ..Default::default() }))
+        Some((
+            String::new(),
+            wire::HelloResponse {
+                node_id,
+                cluster_id,
+                tails,
+                ..Default::default()
+            },
+        ))
     }
 
     fn member(node_id: u64) -> Option<Answer> {
         let (name, hello) = node(node_id, Some(9))?;
-        Some((name, wire::HelloResponse { members: vec![wire::Member::default()], ..hello }))
+        Some((
+            name,
+            wire::HelloResponse {
+                members: vec![wire::Member::default()],
+                ..hello
+            },
+        ))
     }
 
     /// What the first node concludes from the answers of the second and the third.
-    fn by_first(second: Option<Answer>, third: Option<Answer>) -> Result<Option<Founding>, FormationError> {
+    fn by_first(
+        second: Option<Answer>,
+        third: Option<Answer>,
+    ) -> Result<Option<Founding>, FormationError> {
         conclude(&[new(), second, third], true)
     }
 
@@ -299,7 +393,11 @@ mod tests {
         assert_eq!(by_first(new(), new()).unwrap(), Some(Founding::Found));
         assert_eq!(conclude(&[new(), new(), new()], false).unwrap(), None);
         assert_eq!(by_first(new(), None).unwrap(), None, "one is silent");
-        assert_eq!(by_first(new(), node(3, None)).unwrap(), None, "one is starting");
+        assert_eq!(
+            by_first(new(), node(3, None)).unwrap(),
+            None,
+            "one is starting"
+        );
         assert_eq!(by_first(None, member(3)).unwrap(), Some(Founding::Late));
     }
 
@@ -307,9 +405,19 @@ mod tests {
     #[test]
     fn cluster_counts_as_unformed_only_if_every_node_reports_empty_storage() {
         let adopted = || node(2, Some(0));
-        assert!(by_first(adopted(), new()).is_err() && by_first(adopted(), node(3, Some(0))).is_err());
-        assert_eq!(conclude(&[new(), adopted(), new()], false).unwrap(), None, "the founder may be at it");
-        assert_eq!(by_first(adopted(), member(3)).unwrap(), Some(Founding::Late), "the second only lags");
+        assert!(
+            by_first(adopted(), new()).is_err() && by_first(adopted(), node(3, Some(0))).is_err()
+        );
+        assert_eq!(
+            conclude(&[new(), adopted(), new()], false).unwrap(),
+            None,
+            "the founder may be at it"
+        );
+        assert_eq!(
+            by_first(adopted(), member(3)).unwrap(),
+            Some(Founding::Late),
+            "the second only lags"
+        );
         for (third, why) in [
             (None, "it is silent"),
             (node(3, None), "it is opening its log"),

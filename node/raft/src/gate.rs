@@ -26,7 +26,11 @@ struct Shared {
 impl Gate {
     /// For a program of these versions, which has seen no version raised.
     pub fn new(versions: Versions) -> Self {
-        Self(Arc::new(Shared { versions, active: AtomicU32::new(FIRST), end: End::default() }))
+        Self(Arc::new(Shared {
+            versions,
+            active: AtomicU32::new(FIRST),
+            end: End::default(),
+        }))
     }
 
     /// What the program reads and writes.
@@ -51,7 +55,10 @@ impl Gate {
 
     /// Ends the replica: its program cannot read `what`.
     pub(crate) fn cannot_read(&self, what: impl fmt::Display, why: impl fmt::Display) {
-        self.0.end.because(Fatal::Unreadable { what: what.to_string(), why: why.to_string() });
+        self.0.end.because(Fatal::Unreadable {
+            what: what.to_string(),
+            why: why.to_string(),
+        });
     }
 
     /// Whether the program reads a version that the cluster writes, as a member or a snapshot says; ends the
@@ -60,7 +67,10 @@ impl Gate {
         if self.versions().read(version) {
             return Ok(());
         }
-        let why = format!("it has format version {version}, but this build supports {}", self.versions());
+        let why = format!(
+            "it has format version {version}, but this build supports {}",
+            self.versions()
+        );
         self.cannot_read(what, &why);
         Err(why)
     }
@@ -79,7 +89,9 @@ impl Gate {
             _ => None,
         };
         match of_commands {
-            Some(version) if !quorate_simpoint::planted(quorate_simpoint::Bug::UnreadableSkipped) => {
+            Some(version)
+                if !quorate_simpoint::planted(quorate_simpoint::Bug::UnreadableSkipped) =>
+            {
                 self.check(version, what()).map(|()| entry)
             }
             _ => Ok(entry),
@@ -87,7 +99,10 @@ impl Gate {
     }
 
     /// What a store says. Ends the replica if it is damage: openraft passes on no more than the words.
-    pub(crate) fn stored<T>(&self, result: Result<T, quorate_storage::Error>) -> std::io::Result<T> {
+    pub(crate) fn stored<T>(
+        &self,
+        result: Result<T, quorate_storage::Error>,
+    ) -> std::io::Result<T> {
         result.map_err(|e| {
             if e.is_loss() {
                 self.end().because(Fatal::Damaged(e.clone()));

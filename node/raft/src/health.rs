@@ -59,10 +59,19 @@ impl Watch {
         self.say(replica, &own);
         // Who is in need leaves it to the others to stand for election, as long as there is or may be another
         // leader.
-        let others_first = replica.heard().within(3 * Duration::from_millis(settings.election_ms_max));
-        replica.raft().runtime_config().elect(leadership.mine || !self.in_need || !others_first);
+        let others_first = replica
+            .heard()
+            .within(3 * Duration::from_millis(settings.election_ms_max));
+        replica
+            .raft()
+            .runtime_config()
+            .elect(leadership.mine || !self.in_need || !others_first);
         if !leadership.mine {
-            *self = Self { in_need: self.in_need, unwell: self.unwell, ..Self::default() };
+            *self = Self {
+                in_need: self.in_need,
+                unwell: self.unwell,
+                ..Self::default()
+            };
             replica.reports().spare(BTreeSet::new());
             replica.refuse(None);
             return;
@@ -90,9 +99,15 @@ impl Watch {
         replica.refuse(voters.admit().err().map(|short| {
             let named = short.iter().filter_map(|id| {
                 let member = membership.members.iter().find(|member| member.id == *id)?;
-                Some(Short { name: member.peer.name.clone(), report: *reports.get(id)? })
+                Some(Short {
+                    name: member.peer.name.clone(),
+                    report: *reports.get(id)?,
+                })
             });
-            Shortage { nodes: named.collect(), voters: membership.target().len() }
+            Shortage {
+                nodes: named.collect(),
+                voters: membership.target().len(),
+            }
         }));
         if let Some(to) = successor {
             let why = match own.is_unwell(settings.log_stall_after) {
@@ -105,7 +120,10 @@ impl Watch {
     }
 
     async fn hand_over(&mut self, replica: &Replica, why: &str, to: u64) {
-        if planted(Bug::StalledLeaderStays) || self.tried.is_some_and(|at| at.elapsed() < HAND_OVER_INTERVAL)
+        if planted(Bug::StalledLeaderStays)
+            || self
+                .tried
+                .is_some_and(|at| at.elapsed() < HAND_OVER_INTERVAL)
         {
             return;
         }
@@ -131,7 +149,10 @@ impl Watch {
                 problem(own, stall_after)
             );
         } else {
-            tracing::warn!(free_bytes = own.free_bytes, "this node's disk is healthy again");
+            tracing::warn!(
+                free_bytes = own.free_bytes,
+                "this node's disk is healthy again"
+            );
         }
     }
 }
@@ -141,15 +162,23 @@ fn spare(replica: &Replica, voters: &Voters<'_>) {
     let before = replica.reports().spared();
     let fits = |report: &Report| {
         let needed = replica.log().index_leaving(report.free_bytes);
-        needed.is_none_or(|needed| report.last_index >= needed.index) || planted(Bug::FullFollowerPreferred)
+        needed.is_none_or(|needed| report.last_index >= needed.index)
+            || planted(Bug::FullFollowerPreferred)
     };
-    let now = if planted(Bug::FullFollowerFed) { BTreeSet::new() } else { voters.spared(&before, fits) };
+    let now = if planted(Bug::FullFollowerFed) {
+        BTreeSet::new()
+    } else {
+        voters.spared(&before, fits)
+    };
     if now == before {
         return;
     }
     replica.reports().spare(now.clone());
     for id in now.symmetric_difference(&before) {
-        let follower = replica.members().into_iter().find(|member| member.id == *id);
+        let follower = replica
+            .members()
+            .into_iter()
+            .find(|member| member.id == *id);
         let follower = follower.map(|member| member.name);
         if now.contains(id) {
             replica.resets().reset(*id);

@@ -43,15 +43,27 @@ impl InflightSnapshots {
         let mut sending = self.0.lock();
         sending.begun += 1;
         let number = sending.begun;
-        sending.by_number.insert(number, OneOf { last, forget_at: None });
-        Transfer { all: Arc::clone(self), number, has_arrived: false }
+        sending.by_number.insert(
+            number,
+            OneOf {
+                last,
+                forget_at: None,
+            },
+        );
+        Transfer {
+            all: Arc::clone(self),
+            number,
+            has_arrived: false,
+        }
     }
 
     /// Index of the last entry of the oldest: what follows it is needed soon.
     pub fn oldest(&self) -> Option<u64> {
         let mut sending = self.0.lock();
         let now = Instant::now();
-        sending.by_number.retain(|_, one| one.forget_at.is_none_or(|at| now < at));
+        sending
+            .by_number
+            .retain(|_, one| one.forget_at.is_none_or(|at| now < at));
         sending.by_number.values().map(|one| one.last).min()
     }
 }

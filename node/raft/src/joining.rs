@@ -80,10 +80,17 @@ impl Joiner {
                 match self.ask(&addr).await {
                     Ok(answer) if answer.node_id != 0 => {
                         let cluster_id = answer.cluster_id.as_ref().try_into();
-                        let bad = |_| self.refused("the returned cluster id is not 16 bytes".into());
+                        let bad =
+                            |_| self.refused("the returned cluster id is not 16 bytes".into());
                         let cluster_id = cluster_id.map_err(bad)?;
-                        let wire::JoinResponse { node_id, joined_at, .. } = answer;
-                        return Ok(TakenIn { cluster_id, node_id, joined_at });
+                        let wire::JoinResponse {
+                            node_id, joined_at, ..
+                        } = answer;
+                        return Ok(TakenIn {
+                            cluster_id,
+                            node_id,
+                            joined_at,
+                        });
                     }
                     Ok(answer) if !answer.leader_addr.is_empty() && hints > 0 => {
                         hints -= 1;
@@ -128,6 +135,9 @@ impl Joiner {
     }
 
     fn refused(&self, why: String) -> Refused {
-        Refused { name: self.name.clone(), why }
+        Refused {
+            name: self.name.clone(),
+            why,
+        }
     }
 }

@@ -53,7 +53,10 @@ pub(crate) async fn watch(
         // A node whose disk hangs cannot put its vote for the next leader there: it takes itself for the
         // leader until it can, or knows of none, when another has long been heard. Once that was told,
         // nothing older is.
-        let known = (now.term, now.leader.unwrap_or(if now.mine { me } else { 0 }));
+        let known = (
+            now.term,
+            now.leader.unwrap_or(if now.mine { me } else { 0 }),
+        );
         let last = told.borrow().clone();
         let before = (last.term, last.leader.unwrap_or(0));
         let spoke = *heard.borrow_and_update();
@@ -61,7 +64,11 @@ pub(crate) async fn watch(
             && spoke > known
             && spoke >= before
         {
-            now = Leadership { term: spoke.0, leader: Some(spoke.1), mine: false };
+            now = Leadership {
+                term: spoke.0,
+                leader: Some(spoke.1),
+                mine: false,
+            };
         }
         if now.leader.is_some() {
             let before = std::mem::replace(&mut last_leader, now.leader);

@@ -40,7 +40,11 @@ pub struct LogStore {
 impl LogStore {
     /// Wraps the log of a shard. What cannot be read in it is said at the gate.
     pub fn new(log: ShardLog, gate: Gate) -> Self {
-        Self { log, gate, sent_to: 0 }
+        Self {
+            log,
+            gate,
+            sent_to: 0,
+        }
     }
 
     /// The log behind it.
@@ -64,11 +68,20 @@ impl LogStore {
     /// The last entry before `to` of the leader that made the one at `from`.
     fn last_of_leader(&self, from: u64, mut to: u64) -> io::Result<LogId> {
         let missing = |index| io::Error::other(format!("the log has no entry {index}"));
-        let id = |index| self.log.id_at(index).map(log_id_from_store).ok_or_else(|| missing(index));
+        let id = |index| {
+            self.log
+                .id_at(index)
+                .map(log_id_from_store)
+                .ok_or_else(|| missing(index))
+        };
         let mut last = id(from)?;
         while last.index + 1 < to {
             let middle = id(last.index.midpoint(to))?;
-            if middle.leader_id == last.leader_id { last = middle } else { to = middle.index }
+            if middle.leader_id == last.leader_id {
+                last = middle
+            } else {
+                to = middle.index
+            }
         }
         Ok(last)
     }
@@ -93,28 +106,38 @@ impl RaftLogReader<Types> for LogStore {
     }
 
     /// What is applied comes through here: a part of the range at a time, and without a gap at its start.
-    async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = io::Result<Entry>> + OptionalSend
+    async fn entries_stream<RB>(
+        &mut self,
+        range: RB,
+    ) -> impl Stream<Item = io::Result<Entry>> + OptionalSend
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
         let (from, to) = bounds(&range);
         let store = self.clone();
-        stream::unfold((from, Vec::new().into_iter()), move |(mut next, mut read)| {
-            if read.len() == 0 && next < to {
-                read = match store.read(next, to, store.read_bytes()) {
-                    Ok(entries) => entries.into_iter(),
-                    Err(e) => return ready(Some((Err(e), (to, read)))),
-                };
-            }
-            ready(read.next().map(|entry| {
-                next += 1;
-                (Ok(entry), (next, read))
-            }))
-        })
+        stream::unfold(
+            (from, Vec::new().into_iter()),
+            move |(mut next, mut read)| {
+                if read.len() == 0 && next < to {
+                    read = match store.read(next, to, store.read_bytes()) {
+                        Ok(entries) => entries.into_iter(),
+                        Err(e) => return ready(Some((Err(e), (to, read)))),
+                    };
+                }
+                ready(read.next().map(|entry| {
+                    next += 1;
+                    (Ok(entry), (next, read))
+                }))
+            },
+        )
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        let bytes_max = self.read_bytes().min(if start == self.sent_to { u64::MAX } else { PROBE_BYTES_MAX });
+        let bytes_max = self.read_bytes().min(if start == self.sent_to {
+            u64::MAX
+        } else {
+            PROBE_BYTES_MAX
+        });
         // Only replication reads through here, and its order may be older than the last purge: an error would
         // end the leader. Nothing is sent for it: `network.rs` ends the stream.
         let entries = match self.log.read(start, end, bytes_max) {
@@ -150,7 +173,10 @@ impl RaftLogStorage<Types> for LogStore {
     async fn get_log_state(&mut self) -> io::Result<LogState<Types>> {
         let purged = self.log.purged().map(log_id_from_store);
         let last = self.log.last().map(log_id_from_store);
-        Ok(LogState { last_log_id: last.or(purged), last_purged_log_id: purged })
+        Ok(LogState {
+            last_log_id: last.or(purged),
+            last_purged_log_id: purged,
+        })
     }
 
     async fn get_log_reader(&mut self) -> Self {
@@ -158,7 +184,10 @@ impl RaftLogStorage<Types> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &VoteOf<Types>) -> io::Result<()> {
-        self.log.save_vote(vote_to_store(vote)).await.map_err(io::Error::other)
+        self.log
+            .save_vote(vote_to_store(vote))
+            .await
+            .map_err(io::Error::other)
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
@@ -186,11 +215,16 @@ impl RaftLogStorage<Types> for LogStore {
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
         let last = last.as_ref().map(log_id_to_store);
-        self.log.truncate_after(last).await.map_err(io::Error::other)
+        self.log
+            .truncate_after(last)
+            .await
+            .map_err(io::Error::other)
     }
 
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {
-        self.log.purge(log_id_to_store(&upto)).map_err(io::Error::other)
+        self.log
+            .purge(log_id_to_store(&upto))
+            .map_err(io::Error::other)
     }
 }
 

@@ -56,7 +56,11 @@ impl Membership {
 
     /// The highest id among the members.
     pub fn highest_id(&self) -> u64 {
-        self.members.iter().map(|member| member.id).max().unwrap_or(0)
+        self.members
+            .iter()
+            .map(|member| member.id)
+            .max()
+            .unwrap_or(0)
     }
 
     /// Whether voters are being changed.
@@ -76,19 +80,26 @@ impl Membership {
 
     /// Members that only follow.
     pub fn learners(&self) -> impl Iterator<Item = &Member> {
-        self.members.iter().filter(|member| !self.is_voter(member.id))
+        self.members
+            .iter()
+            .filter(|member| !self.is_voter(member.id))
     }
 
     /// Members without a vote whose name a later member has: that was taken in only because they were gone,
     /// so nobody waits for them. A join that was interrupted may have left them behind.
     pub fn leftovers(&self) -> BTreeSet<u64> {
         let later = |one: &Member| self.named(&one.peer.name).any(|other| other.id > one.id);
-        self.learners().filter(|one| later(one)).map(|one| one.id).collect()
+        self.learners()
+            .filter(|one| later(one))
+            .map(|one| one.id)
+            .collect()
     }
 
     /// A change of the members that share a name is under way while there are two of them.
     pub fn named<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Member> {
-        self.members.iter().filter(move |member| member.peer.name == name)
+        self.members
+            .iter()
+            .filter(move |member| member.peer.name == name)
     }
 }
 
@@ -143,7 +154,10 @@ impl Replica {
 
     /// A member says where it is.
     pub fn claim(&self, id: u64, incarnation: &[u8], place: Place) {
-        if let Some(written) = self.written(id).filter(|written| written.incarnation == incarnation) {
+        if let Some(written) = self
+            .written(id)
+            .filter(|written| written.incarnation == incarnation)
+        {
             self.addresses().claim(id, &written, place);
         }
     }
@@ -163,7 +177,11 @@ impl Replica {
     /// What the membership has of a member.
     fn written(&self, id: u64) -> Option<Peer> {
         let metrics = self.raft().server_metrics().borrow_watched().clone();
-        metrics.membership_config.membership().get_node(&id).cloned()
+        metrics
+            .membership_config
+            .membership()
+            .get_node(&id)
+            .cloned()
     }
 
     /// Takes a member in that gets the log and has no vote, in the place of those of `gone`, who have none
@@ -185,17 +203,32 @@ impl Replica {
     ///
     /// # Errors
     /// See [`NotChanged`].
-    pub async fn describe(&self, members: Vec<Member>, based_on: &Membership) -> Result<(), NotChanged> {
-        let nodes = members.into_iter().map(|member| (member.id, member.peer)).collect();
-        self.change(ChangeMembers::SetNodes(nodes), based_on).await.map(drop)
+    pub async fn describe(
+        &self,
+        members: Vec<Member>,
+        based_on: &Membership,
+    ) -> Result<(), NotChanged> {
+        let nodes = members
+            .into_iter()
+            .map(|member| (member.id, member.peer))
+            .collect();
+        self.change(ChangeMembers::SetNodes(nodes), based_on)
+            .await
+            .map(drop)
     }
 
     /// Lets go of members that have no vote.
     ///
     /// # Errors
     /// See [`NotChanged`].
-    pub async fn drop_learners(&self, ids: BTreeSet<u64>, based_on: &Membership) -> Result<(), NotChanged> {
-        self.change(ChangeMembers::RemoveNodes(ids), based_on).await.map(drop)
+    pub async fn drop_learners(
+        &self,
+        ids: BTreeSet<u64>,
+        based_on: &Membership,
+    ) -> Result<(), NotChanged> {
+        self.change(ChangeMembers::RemoveNodes(ids), based_on)
+            .await
+            .map(drop)
     }
 
     /// Makes these the voters; who voted before and is not among them is no member any more, and neither is
@@ -211,7 +244,9 @@ impl Replica {
         based_on: &Membership,
     ) -> Result<(), NotChanged> {
         let voters = ChangeMembers::ReplaceAllVoters(ids);
-        self.change(with_removed(gone, voters), based_on).await.map(drop)
+        self.change(with_removed(gone, voters), based_on)
+            .await
+            .map(drop)
     }
 
     async fn change(
@@ -224,8 +259,9 @@ impl Replica {
         if !based_on.has(self.node_id()) {
             return Err(NotChanged::NotLeader { leader: None });
         }
-        let unchanged =
-            Precondition::<Types>::LastMembershipLogId { last_membership_log_id: based_on.log_id };
+        let unchanged = Precondition::<Types>::LastMembershipLogId {
+            last_membership_log_id: based_on.log_id,
+        };
         let changing = self.raft().change_membership_if(change, false, [unchanged]);
         // A timeout after the first step leaves a joint membership.
         let timeout = if quorate_simpoint::buggify("raft/membership/time_out") {
@@ -236,9 +272,13 @@ impl Replica {
         match tokio::time::timeout(timeout, changing).await {
             Ok(Ok(written)) => Ok(written.log_id.index),
             Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(to)))) => {
-                Err(NotChanged::NotLeader { leader: to.leader_id })
+                Err(NotChanged::NotLeader {
+                    leader: to.leader_id,
+                })
             }
-            Ok(Err(RaftError::APIError(ClientWriteError::LogEntryDiscarded(_)))) => Err(NotChanged::Unknown),
+            Ok(Err(RaftError::APIError(ClientWriteError::LogEntryDiscarded(_)))) => {
+                Err(NotChanged::Unknown)
+            }
             Ok(Err(RaftError::APIError(e))) => Err(NotChanged::Busy(e.to_string())),
             Ok(Err(RaftError::Fatal(_))) | Err(_) => Err(NotChanged::Unknown),
         }
@@ -259,7 +299,9 @@ impl Replica {
     /// facts: what was applied was committed.
     pub fn applied_membership(&self) -> (u64, BTreeSet<u64>) {
         let applied = self.state().applied().membership;
-        let Ok(members) = crate::types::members_from_bytes(&applied) else { return Default::default() };
+        let Ok(members) = crate::types::members_from_bytes(&applied) else {
+            return Default::default();
+        };
         let ids = members.membership().nodes().map(|(id, _)| *id).collect();
         (members.log_id().as_ref().map_or(0, |id| id.index), ids)
     }
@@ -270,8 +312,14 @@ mod tests {
     use super::*;
 
     fn membership(members: &[(u64, &str)], voters: &[u64]) -> Membership {
-        let peer = |name: &str| Peer { name: name.into(), ..Peer::default() };
-        let members = members.iter().map(|(id, name)| Member { id: *id, peer: peer(name) });
+        let peer = |name: &str| Peer {
+            name: name.into(),
+            ..Peer::default()
+        };
+        let members = members.iter().map(|(id, name)| Member {
+            id: *id,
+            peer: peer(name),
+        });
         Membership {
             members: members.collect(),
             voters: vec![voters.iter().copied().collect()],
@@ -281,9 +329,21 @@ mod tests {
 
     #[test]
     fn non_voter_is_obsolete_once_a_newer_member_has_its_name() {
-        let n3_came_back_twice = [(1, "n1"), (2, "n2"), (3, "n3"), (4, "n3"), (5, "n3"), (6, "n6")];
-        let leftovers = |voters: &[u64]| Vec::from_iter(membership(&n3_came_back_twice, voters).leftovers());
-        assert_eq!(leftovers(&[1, 2, 3]), [4], "3 keeps its vote until 5 has it, and 6 is only new");
+        let n3_came_back_twice = [
+            (1, "n1"),
+            (2, "n2"),
+            (3, "n3"),
+            (4, "n3"),
+            (5, "n3"),
+            (6, "n6"),
+        ];
+        let leftovers =
+            |voters: &[u64]| Vec::from_iter(membership(&n3_came_back_twice, voters).leftovers());
+        assert_eq!(
+            leftovers(&[1, 2, 3]),
+            [4],
+            "3 keeps its vote until 5 has it, and 6 is only new"
+        );
         assert_eq!(leftovers(&[1, 2, 5]), [3, 4]);
         assert!(leftovers(&[1, 2, 3, 4, 5]).is_empty());
     }

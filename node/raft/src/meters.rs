@@ -22,7 +22,14 @@ impl Default for Meters {
         let (sent, installed, elections, leader_changes) = Default::default();
         let applied = Meter::new(8);
         let entries = Meter::new(512);
-        Self { applied, entries, sent, installed, elections, leader_changes }
+        Self {
+            applied,
+            entries,
+            sent,
+            installed,
+            elections,
+            leader_changes,
+        }
     }
 }
 
@@ -49,11 +56,17 @@ impl Meters {
 
     /// How many elections this replica began, and how often another leader followed the last one.
     pub fn leadership(&self) -> (u64, u64) {
-        (self.elections.load(Ordering::Relaxed), self.leader_changes.load(Ordering::Relaxed))
+        (
+            self.elections.load(Ordering::Relaxed),
+            self.leader_changes.load(Ordering::Relaxed),
+        )
     }
 
     /// How many snapshots were sent, and how many installed here.
     pub fn snapshots(&self) -> (u64, u64) {
-        (self.sent.load(Ordering::Relaxed), self.installed.load(Ordering::Relaxed))
+        (
+            self.sent.load(Ordering::Relaxed),
+            self.installed.load(Ordering::Relaxed),
+        )
     }
 }

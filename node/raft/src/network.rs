@@ -23,8 +23,8 @@ use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Timeout, Unr
 use openraft::metrics::RaftServerMetrics;
 use openraft::network::{Backoff, RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::async_runtime::watch::WatchReceiver as _;
 use openraft::{AnyError, OptionalSend};
@@ -120,15 +120,26 @@ pub struct Network {
 impl Network {
     /// Adds to a heartbeat what a follower is asked and told of its state.
     fn ask_for_digest(&self, target: u64, request: &mut wire::AppendRequest) {
-        request.checkpoint = self.comparison.question(digest_check::now(&self.state)).map(Into::into);
+        request.checkpoint = self
+            .comparison
+            .question(digest_check::now(&self.state))
+            .map(Into::into);
         request.differs = self.comparison.verdict_on(target).map(Into::into);
     }
 
     /// What the membership in force has of a peer that it had like this before. That may not be committed
     /// yet, and never be: it is the one that openraft counts votes by.
     fn written(&self, id: u64, before: &Peer) -> Peer {
-        let Some(members) = self.members.get() else { return before.clone() };
-        members.borrow_watched().membership_config.membership().get_node(&id).unwrap_or(before).clone()
+        let Some(members) = self.members.get() else {
+            return before.clone();
+        };
+        members
+            .borrow_watched()
+            .membership_config
+            .membership()
+            .get_node(&id)
+            .unwrap_or(before)
+            .clone()
     }
 
     /// Where a peer is now.
@@ -140,12 +151,17 @@ impl Network {
 
     /// Compares what a follower answered.
     fn compare(&self, target: u64, answer: &wire::AppendResponse) {
-        let Some(checkpoint) = digest_check::from_wire(answer.checkpoint.as_ref()) else { return };
+        let Some(checkpoint) = digest_check::from_wire(answer.checkpoint.as_ref()) else {
+            return;
+        };
         let voters = || {
             let members = members_from_bytes(&self.state.applied().membership).unwrap_or_default();
             members.membership().voter_ids().collect()
         };
-        if let Some(why) = self.comparison.answered(target, checkpoint, Instant::now(), voters) {
+        if let Some(why) = self
+            .comparison
+            .answered(target, checkpoint, Instant::now(), voters)
+        {
             self.gate.end().because(why);
         }
     }
@@ -191,7 +207,16 @@ impl Connections {
         let channel = peers::channel(&self.0.transport, addr);
         let shared = self.0.clone();
         let client = peers::client_on(channel.clone());
-        Connection { shared, target, peer: peer.clone(), purpose, channel, client, greeting, problem }
+        Connection {
+            shared,
+            target,
+            peer: peer.clone(),
+            purpose,
+            channel,
+            client,
+            greeting,
+            problem,
+        }
     }
 }
 
@@ -221,8 +246,16 @@ impl Network {
         if bytes <= limit {
             return true;
         }
-        let index = request.entries.first().map_or(0, |entry| entry.log_id.index);
-        self.gate.end().because(Fatal::TooLarge { index, bytes, limit, peer: peer.to_owned() });
+        let index = request
+            .entries
+            .first()
+            .map_or(0, |entry| entry.log_id.index);
+        self.gate.end().because(Fatal::TooLarge {
+            index,
+            bytes,
+            limit,
+            peer: peer.to_owned(),
+        });
         false
     }
 }
@@ -240,11 +273,18 @@ impl Connection {
         call: impl Future<Output = Result<tonic::Response<T>, Status>>,
     ) -> Result<T, RPCError<Types>> {
         match tokio::time::timeout(deadline, call).await {
-            Ok(answer) => answer.map(tonic::Response::into_inner).map_err(|s| rpc_error(&s)),
+            Ok(answer) => answer
+                .map(tonic::Response::into_inner)
+                .map_err(|s| rpc_error(&s)),
             Err(_) => {
                 let id = self.shared.me.node_id;
                 let target = self.target;
-                Err(RPCError::Timeout(Timeout { action, id, target, timeout: deadline }))
+                Err(RPCError::Timeout(Timeout {
+                    action,
+                    id,
+                    target,
+                    timeout: deadline,
+                }))
             }
         }
     }
@@ -263,16 +303,27 @@ impl Connection {
             transfer_from: request.leadership_transfer_from.as_ref().map(vote_to_wire),
         };
         let mut client = self.client.clone();
-        let call =
-            async move { if pre { client.pre_vote(request).await } else { client.vote(request).await } };
+        let call = async move {
+            if pre {
+                client.pre_vote(request).await
+            } else {
+                client.vote(request).await
+            }
+        };
         let answer = self.within(option.hard_ttl(), RPCTypes::Vote, call).await?;
         if buggify("raft/network/lose_vote") {
             return Err(incomplete("the vote response was lost"));
         }
         self.shared.clocks.note(self.target, answer.clock_ms);
-        let vote =
-            answer.vote.map(vote_from_wire).ok_or_else(|| incomplete("the vote response has no vote"))?;
-        Ok(VoteResponse::new(vote, answer.last.map(log_id_from_wire), answer.granted))
+        let vote = answer
+            .vote
+            .map(vote_from_wire)
+            .ok_or_else(|| incomplete("the vote response has no vote"))?;
+        Ok(VoteResponse::new(
+            vote,
+            answer.last.map(log_id_from_wire),
+            answer.granted,
+        ))
     }
 
     /// Returns once the follower does not say that it takes nothing more, or says nothing.
@@ -290,12 +341,19 @@ impl Connection {
     }
 
     fn is_stuck(&self) -> bool {
-        let Network { reports, stuck: (age, stall_after), .. } = &*self.shared;
+        let Network {
+            reports,
+            stuck: (age, stall_after),
+            ..
+        } = &*self.shared;
         reports.is_stuck(self.target, *age, *stall_after)
     }
 
     fn takes_nothing(&self) -> Unreachable<Types> {
-        Unreachable::new(&AnyError::error(format!("the disk of {} cannot accept more data", self.peer.name)))
+        Unreachable::new(&AnyError::error(format!(
+            "the disk of {} cannot accept more data",
+            self.peer.name
+        )))
     }
 
     /// Makes sure who is at the other end.
@@ -303,17 +361,35 @@ impl Connection {
         let shared = &self.shared;
         let peer = (self.target, &self.peer);
         let me = (&shared.me, shared.gate.active());
-        match peers::hello(&mut self.client, me, peer, (shared.shard, term), &shared.confirmed).await {
+        match peers::hello(
+            &mut self.client,
+            me,
+            peer,
+            (shared.shard, term),
+            &shared.confirmed,
+        )
+        .await
+        {
             Ok(place) => {
                 self.greeting.answered();
                 self.problem.clear();
-                shared.addresses.claim(self.target, &shared.written(self.target, &self.peer), place);
+                shared.addresses.claim(
+                    self.target,
+                    &shared.written(self.target, &self.peer),
+                    place,
+                );
                 Ok(())
             }
             Err(e) => {
-                if !matches!(e, peers::HelloError::Silent { .. }) && self.problem.is_news(&e.to_string()) {
+                if !matches!(e, peers::HelloError::Silent { .. })
+                    && self.problem.is_news(&e.to_string())
+                {
                     let shard = Some(self.shared.shard).filter(|id| *id != 0);
-                    tracing::error!(shard, "cannot replicate to {}, retrying: {e}", self.peer.name);
+                    tracing::error!(
+                        shard,
+                        "cannot replicate to {}, retrying: {e}",
+                        self.peer.name
+                    );
                 }
                 Err(Unreachable::new(&e))
             }
@@ -321,7 +397,10 @@ impl Connection {
     }
 
     /// Opens the replication stream after making sure who is at the other end.
-    async fn open_stream<S>(&mut self, input: S) -> Result<BoxStream<'static, StreamItem>, RPCError<Types>>
+    async fn open_stream<S>(
+        &mut self,
+        input: S,
+    ) -> Result<BoxStream<'static, StreamItem>, RPCError<Types>>
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {
@@ -333,7 +412,10 @@ impl Connection {
         let target = self.target;
         let shard = self.shared.shard;
         let shared = self.shared.clone();
-        if tokio::time::timeout(STUCK_TIMEOUT, self.until_sent_entries()).await.is_err() {
+        if tokio::time::timeout(STUCK_TIMEOUT, self.until_sent_entries())
+            .await
+            .is_err()
+        {
             return Err(RPCError::Unreachable(self.takes_nothing()));
         }
         if !self.greeting.is_fresh() {
@@ -342,14 +424,20 @@ impl Connection {
         let mut route = self.route();
         let log = shared.log.clone();
         let vote = shared.log.clone();
+        let input = until_deposed(with_next_entries(input), term, move || {
+            vote.vote().map_or(0, |vote| vote.term)
+        });
         let input =
-            until_deposed(with_next_entries(input), term, move || vote.vote().map_or(0, |vote| vote.term));
-        let input = input.take_while(move |request| futures::future::ready(!is_of_purged(request, &log)));
+            input.take_while(move |request| futures::future::ready(!is_of_purged(request, &log)));
         let ends = shared.clone();
         let name = self.peer.name.clone();
-        let input = input.take_while(move |request| futures::future::ready(ends.can_send(request, &name)));
-        let (requests, guard) = abortable(input.map(move |request| append_to_wire(request, route.take())));
-        let answers = append_call::append(self.channel.clone(), requests).await.map_err(|s| rpc_error(&s))?;
+        let input =
+            input.take_while(move |request| futures::future::ready(ends.can_send(request, &name)));
+        let (requests, guard) =
+            abortable(input.map(move |request| append_to_wire(request, route.take())));
+        let answers = append_call::append(self.channel.clone(), requests)
+            .await
+            .map_err(|s| rpc_error(&s))?;
         if !self.greeting.is_of_this_connection() {
             return Err(incomplete("the connection changed after the handshake"));
         }
@@ -380,12 +468,20 @@ impl RaftNetworkV2<Types> for Connection {
         self.shared.ask_for_digest(self.target, &mut request);
         let mut client = self.client.clone();
         let call = async move { client.heartbeat(request).await };
-        let answer = self.within(option.hard_ttl(), RPCTypes::AppendEntries, call).await?;
+        let answer = self
+            .within(option.hard_ttl(), RPCTypes::AppendEntries, call)
+            .await?;
         self.shared.compare(self.target, &answer);
         if let Some(report) = &answer.report {
             self.shared.clocks.note(self.target, report.clock_ms);
             let ahead_ms = ahead(report.clock_ms, (self.shared.wall_ms)());
-            self.shared.reports.note(self.target, Report { ahead_ms, ..report_from_wire(report) });
+            self.shared.reports.note(
+                self.target,
+                Report {
+                    ahead_ms,
+                    ..report_from_wire(report)
+                },
+            );
         }
         answer_from_wire(answer)
     }
@@ -458,7 +554,8 @@ impl RaftNetworkV2<Types> for Connection {
         };
         let mut client = self.client.clone();
         let call = async move { client.transfer_leader(request).await };
-        self.within(option.hard_ttl(), RPCTypes::TransferLeader, call).await?;
+        self.within(option.hard_ttl(), RPCTypes::TransferLeader, call)
+            .await?;
         Ok(Ok(()))
     }
 
@@ -467,7 +564,10 @@ impl RaftNetworkV2<Types> for Connection {
             return Some(Backoff::new(std::iter::repeat(RETRY_INTERVAL)));
         }
         let longer = |last: &Duration| Some((2 * *last).min(SNAPSHOT_RETRY_INTERVAL_MAX));
-        Some(Backoff::new(std::iter::successors(Some(SNAPSHOT_RETRY_INTERVAL), longer)))
+        Some(Backoff::new(std::iter::successors(
+            Some(SNAPSHOT_RETRY_INTERVAL),
+            longer,
+        )))
     }
 }
 

@@ -26,7 +26,8 @@ pub(crate) const READ_ENTRIES_MAX: u64 = 300;
 /// and room for growth.
 const MESSAGE_HEAD_BYTES_MAX: usize = 1024 * 1024;
 /// Largest message between peers, in bytes: one read of the log, and an entry on top of it.
-pub const PEER_MESSAGE_BYTES_MAX: usize = READ_BYTES_MAX as usize + ENTRY_BYTES_MAX + MESSAGE_HEAD_BYTES_MAX;
+pub const PEER_MESSAGE_BYTES_MAX: usize =
+    READ_BYTES_MAX as usize + ENTRY_BYTES_MAX + MESSAGE_HEAD_BYTES_MAX;
 
 const _: () = assert!(READ_ENTRIES_MAX as usize * ENTRY_HEAD_BYTES <= MESSAGE_HEAD_BYTES_MAX);
 // A snapshot sends rows as they are, in parts of a quarter of a MiB: the longest row is a batch of messages.
@@ -110,7 +111,10 @@ pub(crate) fn client_on(channel: Channel) -> PeerClient<Channel> {
 }
 
 /// A connection to another node's peer port, which is opened at the first call and again after a failure.
-pub fn channel(transport: &Arc<dyn Transport>, addr: Arc<dyn Fn() -> String + Send + Sync>) -> Channel {
+pub fn channel(
+    transport: &Arc<dyn Transport>,
+    addr: Arc<dyn Fn() -> String + Send + Sync>,
+) -> Channel {
     let transport = transport.clone();
     let connector = tower::service_fn(move |_: http::Uri| {
         let connecting = transport.connect(addr());
@@ -153,18 +157,43 @@ pub struct NodeStatus {
 ///
 /// # Errors
 /// Why there was no answer.
-pub async fn ask(transport: &Arc<dyn Transport>, me: &Me, addr: &str) -> Result<NodeStatus, String> {
+pub async fn ask(
+    transport: &Arc<dyn Transport>,
+    me: &Me,
+    addr: &str,
+) -> Result<NodeStatus, String> {
     let answer = greet(transport, addr, me.hello(0)).await?;
     let is_ours = answer.cluster_id == me.cluster_id[..];
     let removed = answer.removed && is_ours;
     let versions = versions_from_wire(answer.versions).map_err(|why| why.to_string())?;
-    let place = Place { peer_addr: answer.peer_addr, client_addr: answer.client_addr };
-    let members = answer.members.into_iter().filter(|_| is_ours).map(|member| member.peer_addr).collect();
-    let tail = answer.tails.into_iter().find_map(|tail| tail.last).map_or((0, 0), |id| (id.term, id.index));
+    let place = Place {
+        peer_addr: answer.peer_addr,
+        client_addr: answer.client_addr,
+    };
+    let members = answer
+        .members
+        .into_iter()
+        .filter(|_| is_ours)
+        .map(|member| member.peer_addr)
+        .collect();
+    let tail = answer
+        .tails
+        .into_iter()
+        .find_map(|tail| tail.last)
+        .map_or((0, 0), |id| (id.term, id.index));
     let node_id = answer.node_id;
     let name = answer.name;
     let incarnation = answer.incarnation;
-    Ok(NodeStatus { node_id, name, incarnation, versions, removed, place, members, tail })
+    Ok(NodeStatus {
+        node_id,
+        name,
+        incarnation,
+        versions,
+        removed,
+        place,
+        members,
+        tail,
+    })
 }
 
 /// The answer to a greeting on a new connection, or why there was none.
@@ -176,7 +205,9 @@ pub(crate) async fn greet(
     let mut client = client(transport, addr);
     let answer = tokio::time::timeout(HELLO_TIMEOUT, client.hello(request)).await;
     let answer = answer.map_err(|_| "timed out after 1 s".to_owned())?;
-    Ok(answer.map_err(|status| status.message().to_owned())?.into_inner())
+    Ok(answer
+        .map_err(|status| status.message().to_owned())?
+        .into_inner())
 }
 
 /// Why a peer is not spoken to.
@@ -208,7 +239,9 @@ pub enum HelloError {
         id: u64,
     },
     /// Its program cannot read what this leader writes.
-    #[error("{name} (id {id}) supports {versions}, but the cluster is at version {active}: upgrade it")]
+    #[error(
+        "{name} (id {id}) supports {versions}, but the cluster is at version {active}: upgrade it"
+    )]
     Unfit {
         /// The peer.
         name: String,
@@ -258,7 +291,10 @@ impl Confirmed {
 
     fn get(&self, peer: u64, shard: u32, term: u64) -> Option<LogId> {
         let by_peer = self.by_peer.lock();
-        by_peer.get(&(peer, shard)).filter(|(noted, _)| *noted == term).map(|(_, last)| *last)
+        by_peer
+            .get(&(peer, shard))
+            .filter(|(noted, _)| *noted == term)
+            .map(|(_, last)| *last)
     }
 }
 
@@ -296,7 +332,9 @@ pub async fn hello(
         tokio::time::sleep(START_LOOK_INTERVAL).await;
     };
     if answer.cluster_id.is_empty() && answer.incarnation == peer.incarnation[..] {
-        return Err(silent("it has joined but has not stored its identity yet".into()));
+        return Err(silent(
+            "it has joined but has not stored its identity yet".into(),
+        ));
     }
     let same = answer.cluster_id.as_ref() == me.cluster_id
         && answer.node_id == id
@@ -304,15 +342,28 @@ pub async fn hello(
     if !same {
         let found = match answer.cluster_id.is_empty() {
             true => format!("{:?}, a new node without data", answer.name),
-            false => format!("{:?} (id {}) with a different identity", answer.name, answer.node_id),
+            false => format!(
+                "{:?} (id {}) with a different identity",
+                answer.name, answer.node_id
+            ),
         };
         let name = peer.name.clone();
-        return Err(HelloError::Stranger { addr: peer.peer_addr.clone(), found, name, id });
+        return Err(HelloError::Stranger {
+            addr: peer.peer_addr.clone(),
+            found,
+            name,
+            id,
+        });
     }
     let versions = versions_from_wire(answer.versions).map_err(|why| silent(why.to_string()))?;
     confirmed.versions.lock().insert(id, versions);
     if !versions.read(active) {
-        return Err(HelloError::Unfit { name: peer.name.clone(), id, versions, active });
+        return Err(HelloError::Unfit {
+            name: peer.name.clone(),
+            id,
+            versions,
+            active,
+        });
     }
     // A node that starts or stops has no log open: that says nothing of what is in it.
     let tail = answer.tails.iter().find(|t| t.shard == shard);
@@ -325,6 +376,9 @@ pub async fn hello(
             confirmed: noted.index,
             found: last.map_or(0, |id| id.index),
         }),
-        _ => Ok(Place { peer_addr: answer.peer_addr, client_addr: answer.client_addr }),
+        _ => Ok(Place {
+            peer_addr: answer.peer_addr,
+            client_addr: answer.client_addr,
+        }),
     }
 }

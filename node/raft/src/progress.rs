@@ -27,7 +27,10 @@ impl Progress {
 
     /// The same where the deadline is not always the same.
     pub fn with(deadline: impl Fn() -> Duration + Send + Sync + 'static) -> Self {
-        Self { last: Mutex::new(Instant::now()), deadline: Box::new(deadline) }
+        Self {
+            last: Mutex::new(Instant::now()),
+            deadline: Box::new(deadline),
+        }
     }
 
     /// Something came of it.
@@ -89,7 +92,10 @@ mod tests {
         let began = Instant::now();
         let is_short = move || began.elapsed() >= Duration::from_secs(20);
         let progress = Progress::with(move || if is_short() { short } else { long });
-        assert_eq!(progress.watch(std::future::pending::<()>()).await, Err(Stalled(short)));
+        assert_eq!(
+            progress.watch(std::future::pending::<()>()).await,
+            Err(Stalled(short))
+        );
         assert_eq!(began.elapsed(), Duration::from_secs(20));
     }
 }

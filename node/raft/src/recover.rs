@@ -17,8 +17,8 @@ use quorate_storage::state::State;
 
 use crate::error::Error;
 use crate::types::{
-    Commands, Entry, Members, Payload, Peer, entry_to_record, log_id_from_store, members_from_bytes,
-    members_to_bytes,
+    Commands, Entry, Members, Payload, Peer, entry_to_record, log_id_from_store,
+    members_from_bytes, members_to_bytes,
 };
 
 /// So many ids are left out: the lost members may have given out some of which this one has not heard.
@@ -47,16 +47,32 @@ pub async fn go_on_alone(log: &ShardLog, state: &State, survivor: Survivor) -> R
     let id = survivor.id;
     let batch = new_epoch(state, &survivor)?;
     let last = log.last().or_else(|| log.purged());
-    let former = log.vote().map_or(0, |vote| vote.term).max(last.map_or(0, |last| last.term));
+    let former = log
+        .vote()
+        .map_or(0, |vote| vote.term)
+        .max(last.map_or(0, |last| last.term));
     let term = former + 1;
     let index = last.map_or(0, |last| last.index);
-    log.save_vote(Vote { term, node: id, committed: false }).await.map_err(stopped)?;
+    log.save_vote(Vote {
+        term,
+        node: id,
+        committed: false,
+    })
+    .await
+    .map_err(stopped)?;
     let entry = |more: u64, payload| {
-        let log_id = log_id_from_store(LogId { term, node: id, index: index + more });
+        let log_id = log_id_from_store(LogId {
+            term,
+            node: id,
+            index: index + more,
+        });
         entry_to_record(Entry { log_id, payload })
     };
     let alone = Payload::Membership(alone(id, survivor.peer)?);
-    let records = vec![entry(1, alone), entry(2, Payload::Normal(Commands(batch.encode())))];
+    let records = vec![
+        entry(1, alone),
+        entry(2, Payload::Normal(Commands(batch.encode()))),
+    ];
     // What failed is said by who waits for it.
     log.append(records, Box::new(|_| {})).map_err(stopped)?;
     log.wait_durable(index + 2).await.map_err(stopped)
@@ -80,23 +96,44 @@ pub fn known_as(state: &State, id: u64) -> Result<Peer, Error> {
 /// # Errors
 /// openraft does not take it.
 pub fn membership_of(id: u64, peer: Peer, since: LogId) -> Result<Bytes, Error> {
-    Ok(members_to_bytes(&Members::new(Some(log_id_from_store(since)), alone(id, peer)?)))
+    Ok(members_to_bytes(&Members::new(
+        Some(log_id_from_store(since)),
+        alone(id, peer)?,
+    )))
 }
 
 fn new_epoch(state: &State, survivor: &Survivor) -> Result<Batch, Error> {
     let rows = state.read();
     let members = members_from_bytes(&rows.applied().membership).map_err(stopped)?;
-    let above = members.membership().nodes().map(|(id, _)| *id).fold(survivor.id, u64::max);
+    let above = members
+        .membership()
+        .nodes()
+        .map(|(id, _)| *id)
+        .fold(survivor.id, u64::max);
     let numbers_from = read::numbers_after_loss(&rows, survivor.wall_ms).map_err(stopped)?;
-    let numbers_from = if planted(Bug::LostNumbersReused) { 1 } else { numbers_from };
+    let numbers_from = if planted(Bug::LostNumbersReused) {
+        1
+    } else {
+        numbers_from
+    };
     let mut commands = vec![
         Op::BeginEpoch(BeginEpoch { numbers_from }).into(),
-        Command { by: Some(Actor::default()), ..Op::RecordAudit(survivor.note.clone()).into() },
-        Op::GiveNodeIds(GiveNodeIds { above, count: IDS_LOST_MAX }).into(),
+        Command {
+            by: Some(Actor::default()),
+            ..Op::RecordAudit(survivor.note.clone()).into()
+        },
+        Op::GiveNodeIds(GiveNodeIds {
+            above,
+            count: IDS_LOST_MAX,
+        })
+        .into(),
     ];
     commands.extend(survivor.then.iter().cloned().map(Command::from));
     let format_version = read::active_version(&rows).map_err(stopped)?;
-    Ok(Batch { format_version, ..Batch::new(read::now_ms(&rows).map_err(stopped)?, commands) })
+    Ok(Batch {
+        format_version,
+        ..Batch::new(read::now_ms(&rows).map_err(stopped)?, commands)
+    })
 }
 
 fn alone(id: u64, peer: Peer) -> Result<Membership<u64, Peer>, Error> {

@@ -135,7 +135,11 @@ impl Replica {
 
     /// Whether the shard has members.
     pub async fn is_initialized(&self) -> Result<bool, Error> {
-        self.0.raft.is_initialized().await.map_err(|e| Error::Stopped(e.to_string()))
+        self.0
+            .raft
+            .is_initialized()
+            .await
+            .map_err(|e| Error::Stopped(e.to_string()))
     }
 
     /// Proposes an entry of so many commands, once this node's log keeps up with what it was given. Calls
@@ -149,7 +153,10 @@ impl Replica {
     ) {
         let bytes = entry.len();
         if bytes > ENTRY_BYTES_MAX && !planted(Bug::EntryCapIgnored) {
-            return done(Err(NotDone::TooLarge { bytes, limit: ENTRY_BYTES_MAX }));
+            return done(Err(NotDone::TooLarge {
+                bytes,
+                limit: ENTRY_BYTES_MAX,
+            }));
         }
         // A leader whose disk hangs has its majority elsewhere: only this keeps it from taking more and more.
         // And one that was replaced while its disk hung does not know it.
@@ -164,7 +171,11 @@ impl Replica {
         }
         let responder = Done::new(move |result| done(answers(result, commands)));
         // A stopped core drops the responder, which answers «unknown».
-        let _ = self.0.raft.client_write_ff(Commands(entry), Some(responder)).await;
+        let _ = self
+            .0
+            .raft
+            .client_write_ff(Commands(entry), Some(responder))
+            .await;
     }
 
     /// Like [`propose`](Replica::propose) for one command, and only if this node leads the term still,
@@ -173,8 +184,17 @@ impl Replica {
     pub async fn propose_in(&self, term: u64, entry: Bytes) -> Result<Outcome, NotDone> {
         let (send, receive) = oneshot::channel();
         let responder = Done::new(move |result| drop(send.send(answers(result, 1))));
-        let leader = LeaderId { term, node_id: self.0.me.node_id };
-        let written = self.0.raft.write(Commands(entry)).with_leader(leader).responder(responder).await;
+        let leader = LeaderId {
+            term,
+            node_id: self.0.me.node_id,
+        };
+        let written = self
+            .0
+            .raft
+            .write(Commands(entry))
+            .with_leader(leader)
+            .responder(responder)
+            .await;
         written.map_err(|_| NotDone::Unknown)?;
         let mut outcomes = receive.await.unwrap_or(Err(NotDone::Unknown))?;
         outcomes.pop().ok_or(NotDone::Unknown)
@@ -184,13 +204,22 @@ impl Replica {
     /// call: a read of the state is then linearizable. Only the leader can tell; by ReadIndex.
     pub async fn read_barrier(&self, timeout: Duration) -> Result<(), NotDone> {
         let deadline = tokio::time::Instant::now() + timeout;
-        let policy = if planted(Bug::LeaseRead) { ReadPolicy::LeaseRead } else { ReadPolicy::ReadIndex };
+        let policy = if planted(Bug::LeaseRead) {
+            ReadPolicy::LeaseRead
+        } else {
+            ReadPolicy::ReadIndex
+        };
         let linearizer = self.0.raft.get_read_linearizer(policy);
-        let linearizer =
-            tokio::time::timeout_at(deadline, linearizer).await.map_err(|_| NotDone::NoQuorum)?;
+        let linearizer = tokio::time::timeout_at(deadline, linearizer)
+            .await
+            .map_err(|_| NotDone::NoQuorum)?;
         let linearizer = linearizer.map_err(|e| match e {
-            RaftError::APIError(LinearizableReadError::ForwardToLeader(to)) if to.leader_id.is_some() => {
-                NotDone::NotLeader { leader: to.leader_id }
+            RaftError::APIError(LinearizableReadError::ForwardToLeader(to))
+                if to.leader_id.is_some() =>
+            {
+                NotDone::NotLeader {
+                    leader: to.leader_id,
+                }
             }
             RaftError::APIError(_) => NotDone::NoQuorum,
             RaftError::Fatal(_) => NotDone::Unknown,
@@ -236,12 +265,17 @@ impl Replica {
     /// A majority has decided that this node is no member any more.
     pub fn end_as_removed(&self) {
         let Me { name, node_id, .. } = &self.0.me;
-        self.0.gate.end().because(Fatal::Removed { name: name.clone(), id: *node_id });
+        self.0.gate.end().because(Fatal::Removed {
+            name: name.clone(),
+            id: *node_id,
+        });
     }
 
     /// Most of the others are lost, and this node is to go on without them.
     pub fn end_to_recover(&self) {
-        self.0.gate.end().because(Fatal::Recovers { name: self.0.me.name.clone() });
+        self.0.gate.end().because(Fatal::Recovers {
+            name: self.0.me.name.clone(),
+        });
     }
 
     /// The version that is active in what was applied here.
@@ -308,13 +342,23 @@ impl Replica {
         // Who is full, stalled or drained comes last.
         let reports = self.0.reports.within(self.0.settings.silent_after());
         let stall_after = self.0.settings.log_stall_after;
-        let is_well = |id: &u64| reports.get(id).is_some_and(|report| !report.is_in_need(stall_after));
+        let is_well = |id: &u64| {
+            reports
+                .get(id)
+                .is_some_and(|report| !report.is_in_need(stall_after))
+        };
         let metrics = self.0.raft.metrics();
         let metrics = metrics.borrow_watched();
-        let voters: Vec<u64> = metrics.membership_config.voter_ids().filter(|id| *id != me).collect();
+        let voters: Vec<u64> = metrics
+            .membership_config
+            .voter_ids()
+            .filter(|id| *id != me)
+            .collect();
         let matched = metrics.replication.iter().flatten();
         let matched = matched.filter(|(id, _)| voters.contains(id) && reports.contains_key(id));
-        matched.max_by_key(|(id, last)| (is_well(id), *last)).map(|(id, _)| *id)
+        matched
+            .max_by_key(|(id, last)| (is_well(id), *last))
+            .map(|(id, _)| *id)
     }
 
     /// Hands leadership to another voter, if this node leads and there is one. Returns once another node
@@ -386,7 +430,9 @@ impl Replica {
 fn answers(result: Option<WriteResult>, commands: usize) -> Result<Vec<Outcome>, NotDone> {
     match result {
         Some(Ok(answer)) if answer.data.0.len() == commands => Ok(answer.data.0),
-        Some(Err(ClientWriteError::ForwardToLeader(to))) => Err(NotDone::NotLeader { leader: to.leader_id }),
+        Some(Err(ClientWriteError::ForwardToLeader(to))) => Err(NotDone::NotLeader {
+            leader: to.leader_id,
+        }),
         Some(_) | None => Err(NotDone::Unknown),
     }
 }

@@ -30,7 +30,12 @@ impl Reports {
     pub fn note(&self, peer: u64, report: Report) {
         let before = self.by_peer.lock().insert(peer, (Instant::now(), report));
         let class = |report: Report| {
-            (report.level(), report.is_nearly_full(false), report.stalled.is_zero(), report.drained)
+            (
+                report.level(),
+                report.is_nearly_full(false),
+                report.stalled.is_zero(),
+                report.drained,
+            )
         };
         if before.map(|(_, report)| class(report)) != Some(class(report)) {
             self.news.send_modify(|count| *count += 1);
@@ -49,7 +54,9 @@ impl Reports {
 
     fn within_at(&self, age: Duration, now: Instant) -> BTreeMap<u64, Report> {
         let by_peer = self.by_peer.lock();
-        let fresh = by_peer.iter().filter(|(_, (at, _))| now.duration_since(*at) <= age);
+        let fresh = by_peer
+            .iter()
+            .filter(|(_, (at, _))| now.duration_since(*at) <= age);
         fresh.map(|(id, (_, report))| (*id, *report)).collect()
     }
 
@@ -89,7 +96,8 @@ impl Heard {
             return;
         }
         *self.at.lock() = Some(Instant::now());
-        self.leader.send_if_modified(|latest| latest.replace(spoke) != Some(spoke));
+        self.leader
+            .send_if_modified(|latest| latest.replace(spoke) != Some(spoke));
     }
 
     /// Term and node of the latest leader that spoke.
@@ -156,7 +164,11 @@ pub struct Short {
 impl fmt::Display for Shortage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let says = |Short { name, report }: &Short| {
-            let waits = if report.waiting { ", and a write is waiting for disk space" } else { "" };
+            let waits = if report.waiting {
+                ", and a write is waiting for disk space"
+            } else {
+                ""
+            };
             let free = in_mib(report.free_bytes);
             let reserve = in_mib(report.reserve_bytes);
             format!("{name} has {free} free (reserve: {reserve}){waits}")
@@ -196,20 +208,36 @@ mod tests {
     use crate::types::vote_from_wire;
 
     fn vote(term: u64, node: u64, committed: bool) -> Vote {
-        vote_from_wire(wire::Vote { term, node, committed })
+        vote_from_wire(wire::Vote {
+            term,
+            node,
+            committed,
+        })
     }
 
     #[test]
     fn disk_reports_expire() {
         let reports = Reports::default();
         let mut news = reports.news();
-        let report = Report { free_bytes: 7, ..Report::default() };
+        let report = Report {
+            free_bytes: 7,
+            ..Report::default()
+        };
         reports.note(2, report);
         assert!(news.has_changed().unwrap());
         news.mark_unchanged();
-        reports.note(2, Report { free_bytes: 8, ..report });
+        reports.note(
+            2,
+            Report {
+                free_bytes: 8,
+                ..report
+            },
+        );
         assert!(!news.has_changed().unwrap(), "a byte more is no news");
-        let stalled = Report { stalled: Duration::from_secs(6), ..report };
+        let stalled = Report {
+            stalled: Duration::from_secs(6),
+            ..report
+        };
         reports.note(2, stalled);
         assert!(news.has_changed().unwrap());
         let now = Instant::now();
@@ -220,7 +248,10 @@ mod tests {
         let five = 5 * second;
         assert!(reports.is_stuck(2, minute, five) && !reports.is_stuck(3, minute, five));
         assert!(!reports.is_stuck(2, minute, 7 * second));
-        assert!(!reports.is_stuck(2, Duration::ZERO, five), "of somebody who says nothing nobody knows");
+        assert!(
+            !reports.is_stuck(2, Duration::ZERO, five),
+            "of somebody who says nothing nobody knows"
+        );
     }
 
     #[test]
@@ -229,7 +260,12 @@ mod tests {
         assert!(!heard.within(Duration::MAX));
         heard.note(&vote(3, 1, false));
         assert_eq!(*heard.leader().borrow(), None, "a candidate leads nobody");
-        for (term, node, latest) in [(3, 1, (3, 1)), (2, 2, (3, 1)), (3, 2, (3, 2)), (4, 1, (4, 1))] {
+        for (term, node, latest) in [
+            (3, 1, (3, 1)),
+            (2, 2, (3, 1)),
+            (3, 2, (3, 2)),
+            (4, 1, (4, 1)),
+        ] {
             heard.note(&vote(term, node, true));
             assert_eq!(*heard.leader().borrow(), Some(latest));
         }
@@ -244,8 +280,14 @@ mod tests {
             waiting,
             ..Report::default()
         };
-        let short = |name: &str, report| Short { name: name.into(), report };
-        let nodes = vec![short("n2", report(12 << 20, false)), short("n3", report(4 << 10, true))];
+        let short = |name: &str, report| Short {
+            name: name.into(),
+            report,
+        };
+        let nodes = vec![
+            short("n2", report(12 << 20, false)),
+            short("n3", report(4 << 10, true)),
+        ];
         assert_eq!(
             Shortage { nodes, voters: 3 }.to_string(),
             "n2 has 12 MiB free (reserve: 64 MiB), n3 has 4 KiB free (reserve: 64 MiB), and a write is \

@@ -16,7 +16,10 @@ pub struct Resets(Mutex<BTreeMap<u64, watch::Sender<()>>>);
 impl Resets {
     /// Ends the streams to a follower that are open now. Returns whether there was one.
     pub fn reset(&self, follower: u64) -> bool {
-        self.0.lock().get(&follower).is_some_and(|switch| switch.send(()).is_ok())
+        self.0
+            .lock()
+            .get(&follower)
+            .is_some_and(|switch| switch.send(()).is_ok())
     }
 
     /// Returns when a stream that is opened now is to end.

@@ -72,21 +72,39 @@ impl Spared {
     /// Has the log forget what they lack, if it is time and the state can do without it. Whoever is down and
     /// lags further gets a snapshot, too.
     async fn look(&mut self, replica: &Replica) -> Result<(), Error> {
-        let Some(began) = self.began(replica) else { return Ok(()) };
-        let began = if planted(Bug::FullFollowerForgotten) { 0 } else { began };
-        if self.at.is_some_and(|at| at.elapsed() < SPARED_SNAPSHOT_INTERVAL) {
+        let Some(began) = self.began(replica) else {
+            return Ok(());
+        };
+        let began = if planted(Bug::FullFollowerForgotten) {
+            0
+        } else {
+            began
+        };
+        if self
+            .at
+            .is_some_and(|at| at.elapsed() < SPARED_SNAPSHOT_INTERVAL)
+        {
             return Ok(());
         }
         // A new leader cannot search the log of a follower that it sends nothing. openraft ends that search
         // only when all that the leader had at its election is purged.
-        let lacks = |id| replica.matched(id).map_or(began, |matched| began.max(matched + 1));
-        let Some(lacks) = replica.reports().spared().into_iter().map(lacks).max() else { return Ok(()) };
+        let lacks = |id| {
+            replica
+                .matched(id)
+                .map_or(began, |matched| began.max(matched + 1))
+        };
+        let Some(lacks) = replica.reports().spared().into_iter().map(lacks).max() else {
+            return Ok(());
+        };
         if lacks < replica.log().first() {
             return Ok(());
         }
         let state = replica.state();
         if lacks >= state.needed_from() && are_bodies_few(replica) {
-            state.bring_in(lacks).await.map_err(|e| Error::Stopped(e.to_string()))?;
+            state
+                .bring_in(lacks)
+                .await
+                .map_err(|e| Error::Stopped(e.to_string()))?;
         }
         if lacks < state.needed_from() && purge(replica, lacks).await? >= lacks {
             self.at = Some(Instant::now());
@@ -97,7 +115,10 @@ impl Spared {
     /// See the field; `None` unless this node leads.
     fn began(&mut self, replica: &Replica) -> Option<u64> {
         let Leadership { term, mine, .. } = *replica.leadership().borrow();
-        let last = replica.log().last().filter(|last| mine && last.term == term)?;
+        let last = replica
+            .log()
+            .last()
+            .filter(|last| mine && last.term == term)?;
         let known = self.began.filter(|(of, _)| *of == term);
         Some(self.began.insert(known.unwrap_or((term, last.index))).1)
     }
@@ -109,7 +130,11 @@ fn are_bodies_few(replica: &Replica) -> bool {
     let bytes = replica.state().bytes_in_log();
     let room = replica.state().room();
     let reports = replica.reports().within(replica.settings().silent_after());
-    let fits = |id: &u64| reports.get(id).is_some_and(|report| bytes < report.free_bytes);
+    let fits = |id: &u64| {
+        reports
+            .get(id)
+            .is_some_and(|report| bytes < report.free_bytes)
+    };
     (1..room.free_bytes.saturating_sub(room.reserve_bytes)).contains(&bytes)
         && replica.reports().spared().iter().all(fits)
 }
@@ -117,7 +142,11 @@ fn are_bodies_few(replica: &Replica) -> bool {
 /// The log's bound now: what is kept only so that followers who were away need no snapshot goes when room is
 /// short.
 fn bound(is_short: bool, bytes_max: u64) -> u64 {
-    if is_short { bytes_max.min(SHORT_OF_ROOM_BYTES_MAX) } else { bytes_max }
+    if is_short {
+        bytes_max.min(SHORT_OF_ROOM_BYTES_MAX)
+    } else {
+        bytes_max
+    }
 }
 
 /// Purges the log if it is over its bound. What the state has in it stays, so a backlog is not written again,
@@ -148,7 +177,11 @@ async fn keep_within_bounds(replica: &Replica, bytes_max: u64) -> Result<Option<
         Some(free) if free >= log.first() => free,
         _ => return Ok(None),
     });
-    upto = upto.min(kept_for_snapshots(replica.inflight_snapshots(), bytes, bytes_max));
+    upto = upto.min(kept_for_snapshots(
+        replica.inflight_snapshots(),
+        bytes,
+        bytes_max,
+    ));
     if upto < log.first() {
         return Ok(None);
     }
@@ -167,7 +200,9 @@ fn let_go_of_laggards(replica: &Replica, asked: Option<u64>, bytes_max: u64) -> 
         return Ok(());
     }
     for follower in replica.members() {
-        let behind = replica.matched(follower.id).is_none_or(|matched| matched < asked);
+        let behind = replica
+            .matched(follower.id)
+            .is_none_or(|matched| matched < asked);
         if follower.id != replica.node_id() && behind && replica.resets().reset(follower.id) {
             tracing::warn!(
                 follower = follower.name,
@@ -182,13 +217,21 @@ fn let_go_of_laggards(replica: &Replica, asked: Option<u64>, bytes_max: u64) -> 
 /// Up to where the log may go in view of the snapshots that are being sent: what follows them is needed soon.
 /// But one that takes for ever does not let the log grow for ever.
 fn kept_for_snapshots(under_way: Option<u64>, bytes: u64, bytes_max: u64) -> u64 {
-    under_way.filter(|_| bytes <= bytes_max.saturating_mul(INFLIGHT_FACTOR)).unwrap_or(u64::MAX)
+    under_way
+        .filter(|_| bytes <= bytes_max.saturating_mul(INFLIGHT_FACTOR))
+        .unwrap_or(u64::MAX)
 }
 
 /// Has openraft take a snapshot, which is a flush of the state, and forget the log before it.
 /// Returns up to where the log may go now.
 async fn purge(replica: &Replica, upto: u64) -> Result<u64, Error> {
-    let snapshot = replica.raft().metrics().borrow_watched().snapshot.as_ref().map_or(0, |id| id.index);
+    let snapshot = replica
+        .raft()
+        .metrics()
+        .borrow_watched()
+        .snapshot
+        .as_ref()
+        .map_or(0, |id| id.index);
     if snapshot < upto {
         replica.raft().trigger().snapshot().await?;
     }
@@ -206,7 +249,13 @@ mod tests {
         let bound = 1 << 20;
         assert_eq!(kept_for_snapshots(None, 2 * bound, bound), u64::MAX);
         assert_eq!(kept_for_snapshots(Some(70), 2 * bound, bound), 70);
-        assert_eq!(kept_for_snapshots(Some(70), INFLIGHT_FACTOR * bound, bound), 70);
-        assert_eq!(kept_for_snapshots(Some(70), INFLIGHT_FACTOR * bound + 1, bound), u64::MAX);
+        assert_eq!(
+            kept_for_snapshots(Some(70), INFLIGHT_FACTOR * bound, bound),
+            70
+        );
+        assert_eq!(
+            kept_for_snapshots(Some(70), INFLIGHT_FACTOR * bound + 1, bound),
+            u64::MAX
+        );
     }
 }

@@ -92,10 +92,14 @@ fn has_removed(replica: &Replica, asking: &wire::HelloRequest) -> bool {
 
 /// Ends the replica if a leader names an active version that this program does not read.
 fn leave_if_unfit(replica: &Replica, asking: &wire::HelloRequest) {
-    let is_member = replica.incarnation_of(asking.node_id).is_some_and(|it| it == asking.incarnation[..]);
+    let is_member = replica
+        .incarnation_of(asking.node_id)
+        .is_some_and(|it| it == asking.incarnation[..]);
     if asking.active_version != 0 && is_member {
         // What it returns is said at the gate.
-        let _ = replica.gate().check(asking.active_version, "the cluster's data");
+        let _ = replica
+            .gate()
+            .check(asking.active_version, "the cluster's data");
     }
 }
 
@@ -110,20 +114,35 @@ impl Peer for PeerApi {
         request: Request<wire::HelloRequest>,
     ) -> Result<Response<wire::HelloResponse>, Status> {
         let request = request.into_inner();
-        let Seat { incarnation, me, replica, .. } = self.seat(request.shard)?;
+        let Seat {
+            incarnation,
+            me,
+            replica,
+            ..
+        } = self.seat(request.shard)?;
         let mut removed = false;
-        if let Some(replica) = replica.as_ref().filter(|it| it.me().cluster_id == request.cluster_id[..]) {
+        if let Some(replica) = replica
+            .as_ref()
+            .filter(|it| it.me().cluster_id == request.cluster_id[..])
+        {
             leave_if_unfit(replica, &request);
             removed = has_removed(replica, &request);
-            let place = Place { peer_addr: request.peer_addr, client_addr: request.client_addr };
+            let place = Place {
+                peer_addr: request.peer_addr,
+                client_addr: request.client_addr,
+            };
             replica.claim(request.node_id, &request.incarnation, place);
             replica.beat_now();
         }
-        let tails =
-            replica.iter().map(|it| wire::ShardTail { shard: request.shard, last: it.durable_tail() });
+        let tails = replica.iter().map(|it| wire::ShardTail {
+            shard: request.shard,
+            last: it.durable_tail(),
+        });
         Ok(Response::new(wire::HelloResponse {
             name: self.0.node.name.clone(),
-            cluster_id: me.as_ref().map_or_else(Bytes::new, |me| Bytes::copy_from_slice(&me.cluster_id)),
+            cluster_id: me
+                .as_ref()
+                .map_or_else(Bytes::new, |me| Bytes::copy_from_slice(&me.cluster_id)),
             node_id: me.map_or(0, |me| me.node_id),
             incarnation: Bytes::copy_from_slice(&incarnation),
             tails: tails.collect(),
@@ -141,12 +160,19 @@ impl Peer for PeerApi {
     ) -> Result<Response<wire::AdoptResponse>, Status> {
         let request = request.into_inner();
         if request.incarnation.as_ref() != self.0.node.incarnation {
-            return Err(Status::failed_precondition("the identity assignment is for another data directory"));
+            return Err(Status::failed_precondition(
+                "the identity assignment is for another data directory",
+            ));
         }
         if let Some(me) = self.seat(0)?.me {
-            let same = me.cluster_id == request.cluster_id.as_ref() && me.node_id == request.node_id;
+            let same =
+                me.cluster_id == request.cluster_id.as_ref() && me.node_id == request.node_id;
             let refusal = || Status::already_exists("this node is a member of another cluster");
-            return if same { Ok(Response::new(wire::AdoptResponse {})) } else { Err(refusal()) };
+            return if same {
+                Ok(Response::new(wire::AdoptResponse {}))
+            } else {
+                Err(refusal())
+            };
         }
         // Answered before the identity is on disk: the former asks again until a hello shows the identity.
         self.0
@@ -164,13 +190,19 @@ impl Peer for PeerApi {
         let Seat { me, joins, .. } = self.seat(request.shard)?;
         let me = match request.shard {
             0 => me.ok_or_else(|| Status::unavailable("this node is not a member yet"))?,
-            _ => me.filter(|me| me.cluster_id == request.cluster_id[..]).ok_or_else(seats::no_replica)?,
+            _ => me
+                .filter(|me| me.cluster_id == request.cluster_id[..])
+                .ok_or_else(seats::no_replica)?,
         };
         let new = new_node(request)?;
         let (answer, answered) = oneshot::channel();
         let join = Join { new, answer };
-        joins.try_send(join).map_err(|_| Status::unavailable("membership change in progress"))?;
-        let answer = answered.await.map_err(|_| Status::unavailable("this node is stopping"))?;
+        joins
+            .try_send(join)
+            .map_err(|_| Status::unavailable("membership change in progress"))?;
+        let answer = answered
+            .await
+            .map_err(|_| Status::unavailable("this node is stopping"))?;
         let mut response = wire::JoinResponse::default();
         match answer {
             Ok(Joined::Member { id, joined_at }) => {
@@ -192,7 +224,11 @@ impl Peer for PeerApi {
         let mut request = request.into_inner();
         let replica = self.for_raft(request.route.take())?;
         let own = replica.raft().server_metrics().borrow_watched().vote;
-        let answer = replica.raft().vote(vote_request(request, Some(own))?).await.map_err(fatal)?;
+        let answer = replica
+            .raft()
+            .vote(vote_request(request, Some(own))?)
+            .await
+            .map_err(fatal)?;
         Ok(Response::new(vote_response(answer, replica.wall_ms())))
     }
 
@@ -202,7 +238,11 @@ impl Peer for PeerApi {
     ) -> Result<Response<wire::VoteResponse>, Status> {
         let mut request = request.into_inner();
         let replica = self.for_raft(request.route.take())?;
-        let answer = replica.raft().pre_vote(vote_request(request, None)?).await.map_err(fatal)?;
+        let answer = replica
+            .raft()
+            .pre_vote(vote_request(request, None)?)
+            .await
+            .map_err(fatal)?;
         Ok(Response::new(vote_response(answer, replica.wall_ms())))
     }
 
@@ -213,7 +253,9 @@ impl Peer for PeerApi {
         &self,
         request: Request<Streaming<wire::AppendRequest>>,
     ) -> Result<Response<Self::AppendStream>, Status> {
-        self.replicate(request.into_inner()).await.map(Response::new)
+        self.replicate(request.into_inner())
+            .await
+            .map(Response::new)
     }
 
     async fn heartbeat(
@@ -239,14 +281,17 @@ impl Peer for PeerApi {
             answer => answer.map(append_answer).unwrap_or_default(),
         };
         if buggify("raft/service/lose_heartbeat") {
-            return Err(Status::unavailable("heartbeat response dropped (injected fault)"));
+            return Err(Status::unavailable(
+                "heartbeat response dropped (injected fault)",
+            ));
         }
         response.report = Some(report_to_wire(&report, replica.wall_ms()));
         // Only who leads is answered; what it says is for this replica if that has another digest there.
         if !matches!(response.result, Some(Answer::HigherVote(_))) {
             let now = digest_check::now(replica.state());
             response.checkpoint = replica.checkpoints().answer(asked, now).map(Into::into);
-            if let Some(why) = differs.and_then(|theirs| replica.checkpoints().against(theirs, now)) {
+            if let Some(why) = differs.and_then(|theirs| replica.checkpoints().against(theirs, now))
+            {
                 replica.gate().end().because(why);
             }
         }
@@ -275,9 +320,15 @@ impl Peer for PeerApi {
     ) -> Result<Response<wire::TransferLeaderResponse>, Status> {
         let mut request = request.into_inner();
         let raft = self.for_raft(request.route.take())?.raft().clone();
-        let vote = request.vote.map(vote_from_wire).ok_or_else(|| incomplete("vote"))?;
-        let request =
-            TransferLeaderRequest::<Types>::new(vote, request.to, request.last.map(log_id_from_wire));
+        let vote = request
+            .vote
+            .map(vote_from_wire)
+            .ok_or_else(|| incomplete("vote"))?;
+        let request = TransferLeaderRequest::<Types>::new(
+            vote,
+            request.to,
+            request.last.map(log_id_from_wire),
+        );
         match raft.handle_transfer_leader(request).await.map_err(fatal)? {
             Ok(()) => Ok(Response::new(wire::TransferLeaderResponse {})),
             Err(refused) => Err(Status::failed_precondition(refused.to_string())),
@@ -288,13 +339,21 @@ impl Peer for PeerApi {
         &self,
         request: Request<wire::PeerStatusRequest>,
     ) -> Result<Response<wire::PeerStatusResponse>, Status> {
-        let route = request.into_inner().route.ok_or_else(|| incomplete("route"))?;
+        let route = request
+            .into_inner()
+            .route
+            .ok_or_else(|| incomplete("route"))?;
         let replicas = match route.shard {
             0 => self.check_node(route).map(|()| self.replicas())?,
             _ => vec![self.replica(Some(route))?],
         };
-        let replicas = replicas.iter().map(Replica::status).collect::<Result<_, _>>();
-        Ok(Response::new(wire::PeerStatusResponse { replicas: replicas.map_err(fatal)? }))
+        let replicas = replicas
+            .iter()
+            .map(Replica::status)
+            .collect::<Result<_, _>>();
+        Ok(Response::new(wire::PeerStatusResponse {
+            replicas: replicas.map_err(fatal)?,
+        }))
     }
 
     async fn drain(
@@ -320,7 +379,10 @@ impl Peer for PeerApi {
         request: Request<wire::UpkeepRequest>,
     ) -> Result<Response<wire::UpkeepResponse>, Status> {
         let asked = request.get_ref().into();
-        let outcome = self.replica(request.into_inner().route)?.upkeep(asked).await;
+        let outcome = self
+            .replica(request.into_inner().route)?
+            .upkeep(asked)
+            .await;
         Ok(Response::new(crate::upkeep::answer(outcome)))
     }
 }

@@ -62,7 +62,8 @@ impl Settings {
     /// A log that takes no more is blocked when for so long nothing got to its disk. A long write gets the
     /// time that a slow volume needs for it.
     pub(crate) fn log_blocked_after(&self, writing_bytes: u64) -> Duration {
-        self.log_stall_after / 10 + Duration::from_millis(writing_bytes * 1000 / SLOW_BYTES_PER_SECOND)
+        self.log_stall_after / 10
+            + Duration::from_millis(writing_bytes * 1000 / SLOW_BYTES_PER_SECOND)
     }
 
     /// A leader is not asked to let another lead because its log is blocked before it has led for so long:
@@ -91,6 +92,10 @@ impl Settings {
             enable_leader_restore: Some(false),
             ..Config::default()
         };
-        Ok(Arc::new(config.validate().map_err(|e| Error::Settings(e.to_string()))?))
+        Ok(Arc::new(
+            config
+                .validate()
+                .map_err(|e| Error::Settings(e.to_string()))?,
+        ))
     }
 }

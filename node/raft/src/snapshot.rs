@@ -86,7 +86,9 @@ pub async fn send(
     }
     let last = claimed.ok_or_else(|| failed("there is no state to send yet"))?;
     if last.term > vote.leader_id.term {
-        return Err(failed("leadership changed after the snapshot was requested"));
+        return Err(failed(
+            "leadership changed after the snapshot was requested",
+        ));
     }
     let head = wire::SnapshotHead {
         route: Some(route),
@@ -101,11 +103,19 @@ pub async fn send(
     };
     let chunks = Some(snapshot.read_ahead());
     let throttle = Throttle::new(bytes_per_second);
-    let mut sending =
-        Sending { head, chunks, throttle, marks: VecDeque::new(), rows_most: 0, began: Instant::now() };
+    let mut sending = Sending {
+        head,
+        chunks,
+        throttle,
+        marks: VecDeque::new(),
+        rows_most: 0,
+        began: Instant::now(),
+    };
     loop {
         match sending.stream(client, progress).await {
-            Err(NotSent::Interrupted(why)) if sending.rows_most > 0 && !planted(Bug::SnapshotBeginsAgain) => {
+            Err(NotSent::Interrupted(why))
+                if sending.rows_most > 0 && !planted(Bug::SnapshotBeginsAgain) =>
+            {
                 let arrived = tokio::time::timeout(RESUME_WITHIN, sending.ask(client)).await;
                 sending.rewind(arrived.map_err(|_| failed(&why))??).await?;
                 tracing::info!(why, "resuming an interrupted snapshot transfer");
@@ -138,7 +148,9 @@ struct Mark {
 
 impl Sending {
     fn chunks(&mut self) -> Result<&mut Chunks, NotSent> {
-        self.chunks.as_mut().ok_or_else(|| failed("the snapshot was released before the response arrived"))
+        self.chunks
+            .as_mut()
+            .ok_or_else(|| failed("the snapshot was released before the response arrived"))
     }
 
     /// Sends the rest in one stream.
@@ -148,7 +160,12 @@ impl Sending {
         progress: &Progress,
     ) -> Result<Vote, NotSent> {
         let (parts, sent) = mpsc::channel(CHUNKS_IN_FLIGHT);
-        let answer = async { client.snapshot(ReceiverStream::new(sent)).await.map_err(NotSent::from) };
+        let answer = async {
+            client
+                .snapshot(ReceiverStream::new(sent))
+                .await
+                .map_err(NotSent::from)
+        };
         let fails = async {
             if let Err(why) = self.produce(parts, progress).await {
                 return why;
@@ -163,7 +180,11 @@ impl Sending {
             why = fails => return Err(why),
             answer = answer => answer?,
         };
-        answer.into_inner().vote.map(vote_from_wire).ok_or_else(|| failed("the response has no vote"))
+        answer
+            .into_inner()
+            .vote
+            .map(vote_from_wire)
+            .ok_or_else(|| failed("the response has no vote"))
     }
 
     /// A channel that is closed shows in the answer.
@@ -173,7 +194,11 @@ impl Sending {
         progress: &Progress,
     ) -> Result<(), NotSent> {
         let send = |part| parts.send(wire::SnapshotRequest { part: Some(part) });
-        let Mark { mut digest, mut rows, .. } = self.marks.back().cloned().unwrap_or_default();
+        let Mark {
+            mut digest,
+            mut rows,
+            ..
+        } = self.marks.back().cloned().unwrap_or_default();
         let _ = send(Part::Head(self.head.clone())).await;
         while let Some(chunk) = self.chunks()?.next().await.map_err(failed)? {
             if buggify("raft/snapshot/give_up") {
@@ -188,7 +213,11 @@ impl Sending {
             if self.marks.len() == MARKS_MAX {
                 self.marks.pop_front();
             }
-            self.marks.push_back(Mark { digest, rows, next: chunk.next });
+            self.marks.push_back(Mark {
+                digest,
+                rows,
+                next: chunk.next,
+            });
             if send(Part::Chunk(chunk.bytes)).await.is_err() {
                 return Ok(());
             }
@@ -197,18 +226,31 @@ impl Sending {
                 progress.note();
             }
         }
-        let _ = send(Part::End(wire::SnapshotEnd { rows, digest: digest.to_wire() })).await;
+        let _ = send(Part::End(wire::SnapshotEnd {
+            rows,
+            digest: digest.to_wire(),
+        }))
+        .await;
         Ok(())
     }
 
     /// The digest of what has arrived, once the receiver can be reached.
     async fn ask(&mut self, client: &mut PeerClient<Channel>) -> Result<Bytes, NotSent> {
         self.chunks()?;
-        let head = wire::SnapshotHead { asks: true, ..self.head.clone() };
-        let question = wire::SnapshotRequest { part: Some(Part::Head(head)) };
+        let head = wire::SnapshotHead {
+            asks: true,
+            ..self.head.clone()
+        };
+        let question = wire::SnapshotRequest {
+            part: Some(Part::Head(head)),
+        };
         loop {
             tokio::time::sleep(ASK_INTERVAL).await;
-            match client.snapshot(futures::stream::iter([question.clone()])).await.map_err(NotSent::from) {
+            match client
+                .snapshot(futures::stream::iter([question.clone()]))
+                .await
+                .map_err(NotSent::from)
+            {
                 Err(NotSent::Interrupted(_)) => {}
                 answer => return Ok(answer?.into_inner().arrived),
             }
@@ -217,7 +259,10 @@ impl Sending {
 
     /// Goes back to the end of what has arrived.
     async fn rewind(&mut self, arrived: Bytes) -> Result<(), NotSent> {
-        let at = self.marks.iter().position(|mark| mark.digest.to_wire() == arrived);
+        let at = self
+            .marks
+            .iter()
+            .position(|mark| mark.digest.to_wire() == arrived);
         let at = at.ok_or_else(|| failed("the receiver has no part of this snapshot"))?;
         self.marks.truncate(at + 1);
         self.head.resumes = arrived;

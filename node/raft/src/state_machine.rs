@@ -22,7 +22,8 @@ use crate::digest_check::Checkpoints;
 use crate::gate::Gate;
 use crate::meters::Meters;
 use crate::types::{
-    Answers, LogId, Members, Types, log_id_from_store, log_id_to_store, members_from_bytes, members_to_bytes,
+    Answers, LogId, Members, Types, log_id_from_store, log_id_to_store, members_from_bytes,
+    members_to_bytes,
 };
 
 /// How long an entry waits when a simulation wants to see commit and apply apart.
@@ -66,7 +67,13 @@ impl StateMachine {
     /// Wraps the state of a shard. Every applied entry is told to `applied`; its reader only hands it on, so
     /// what waits there is bounded by the entries in flight. What cannot be read is said at the gate.
     pub fn new(state: State, applied: mpsc::UnboundedSender<Applied>, gate: Gate) -> Self {
-        Self { state, applied, gate, checkpoints: Checkpoints::default(), meters: Arc::default() }
+        Self {
+            state,
+            applied,
+            gate,
+            checkpoints: Checkpoints::default(),
+            meters: Arc::default(),
+        }
     }
 
     /// The digests of the state at its last checkpoints.
@@ -94,7 +101,8 @@ impl StateMachine {
         let mut writer = self.state.write_entry(id.index, entry);
         let outcome = writer.apply(self.gate.versions(), entry).map_err(|e| {
             if let ApplyError::Unreadable(why) = &e {
-                self.gate.cannot_read(format!("the entry at index {}", id.index), why);
+                self.gate
+                    .cannot_read(format!("the entry at index {}", id.index), why);
             }
             io::Error::other(e)
         })?;
@@ -102,7 +110,9 @@ impl StateMachine {
         if let Some(version) = outcome.version {
             self.gate.is_active(version);
         }
-        self.meters.applied.note(u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX));
+        self.meters
+            .applied
+            .note(u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX));
         self.meters.entries.note(entry.len() as u64);
         self.show(id, Some(entry));
         // The receiver lives in the shell; while the node shuts down nobody needs the effects.
@@ -117,14 +127,17 @@ impl StateMachine {
 
     fn apply_other(&self, id: &LogId, membership: Option<bytes::Bytes>) -> io::Result<()> {
         let writer = self.state.write();
-        self.gate.stored(writer.commit(log_id_to_store(id), membership))?;
+        self.gate
+            .stored(writer.commit(log_id_to_store(id), membership))?;
         self.show(id, None);
         Ok(())
     }
 
     /// Notes the digest of a checkpoint, and lets a simulation see what was applied.
     fn show(&self, id: &LogId, entry: Option<&bytes::Bytes>) {
-        self.checkpoints.applied(id.index, || quorate_machine::read::digest(&self.state.read()).ok());
+        self.checkpoints.applied(id.index, || {
+            quorate_machine::read::digest(&self.state.read()).ok()
+        });
         quorate_simpoint::applied(quorate_simpoint::Applied {
             data_dir: self.state.data_dir(),
             shard: self.state.shard(),
@@ -141,10 +154,19 @@ impl StateMachine {
         let _blocking = quorate_chain::blocking();
         let snapshot = self.gate.stored(self.state.as_flushed())?;
         let last_membership = members_from_bytes(&snapshot.membership())?;
-        let last =
-            if planted(Bug::PurgeAboveFlushed) { self.state.applied().last } else { snapshot.applied() };
-        let meta = SnapshotMeta { last_log_id: last.map(log_id_from_store), last_membership };
-        Ok(Snapshot { meta, snapshot: SnapshotData::Local(self.state.clone()) })
+        let last = if planted(Bug::PurgeAboveFlushed) {
+            self.state.applied().last
+        } else {
+            snapshot.applied()
+        };
+        let meta = SnapshotMeta {
+            last_log_id: last.map(log_id_from_store),
+            last_membership,
+        };
+        Ok(Snapshot {
+            meta,
+            snapshot: SnapshotData::Local(self.state.clone()),
+        })
     }
 }
 
@@ -154,7 +176,10 @@ impl RaftStateMachine<Types> for StateMachine {
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, Members)> {
         let applied = self.state.applied();
-        Ok((applied.last.map(log_id_from_store), members_from_bytes(&applied.membership)?))
+        Ok((
+            applied.last.map(log_id_from_store),
+            members_from_bytes(&applied.membership)?,
+        ))
     }
 
     async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
@@ -168,7 +193,9 @@ impl RaftStateMachine<Types> for StateMachine {
                 tokio::time::sleep(SLOW).await;
             }
             let answers = match &entry.payload {
-                EntryPayload::Normal(commands) => self.apply_commands(&entry.log_id, &commands.0)?,
+                EntryPayload::Normal(commands) => {
+                    self.apply_commands(&entry.log_id, &commands.0)?
+                }
                 EntryPayload::Blank => {
                     self.apply_other(&entry.log_id, None)?;
                     Vec::new()
@@ -197,19 +224,34 @@ impl RaftStateMachine<Types> for StateMachine {
         self.clone()
     }
 
-    async fn install_snapshot(&mut self, meta: &SnapshotMetaOf<Types>, data: SnapshotData) -> io::Result<()> {
-        let SnapshotData::Received(received) = data else { return Ok(()) }; // our own state is already here
-        let last = meta.last_log_id.as_ref().ok_or_else(|| io::Error::other("the snapshot has no log id"))?;
+    async fn install_snapshot(
+        &mut self,
+        meta: &SnapshotMetaOf<Types>,
+        data: SnapshotData,
+    ) -> io::Result<()> {
+        let SnapshotData::Received(received) = data else {
+            return Ok(());
+        }; // our own state is already here
+        let last = meta
+            .last_log_id
+            .as_ref()
+            .ok_or_else(|| io::Error::other("the snapshot has no log id"))?;
         let membership = members_to_bytes(&meta.last_membership);
-        self.gate.stored(received.install(log_id_to_store(last), membership).await)?;
+        self.gate
+            .stored(received.install(log_id_to_store(last), membership).await)?;
         self.meters.installed_snapshot();
         let (active, next_deadline_ms) = {
             let state = self.state.read();
             let active = quorate_machine::read::active_version(&state).map_err(io::Error::other)?;
-            (active, quorate_machine::read::next_deadline(&state).map_err(io::Error::other)?)
+            (
+                active,
+                quorate_machine::read::next_deadline(&state).map_err(io::Error::other)?,
+            )
         };
         // Its head said so, too, or lied.
-        self.gate.check(active, "the snapshot").map_err(io::Error::other)?;
+        self.gate
+            .check(active, "the snapshot")
+            .map_err(io::Error::other)?;
         self.gate.is_active(active);
         let _ = self.applied.send(Applied {
             index: last.index,
@@ -220,7 +262,9 @@ impl RaftStateMachine<Types> for StateMachine {
         Ok(())
     }
 
-    async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf<Types, SnapshotData>>> {
+    async fn get_current_snapshot(
+        &mut self,
+    ) -> io::Result<Option<SnapshotOf<Types, SnapshotData>>> {
         // Without a flush, which every start would wait for: the log is never purged beyond the last one.
         Ok(Some(self.current()?).filter(|snapshot| snapshot.meta.last_log_id.is_some()))
     }

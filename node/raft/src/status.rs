@@ -104,10 +104,19 @@ pub async fn fetch_status(
     deadline: Duration,
 ) -> Result<Vec<ReplicaStatus>, String> {
     let mut client = peers::client(transport, peer_addr);
-    let request = wire::PeerStatusRequest { route: Some(me.route(id)) };
+    let request = wire::PeerStatusRequest {
+        route: Some(me.route(id)),
+    };
     let answer = tokio::time::timeout(deadline, client.status(request)).await;
-    let answer = answer.map_err(|_| "request timed out")?.map_err(|s| s.message().to_owned())?;
-    Ok(answer.into_inner().replicas.into_iter().map(ReplicaStatus::from).collect())
+    let answer = answer
+        .map_err(|_| "request timed out")?
+        .map_err(|s| s.message().to_owned())?;
+    Ok(answer
+        .into_inner()
+        .replicas
+        .into_iter()
+        .map(ReplicaStatus::from)
+        .collect())
 }
 
 /// Tells another member to let others lead, or that it may lead again. Returns when it does not lead any
@@ -123,9 +132,14 @@ pub async fn ask_to_drain(
     deadline: Duration,
 ) -> Result<(), String> {
     let mut client = peers::client(transport, peer_addr);
-    let request = wire::PeerDrainRequest { route: Some(me.route(id)), drained };
+    let request = wire::PeerDrainRequest {
+        route: Some(me.route(id)),
+        drained,
+    };
     let answer = tokio::time::timeout(deadline, client.drain(request)).await;
-    answer.map_err(|_| "request timed out")?.map_err(|s| s.message().to_owned())?;
+    answer
+        .map_err(|_| "request timed out")?
+        .map_err(|s| s.message().to_owned())?;
     Ok(())
 }
 
@@ -140,8 +154,12 @@ pub async fn ask_to_recover(
     deadline: Duration,
 ) -> Result<(), String> {
     let mut client = peers::client(transport, peer_addr);
-    let request = wire::PeerRecoverRequest { route: Some(me.route(id)) };
+    let request = wire::PeerRecoverRequest {
+        route: Some(me.route(id)),
+    };
     let answer = tokio::time::timeout(deadline, client.recover(request)).await;
-    answer.map_err(|_| "request timed out")?.map_err(|s| s.message().to_owned())?;
+    answer
+        .map_err(|_| "request timed out")?
+        .map_err(|s| s.message().to_owned())?;
     Ok(())
 }

@@ -17,7 +17,10 @@ pub struct Throttle {
 impl Throttle {
     /// 0 means no limit, and less than [`RATE_MIN`] means that.
     pub fn new(bytes_per_second: u64) -> Self {
-        Self { bytes_per_second, paid_until: Instant::now() }
+        Self {
+            bytes_per_second,
+            paid_until: Instant::now(),
+        }
     }
 
     /// Waits for the time that so many bytes take.
@@ -46,7 +49,11 @@ mod tests {
             for _ in 0..4000 {
                 throttle.pass(250).await;
             }
-            assert!(began.elapsed().as_millis().abs_diff(expected_ms) <= 2, "{:?}", began.elapsed());
+            assert!(
+                began.elapsed().as_millis().abs_diff(expected_ms) <= 2,
+                "{:?}",
+                began.elapsed()
+            );
             tokio::time::sleep(Duration::from_secs(60)).await;
         }
     }

@@ -63,9 +63,16 @@ impl Transport for Tcp {
 
 /// Listens on the first of the addresses of `host:port` where it can.
 async fn bind(addr: String) -> io::Result<TcpListener> {
-    let mut failed = io::Error::new(io::ErrorKind::InvalidInput, "the host name resolves to no address");
+    let mut failed = io::Error::new(
+        io::ErrorKind::InvalidInput,
+        "the host name resolves to no address",
+    );
     for addr in lookup_host(addr).await? {
-        let socket = if addr.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+        let socket = if addr.is_ipv4() {
+            TcpSocket::new_v4()?
+        } else {
+            TcpSocket::new_v6()?
+        };
         // A node that comes back finds its port free, as with the standard library.
         socket.set_reuseaddr(true)?;
         match socket.bind(addr).and_then(|()| socket.listen(BACKLOG)) {
@@ -108,6 +115,11 @@ mod tests {
         let addr = busy.local_addr().unwrap().to_string();
         let connected = futures::future::join_all((0..400).map(|_| Tcp.connect(addr.clone())));
         let connected = tokio::time::timeout(Duration::from_millis(900), connected).await;
-        assert!(connected.expect("nobody had to try again").iter().all(Result::is_ok));
+        assert!(
+            connected
+                .expect("nobody had to try again")
+                .iter()
+                .all(Result::is_ok)
+        );
     }
 }

@@ -123,42 +123,82 @@ pub type WriteResult = ClientWriteResult<Types>;
 
 /// The log id as the log keeps it.
 pub fn log_id_to_store(id: &LogId) -> log::LogId {
-    log::LogId { term: id.leader_id.term, node: id.leader_id.node_id, index: id.index }
+    log::LogId {
+        term: id.leader_id.term,
+        node: id.leader_id.node_id,
+        index: id.index,
+    }
 }
 
 /// The log id as openraft wants it.
 pub fn log_id_from_store(id: log::LogId) -> LogId {
-    LogId { leader_id: LeaderId { term: id.term, node_id: id.node }, index: id.index }
+    LogId {
+        leader_id: LeaderId {
+            term: id.term,
+            node_id: id.node,
+        },
+        index: id.index,
+    }
 }
 
 /// The log id as peers send it.
 pub fn log_id_to_wire(id: &LogId) -> wire::LogId {
-    wire::LogId { term: id.leader_id.term, node: id.leader_id.node_id, index: id.index }
+    wire::LogId {
+        term: id.leader_id.term,
+        node: id.leader_id.node_id,
+        index: id.index,
+    }
 }
 
 /// The log id as openraft wants it.
 pub fn log_id_from_wire(id: wire::LogId) -> LogId {
-    LogId { leader_id: LeaderId { term: id.term, node_id: id.node }, index: id.index }
+    LogId {
+        leader_id: LeaderId {
+            term: id.term,
+            node_id: id.node,
+        },
+        index: id.index,
+    }
 }
 
 /// The vote as the log keeps it.
 pub fn vote_to_store(vote: &Vote) -> log::Vote {
-    log::Vote { term: vote.leader_id.term, node: vote.leader_id.node_id, committed: vote.committed }
+    log::Vote {
+        term: vote.leader_id.term,
+        node: vote.leader_id.node_id,
+        committed: vote.committed,
+    }
 }
 
 /// The vote as openraft wants it.
 pub fn vote_from_store(vote: log::Vote) -> Vote {
-    Vote { leader_id: LeaderId { term: vote.term, node_id: vote.node }, committed: vote.committed }
+    Vote {
+        leader_id: LeaderId {
+            term: vote.term,
+            node_id: vote.node,
+        },
+        committed: vote.committed,
+    }
 }
 
 /// The vote as peers send it.
 pub fn vote_to_wire(vote: &Vote) -> wire::Vote {
-    wire::Vote { term: vote.leader_id.term, node: vote.leader_id.node_id, committed: vote.committed }
+    wire::Vote {
+        term: vote.leader_id.term,
+        node: vote.leader_id.node_id,
+        committed: vote.committed,
+    }
 }
 
 /// The vote as openraft wants it.
 pub fn vote_from_wire(vote: wire::Vote) -> Vote {
-    Vote { leader_id: LeaderId { term: vote.term, node_id: vote.node }, committed: vote.committed }
+    Vote {
+        leader_id: LeaderId {
+            term: vote.term,
+            node_id: vote.node,
+        },
+        committed: vote.committed,
+    }
 }
 
 /// The entry as the log keeps it. The commands are shared, not copied.
@@ -171,14 +211,21 @@ pub fn entry_to_record(entry: Entry) -> Record {
 /// The entry as openraft wants it; an error if the membership cannot be read.
 pub fn entry_from_record(record: Record) -> Result<Entry, Unreadable> {
     let payload = payload_from_bytes(record.kind, record.payload)?;
-    Ok(Entry { log_id: log_id_from_store(record.id), payload })
+    Ok(Entry {
+        log_id: log_id_from_store(record.id),
+        payload,
+    })
 }
 
 /// The entry as peers send it.
 pub fn entry_to_wire(entry: Entry) -> wire::Entry {
     let id = Some(log_id_to_wire(&entry.log_id));
     let (kind, payload) = payload_to_bytes(entry.payload);
-    wire::Entry { id, kind: u32::from(kind as u8), payload }
+    wire::Entry {
+        id,
+        kind: u32::from(kind as u8),
+        payload,
+    }
 }
 
 /// The entry as openraft wants it; an error if a part is missing or unknown.
@@ -190,16 +237,20 @@ pub fn entry_from_wire(entry: wire::Entry) -> Result<Entry, Unreadable> {
         2 => Kind::Membership,
         _ => return Err(Unreadable("an entry of a kind unknown to this build")),
     };
-    Ok(Entry { log_id: log_id_from_wire(id), payload: payload_from_bytes(kind, entry.payload)? })
+    Ok(Entry {
+        log_id: log_id_from_wire(id),
+        payload: payload_from_bytes(kind, entry.payload)?,
+    })
 }
 
 fn payload_to_bytes(payload: Payload) -> (Kind, Bytes) {
     match payload {
         EntryPayload::Blank => (Kind::Blank, Bytes::new()),
         EntryPayload::Normal(commands) => (Kind::Commands, commands.0),
-        EntryPayload::Membership(membership) => {
-            (Kind::Membership, MembershipRecord::from(&membership).encode_to_vec().into())
-        }
+        EntryPayload::Membership(membership) => (
+            Kind::Membership,
+            MembershipRecord::from(&membership).encode_to_vec().into(),
+        ),
     }
 }
 
@@ -214,8 +265,8 @@ fn payload_from_bytes(kind: Kind, payload: Bytes) -> Result<Payload, Unreadable>
 /// A membership of which nothing is lost: what this program does not know may say who votes.
 fn membership_from_bytes(bytes: Bytes) -> Result<MembershipRecord, Unreadable> {
     let length = bytes.len();
-    let record =
-        MembershipRecord::decode(bytes).map_err(|_| Unreadable("a membership that cannot be decoded"))?;
+    let record = MembershipRecord::decode(bytes)
+        .map_err(|_| Unreadable("a membership that cannot be decoded"))?;
     match record.encoded_len() == length {
         true => Ok(record),
         false => Err(Unreadable("a membership with fields unknown to this build")),
@@ -259,8 +310,15 @@ impl From<&Membership<u64, Peer>> for MembershipRecord {
     fn from(membership: &Membership<u64, Peer>) -> Self {
         let configs = membership.get_joint_config().iter();
         Self {
-            configs: configs.map(|ids| VoterSet { ids: ids.iter().copied().collect() }).collect(),
-            members: membership.nodes().map(|(id, peer)| peer_to_wire(*id, peer)).collect(),
+            configs: configs
+                .map(|ids| VoterSet {
+                    ids: ids.iter().copied().collect(),
+                })
+                .collect(),
+            members: membership
+                .nodes()
+                .map(|(id, peer)| peer_to_wire(*id, peer))
+                .collect(),
             log_id: None,
         }
     }
@@ -270,10 +328,17 @@ impl TryFrom<MembershipRecord> for Membership<u64, Peer> {
     type Error = Unreadable;
 
     fn try_from(record: MembershipRecord) -> Result<Self, Unreadable> {
-        let configs = record.configs.into_iter().map(|set| set.ids.into_iter().collect::<BTreeSet<u64>>());
-        let members: BTreeMap<u64, Peer> =
-            record.members.into_iter().map(|m| Ok((m.id, peer_from_wire(&m)?))).collect::<Result<_, _>>()?;
-        Membership::new(configs.collect(), members).map_err(|_| Unreadable("an inconsistent membership"))
+        let configs = record
+            .configs
+            .into_iter()
+            .map(|set| set.ids.into_iter().collect::<BTreeSet<u64>>());
+        let members: BTreeMap<u64, Peer> = record
+            .members
+            .into_iter()
+            .map(|m| Ok((m.id, peer_from_wire(&m)?)))
+            .collect::<Result<_, _>>()?;
+        Membership::new(configs.collect(), members)
+            .map_err(|_| Unreadable("an inconsistent membership"))
     }
 }
 
@@ -308,15 +373,30 @@ pub fn peer_to_wire(id: u64, peer: &Peer) -> wire::Member {
 
 /// The versions as peers send them.
 pub fn versions_to_wire(versions: Versions) -> wire::Versions {
-    let Versions { reads_from, reads_to, writes } = versions;
-    wire::Versions { reads_from, reads_to, writes }
+    let Versions {
+        reads_from,
+        reads_to,
+        writes,
+    } = versions;
+    wire::Versions {
+        reads_from,
+        reads_to,
+        writes,
+    }
 }
 
 /// Reads what [`versions_to_wire`] wrote.
 pub fn versions_from_wire(versions: Option<wire::Versions>) -> Result<Versions, Unreadable> {
-    let wire::Versions { reads_from, reads_to, writes } =
-        versions.ok_or(Unreadable("a node record without supported versions"))?;
-    Ok(Versions { reads_from, reads_to, writes })
+    let wire::Versions {
+        reads_from,
+        reads_to,
+        writes,
+    } = versions.ok_or(Unreadable("a node record without supported versions"))?;
+    Ok(Versions {
+        reads_from,
+        reads_to,
+        writes,
+    })
 }
 
 /// Reads what [`peer_to_wire`] wrote.
@@ -326,12 +406,17 @@ pub fn peer_from_wire(member: &wire::Member) -> Result<Peer, Unreadable> {
         name: member.name.clone(),
         peer_addr: member.peer_addr.clone(),
         client_addr: member.client_addr.clone(),
-        incarnation: incarnation.map_err(|_| Unreadable("an incarnation id that is not 16 bytes"))?,
+        incarnation: incarnation
+            .map_err(|_| Unreadable("an incarnation id that is not 16 bytes"))?,
         versions: versions_from_wire(member.versions)?,
     })
 }
 
 /// The sets of voters in a stored membership of any release.
 pub fn voters_from_bytes(bytes: Bytes) -> Result<Vec<Vec<u64>>, Unreadable> {
-    Ok(membership_from_bytes(bytes)?.configs.into_iter().map(|voters| voters.ids).collect())
+    Ok(membership_from_bytes(bytes)?
+        .configs
+        .into_iter()
+        .map(|voters| voters.ids)
+        .collect())
 }

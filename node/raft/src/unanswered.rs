@@ -28,7 +28,11 @@ struct Shared {
 pub(crate) fn sides(bytes_max: u64) -> (Requests, Answers) {
     let bytes_max = u32::try_from(bytes_max).unwrap_or(u32::MAX).max(1);
     let budget = Arc::new(Semaphore::new(bytes_max as usize));
-    let shared = Arc::new(Shared { budget, bytes_max, held: Mutex::default() });
+    let shared = Arc::new(Shared {
+        budget,
+        bytes_max,
+        held: Mutex::default(),
+    });
     (Requests(shared.clone()), Answers(shared))
 }
 
@@ -38,8 +42,12 @@ impl Requests {
         if planted(Bug::ReadyIgnored) {
             return true;
         }
-        let permits = u32::try_from(bytes).unwrap_or(u32::MAX).clamp(1, self.0.bytes_max);
-        let Ok(permit) = self.0.budget.clone().acquire_many_owned(permits).await else { return false };
+        let permits = u32::try_from(bytes)
+            .unwrap_or(u32::MAX)
+            .clamp(1, self.0.bytes_max);
+        let Ok(permit) = self.0.budget.clone().acquire_many_owned(permits).await else {
+            return false;
+        };
         self.0.held.lock().push_back(permit);
         true
     }
@@ -70,7 +78,9 @@ mod tests {
     const HALF: usize = MAX as usize / 2;
 
     async fn waits(requests: &Requests, bytes: usize) -> bool {
-        timeout(Duration::from_secs(9), requests.take(bytes)).await.is_err()
+        timeout(Duration::from_secs(9), requests.take(bytes))
+            .await
+            .is_err()
     }
 
     #[tokio::test(start_paused = true)]
@@ -79,7 +89,10 @@ mod tests {
         assert!(requests.take(HALF).await && requests.take(HALF).await);
         assert!(waits(&requests, 1).await);
         answers.answered();
-        assert!(requests.take(HALF - 1).await && requests.take(0).await, "an empty one counts, too");
+        assert!(
+            requests.take(HALF - 1).await && requests.take(0).await,
+            "an empty one counts, too"
+        );
         assert!(waits(&requests, 1).await);
     }
 

@@ -44,16 +44,28 @@ pub(crate) type Last = Option<(Upkeep, Result<SoFar, String>)>;
 
 impl From<&wire::UpkeepRequest> for Upkeep {
     fn from(request: &wire::UpkeepRequest) -> Self {
-        let scrub = Work::Scrub { bytes_per_second: request.bytes_per_second };
-        Self { id: request.id, work: if request.scrubs { scrub } else { Work::Compact } }
+        let scrub = Work::Scrub {
+            bytes_per_second: request.bytes_per_second,
+        };
+        Self {
+            id: request.id,
+            work: if request.scrubs { scrub } else { Work::Compact },
+        }
     }
 }
 
 /// What [`ask_for_upkeep`] is answered.
 pub(crate) fn answer(outcome: Result<SoFar, String>) -> wire::UpkeepResponse {
     match outcome {
-        Ok(SoFar { done, bytes }) => wire::UpkeepResponse { done, bytes, problem: String::new() },
-        Err(problem) => wire::UpkeepResponse { problem, ..wire::UpkeepResponse::default() },
+        Ok(SoFar { done, bytes }) => wire::UpkeepResponse {
+            done,
+            bytes,
+            problem: String::new(),
+        },
+        Err(problem) => wire::UpkeepResponse {
+            problem,
+            ..wire::UpkeepResponse::default()
+        },
     }
 }
 
@@ -72,12 +84,28 @@ pub async fn ask_for_upkeep(
         Work::Compact => (false, 0),
         Work::Scrub { bytes_per_second } => (true, bytes_per_second),
     };
-    let request = wire::UpkeepRequest { route: Some(me.route(member)), id, scrubs, bytes_per_second };
+    let request = wire::UpkeepRequest {
+        route: Some(me.route(member)),
+        id,
+        scrubs,
+        bytes_per_second,
+    };
     let mut client = peers::client(transport, peer_addr);
-    let silent =
-        |why: &str| format!("is unreachable ({why}); if it found corruption, its log has the location");
+    let silent = |why: &str| {
+        format!("is unreachable ({why}); if it found corruption, its log has the location")
+    };
     let answer = tokio::time::timeout(deadline, client.upkeep(request)).await;
-    let answer = answer.map_err(|_| silent("request timed out"))?.map_err(|s| silent(s.message()))?;
-    let wire::UpkeepResponse { done, bytes, problem } = answer.into_inner();
-    if problem.is_empty() { Ok(SoFar { done, bytes }) } else { Err(problem) }
+    let answer = answer
+        .map_err(|_| silent("request timed out"))?
+        .map_err(|s| silent(s.message()))?;
+    let wire::UpkeepResponse {
+        done,
+        bytes,
+        problem,
+    } = answer.into_inner();
+    if problem.is_empty() {
+        Ok(SoFar { done, bytes })
+    } else {
+        Err(problem)
+    }
 }

@@ -60,11 +60,14 @@ impl Schedule {
         service.meters().set_backup_interval(self.every);
         let mut leadership = shard.leadership.clone();
         while leadership.wait_for(|now| now.mine).await.is_ok() {
-            let pause = self.back_up_if_due(&service, &shard).await.unwrap_or_else(|error| {
-                tracing::error!("scheduled backup failed: {error}");
-                service.meters().failed_backup();
-                RETRY.min(self.every)
-            });
+            let pause = self
+                .back_up_if_due(&service, &shard)
+                .await
+                .unwrap_or_else(|error| {
+                    tracing::error!("scheduled backup failed: {error}");
+                    service.meters().failed_backup();
+                    RETRY.min(self.every)
+                });
             tokio::time::sleep(pause).await;
         }
     }
@@ -75,21 +78,31 @@ impl Schedule {
         let prefix = format!("{}-", hex(&shard.replica.me().cluster_id));
         // One object with an odd name can fail a listing, and that must not stop the backups.
         let names = self.store.list().await.unwrap_or_else(|error| {
-            tracing::warn!("failed to list the backups; backing up now, and deleting none: {error}");
+            tracing::warn!(
+                "failed to list the backups; backing up now, and deleting none: {error}"
+            );
             Vec::new()
         });
         let now_ms = shard.time.now_ms();
         let last_ms = names.iter().filter_map(|name| time_of(name, &prefix)).max();
         if let Some(last_ms) = last_ms.filter(|_| !planted(Bug::LastBackupIgnored)) {
             service.meters().set_backup(last_ms);
-            let left = self.every.saturating_sub(Duration::from_millis(now_ms.saturating_sub(last_ms)));
+            let left = self
+                .every
+                .saturating_sub(Duration::from_millis(now_ms.saturating_sub(last_ms)));
             if !left.is_zero() {
                 return Ok(left);
             }
         }
         let name = name_of(now_ms, &prefix);
-        let backup = service.backup(&context, self.bytes_per_second).await.map_err(message)?;
-        let made = self.store.store(&name, backup.map_err(message).boxed()).await?;
+        let backup = service
+            .backup(&context, self.bytes_per_second)
+            .await
+            .map_err(message)?;
+        let made = self
+            .store
+            .store(&name, backup.map_err(message).boxed())
+            .await?;
         tracing::info!(
             index = made.head.last.index,
             bytes = made.bytes,
@@ -102,7 +115,9 @@ impl Schedule {
                 tracing::warn!("failed to delete the old backup {name}: {error}");
             }
         }
-        Ok(self.every.saturating_sub(Duration::from_millis(shard.time.now_ms().saturating_sub(now_ms))))
+        Ok(self.every.saturating_sub(Duration::from_millis(
+            shard.time.now_ms().saturating_sub(now_ms),
+        )))
     }
 }
 

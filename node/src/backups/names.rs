@@ -9,22 +9,45 @@ const SUFFIX: &str = ".backup";
 
 /// Without colons, which some file systems reject.
 pub(super) fn name_of(time_ms: u64, prefix: &str) -> String {
-    let time = i64::try_from(time_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
-    format!("{prefix}{}{SUFFIX}", format!("{:.3}", time.unwrap_or(Timestamp::MAX)).replace(':', "_"))
+    let time = i64::try_from(time_ms)
+        .ok()
+        .and_then(|ms| Timestamp::from_millisecond(ms).ok());
+    format!(
+        "{prefix}{}{SUFFIX}",
+        format!("{:.3}", time.unwrap_or(Timestamp::MAX)).replace(':', "_")
+    )
 }
 
 pub(super) fn time_of(name: &str, prefix: &str) -> Option<u64> {
-    let time: Timestamp = name.strip_prefix(prefix)?.strip_suffix(SUFFIX)?.replace('_', ":").parse().ok()?;
+    let time: Timestamp = name
+        .strip_prefix(prefix)?
+        .strip_suffix(SUFFIX)?
+        .replace('_', ":")
+        .parse()
+        .ok()?;
     time.as_millisecond().try_into().ok()
 }
 
 /// The names to delete once a newer backup exists: the oldest ones, and partial files left by crashes.
 pub(super) fn outdated<'a>(names: &'a [String], prefix: &str, keep: usize) -> Vec<&'a String> {
-    let mut whole: Vec<_> = names.iter().filter_map(|name| Some((time_of(name, prefix)?, name))).collect();
+    let mut whole: Vec<_> = names
+        .iter()
+        .filter_map(|name| Some((time_of(name, prefix)?, name)))
+        .collect();
     whole.sort_unstable();
-    whole.truncate(if keep == 0 { 0 } else { (whole.len() + 1).saturating_sub(keep) });
-    let partial = names.iter().filter(|name| name.starts_with(prefix) && name.ends_with(PARTIAL));
-    whole.into_iter().map(|(_, name)| name).chain(partial).collect()
+    whole.truncate(if keep == 0 {
+        0
+    } else {
+        (whole.len() + 1).saturating_sub(keep)
+    });
+    let partial = names
+        .iter()
+        .filter(|name| name.starts_with(prefix) && name.ends_with(PARTIAL));
+    whole
+        .into_iter()
+        .map(|(_, name)| name)
+        .chain(partial)
+        .collect()
 }
 
 #[cfg(test)]
@@ -33,7 +56,10 @@ mod tests {
 
     #[test]
     fn backup_file_name_format_is_stable() {
-        assert_eq!(name_of(1_798_440_602_000, "a-"), "a-2026-12-28T06_50_02.000Z.backup");
+        assert_eq!(
+            name_of(1_798_440_602_000, "a-"),
+            "a-2026-12-28T06_50_02.000Z.backup"
+        );
     }
 
     #[test]

@@ -52,13 +52,17 @@ impl Ask {
         let replica = &parts.replica;
         let membership = replica.membership();
         // What a node that was away knows of the addresses may be old, its own included.
-        let is_lost = membership.moved.contains(&me.node_id) || !replica.is_in_touch() || parts.leads();
+        let is_lost =
+            membership.moved.contains(&me.node_id) || !replica.is_in_touch() || parts.leads();
         let interval = if is_lost { TELL_INTERVAL } else { ASK_INTERVAL };
         if self.last.is_some_and(|last| last.elapsed() < interval) {
             return;
         }
         self.last = Some(Instant::now());
-        let members = membership.members.into_iter().filter(|member| member.id != me.node_id);
+        let members = membership
+            .members
+            .into_iter()
+            .filter(|member| member.id != me.node_id);
         let mut others: BTreeSet<String> = members.map(|member| member.peer.peer_addr).collect();
         if others.is_empty() || is_lost {
             // Perhaps it was removed before it heard of any member.
@@ -99,13 +103,28 @@ impl Ask {
     }
 
     /// Marks the directory if a recovery may have separated it from the member at `addr`.
-    async fn mark_if_left_out(&self, parts: &Parts, addr: &str, account: &NodeStatus) -> Result<(), String> {
+    async fn mark_if_left_out(
+        &self,
+        parts: &Parts,
+        addr: &str,
+        account: &NodeStatus,
+    ) -> Result<(), String> {
         let me = &parts.me;
         let own = parts.replica.status().map_err(|e| e.to_string())?;
-        let all = fetch_status(&parts.transport, me, (account.node_id, addr), peers::HELLO_TIMEOUT).await?;
-        let other = all.iter().find(|it| it.shard == me.shard).ok_or("it no longer has the replica")?;
+        let all = fetch_status(
+            &parts.transport,
+            me,
+            (account.node_id, addr),
+            peers::HELLO_TIMEOUT,
+        )
+        .await?;
+        let other = all
+            .iter()
+            .find(|it| it.shard == me.shard)
+            .ok_or("it no longer has the replica")?;
         // Only a recovered member that is still alone gives way to the former history.
-        let is_former = other.data_loss_epoch < own.data_loss_epoch && (own.voters > 1 || !own.voter);
+        let is_former =
+            other.data_loss_epoch < own.data_loss_epoch && (own.voters > 1 || !own.voter);
         let is_stale = match parts.directory.last_recovery(me.shard) {
             0 => is_former,
             recorded => other.numbers_from < recorded,
@@ -121,8 +140,9 @@ impl Ask {
         if other.data_loss_epoch <= own.data_loss_epoch {
             // A recovery that the other lacks, or one on each side, leaves data that only this side has.
             let members = parts.replica.membership().members;
-            let is_fellow =
-                members.iter().any(|member| member.peer.incarnation[..] == account.incarnation[..]);
+            let is_fellow = members
+                .iter()
+                .any(|member| member.peer.incarnation[..] == account.incarnation[..]);
             // After a restart, the state may not have applied the recovery yet.
             let is_alone = members.iter().map(|member| member.id).eq([me.node_id]);
             if own.data_loss_epoch == 0 && !is_alone
@@ -134,13 +154,23 @@ impl Ask {
         }
         // A learner that has not caught up lacks earlier recoveries, so an operator may have removed it.
         let has_caught_up = own.applied >= me.joined_at;
-        let has_survived = has_caught_up && (self.was_in_touch || self.counted_by.contains(&account.node_id));
-        let has_data_shards =
-            || shard_dirs::list(&parts.path).map(|ids| !ids.is_empty()).map_err(|e| e.to_string());
+        let has_survived =
+            has_caught_up && (self.was_in_touch || self.counted_by.contains(&account.node_id));
+        let has_data_shards = || {
+            shard_dirs::list(&parts.path)
+                .map(|ids| !ids.is_empty())
+                .map_err(|e| e.to_string())
+        };
         let mut seeds = Vec::new();
         if me.shard == FIRST && (has_survived || has_data_shards()?) {
             seeds.push(addr.to_owned());
-            seeds.extend(account.members.iter().filter(|it| !it.is_empty() && *it != addr).cloned());
+            seeds.extend(
+                account
+                    .members
+                    .iter()
+                    .filter(|it| !it.is_empty() && *it != addr)
+                    .cloned(),
+            );
         }
         left_out::mark(&parts.path, &seeds).map_err(|e| e.to_string())
     }

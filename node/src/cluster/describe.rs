@@ -21,17 +21,25 @@ impl Parts {
         let members = self.replica.membership().members;
         let asked = claims.into_iter().filter_map(|(id, place)| {
             let known = &members.iter().find(|member| member.id == id)?.peer;
-            if ![&place.peer_addr, &place.client_addr].into_iter().all(|addr| is_reached_at(addr)) {
+            if ![&place.peer_addr, &place.client_addr]
+                .into_iter()
+                .all(|addr| is_reached_at(addr))
+            {
                 return None;
             }
-            let peer = Peer { peer_addr: place.peer_addr.clone(), ..known.clone() };
+            let peer = Peer {
+                peer_addr: place.peer_addr.clone(),
+                ..known.clone()
+            };
             Some(async move { (id, place, self.is_there(&peer).await.then_some(peer.name)) })
         });
         for (id, place, found) in join_all(asked).await {
             if let Some(name) = found {
                 let peers = &place.peer_addr;
                 let clients = &place.client_addr;
-                tracing::info!("{name} (id {id}) has moved: peer address {peers}, client address {clients}");
+                tracing::info!(
+                    "{name} (id {id}) has moved: peer address {peers}, client address {clients}"
+                );
                 self.replica.found(id, place);
             }
         }
@@ -50,7 +58,13 @@ impl Parts {
         let others = membership.members.iter().filter_map(|Member { id, peer }| {
             let versions = said(*id).unwrap_or(peer.versions);
             let is_news = versions != peer.versions || membership.moved.contains(id);
-            is_news.then(|| Member { id: *id, peer: Peer { versions, ..peer.clone() } })
+            is_news.then(|| Member {
+                id: *id,
+                peer: Peer {
+                    versions,
+                    ..peer.clone()
+                },
+            })
         });
         let others: Vec<Member> = others.collect();
         if others.is_empty() {

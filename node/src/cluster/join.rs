@@ -48,18 +48,33 @@ impl Parts {
 
     async fn take_in(&self, new: Peer) -> Result<Result<Joined, NotJoined>, NotChanged> {
         let membership = self.settled().await?;
-        let known = membership.members.iter().find(|member| member.peer.incarnation == new.incarnation);
+        let known = membership
+            .members
+            .iter()
+            .find(|member| member.peer.incarnation == new.incarnation);
         if let Some(known) = known {
             // Its answer was lost.
-            return Ok(Ok(Joined::Member { id: known.id, joined_at: membership.index() }));
+            return Ok(Ok(Joined::Member {
+                id: known.id,
+                joined_at: membership.index(),
+            }));
         }
-        let is_wanted = || Wanted::of(&self.replica, &membership).is_some_and(|it| it.has(&new.name));
+        let is_wanted =
+            || Wanted::of(&self.replica, &membership).is_some_and(|it| it.has(&new.name));
         if self.me.shard != FIRST && !is_wanted() {
-            return Ok(Err(NotJoined::Later("the shard's catalogue does not list the node yet".into())));
+            return Ok(Err(NotJoined::Later(
+                "the shard's catalogue does not list the node yet".into(),
+            )));
         }
         let data_nodes = self.data_nodes().await?;
-        if let Some(known) = data_nodes.iter().find(|node| node.peer.incarnation == new.incarnation) {
-            return Ok(Ok(Joined::Member { id: known.id, joined_at: DATA_NODE }));
+        if let Some(known) = data_nodes
+            .iter()
+            .find(|node| node.peer.incarnation == new.incarnation)
+        {
+            return Ok(Ok(Joined::Member {
+                id: known.id,
+                joined_at: DATA_NODE,
+            }));
         }
         let same_data_node = data_nodes.iter().find(|node| node.peer.name == new.name);
         for Member { id, peer } in membership.named(&new.name).chain(same_data_node) {
@@ -90,8 +105,15 @@ impl Parts {
         if same_data_node.is_some() || self.is_full(&membership, &new.name) {
             return Ok(self.add_data_node(id, &new).await);
         }
-        tracing::info!("adding {} at {} as a new member with id {id}", new.name, new.peer_addr);
-        let joined_at = self.replica.add_learner(Member { id, peer: new }, gone, &membership).await?;
+        tracing::info!(
+            "adding {} at {} as a new member with id {id}",
+            new.name,
+            new.peer_addr
+        );
+        let joined_at = self
+            .replica
+            .add_learner(Member { id, peer: new }, gone, &membership)
+            .await?;
         Ok(Ok(Joined::Member { id, joined_at }))
     }
 
@@ -100,34 +122,58 @@ impl Parts {
         if self.me.shard != FIRST || self.replica.written_version() < OUTBOXES {
             return Ok(Vec::new());
         }
-        self.replica.read_barrier(BARRIER_TIMEOUT).await.map_err(not_changed)?;
-        let layout =
-            read::layout(&self.replica.state().read()).map_err(|e| NotChanged::Busy(e.to_string()))?;
+        self.replica
+            .read_barrier(BARRIER_TIMEOUT)
+            .await
+            .map_err(not_changed)?;
+        let layout = read::layout(&self.replica.state().read())
+            .map_err(|e| NotChanged::Busy(e.to_string()))?;
         let data_nodes = layout.nodes.iter().filter(|node| node.is_data_node);
-        Ok(data_nodes.map(|node| Member { id: node.id, peer: peer_of(node) }).collect())
+        Ok(data_nodes
+            .map(|node| Member {
+                id: node.id,
+                peer: peer_of(node),
+            })
+            .collect())
     }
 
     /// Whether shard 0 has no place for a member of this name.
     fn is_full(&self, membership: &Membership, name: &str) -> bool {
-        let names: BTreeSet<&str> = membership.members.iter().map(|it| it.peer.name.as_str()).collect();
+        let names: BTreeSet<&str> = membership
+            .members
+            .iter()
+            .map(|it| it.peer.name.as_str())
+            .collect();
         let most = self.directory.settings().voters_max;
         self.me.shard == FIRST && most > 0 && names.len() >= most && !names.contains(name)
     }
 
     async fn add_data_node(&self, id: u64, new: &Peer) -> Result<Joined, NotJoined> {
         let add = |layout: &mut Layout| {
-            layout.put_node(NodeEntry { is_data_node: true, ..entry_of(id, new) });
+            layout.put_node(NodeEntry {
+                is_data_node: true,
+                ..entry_of(id, new)
+            });
             Ok(())
         };
         match self.directory.edit(add).await {
             Ok(()) => {
-                tracing::info!("added {} at {} as a data node with id {id}", new.name, new.peer_addr);
-                Ok(Joined::Member { id, joined_at: DATA_NODE })
+                tracing::info!(
+                    "added {} at {} as a data node with id {id}",
+                    new.name,
+                    new.peer_addr
+                );
+                Ok(Joined::Member {
+                    id,
+                    joined_at: DATA_NODE,
+                })
             }
             Err(CatalogueError::NeedsUpgrade) => Err(NotJoined::Later(
                 "data nodes need format version 6: run `quorate cluster upgrade finalize`".into(),
             )),
-            Err(_) => Err(NotJoined::Later("the catalogue cannot be changed at the moment".into())),
+            Err(_) => Err(NotJoined::Later(
+                "the catalogue cannot be changed at the moment".into(),
+            )),
         }
     }
 
@@ -137,9 +183,18 @@ impl Parts {
         if new.versions.read(active) {
             return None;
         }
-        let why = format!("the node supports {}, but the cluster is at version {active}", new.versions);
-        tracing::warn!("rejected join request from {} at {}: {why}", new.name, new.peer_addr);
-        Some(NotJoined::Refused(format!("{why}; run a release that supports the cluster's version")))
+        let why = format!(
+            "the node supports {}, but the cluster is at version {active}",
+            new.versions
+        );
+        tracing::warn!(
+            "rejected join request from {} at {}: {why}",
+            new.name,
+            new.peer_addr
+        );
+        Some(NotJoined::Refused(format!(
+            "{why}; run a release that supports the cluster's version"
+        )))
     }
 
     /// Whether the node runs now, with its data.
@@ -153,8 +208,9 @@ impl Parts {
         let name = &new.name;
         let addr = &new.peer_addr;
         let answer = peers::ask(&self.transport, &self.me, addr).await;
-        let account = answer
-            .map_err(|problem| format!("{name} is unreachable at {addr}: {problem}; check --peer-addr"))?;
+        let account = answer.map_err(|problem| {
+            format!("{name} is unreachable at {addr}: {problem}; check --peer-addr")
+        })?;
         if account.incarnation == new.incarnation[..] && account.name == *name {
             return Ok(());
         }
@@ -173,9 +229,15 @@ impl Parts {
 
     /// Gives out so many ids and returns the last that was ever given out.
     pub(super) async fn give_ids(&self, above: u64, count: u64) -> Result<u64, NotChanged> {
-        match self.proposer.propose(Op::GiveNodeIds(GiveNodeIds { above, count })).await {
+        match self
+            .proposer
+            .propose(Op::GiveNodeIds(GiveNodeIds { above, count }))
+            .await
+        {
             Ok(Ok(Reply::NodeIdsGiven(id))) => Ok(id),
-            Ok(Ok(_)) => Err(NotChanged::Busy("unexpected reply type from the state machine".into())),
+            Ok(Ok(_)) => Err(NotChanged::Busy(
+                "unexpected reply type from the state machine".into(),
+            )),
             Ok(Err(refusal)) => Err(NotChanged::Busy(refusal.to_string())),
             Err(e) => Err(not_changed(e)),
         }
@@ -192,10 +254,17 @@ pub async fn redirect_joins(directory: Directory, mut inbox: Inbox) {
 
 fn check(new: &Peer) -> Result<(), NotJoined> {
     if new.name.is_empty() || new.name.len() > NODE_NAME_BYTES_MAX {
-        return Err(NotJoined::Refused(format!("a node name must be 1 to {NODE_NAME_BYTES_MAX} bytes long")));
+        return Err(NotJoined::Refused(format!(
+            "a node name must be 1 to {NODE_NAME_BYTES_MAX} bytes long"
+        )));
     }
-    match [&new.peer_addr, &new.client_addr].into_iter().find(|addr| !is_reached_at(addr)) {
-        Some(addr) => Err(NotJoined::Refused(format!("invalid address {addr:?}: expected host:port"))),
+    match [&new.peer_addr, &new.client_addr]
+        .into_iter()
+        .find(|addr| !is_reached_at(addr))
+    {
+        Some(addr) => Err(NotJoined::Refused(format!(
+            "invalid address {addr:?}: expected host:port"
+        ))),
         None => Ok(()),
     }
 }

@@ -27,7 +27,18 @@ pub fn channel() -> (mpsc::Sender<Join>, Members, Inbox) {
     let (join, joins) = mpsc::channel(WAITING_MAX);
     let (remove, removals) = mpsc::channel(WAITING_MAX);
     let (raise, raises) = mpsc::channel(WAITING_MAX);
-    (join, Members { removals: remove, raises: raise }, Inbox { joins, removals, raises })
+    (
+        join,
+        Members {
+            removals: remove,
+            raises: raise,
+        },
+        Inbox {
+            joins,
+            removals,
+            raises,
+        },
+    )
 }
 
 /// A removal that was asked for.
@@ -53,7 +64,9 @@ pub enum RemoveError {
     #[error("cannot remove {0}: it is the only voting member")]
     Last(String),
     /// Without it, too few of the others answer.
-    #[error("removing {name} would lose quorum: only {answering} of the {rest} other voters can be reached")]
+    #[error(
+        "removing {name} would lose quorum: only {answering} of the {rest} other voters can be reached"
+    )]
     QuorumAtRisk {
         /// The member.
         name: String,
@@ -110,8 +123,12 @@ impl Members {
     /// See [`RemoveError`]. It is the leader's to do; one that is to remove itself lets another lead first.
     pub async fn remove(&self, name: String) -> Result<(), RemoveError> {
         let (answer, answered) = oneshot::channel();
-        self.removals.try_send(Removal { name, answer }).map_err(|_| RemoveError::Overloaded)?;
-        answered.await.unwrap_or(Err(RemoveError::NotChanged(NotChanged::Unknown)))
+        self.removals
+            .try_send(Removal { name, answer })
+            .map_err(|_| RemoveError::Overloaded)?;
+        answered
+            .await
+            .unwrap_or(Err(RemoveError::NotChanged(NotChanged::Unknown)))
     }
 
     /// Raises the active version, to the highest that every member reads and writes if `to` is 0. Returns the
@@ -121,7 +138,11 @@ impl Members {
     /// See [`RaiseError`]. It is the leader's to do.
     pub async fn raise(&self, to: u32) -> Result<u32, RaiseError> {
         let (answer, answered) = oneshot::channel();
-        self.raises.try_send(Raise { to, answer }).map_err(|_| RaiseError::Overloaded)?;
-        answered.await.unwrap_or(Err(RaiseError::NotChanged(NotChanged::Unknown)))
+        self.raises
+            .try_send(Raise { to, answer })
+            .map_err(|_| RaiseError::Overloaded)?;
+        answered
+            .await
+            .unwrap_or(Err(RaiseError::NotChanged(NotChanged::Unknown)))
     }
 }

@@ -44,8 +44,16 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 pub fn start(parts: Parts, inbox: Inbox) -> JoinHandle<()> {
     let stop = parts.stop.clone();
     let shard = parts.me.shard;
-    let span = if shard == FIRST { tracing::Span::none() } else { tracing::info_span!("shard", id = shard) };
-    let task = Task { parts, rounds: Rounds::default(), ask: Ask::default() };
+    let span = if shard == FIRST {
+        tracing::Span::none()
+    } else {
+        tracing::info_span!("shard", id = shard)
+    };
+    let task = Task {
+        parts,
+        rounds: Rounds::default(),
+        ask: Ask::default(),
+    };
     let running = task.run(inbox).instrument(span);
     tokio::spawn(async move {
         tokio::select! {

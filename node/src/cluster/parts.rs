@@ -45,12 +45,16 @@ impl Parts {
     pub(super) async fn settled(&self) -> Result<Membership, NotChanged> {
         let membership = self.replica.membership();
         if !membership.committed {
-            return Err(NotChanged::Busy("the previous membership change is still in progress".into()));
+            return Err(NotChanged::Busy(
+                "the previous membership change is still in progress".into(),
+            ));
         }
         if !membership.is_joint() {
             return Ok(membership);
         }
-        self.replica.change_voters(membership.target(), BTreeSet::new(), &membership).await?;
+        self.replica
+            .change_voters(membership.target(), BTreeSet::new(), &membership)
+            .await?;
         Ok(self.replica.membership())
     }
 }

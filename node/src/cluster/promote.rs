@@ -39,7 +39,10 @@ impl Rounds {
         matched: impl Fn(u64) -> Option<u64>,
     ) -> Option<u64> {
         self.0.retain(|id, _| new.contains(id));
-        let begin = || Round { target: last, began: now };
+        let begin = || Round {
+            target: last,
+            began: now,
+        };
         new.iter().copied().find(|id| {
             let round = self.0.entry(*id).or_insert_with(begin);
             if matched(*id).is_none_or(|matched| matched < round.target) {
@@ -73,9 +76,17 @@ impl Rounds {
             return;
         }
         let mut leftovers = membership.leftovers();
-        leftovers.extend(wanted.iter().flat_map(|wanted| wanted.surplus(&membership, false)));
+        leftovers.extend(
+            wanted
+                .iter()
+                .flat_map(|wanted| wanted.surplus(&membership, false)),
+        );
         if membership.committed && !leftovers.is_empty() {
-            match parts.replica.drop_learners(leftovers.clone(), &membership).await {
+            match parts
+                .replica
+                .drop_learners(leftovers.clone(), &membership)
+                .await
+            {
                 Ok(()) => tracing::info!("removed learners {leftovers:?}: they were replaced"),
                 Err(e) => {
                     tracing::info!("failed to remove replaced learners {leftovers:?}: {e}")
@@ -103,22 +114,42 @@ impl Rounds {
 impl Parts {
     /// The voter that it replaces leaves in the same step: one of its name, or one whose replica moves.
     async fn give_vote(&self, id: u64, membership: &Membership, wanted: Option<Wanted>) {
-        let Some(new) = membership.members.iter().find(|member| member.id == id) else { return };
+        let Some(new) = membership.members.iter().find(|member| member.id == id) else {
+            return;
+        };
         let name = &new.peer.name;
         let mut voters = membership.target();
-        let mut former: Vec<u64> =
-            membership.named(name).map(|m| m.id).filter(|other| *other != id).collect();
+        let mut former: Vec<u64> = membership
+            .named(name)
+            .map(|m| m.id)
+            .filter(|other| *other != id)
+            .collect();
         if let Some(wanted) = wanted.filter(|_| former.is_empty()) {
             // A leader that is to go hands over afterwards.
-            former.extend(wanted.surplus(membership, true).into_iter().find(|id| *id != self.me.node_id));
+            former.extend(
+                wanted
+                    .surplus(membership, true)
+                    .into_iter()
+                    .find(|id| *id != self.me.node_id),
+            );
         }
-        let without_vote = former.iter().copied().filter(|id| !membership.is_voter(*id)).collect();
+        let without_vote = former
+            .iter()
+            .copied()
+            .filter(|id| !membership.is_voter(*id))
+            .collect();
         voters.retain(|voter| planted(Bug::FormerKeepsItsVote) || !former.contains(voter));
         voters.insert(id);
-        match self.replica.change_voters(voters, without_vote, membership).await {
+        match self
+            .replica
+            .change_voters(voters, without_vote, membership)
+            .await
+        {
             Ok(()) if former.is_empty() => tracing::info!("promoted {name} (id {id}) to voter"),
             Ok(()) => tracing::info!("promoted {name} (id {id}) to voter, replacing {former:?}"),
-            Err(e) => tracing::info!("failed to promote {name} (id {id}) to voter, will retry: {e}"),
+            Err(e) => {
+                tracing::info!("failed to promote {name} (id {id}) to voter, will retry: {e}")
+            }
         }
     }
 }
@@ -136,7 +167,11 @@ mod tests {
         };
         assert_eq!(look(Duration::ZERO, 100, 10), None);
         assert_eq!(look(ROUND_MAX * 2, 200, 100), None, "it took too long");
-        assert_eq!(look(ROUND_MAX * 2 + ROUND_MAX / 2, 210, 199), None, "it is not there yet");
+        assert_eq!(
+            look(ROUND_MAX * 2 + ROUND_MAX / 2, 210, 199),
+            None,
+            "it is not there yet"
+        );
         assert_eq!(look(ROUND_MAX * 3, 220, 200), Some(5));
     }
 }

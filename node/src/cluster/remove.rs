@@ -10,27 +10,38 @@ use super::parts::Parts;
 impl Parts {
     pub(super) async fn remove(&self, name: &str) -> Result<(), RemoveError> {
         if !self.leads() {
-            return Err(NotChanged::NotLeader { leader: self.leader() }.into());
+            return Err(NotChanged::NotLeader {
+                leader: self.leader(),
+            }
+            .into());
         }
         let membership = self.settled().await?;
         let gone: BTreeSet<u64> = membership.named(name).map(|member| member.id).collect();
         if gone.is_empty() {
             return Err(RemoveError::UnknownMember(name.into()));
         }
-        let (voters, learners): (BTreeSet<u64>, _) = gone.iter().partition(|id| membership.is_voter(**id));
+        let (voters, learners): (BTreeSet<u64>, _) =
+            gone.iter().partition(|id| membership.is_voter(**id));
         if voters.is_empty() {
             return Ok(self.replica.drop_learners(learners, &membership).await?);
         }
         let rest: BTreeSet<u64> = membership.target().difference(&voters).copied().collect();
         self.check_quorum(name, &rest, &membership).await?;
         if gone.contains(&self.me.node_id) {
-            self.replica.hand_over(quorate_raft::HAND_OVER_TIMEOUT).await;
-            return Err(NotChanged::NotLeader { leader: self.leader() }.into());
+            self.replica
+                .hand_over(quorate_raft::HAND_OVER_TIMEOUT)
+                .await;
+            return Err(NotChanged::NotLeader {
+                leader: self.leader(),
+            }
+            .into());
         }
         // The first members have their ids from nobody: nobody else may get one that leaves.
         self.give_ids(membership.highest_id(), 0).await?;
         // With whoever came for its place, and whose former one has its vote still.
-        self.replica.change_voters(rest, learners, &membership).await?;
+        self.replica
+            .change_voters(rest, learners, &membership)
+            .await?;
         tracing::info!("removed member {name} (ids {voters:?})");
         Ok(())
     }
@@ -45,12 +56,24 @@ impl Parts {
         if rest.is_empty() {
             return Err(RemoveError::Last(name.into()));
         }
-        let others = membership.members.iter().filter(|member| rest.contains(&member.id));
-        let asked = others
-            .map(|member| async move { member.id == self.me.node_id || self.is_there(&member.peer).await });
-        let answering = futures::future::join_all(asked).await.into_iter().filter(|there| *there).count();
+        let others = membership
+            .members
+            .iter()
+            .filter(|member| rest.contains(&member.id));
+        let asked = others.map(|member| async move {
+            member.id == self.me.node_id || self.is_there(&member.peer).await
+        });
+        let answering = futures::future::join_all(asked)
+            .await
+            .into_iter()
+            .filter(|there| *there)
+            .count();
         if answering <= rest.len() / 2 {
-            return Err(RemoveError::QuorumAtRisk { name: name.into(), rest: rest.len(), answering });
+            return Err(RemoveError::QuorumAtRisk {
+                name: name.into(),
+                rest: rest.len(),
+                answering,
+            });
         }
         Ok(())
     }

@@ -22,7 +22,10 @@ impl Parts {
     pub(super) async fn raise(&self, to: u32) -> Result<u32, RaiseError> {
         let leadership = self.replica.leadership().borrow().clone();
         if !leadership.mine {
-            return Err(NotChanged::NotLeader { leader: leadership.leader }.into());
+            return Err(NotChanged::NotLeader {
+                leader: leadership.leader,
+            }
+            .into());
         }
         let membership = self.settled().await?;
         let blind = planted(Bug::RaisedTooEarly) || planted(Bug::UnreadableSkipped);
@@ -40,12 +43,17 @@ impl Parts {
         let entry = Batch::pack(version, self.time.now_ms(), command.into());
         let proposed = self.replica.propose_in(leadership.term, entry);
         let outcome = tokio::time::timeout(RAISE_TIMEOUT, proposed).await;
-        match outcome.map_err(|_| NotChanged::Unknown)?.map_err(not_changed)? {
+        match outcome
+            .map_err(|_| NotChanged::Unknown)?
+            .map_err(not_changed)?
+        {
             Ok(Reply::VersionActive(active)) => {
                 tracing::info!("cluster version {active} is now active");
                 Ok(active)
             }
-            Ok(_) => Err(NotChanged::Busy("unexpected reply type from the state machine".into()).into()),
+            Ok(_) => {
+                Err(NotChanged::Busy("unexpected reply type from the state machine".into()).into())
+            }
             Err(refusal) => Err(NotChanged::Busy(refusal.to_string()).into()),
         }
     }
@@ -57,16 +65,25 @@ impl Parts {
             nodes.extend(self.data_nodes().await?);
         }
         let asked = nodes.iter().map(|member| self.ask_versions(member));
-        let answers = futures::future::join_all(asked).await.into_iter().collect::<Result<Vec<_>, _>>()?;
+        let answers = futures::future::join_all(asked)
+            .await
+            .into_iter()
+            .collect::<Result<Vec<_>, _>>()?;
         let to = match to {
             0 => answers.iter().map(Versions::highest).min().unwrap_or(0),
             to => to,
         };
-        let unfit = nodes.iter().zip(&answers).find(|(_, versions)| !versions.read(to));
+        let unfit = nodes
+            .iter()
+            .zip(&answers)
+            .find(|(_, versions)| !versions.read(to));
         match unfit {
-            Some((Member { id, peer }, versions)) => {
-                Err(RaiseError::NotRead { name: peer.name.clone(), id: *id, versions: *versions, to })
-            }
+            Some((Member { id, peer }, versions)) => Err(RaiseError::NotRead {
+                name: peer.name.clone(),
+                id: *id,
+                versions: *versions,
+                to,
+            }),
             None => Ok(to),
         }
     }
@@ -76,7 +93,11 @@ impl Parts {
             return Ok(self.me.versions);
         }
         let Member { id, peer } = member;
-        let silent = |problem| RaiseError::Silent { name: peer.name.clone(), id: *id, problem };
+        let silent = |problem| RaiseError::Silent {
+            name: peer.name.clone(),
+            id: *id,
+            problem,
+        };
         let answer = peers::ask(&self.transport, &self.me, &peer.peer_addr).await;
         let account = answer.map_err(silent)?;
         match account.incarnation == peer.incarnation[..] {

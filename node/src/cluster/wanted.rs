@@ -25,9 +25,16 @@ impl Wanted {
             return None;
         }
         let layout = read::layout(&replica.state().read()).ok()?;
-        let entry = layout.shard(me.shard).filter(|entry| entry.cluster_id == me.cluster_id[..])?.clone();
+        let entry = layout
+            .shard(me.shard)
+            .filter(|entry| entry.cluster_id == me.cluster_id[..])?
+            .clone();
         let was_recovered = read::data_loss_epoch(&replica.state().read()).ok()? > 0;
-        Some(Self { revision: layout.revision, entry, was_recovered })
+        Some(Self {
+            revision: layout.revision,
+            entry,
+            was_recovered,
+        })
     }
 
     pub(super) fn has(&self, name: &str) -> bool {
@@ -37,14 +44,24 @@ impl Wanted {
     /// Whether the members are exactly the wanted nodes, and all vote.
     pub(super) fn is_met(&self, membership: &Membership) -> bool {
         let is_settled = membership.committed && !membership.is_joint();
-        let voting = self.entry.nodes.iter().filter(|name| votes(membership, name));
+        let voting = self
+            .entry
+            .nodes
+            .iter()
+            .filter(|name| votes(membership, name));
         is_settled && membership.members.len() == voting.count() && self.all_vote(membership)
     }
 
     /// The members that are not wanted, voters or learners.
     pub(super) fn surplus(&self, membership: &Membership, voters: bool) -> BTreeSet<u64> {
-        let surplus = membership.members.iter().filter(|member| !self.has(&member.peer.name));
-        surplus.map(|member| member.id).filter(|id| membership.is_voter(*id) == voters).collect()
+        let surplus = membership
+            .members
+            .iter()
+            .filter(|member| !self.has(&member.peer.name));
+        surplus
+            .map(|member| member.id)
+            .filter(|id| membership.is_voter(*id) == voters)
+            .collect()
     }
 
     /// A move must not wait for the nodes that a recovery has lost, so those do not count.
@@ -55,12 +72,17 @@ impl Wanted {
                 && *name != self.entry.to
                 && membership.named(name).next().is_none()
         };
-        self.entry.nodes.iter().all(|name| votes(membership, name) || is_lost(name))
+        self.entry
+            .nodes
+            .iter()
+            .all(|name| votes(membership, name) || is_lost(name))
     }
 }
 
 fn votes(membership: &Membership, name: &str) -> bool {
-    membership.named(name).any(|member| membership.is_voter(member.id))
+    membership
+        .named(name)
+        .any(|member| membership.is_voter(member.id))
 }
 
 impl Parts {
@@ -77,13 +99,20 @@ impl Parts {
                 .followers()
                 .into_iter()
                 .filter(|it| rest.contains(&it.id) && it.report.is_some());
-            let order =
-                |it: &quorate_raft::Follower| (it.report.is_some_and(|it| it.drained), it.lag_entries);
+            let order = |it: &quorate_raft::Follower| {
+                (it.report.is_some_and(|it| it.drained), it.lag_entries)
+            };
             if let Some(successor) = fit.min_by_key(order) {
-                self.replica.hand_over_to(successor.id, HAND_OVER_TIMEOUT).await;
+                self.replica
+                    .hand_over_to(successor.id, HAND_OVER_TIMEOUT)
+                    .await;
             }
         } else if self.check_quorum("", &rest, membership).await.is_ok() {
-            match self.replica.change_voters(rest, BTreeSet::new(), membership).await {
+            match self
+                .replica
+                .change_voters(rest, BTreeSet::new(), membership)
+                .await
+            {
                 Ok(()) => tracing::info!("removed voters {surplus:?}: their replicas have moved"),
                 Err(e) => tracing::info!("failed to remove voters {surplus:?}, will retry: {e}"),
             }

@@ -14,20 +14,29 @@ pub struct KafkaListeners {
 
 impl KafkaListeners {
     pub(super) fn check(&self) -> Result<(), Invalid> {
-        let is_unusable =
-            |addr: &&String| split_addr(addr).is_none_or(|(host, port)| is_wildcard(host) || port == 0);
+        let is_unusable = |addr: &&String| {
+            split_addr(addr).is_none_or(|(host, port)| is_wildcard(host) || port == 0)
+        };
         let problem = match self.advertised.iter().find(is_unusable) {
             Some(addr) => format!("{addr:?} is not a host:port that clients can connect to"),
             None if [0, self.addrs.len()].contains(&self.advertised.len()) => return Ok(()),
             None => "needs one address for each of --kafka-addr".into(),
         };
-        Err(Invalid { key: "advertise-kafka-addr", problem })
+        Err(Invalid {
+            key: "advertise-kafka-addr",
+            problem,
+        })
     }
 
     /// The address for clients of a listener. One on a wildcard address has the host of `client_addr`.
     pub(crate) fn advertised(&self, nth: usize, port: u16, client_addr: &str) -> String {
         let own = split_addr(&self.addrs[nth]).filter(|(host, _)| !is_wildcard(host));
-        let host = own.or_else(|| split_addr(client_addr)).map_or("localhost", |(host, _)| host);
-        self.advertised.get(nth).cloned().unwrap_or_else(|| format!("{host}:{port}"))
+        let host = own
+            .or_else(|| split_addr(client_addr))
+            .map_or("localhost", |(host, _)| host);
+        self.advertised
+            .get(nth)
+            .cloned()
+            .unwrap_or_else(|| format!("{host}:{port}"))
     }
 }

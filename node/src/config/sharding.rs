@@ -46,21 +46,30 @@ impl Sharding {
         if !self.zone.is_empty()
             && (self.zone.len() > ZONE_BYTES_MAX || !quorate_terms::names::is_name(&self.zone))
         {
-            let problem = format!("{:?} must be up to {ZONE_BYTES_MAX} of a-z A-Z 0-9 . _ -", self.zone);
+            let problem = format!(
+                "{:?} must be up to {ZONE_BYTES_MAX} of a-z A-Z 0-9 . _ -",
+                self.zone
+            );
             return invalid("zone", problem);
         }
         if ![3, 5].contains(&self.replicas) {
             return invalid("replicas", format!("must be 3 or 5, got {}", self.replicas));
         }
         if !(1..=REPLICAS_PER_NODE_MAX).contains(&self.shards_per_node) {
-            return invalid("shards-per-node", format!("must be from 1 to {REPLICAS_PER_NODE_MAX}"));
+            return invalid(
+                "shards-per-node",
+                format!("must be from 1 to {REPLICAS_PER_NODE_MAX}"),
+            );
         }
         let least = SILENCE_MIN.as_secs();
         if self.replace_after < SILENCE_MIN {
             return invalid("replace-after", format!("must be at least {least}s"));
         }
         if self.catalogue_max_age.is_some_and(|age| age < SILENCE_MIN) {
-            return invalid("catalogue-max-age", format!("must be at least {least}s, or 0 for no limit"));
+            return invalid(
+                "catalogue-max-age",
+                format!("must be at least {least}s, or 0 for no limit"),
+            );
         }
         Ok(())
     }

@@ -16,7 +16,10 @@ pub fn read(value: &str) -> Option<Credentials> {
     }
     let both = Secret::new(String::from_utf8(STANDARD.decode(rest.trim()).ok()?).ok()?);
     let (name, password) = both.expose().split_once(':')?;
-    Some(Credentials::Password(name.to_owned(), Secret::new(password.to_owned())))
+    Some(Credentials::Password(
+        name.to_owned(),
+        Secret::new(password.to_owned()),
+    ))
 }
 
 #[cfg(test)]
@@ -29,7 +32,10 @@ mod tests {
         assert_eq!(read("bearer abc"), Some(Credentials::Token(secret("abc"))));
         // RFC 7617: the password may have colons, the name has none.
         let password = Credentials::Password("Aladdin".into(), secret("open:sesame"));
-        assert_eq!(read(&format!("Basic {}", STANDARD.encode("Aladdin:open:sesame"))), Some(password));
+        assert_eq!(
+            read(&format!("Basic {}", STANDARD.encode("Aladdin:open:sesame"))),
+            Some(password)
+        );
         for wrong in ["abc", "Digest abc", "Basic %%", "Basic YWJj"] {
             assert_eq!(read(wrong), None, "{wrong}");
         }

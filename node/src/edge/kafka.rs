@@ -48,7 +48,9 @@ impl Seat {
 
     /// See [`Busy`].
     pub fn busy(&self) -> Busy {
-        Busy { _call: self.0.call() }
+        Busy {
+            _call: self.0.call(),
+        }
     }
 }
 

@@ -30,7 +30,11 @@ impl Local {
     pub(crate) fn new(slots: Slots) -> (Self, impl Stream<Item = Guarded>) {
         let (sender, opened) = mpsc::channel(64);
         let guard = move |io| {
-            std::future::ready(slots.take().map(|slot| Guarded::new(io, slot, HTTP2_PREFACE_BYTES)))
+            std::future::ready(
+                slots
+                    .take()
+                    .map(|slot| Guarded::new(io, slot, HTTP2_PREFACE_BYTES)),
+            )
         };
         (Self(sender), ReceiverStream::new(opened).filter_map(guard))
     }
@@ -38,7 +42,10 @@ impl Local {
     /// Fails once the node has stopped.
     pub async fn connect(self) -> io::Result<BoxedIo> {
         let (near, far) = tokio::io::duplex(BUFFER_BYTES);
-        self.0.send(Box::new(far)).await.map_err(|_| io::ErrorKind::ConnectionRefused)?;
+        self.0
+            .send(Box::new(far))
+            .await
+            .map_err(|_| io::ErrorKind::ConnectionRefused)?;
         Ok(Box::new(near))
     }
 }

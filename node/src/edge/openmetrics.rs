@@ -29,7 +29,13 @@ struct Gathered(Vec<Sample>);
 impl Collector for Gathered {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         for of_metric in self.0.chunk_by(|one, next| one.metric == next.metric) {
-            let Metric { name, kind, unit, labels, help } = of_metric[0].metric;
+            let Metric {
+                name,
+                kind,
+                unit,
+                labels,
+                help,
+            } = of_metric[0].metric;
             let unit = match *unit {
                 "" => None,
                 "bytes" => Some(Unit::Bytes),
@@ -44,8 +50,12 @@ impl Collector for Gathered {
             let mut metric = encoder.encode_descriptor(name, help, unit.as_ref(), of)?;
             for sample in of_metric {
                 let values = sample.labels.iter().map(String::as_str);
-                let labels: Vec<(&str, &str)> =
-                    labels.iter().copied().zip(values).filter(|it| *it != (PARTITION, "")).collect();
+                let labels: Vec<(&str, &str)> = labels
+                    .iter()
+                    .copied()
+                    .zip(values)
+                    .filter(|it| *it != (PARTITION, ""))
+                    .collect();
                 match labels.is_empty() {
                     true => write(&mut metric, *kind, &sample.value)?,
                     false => write(&mut metric.encode_family(&labels)?, *kind, &sample.value)?,

@@ -48,21 +48,37 @@ pub async fn convert(
 /// The node that would win an election among these.
 fn newest(from: &[PathBuf], allow_minority: bool) -> Result<LegacyNode, StartError> {
     // A directory that is named twice would be refused by its own lock.
-    let from: BTreeSet<PathBuf> =
-        from.iter().map(|path| path.canonicalize().unwrap_or_else(|_| path.clone())).collect();
-    let nodes = from.iter().map(|path| LegacyNode::open(path)).collect::<Result<Vec<_>, _>>()?;
-    if nodes.iter().any(|node| node.identity.cluster_id != nodes[0].identity.cluster_id) {
+    let from: BTreeSet<PathBuf> = from
+        .iter()
+        .map(|path| path.canonicalize().unwrap_or_else(|_| path.clone()))
+        .collect();
+    let nodes = from
+        .iter()
+        .map(|path| LegacyNode::open(path))
+        .collect::<Result<Vec<_>, _>>()?;
+    if nodes
+        .iter()
+        .any(|node| node.identity.cluster_id != nodes[0].identity.cluster_id)
+    {
         return Err(failed("the directories are from different clusters"));
     }
     let given: Vec<u64> = nodes.iter().map(|node| node.identity.node_id).collect();
-    let newest = nodes
-        .into_iter()
-        .max_by_key(|node| (node.last.term, node.last.index, node.applied.last.map(|id| id.index)));
+    let newest = nodes.into_iter().max_by_key(|node| {
+        (
+            node.last.term,
+            node.last.index,
+            node.applied.last.map(|id| id.index),
+        )
+    });
     let newest = newest.ok_or_else(|| failed("no directory was given"))?;
     let mut membership = newest.applied.membership.clone();
     for record in newest.unapplied() {
         let Record { kind, payload, .. } = record?;
-        membership = if kind == Kind::Membership { payload } else { membership };
+        membership = if kind == Kind::Membership {
+            payload
+        } else {
+            membership
+        };
     }
     for voters in voters_from_bytes(membership).map_err(failed)? {
         let have = voters.iter().filter(|id| given.contains(id)).count();
@@ -77,15 +93,31 @@ fn newest(from: &[PathBuf], allow_minority: bool) -> Result<LegacyNode, StartErr
     Ok(newest)
 }
 
-async fn fill(node: &Stopped, parts: &Components, old: &LegacyNode) -> Result<Restored, StartError> {
-    let rows = old.backup()?.map(|bytes| bytes.map_err(|error| error.to_string()));
+async fn fill(
+    node: &Stopped,
+    parts: &Components,
+    old: &LegacyNode,
+) -> Result<Restored, StartError> {
+    let rows = old
+        .backup()?
+        .map(|bytes| bytes.map_err(|error| error.to_string()));
     let mut sections = restore::Sections::new(stream::iter(rows));
     let head = sections.head().await?;
     sections.install(node, parts, &head).await?;
     let backup = sections.end().await?;
     // All changes count as one empty entry. It is purged, so that other nodes get a snapshot instead.
-    let id = LogId { index: backup.head.last.index + 1, ..backup.head.last };
-    node.log.append(vec![Record { id, kind: Kind::Blank, payload: Bytes::new() }], Box::new(drop))?;
+    let id = LogId {
+        index: backup.head.last.index + 1,
+        ..backup.head.last
+    };
+    node.log.append(
+        vec![Record {
+            id,
+            kind: Kind::Blank,
+            payload: Bytes::new(),
+        }],
+        Box::new(drop),
+    )?;
     let time_ms = {
         let mut writer = node.state.write();
         legacy::upgrade(&mut writer).map_err(failed)?;
@@ -103,7 +135,11 @@ async fn fill(node: &Stopped, parts: &Components, old: &LegacyNode) -> Result<Re
 
 /// Applies an entry that a crash left in the log. Limits are tighter today, and the log does not say what the
 /// old release answered: so a command that is refused now may have been confirmed then.
-fn replay(writer: &mut StateWriter<'_>, parts: &Components, record: &Record) -> Result<(), StartError> {
+fn replay(
+    writer: &mut StateWriter<'_>,
+    parts: &Components,
+    record: &Record,
+) -> Result<(), StartError> {
     if record.kind != Kind::Commands {
         return Ok(());
     }
@@ -116,9 +152,17 @@ fn replay(writer: &mut StateWriter<'_>, parts: &Components, record: &Record) -> 
     };
     let batch = Batch::decode(record.payload.clone()).map_err(|error| unsure(&error))?;
     // Encoded again, since nested messages have gained required fields.
-    let applied = writer.apply(parts.versions, &batch.encode()).map_err(|error| unsure(&error))?;
-    let ops = batch.commands.iter().filter_map(|command| command.op.as_ref());
-    match ops.zip(&applied.replies).find_map(|(op, outcome)| lost(op, outcome)) {
+    let applied = writer
+        .apply(parts.versions, &batch.encode())
+        .map_err(|error| unsure(&error))?;
+    let ops = batch
+        .commands
+        .iter()
+        .filter_map(|command| command.op.as_ref());
+    match ops
+        .zip(&applied.replies)
+        .find_map(|(op, outcome)| lost(op, outcome))
+    {
         Some(why) => Err(unsure(&why)),
         None => Ok(()),
     }
@@ -128,7 +172,9 @@ fn replay(writer: &mut StateWriter<'_>, parts: &Components, record: &Record) -> 
 fn lost(op: &Op, outcome: &Outcome) -> Option<String> {
     match (op, outcome) {
         (Op::Attach(_) | Op::Credit(_) | Op::Detach(_) | Op::CloseProducer(_), _) => None,
-        (_, Ok(Reply::Settled(settled))) => settled.refused.first().map(|part| part.refusal.to_string()),
+        (_, Ok(Reply::Settled(settled))) => {
+            settled.refused.first().map(|part| part.refusal.to_string())
+        }
         (_, Ok(_)) => None,
         (_, Err(refusal)) => Some(refusal.to_string()),
     }

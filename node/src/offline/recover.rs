@@ -26,7 +26,11 @@ pub async fn recover(config: &Config, parts: &Components) -> Result<(), StartErr
 ///
 /// # Errors
 /// As [`recover`].
-pub async fn recover_shard(config: &Config, parts: &Components, shard: ShardId) -> Result<(), StartError> {
+pub async fn recover_shard(
+    config: &Config,
+    parts: &Components,
+    shard: ShardId,
+) -> Result<(), StartError> {
     recover_above(config, parts, shard, 0).await
 }
 
@@ -39,7 +43,12 @@ pub(crate) async fn recover_above(
 ) -> Result<(), StartError> {
     let dir = DataDir::open(&shard_dirs::path(&config.data_dir, shard))?;
     let node = Stopped::open_shard(&dir, shard, config, parts).await?;
-    let done = go_on(&node, parts, parts.clock.now_ms().max(floor / NUMBERS_PER_MS + 1)).await;
+    let done = go_on(
+        &node,
+        parts,
+        parts.clock.now_ms().max(floor / NUMBERS_PER_MS + 1),
+    )
+    .await;
     node.close().await;
     done
 }
@@ -49,6 +58,21 @@ async fn go_on(node: &Stopped, parts: &Components, wall_ms: u64) -> Result<(), S
     let id = node.identity.node_id;
     // A new member may have its membership only in its log.
     let peer = known_as(&node.state, id).unwrap_or_else(|_| peer_of(node, parts));
-    let note = RecordAudit { act: Act::RecoverCluster.into(), subject: peer.name.clone(), done: true };
-    Ok(go_on_alone(&node.log, &node.state, Survivor { id, peer, note, wall_ms, then: Vec::new() }).await?)
+    let note = RecordAudit {
+        act: Act::RecoverCluster.into(),
+        subject: peer.name.clone(),
+        done: true,
+    };
+    Ok(go_on_alone(
+        &node.log,
+        &node.state,
+        Survivor {
+            id,
+            peer,
+            note,
+            wall_ms,
+            then: Vec::new(),
+        },
+    )
+    .await?)
 }

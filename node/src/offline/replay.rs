@@ -8,7 +8,10 @@ use crate::start_error::StartError;
 
 /// The record that follows what the state has applied. One at a time: damage then costs none before it.
 pub(super) fn next(log: &ShardLog, state: &State) -> Result<Option<Record>, StartError> {
-    let index = state.applied().last.map_or_else(|| log.first(), |id| id.index + 1);
+    let index = state
+        .applied()
+        .last
+        .map_or_else(|| log.first(), |id| id.index + 1);
     Ok(log.read(index, index + 1, u64::MAX)?.pop())
 }
 

@@ -132,8 +132,15 @@ pub(super) async fn begin(
 
 /// Without addresses: a member writes them down when it starts.
 pub(super) fn peer_of(node: &Stopped, parts: &Components) -> Peer {
-    let Identity { name, incarnation, .. } = node.identity.clone();
-    Peer { name, incarnation, versions: parts.versions, ..Peer::default() }
+    let Identity {
+        name, incarnation, ..
+    } = node.identity.clone();
+    Peer {
+        name,
+        incarnation,
+        versions: parts.versions,
+        ..Peer::default()
+    }
 }
 
 async fn fill(
@@ -149,28 +156,38 @@ async fn fill(
         match sections.head().await? {
             head if head.shard == FIRST => break head,
             _ if later.is_some() => {
-                let problem =
-                    "point-in-time recovery needs a cluster with one shard, and the backup has several";
+                let problem = "point-in-time recovery needs a cluster with one shard, and the backup has several";
                 return Err(StartError::Restore(problem.into()));
             }
             head => shards.push(restore_section(config, parts, &mut sections, &head).await?),
         }
     };
-    later.map_or(Ok(()), |later| later.check(&head)).map_err(StartError::Restore)?;
+    later
+        .map_or(Ok(()), |later| later.check(&head))
+        .map_err(StartError::Restore)?;
     sections.install(node, parts, &head).await?;
     let backup = sections.end().await?;
     let (index, time_ms) = match later {
         Some(later) => later.apply(node, &head, parts).await?,
         None => (head.last.index, head.time_ms),
     };
-    let has_shards =
-        || read::layout(&node.state.read()).is_ok_and(|it| it.shards.iter().any(|it| it.has_served()));
+    let has_shards = || {
+        read::layout(&node.state.read()).is_ok_and(|it| it.shards.iter().any(|it| it.has_served()))
+    };
     if later.is_some() && has_shards() {
         let problem = "a data shard was created before that point, and the log does not contain its data; \
                        restore to an earlier point, or from a later backup";
         return Err(StartError::Restore(problem.into()));
     }
-    finish(node, parts, backup, index, time_ms, new_layout(node, &shards)?).await
+    finish(
+        node,
+        parts,
+        backup,
+        index,
+        time_ms,
+        new_layout(node, &shards)?,
+    )
+    .await
 }
 
 /// Makes the node the only member of its cluster. It has the former cluster's entries up to `index`.
@@ -184,14 +201,29 @@ pub(super) async fn finish(
 ) -> Result<Restored, StartError> {
     let subject = format!("{}:{index}", hex(&backup.head.cluster_id));
     let peer = peer_of(node, parts);
-    let note = RecordAudit { act: Act::RestoreCluster.into(), subject, done: true };
+    let note = RecordAudit {
+        act: Act::RestoreCluster.into(),
+        subject,
+        done: true,
+    };
     go_on_alone(
         &node.log,
         &node.state,
-        Survivor { id: NODE_ID, peer, note, wall_ms: parts.clock.now_ms(), then },
+        Survivor {
+            id: NODE_ID,
+            peer,
+            note,
+            wall_ms: parts.clock.now_ms(),
+            then,
+        },
     )
     .await?;
-    Ok(Restored { identity: node.identity.clone(), backup, index, time_ms })
+    Ok(Restored {
+        identity: node.identity.clone(),
+        backup,
+        index,
+        time_ms,
+    })
 }
 
 /// Reads a backup one shard's section at a time.
@@ -203,7 +235,11 @@ pub(super) struct Sections<S = BackupBytes> {
 
 impl<S: Stream<Item = Result<Bytes, String>> + Unpin> Sections<S> {
     pub(super) fn new(backup: S) -> Self {
-        Self { backup, reader: Reader::default(), pieces: VecDeque::new() }
+        Self {
+            backup,
+            reader: Reader::default(),
+            pieces: VecDeque::new(),
+        }
     }
 
     /// Begins the next section.
@@ -238,7 +274,11 @@ impl<S: Stream<Item = Result<Bytes, String>> + Unpin> Sections<S> {
             }
         };
         let members = membership_of(NODE_ID, peer_of(node, parts), head.last)?;
-        installer.end(section.rows).await?.install(head.last, members).await?;
+        installer
+            .end(section.rows)
+            .await?
+            .install(head.last, members)
+            .await?;
         node.state.stop_waiting_for_space();
         node.log.purge(head.last)?;
         Ok(section)
@@ -257,14 +297,19 @@ impl<S: Stream<Item = Result<Bytes, String>> + Unpin> Sections<S> {
             }
             if !self.read_more().await? {
                 std::mem::take(&mut self.reader).finish()?;
-                return Err(StartError::Restore("the backup has no further shard".into()));
+                return Err(StartError::Restore(
+                    "the backup has no further shard".into(),
+                ));
             }
         }
     }
 
     async fn read_more(&mut self) -> Result<bool, StartError> {
-        let Some(bytes) = self.backup.next().await else { return Ok(false) };
-        self.pieces.extend(self.reader.pieces(&bytes.map_err(StartError::Restore)?)?);
+        let Some(bytes) = self.backup.next().await else {
+            return Ok(false);
+        };
+        self.pieces
+            .extend(self.reader.pieces(&bytes.map_err(StartError::Restore)?)?);
         Ok(true)
     }
 }
@@ -277,7 +322,9 @@ impl Later<'_> {
         let name = &identity.name;
         let last = log.last().map_or(0, |id| id.index);
         if identity.cluster_id != head.cluster_id {
-            return Err(format!("the log of {name} and the backup are from different clusters"));
+            return Err(format!(
+                "the log of {name} and the backup are from different clusters"
+            ));
         }
         if log.id_at(from) != Some(head.last) {
             let first = log.first();
@@ -299,7 +346,12 @@ impl Later<'_> {
     }
 
     /// Returns the index and the time of the last one.
-    async fn apply(&self, to: &Stopped, head: &Head, parts: &Components) -> Result<(u64, u64), StartError> {
+    async fn apply(
+        &self,
+        to: &Stopped,
+        head: &Head,
+        parts: &Components,
+    ) -> Result<(u64, u64), StartError> {
         let mut reached = (head.last.index, head.time_ms);
         while let Some(record) = replay::next(&self.node.log, &to.state)? {
             let (record, time_ms) = match record.kind {
@@ -309,9 +361,14 @@ impl Later<'_> {
                     (record, batch.map_or(0, |batch| batch.time_ms))
                 }
                 // The former members are none of this cluster.
-                Kind::Blank | Kind::Membership => {
-                    (Record { kind: Kind::Blank, payload: Bytes::new(), ..record }, 0)
-                }
+                Kind::Blank | Kind::Membership => (
+                    Record {
+                        kind: Kind::Blank,
+                        payload: Bytes::new(),
+                        ..record
+                    },
+                    0,
+                ),
             };
             match self.until {
                 Until::Index(index) if record.id.index > index => break,

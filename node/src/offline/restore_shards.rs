@@ -29,20 +29,30 @@ pub async fn restore_shard(
 ) -> Result<Restored, StartError> {
     let root = DataDir::open_to_read(&config.data_dir)?;
     let identity = root.identity().ok_or(StartError::NoCluster)?;
-    let config = &Config { name: identity.name, ..config.clone() };
+    let config = &Config {
+        name: identity.name,
+        ..config.clone()
+    };
     let mut sections = Sections::new(backup);
     let path = shard_dirs::path(&config.data_dir, id);
     if id == FIRST || path.exists() && DataDir::open_to_restore(&path)?.identity().is_some() {
-        return Err(StartError::Restore(format!("{} already has a replica of shard {id}", config.name)));
+        return Err(StartError::Restore(format!(
+            "{} already has a replica of shard {id}",
+            config.name
+        )));
     }
     loop {
         let head = sections.head().await?;
         if head.cluster_id != identity.cluster_id {
-            return Err(StartError::Restore("the node and the backup are from different clusters".into()));
+            return Err(StartError::Restore(
+                "the node and the backup are from different clusters".into(),
+            ));
         }
         match head.shard {
             FIRST => return Err(StartError::Restore(format!("the backup has no shard {id}"))),
-            shard if shard == id => return restore_section(config, parts, &mut sections, &head).await,
+            shard if shard == id => {
+                return restore_section(config, parts, &mut sections, &head).await;
+            }
             _ => sections.skip().await?,
         }
     }
@@ -59,7 +69,15 @@ pub(super) async fn restore_section(
     let node = begin(&dir, head.shard, parts.random.id(), config, parts).await?;
     let filled = async {
         let section: Summary = sections.install(&node, parts, head).await?;
-        finish(&node, parts, section, head.last.index, head.time_ms, Vec::new()).await
+        finish(
+            &node,
+            parts,
+            section,
+            head.last.index,
+            head.time_ms,
+            Vec::new(),
+        )
+        .await
     };
     let done = filled.await;
     node.close().await;
@@ -70,7 +88,8 @@ pub(super) async fn restore_section(
 
 /// The command that gives the restored shard 0 a layout with only this node and the restored shards.
 pub(super) fn new_layout(first: &Stopped, shards: &[Restored]) -> Result<Vec<Op>, StartError> {
-    let layout = read::layout(&first.state.read()).map_err(|e| StartError::Restore(e.to_string()))?;
+    let layout =
+        read::layout(&first.state.read()).map_err(|e| StartError::Restore(e.to_string()))?;
     if layout.revision == 0 {
         return Ok(Vec::new());
     }
@@ -91,7 +110,12 @@ pub(super) fn new_layout(first: &Stopped, shards: &[Restored]) -> Result<Vec<Op>
     let layout = Layout {
         cluster_id: Bytes::copy_from_slice(&first.identity.cluster_id),
         nodes: Vec::new(),
-        shards: layout.shards.iter().filter(|old| old.has_served()).map(entry).collect(),
+        shards: layout
+            .shards
+            .iter()
+            .filter(|old| old.has_served())
+            .map(entry)
+            .collect(),
         ..layout
     };
     Ok(vec![Op::PutLayout(PutLayout { layout })])

@@ -31,7 +31,11 @@ impl Stopped {
     ///
     /// # Errors
     /// It is no member's, or its log or state cannot be opened.
-    pub async fn open(dir: &DataDir, config: &Config, parts: &Components) -> Result<Self, StartError> {
+    pub async fn open(
+        dir: &DataDir,
+        config: &Config,
+        parts: &Components,
+    ) -> Result<Self, StartError> {
         Self::open_shard(dir, FIRST, config, parts).await
     }
 
@@ -55,8 +59,17 @@ impl Stopped {
             flush_entries: u64::MAX,
             ..disk::state_options(config, parts, shard)
         };
-        match logs.shard(shard).and_then(|log| Ok((State::open(dir, &log, options, &parts.disk)?, log))) {
-            Ok((state, log)) => Ok(Self { identity, log, state, logs, versions: parts.versions }),
+        match logs
+            .shard(shard)
+            .and_then(|log| Ok((State::open(dir, &log, options, &parts.disk)?, log)))
+        {
+            Ok((state, log)) => Ok(Self {
+                identity,
+                log,
+                state,
+                logs,
+                versions: parts.versions,
+            }),
             Err(e) => {
                 logs.close().await;
                 Err(e.into())
@@ -79,8 +92,15 @@ impl Stopped {
     }
 
     pub(super) fn check_version(&self, active: u32) -> Result<(), quorate_raft::Error> {
-        let newer = quorate_raft::Error::NewerState { active, reads_to: self.versions.reads_to };
-        if self.versions.read(active) { Ok(()) } else { Err(newer) }
+        let newer = quorate_raft::Error::NewerState {
+            active,
+            reads_to: self.versions.reads_to,
+        };
+        if self.versions.read(active) {
+            Ok(())
+        } else {
+            Err(newer)
+        }
     }
 
     /// From now on a write that finds no room fails.

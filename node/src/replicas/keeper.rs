@@ -60,7 +60,12 @@ enum Then {
 
 impl Keeper {
     pub(crate) fn new(base: Base, end: End, descriptors: Budget) -> Self {
-        Self(Arc::new(Inner { base, end, descriptors, caught_up: Mutex::default() }))
+        Self(Arc::new(Inner {
+            base,
+            end,
+            descriptors,
+            caught_up: Mutex::default(),
+        }))
     }
 
     /// Starts the replicas that are on disk. With `--rejoin`, a damaged one is set aside.
@@ -75,7 +80,11 @@ impl Keeper {
                 Ok(running) => drop(all.insert(id, running)),
                 Err(StartError::Storage(problem)) if config.rejoin && problem.is_loss() => {
                     let aside = shard_dirs::set_aside(&config.data_dir, id)?;
-                    tracing::warn!(shard = id, "{problem} The replica was moved to {}", aside.display());
+                    tracing::warn!(
+                        shard = id,
+                        "{problem} The replica was moved to {}",
+                        aside.display()
+                    );
                 }
                 Err(e) => {
                     for running in all.into_values().flatten() {
@@ -94,13 +103,25 @@ impl Keeper {
         let mut known = self.directory().subscribe();
         let mut ids: BTreeSet<ShardId> = opened.keys().copied().collect();
         let spawn = |id, running| tokio::spawn(self.clone().keep(id, running));
-        let mut lives: FuturesUnordered<_> =
-            opened.into_iter().map(|(id, running)| spawn(id, running)).collect();
+        let mut lives: FuturesUnordered<_> = opened
+            .into_iter()
+            .map(|(id, running)| spawn(id, running))
+            .collect();
         loop {
             let catalogue = known.borrow_and_update().clone();
-            let wanted = catalogue.layout.shards.iter().filter(|entry| entry.wants(&self.0.base.config.name));
-            lives.extend(wanted.filter(|entry| ids.insert(entry.id)).map(|entry| spawn(entry.id, None)));
-            self.0.descriptors.fit(ids.len(), catalogue.layout.nodes.len());
+            let wanted = catalogue
+                .layout
+                .shards
+                .iter()
+                .filter(|entry| entry.wants(&self.0.base.config.name));
+            lives.extend(
+                wanted
+                    .filter(|entry| ids.insert(entry.id))
+                    .map(|entry| spawn(entry.id, None)),
+            );
+            self.0
+                .descriptors
+                .fit(ids.len(), catalogue.layout.nodes.len());
             tokio::select! {
                 biased;
                 () = stop.cancelled() => break,
@@ -124,7 +145,13 @@ impl Keeper {
                 && !self.0.caught_up.lock().contains(&entry.id)
         };
         while !planted(Bug::ReadyBeforeAllReplicas)
-            && self.directory().catalogue().layout.shards.iter().any(is_behind)
+            && self
+                .directory()
+                .catalogue()
+                .layout
+                .shards
+                .iter()
+                .any(is_behind)
         {
             sleep(LOOK_INTERVAL).await;
         }
@@ -153,12 +180,19 @@ impl Keeper {
                     Err(e) => {
                         tracing::warn!(shard = id, "failed to start a replica, will retry: {e}");
                         stop.run_until_cancelled(sleep(RETRY)).await;
-                        if stop.is_cancelled() { return id } else { continue }
+                        if stop.is_cancelled() {
+                            return id;
+                        } else {
+                            continue;
+                        }
                     }
                 };
                 let is_gone = !matches!(then, Then::Recover);
                 if matches!(then, Then::Keep)
-                    || stop.run_until_cancelled(self.dispose(id, then)).await.is_none()
+                    || stop
+                        .run_until_cancelled(self.dispose(id, then))
+                        .await
+                        .is_none()
                 {
                     stop.cancelled().await;
                     return id;
@@ -172,17 +206,28 @@ impl Keeper {
 
     /// Starts a replica. With `may_create`, one that has no identity founds or joins the shard first.
     async fn open(&self, id: ShardId, may_create: bool) -> Result<Option<Running>, StartError> {
-        let Base { config, parts, peer_api, stop, .. } = &self.0.base;
+        let Base {
+            config,
+            parts,
+            peer_api,
+            stop,
+            ..
+        } = &self.0.base;
         let path = shard_dirs::path(&config.data_dir, id);
         let dir = disk::blocking(parts, move || DataDir::open_to_restore(&path)).await?;
-        let incarnation = dir.identity().map_or_else(|| parts.random.id(), |identity| identity.incarnation);
+        let incarnation = dir
+            .identity()
+            .map_or_else(|| parts.random.id(), |identity| identity.incarnation);
         let (join, members, inbox) = cluster::channel();
         peer_api.open_shard(id, incarnation, join);
         let opening = async {
             if dir.identity().is_none()
                 && may_create
-                && let Some(Some(TakenIn { cluster_id, node_id, joined_at })) =
-                    stop.run_until_cancelled(self.enter(id, incarnation)).await
+                && let Some(Some(TakenIn {
+                    cluster_id,
+                    node_id,
+                    joined_at,
+                })) = stop.run_until_cancelled(self.enter(id, incarnation)).await
             {
                 let name = config.name.clone();
                 let dir = dir.clone();
@@ -197,9 +242,14 @@ impl Keeper {
                 };
                 disk::blocking(parts, move || dir.create(identity)).await?;
             }
-            let Some(identity) = dir.identity() else { return Ok(None) };
+            let Some(identity) = dir.identity() else {
+                return Ok(None);
+            };
             if identity.name != config.name {
-                return Err(StartError::OtherName { found: identity.name, name: config.name.clone() });
+                return Err(StartError::OtherName {
+                    found: identity.name,
+                    name: config.name.clone(),
+                });
             }
             let me = self.0.base.member(id, identity);
             peer_api.set_identity(me.clone());
@@ -225,15 +275,27 @@ impl Keeper {
 
     /// Gets the node an identity in the shard. `None` if it is no longer wanted there.
     async fn enter(&self, id: ShardId, incarnation: [u8; 16]) -> Option<TakenIn> {
-        let Base { config, parts, place, .. } = &self.0.base;
+        let Base {
+            config,
+            parts,
+            place,
+            ..
+        } = &self.0.base;
         let mut known = self.directory().subscribe();
         loop {
             let catalogue = known.borrow_and_update().clone();
-            let entry = catalogue.layout.shard(id).filter(|entry| entry.wants(&config.name))?;
+            let entry = catalogue
+                .layout
+                .shard(id)
+                .filter(|entry| entry.wants(&config.name))?;
             if entry.nodes[0] == config.name
                 && (entry.cluster_id.is_empty() || planted(Bug::ShardFoundedTwice))
             {
-                return Some(TakenIn { cluster_id: parts.random.id(), node_id: FOUNDER, joined_at: 0 });
+                return Some(TakenIn {
+                    cluster_id: parts.random.id(),
+                    node_id: FOUNDER,
+                    joined_at: 0,
+                });
             }
             let joiner = Joiner {
                 name: config.name.clone(),
@@ -299,10 +361,14 @@ impl Keeper {
     async fn overtaken(&self, shard: &Shard) -> Option<()> {
         let directory = self.directory();
         while shard.replica.membership().members.len() <= 1 {
-            let is_unrecorded =
-                || directory.has_unrecorded_recovery(shard) && directory.is_confirmed_within(2 * RETRY);
+            let is_unrecorded = || {
+                directory.has_unrecorded_recovery(shard) && directory.is_confirmed_within(2 * RETRY)
+            };
             if is_unrecorded()
-                && directory.ask_hosts(shard.id()).await.is_some_and(|host| host.leads)
+                && directory
+                    .ask_hosts(shard.id())
+                    .await
+                    .is_some_and(|host| host.leads)
                 && is_unrecorded()
             {
                 return Some(());
@@ -320,7 +386,9 @@ impl Keeper {
         loop {
             let catalogue = known.borrow_and_update().clone();
             if catalogue.revision == 0 || is_listed(&catalogue, shard) {
-                if catalogue.revision > 0 && !directory.is_wanted(id) && planted(Bug::DeletedOnCatalogueAlone)
+                if catalogue.revision > 0
+                    && !directory.is_wanted(id)
+                    && planted(Bug::DeletedOnCatalogueAlone)
                 {
                     return Then::Delete;
                 }
@@ -331,7 +399,8 @@ impl Keeper {
                 None => id <= catalogue.layout.last_shard,
                 // Until another group has a leader, this restored replica may yet found the shard.
                 Some(entry) => {
-                    !entry.cluster_id.is_empty() && directory.ask_hosts(id).await.is_some_and(|it| it.leads)
+                    !entry.cluster_id.is_empty()
+                        && directory.ask_hosts(id).await.is_some_and(|it| it.leads)
                 }
             };
             if is_superseded || directory.is_foreign(shard) {
@@ -354,7 +423,10 @@ impl Keeper {
                     .await
                     .map_err(Into::into)
                     .map(|()| {
-                        tracing::info!(shard = id, "deleted the replica: it has moved to another node");
+                        tracing::info!(
+                            shard = id,
+                            "deleted the replica: it has moved to another node"
+                        );
                     }),
                 Then::SetAside => disk::blocking(parts, move || shard_dirs::set_aside(&root, id))
                     .await
@@ -366,13 +438,15 @@ impl Keeper {
                             aside.display()
                         );
                     }),
-                Then::Recover => offline::recover_above(config, parts, id, recorded).await.map(|()| {
-                    tracing::warn!(
-                        shard = id,
-                        "{} is now the only member, recovered from its own log",
-                        config.name
-                    );
-                }),
+                Then::Recover => offline::recover_above(config, parts, id, recorded)
+                    .await
+                    .map(|()| {
+                        tracing::warn!(
+                            shard = id,
+                            "{} is now the only member, recovered from its own log",
+                            config.name
+                        );
+                    }),
             };
             match done {
                 Ok(()) => return,
@@ -380,7 +454,10 @@ impl Keeper {
                     sleep(LOOK_INTERVAL).await
                 }
                 Err(e) => {
-                    tracing::warn!(shard = id, "failed to clean up after a replica, will retry: {e}");
+                    tracing::warn!(
+                        shard = id,
+                        "failed to clean up after a replica, will retry: {e}"
+                    );
                     sleep(RETRY).await;
                 }
             }
@@ -396,7 +473,12 @@ async fn found_if_new(shard: &Shard) -> Result<(), StartError> {
     }
     let peer_addr = me.place.peer_addr;
     let client_addr = me.place.client_addr;
-    let peer =
-        Peer { name: me.name, incarnation: me.incarnation, peer_addr, client_addr, versions: me.versions };
+    let peer = Peer {
+        name: me.name,
+        incarnation: me.incarnation,
+        peer_addr,
+        client_addr,
+        versions: me.versions,
+    };
     Ok(shard.replica.initialize([(FOUNDER, peer)].into()).await?)
 }

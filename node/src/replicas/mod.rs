@@ -64,7 +64,10 @@ impl Base {
         let config = &self.config;
         let parts = &self.parts;
         let stop = self.stop.child_token();
-        #[expect(clippy::disallowed_methods, reason = "the hub takes each at once and waits for nobody")]
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "the hub takes each at once and waits for nobody"
+        )]
         let (applied_tx, applied) = mpsc::unbounded_channel();
         let clock = parts.clock.clone();
         let replica = Replica::start(quorate_raft::Parts {
@@ -94,20 +97,46 @@ impl Base {
         tasks.push(packer);
         let leadership = replica.leadership();
         let interceptor = parts.interceptor.clone();
-        let shard = Shard { leadership, replica: replica.clone(), proposer, time, hub, interceptor };
+        let shard = Shard {
+            leadership,
+            replica: replica.clone(),
+            proposer,
+            time,
+            hub,
+            interceptor,
+        };
         self.peer_api.add_replica(replica);
         let samples_rates = parts.http_api.is_some() && config.http.is_enabled;
-        let chores = Chores { samples_rates, compact_above_bytes: config.compact_above_bytes };
+        let chores = Chores {
+            samples_rates,
+            compact_above_bytes: config.compact_above_bytes,
+        };
         self.service.serve(shard.clone(), members, chores);
-        Ok(Running { shard, log, stop, tasks })
+        Ok(Running {
+            shard,
+            log,
+            stop,
+            tasks,
+        })
     }
 }
 
 impl Running {
     /// Starts the tasks that watch the replica's disk and change its membership.
-    pub(crate) fn supervise(&mut self, base: &Base, dir: &DataDir, inbox: Inbox) -> Result<(), StartError> {
-        let Shard { replica, proposer, time, .. } = self.shard.clone();
-        self.tasks.push(disk::watch(dir, &replica, &base.parts, self.stop.clone())?);
+    pub(crate) fn supervise(
+        &mut self,
+        base: &Base,
+        dir: &DataDir,
+        inbox: Inbox,
+    ) -> Result<(), StartError> {
+        let Shard {
+            replica,
+            proposer,
+            time,
+            ..
+        } = self.shard.clone();
+        self.tasks
+            .push(disk::watch(dir, &replica, &base.parts, self.stop.clone())?);
         let parts = cluster::Parts {
             me: replica.me().clone(),
             replica,
@@ -125,7 +154,9 @@ impl Running {
     /// Runs a task until the replica stops.
     pub(crate) fn spawn(&mut self, task: impl Future<Output = ()> + Send + 'static) {
         let stop = self.stop.clone();
-        self.tasks.push(tokio::spawn(async move { stop.run_until_cancelled(task).await.unwrap_or(()) }));
+        self.tasks.push(tokio::spawn(async move {
+            stop.run_until_cancelled(task).await.unwrap_or(())
+        }));
     }
 
     /// Ends the replica's tasks. Its state can still be read.
@@ -144,14 +175,28 @@ impl Running {
         base.peer_api.close_shard(self.shard.id());
         self.shard.replica.shutdown().await;
         if let Err(e) = self.shard.state().clone().close().await {
-            tracing::warn!("failed to flush the state at shutdown, will replay the log on restart: {e}");
+            tracing::warn!(
+                "failed to flush the state at shutdown, will replay the log on restart: {e}"
+            );
         }
         self.log.close().await;
     }
 }
 
-pub(crate) fn as_member(shard: ShardId, identity: Identity, parts: &Components, place: &Place) -> Me {
-    let Identity { cluster_id, node_id, incarnation, name, joined_at, .. } = identity;
+pub(crate) fn as_member(
+    shard: ShardId,
+    identity: Identity,
+    parts: &Components,
+    place: &Place,
+) -> Me {
+    let Identity {
+        cluster_id,
+        node_id,
+        incarnation,
+        name,
+        joined_at,
+        ..
+    } = identity;
     Me {
         cluster_id,
         node_id,

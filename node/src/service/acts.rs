@@ -22,8 +22,9 @@ impl Service {
         limit: u32,
     ) -> Result<Acts, QueryError> {
         let limit = bounded("limit", limit, PAGE_MAX, PAGE_MAX)?;
-        let look =
-            |state: &quorate_storage::state::StateReader<'_>| read::acts(state, since_ms, user, from, limit);
+        let look = |state: &quorate_storage::state::StateReader<'_>| {
+            read::acts(state, since_ms, user, from, limit)
+        };
         Ok(self.query(context, [Need::Admin], look).await?.0)
     }
 
@@ -33,9 +34,18 @@ impl Service {
         if subject.len() > NODE_NAME_BYTES_MAX {
             return;
         }
-        let note = RecordAudit { act: act.into(), subject: subject.clone(), done };
+        let note = RecordAudit {
+            act: act.into(),
+            subject: subject.clone(),
+            done,
+        };
         if let Err(e) = self.propose(context, note).await {
-            tracing::warn!(?act, subject, done, "failed to write audit log entry: {e:?}");
+            tracing::warn!(
+                ?act,
+                subject,
+                done,
+                "failed to write audit log entry: {e:?}"
+            );
         }
     }
 }

@@ -41,17 +41,27 @@ impl Budget {
 
     /// A place among what waits; refused if there is none.
     fn wait(&self, owner: &Arc<str>, bytes: usize) -> Result<quorate_budget::Permit, Overload> {
-        self.waiting.share(Arc::clone(owner)).try_acquire(counted(bytes)).ok_or(Overload::Waiting)
+        self.waiting
+            .share(Arc::clone(owner))
+            .try_acquire(counted(bytes))
+            .ok_or(Overload::Waiting)
     }
 
     async fn take(&self, owner: Arc<str>, bytes: usize) -> Hold {
-        Hold::new(self.admitted.share(owner).acquire(counted(bytes)).await, bytes)
+        Hold::new(
+            self.admitted.share(owner).acquire(counted(bytes)).await,
+            bytes,
+        )
     }
 }
 
 /// A request takes some memory however short it is.
 fn counted(bytes: usize) -> usize {
-    if planted(Bug::AdmissionUnbounded) { 0 } else { bytes.max(1024) }
+    if planted(Bug::AdmissionUnbounded) {
+        0
+    } else {
+        bytes.max(1024)
+    }
 }
 
 /// Admits publishes. Clones share the bounds.
@@ -108,7 +118,11 @@ impl Admission {
     /// Admission to one shard. It shares the budgets, and lets nothing new in while `refusal` says why.
     #[must_use]
     pub fn of_shard(&self, refusal: watch::Receiver<Option<Shortage>>) -> Self {
-        Self { long: Arc::new(Semaphore::new(LONG_BYTES_MAX)), voters: Some(refusal), ..self.clone() }
+        Self {
+            long: Arc::new(Semaphore::new(LONG_BYTES_MAX)),
+            voters: Some(refusal),
+            ..self.clone()
+        }
     }
 
     /// An error while too many voters, or the leader itself, have no room for what is new. What was let in
@@ -116,17 +130,27 @@ impl Admission {
     /// lets another one lead, and is not to refuse meanwhile what that one would take: half of its reserve is
     /// there for that.
     pub fn check_space(&self, node: &str, room: FreeSpace) -> Result<(), NoSpace> {
-        if let Some(why) = self.voters.as_ref().and_then(|refusal| refusal.borrow().clone()) {
+        if let Some(why) = self
+            .voters
+            .as_ref()
+            .and_then(|refusal| refusal.borrow().clone())
+        {
             return Err(NoSpace::Voters(why));
         }
         let unanswered = self.messages.admitted.used() as u64;
         let least = match room.bound {
-            Bound::Volume => FreeSpace { reserve_bytes: room.reserve_bytes / 2, ..room },
+            Bound::Volume => FreeSpace {
+                reserve_bytes: room.reserve_bytes / 2,
+                ..room
+            },
             Bound::Quota => room,
         };
         match least.admits(unanswered + unanswered / 4) {
             true => Ok(()),
-            false => Err(NoSpace::Leader { node: node.to_owned(), room }),
+            false => Err(NoSpace::Leader {
+                node: node.to_owned(),
+                room,
+            }),
         }
     }
 }
@@ -142,7 +166,9 @@ mod tests {
 
     #[tokio::test]
     async fn pending_writes_count_as_used_disk_space_when_admitting_requests() {
-        let admission = Admission::new(&Limits { unanswered_bytes_max: 1 << 20 });
+        let admission = Admission::new(&Limits {
+            unanswered_bytes_max: 1 << 20,
+        });
         let room = |free_bytes| FreeSpace {
             free_bytes,
             reserve_bytes: 1 << 20,
@@ -155,21 +181,36 @@ mod tests {
         assert!(!admits(1_200_000) && admits(1_300_000));
         drop(unanswered);
         assert!(admits(1_200_000));
-        let refused = admission.check_space("n1", room(12 << 10)).expect_err("too little").describe().message;
-        assert!(refused.contains("n1 has 12 KiB free (reserve: 1024 KiB)"), "{refused}");
+        let refused = admission
+            .check_space("n1", room(12 << 10))
+            .expect_err("too little")
+            .describe()
+            .message;
+        assert!(
+            refused.contains("n1 has 12 KiB free (reserve: 1024 KiB)"),
+            "{refused}"
+        );
         // While another one takes over, half of what the disk has in reserve is there.
-        let on_disk = |free_bytes| FreeSpace { bound: Bound::Volume, ..room(free_bytes) };
+        let on_disk = |free_bytes| FreeSpace {
+            bound: Bound::Volume,
+            ..room(free_bytes)
+        };
         assert!(admission.check_space("n1", on_disk(1 << 19)).is_ok());
         assert!(admission.check_space("n1", on_disk((1 << 19) - 1)).is_err());
     }
 
     #[tokio::test(start_paused = true)]
     async fn large_requests_are_throttled_without_blocking_small_ones() {
-        let admission = Admission::new(&Limits { unanswered_bytes_max: 256 << 20 });
+        let admission = Admission::new(&Limits {
+            unanswered_bytes_max: 256 << 20,
+        });
         let waits = async |bytes| {
-            tokio::time::timeout(std::time::Duration::from_secs(9), admission.room("shop", bytes))
-                .await
-                .is_err()
+            tokio::time::timeout(
+                std::time::Duration::from_secs(9),
+                admission.room("shop", bytes),
+            )
+            .await
+            .is_err()
         };
         let first = admission.room("shop", REQUEST_BYTES_MAX).await;
         let second = admission.room("shop", REQUEST_BYTES_MAX).await;
@@ -177,12 +218,17 @@ mod tests {
         drop(first);
         assert!(!waits(REQUEST_BYTES_MAX).await && waits(usize::MAX).await);
         drop(second);
-        assert!(!waits(usize::MAX).await, "whatever is longest gets its turn");
+        assert!(
+            !waits(usize::MAX).await,
+            "whatever is longest gets its turn"
+        );
     }
 
     #[tokio::test(start_paused = true)]
     async fn full_admission_queue_rejects_further_requests() {
-        let admission = Admission::new(&Limits { unanswered_bytes_max: 1 << 20 });
+        let admission = Admission::new(&Limits {
+            unanswered_bytes_max: 1 << 20,
+        });
         let half = 3 << 17;
         let all = 1 << 20; // half of a namespace's share
         let first = admission.room("shop", all).await.expect("it is let in");
@@ -191,35 +237,85 @@ mod tests {
         let mut second = Box::pin(second);
         let mut third = Box::pin(third);
         let soon = std::time::Duration::from_secs(9);
-        assert!(tokio::time::timeout(soon, &mut second).await.is_err(), "it waits");
-        assert!(tokio::time::timeout(soon, &mut third).await.is_err(), "it waits");
-        let refused = tokio::time::timeout(soon, admission.room("shop", 1)).await.expect("it does not wait");
-        assert_eq!(refused.err(), Some(CommandError::Overload(Overload::Waiting)));
-        assert!(tokio::time::timeout(soon, admission.room("bank", 1)).await.is_err(), "another may wait");
-        assert!(admission.command_permit("shop", all).await.is_ok(), "settles are counted apart");
+        assert!(
+            tokio::time::timeout(soon, &mut second).await.is_err(),
+            "it waits"
+        );
+        assert!(
+            tokio::time::timeout(soon, &mut third).await.is_err(),
+            "it waits"
+        );
+        let refused = tokio::time::timeout(soon, admission.room("shop", 1))
+            .await
+            .expect("it does not wait");
+        assert_eq!(
+            refused.err(),
+            Some(CommandError::Overload(Overload::Waiting))
+        );
+        assert!(
+            tokio::time::timeout(soon, admission.room("bank", 1))
+                .await
+                .is_err(),
+            "another may wait"
+        );
+        assert!(
+            admission.command_permit("shop", all).await.is_ok(),
+            "settles are counted apart"
+        );
         drop(first);
         let let_in = [second.await, third.await];
         assert!(let_in.iter().all(Result::is_ok));
         drop(let_in);
-        assert!(admission.room("shop", all).await.is_ok(), "nothing of it is left");
+        assert!(
+            admission.room("shop", all).await.is_ok(),
+            "nothing of it is left"
+        );
     }
 
     #[tokio::test]
     async fn no_space_error_reports_the_voters_that_lack_space() {
-        let admission = Admission::new(&Limits { unanswered_bytes_max: 1 << 20 });
-        let room = FreeSpace { free_bytes: 9, reserve_bytes: 3, bound: Bound::Volume, waiting: false };
+        let admission = Admission::new(&Limits {
+            unanswered_bytes_max: 1 << 20,
+        });
+        let room = FreeSpace {
+            free_bytes: 9,
+            reserve_bytes: 3,
+            bound: Bound::Volume,
+            waiting: false,
+        };
         assert!(admission.check_space("n1", room).is_ok());
         let (says, refusal) = watch::channel(None);
         let admission = admission.of_shard(refusal);
         assert!(admission.check_space("n1", room).is_ok());
-        let report = Report { free_bytes: 12 << 20, reserve_bytes: 64 << 20, ..Report::default() };
-        let nodes = vec![Short { name: "n2".into(), report }];
+        let report = Report {
+            free_bytes: 12 << 20,
+            reserve_bytes: 64 << 20,
+            ..Report::default()
+        };
+        let nodes = vec![Short {
+            name: "n2".into(),
+            report,
+        }];
         says.send_replace(Some(Shortage { nodes, voters: 3 }));
-        let told = admission.check_space("n1", room).expect_err("a refusal").describe();
+        let told = admission
+            .check_space("n1", room)
+            .expect_err("a refusal")
+            .describe();
         assert_eq!((told.reason, told.reason.retry()), (Reason::NoSpace, true));
-        assert!(told.message.contains("n2 has 12 MiB free"), "{}", told.message);
-        let facts = [("nodes", "n2"), ("free_bytes", "12582912"), ("reserve_bytes", "67108864")];
-        assert_eq!(told.details, facts.map(|(name, value)| (name, value.to_owned())));
+        assert!(
+            told.message.contains("n2 has 12 MiB free"),
+            "{}",
+            told.message
+        );
+        let facts = [
+            ("nodes", "n2"),
+            ("free_bytes", "12582912"),
+            ("reserve_bytes", "67108864"),
+        ];
+        assert_eq!(
+            told.details,
+            facts.map(|(name, value)| (name, value.to_owned()))
+        );
         says.send_replace(None);
         assert!(admission.check_space("n1", room).is_ok());
     }

@@ -93,7 +93,9 @@ impl Service {
                 None => directory.catalogue(),
             };
             let id = target.shard(&catalogue);
-            let right = target.namespace().map_or(id, |name| catalogue.shard_of(name));
+            let right = target
+                .namespace()
+                .map_or(id, |name| catalogue.shard_of(name));
             if right != id {
                 // Strangers are not told which namespaces exist.
                 self.authenticate(credentials, true).await?;
@@ -109,18 +111,26 @@ impl Service {
             if served.is_none() && target != Target::Node {
                 return Err(self.elsewhere(id).await.into());
             }
-            let data_shard = served.as_ref().filter(|_| id != FIRST && target.namespace().is_some());
+            let data_shard = served
+                .as_ref()
+                .filter(|_| id != FIRST && target.namespace().is_some());
             if let Some(served) = data_shard {
                 directory.await_leader(&served.shard).await?;
             }
-            let by_copy = id != FIRST || target == Target::Node && !catalogue.layout.shards.is_empty();
+            let by_copy =
+                id != FIRST || target == Target::Node && !catalogue.layout.shards.is_empty();
             let principal = self.authenticate(credentials, by_copy).await?;
             if let Some(served) = data_shard {
                 self.check_open(id)?;
-                directory.await_copy(&served.shard, directory.catalogue().revision).await?;
+                directory
+                    .await_copy(&served.shard, directory.catalogue().revision)
+                    .await?;
             }
-            let mut context =
-                Context::new(principal, or_default(target.namespace().unwrap_or_default().into()), served);
+            let mut context = Context::new(
+                principal,
+                or_default(target.namespace().unwrap_or_default().into()),
+                served,
+            );
             context.is_legacy = matches!(target, Target::NamespaceIn(_, None));
             self.check_version(&context).await?;
             if is_rate_limited {
@@ -134,7 +144,11 @@ impl Service {
     ///
     /// # Errors
     /// See [`AdmitError`].
-    pub async fn admit_another(&self, first: &Context, namespace: String) -> Result<Context, AdmitError> {
+    pub async fn admit_another(
+        &self,
+        first: &Context,
+        namespace: String,
+    ) -> Result<Context, AdmitError> {
         self.check_serving()?;
         let right = self.0.directory.catalogue().shard_of(&namespace);
         if right != first.shard() {
@@ -152,9 +166,14 @@ impl Service {
     /// The node is stopping, or has no replica of the namespace's shard.
     pub fn admit_node(&self, namespace: String) -> Result<Context, Unavailable> {
         self.check_serving()?;
-        let served =
-            self.served(self.0.directory.catalogue().shard_of(&namespace)).ok_or(Unavailable::NoQuorum)?;
-        Ok(Context::new(Principal::Node, or_default(namespace), Some(served)))
+        let served = self
+            .served(self.0.directory.catalogue().shard_of(&namespace))
+            .ok_or(Unavailable::NoQuorum)?;
+        Ok(Context::new(
+            Principal::Node,
+            or_default(namespace),
+            Some(served),
+        ))
     }
 
     /// The shard that a request would go to.
@@ -177,7 +196,11 @@ impl Service {
 
     /// Older nodes would refuse an entry that names a partition, while newer ones apply it.
     async fn check_version(&self, context: &Context) -> Result<(), AdmitError> {
-        let Some(served) = context.served().ok().filter(|_| context.namespace().contains('@')) else {
+        let Some(served) = context
+            .served()
+            .ok()
+            .filter(|_| context.namespace().contains('@'))
+        else {
             return Ok(());
         };
         let is_active = || served.shard.replica.written_version() >= OUTBOXES;
@@ -196,7 +219,11 @@ impl Service {
         if self.is_stopping() {
             return Err(Unavailable::ShuttingDown);
         }
-        if self.is_member() { Ok(()) } else { Err(Unavailable::Forming) }
+        if self.is_member() {
+            Ok(())
+        } else {
+            Err(Unavailable::Forming)
+        }
     }
 
     /// Whether a data shard may serve its namespaces.
@@ -204,7 +231,17 @@ impl Service {
         if self.0.directory.is_outdated() {
             return Err(Unavailable::CatalogueOutdated);
         }
-        let is_active = self.0.directory.catalogue().layout.shard(id).is_some_and(|entry| entry.is_active);
-        if is_active { Ok(()) } else { Err(Unavailable::NoQuorum) }
+        let is_active = self
+            .0
+            .directory
+            .catalogue()
+            .layout
+            .shard(id)
+            .is_some_and(|entry| entry.is_active);
+        if is_active {
+            Ok(())
+        } else {
+            Err(Unavailable::NoQuorum)
+        }
     }
 }

@@ -60,11 +60,21 @@ impl<R: Read> Users<'_, R> {
                 ReadError::Refused(_) => Ok(None),
                 e @ ReadError::Store(_) => Err(e),
             }),
-            Self::Copy(catalogue) => {
-                Ok(catalogue.user(name).cloned().and_then(|UserCopy { name, id, revision, user }| {
-                    Some(UserInfo { id, revision, name, user: user? })
-                }))
-            }
+            Self::Copy(catalogue) => Ok(catalogue.user(name).cloned().and_then(
+                |UserCopy {
+                     name,
+                     id,
+                     revision,
+                     user,
+                 }| {
+                    Some(UserInfo {
+                        id,
+                        revision,
+                        name,
+                        user: user?,
+                    })
+                },
+            )),
         }
     }
 }
@@ -87,8 +97,11 @@ impl Service {
         }
         let look = || {
             let catalogue = directory.catalogue();
-            let found =
-                self.look_up(Users::<StateReader<'_>>::Copy(&catalogue), credentials, directory.now_ms());
+            let found = self.look_up(
+                Users::<StateReader<'_>>::Copy(&catalogue),
+                credentials,
+                directory.now_ms(),
+            );
             found.map(|found| (found, catalogue.revision))
         };
         let (found, revision) = look()?;
@@ -118,11 +131,16 @@ impl Service {
             Ok(principal) => return Ok(principal),
             Err(why) => {
                 shard.check_leader()?;
-                tracing::debug!("authentication failed, retrying with a linearizable read: {why:?}");
+                tracing::debug!(
+                    "authentication failed, retrying with a linearizable read: {why:?}"
+                );
             }
         }
         // A new leader may not have applied everything yet.
-        let again = shard.read(|state| self.look_up(Users::State(state), credentials, now_ms)).await?.0?;
+        let again = shard
+            .read(|state| self.look_up(Users::State(state), credentials, now_ms))
+            .await?
+            .0?;
         let decided = self.decide(again).await?;
         if matches!(decided, Err(Unauthenticated::Wrong)) {
             self.0.meters.failed_login();
@@ -133,7 +151,9 @@ impl Service {
     /// Whether requests may be served without credentials, as far as this node knows.
     pub fn is_open(&self) -> bool {
         let has_users = match self.served(FIRST) {
-            Some(first) => read::revision_of(&first.shard.state().read(), 0).is_ok_and(|it| it != 0),
+            Some(first) => {
+                read::revision_of(&first.shard.state().read(), 0).is_ok_and(|it| it != 0)
+            }
             None => !self.0.directory.catalogue().users.is_empty(),
         };
         self.0.proofs.first_token.is_none() && !has_users
@@ -146,7 +166,9 @@ impl Service {
             Principal::Anyone => (0, 0, 0),
             Principal::User(user) => (user.caller.user, user.caller.revision, user.until_ms),
         };
-        let replica = context.served().map_or(0, |served| Arc::as_ptr(served).addr());
+        let replica = context
+            .served()
+            .map_or(0, |served| Arc::as_ptr(served).addr());
         self.watch_access(context, (replica, key)).cancelled().await;
         Unavailable::AccessChanged
     }
@@ -161,29 +183,42 @@ impl Service {
         let service = self.clone();
         let context = context.clone();
         let own = Arc::clone(&changed);
-        self.0.streams.spawn(self.0.stopping.clone().run_until_cancelled_owned(async move {
-            loop {
-                tokio::time::sleep(LOOK_INTERVAL).await;
-                let has_changed = !service.is_current(&context) && !planted(Bug::StreamsOutliveAccess);
-                let mut all = service.0.access_watches.0.lock();
-                if has_changed || Arc::strong_count(&own) == 1 {
-                    all.remove(&key);
-                    return own.cancel();
-                }
-            }
-        }));
+        self.0.streams.spawn(
+            self.0
+                .stopping
+                .clone()
+                .run_until_cancelled_owned(async move {
+                    loop {
+                        tokio::time::sleep(LOOK_INTERVAL).await;
+                        let has_changed =
+                            !service.is_current(&context) && !planted(Bug::StreamsOutliveAccess);
+                        let mut all = service.0.access_watches.0.lock();
+                        if has_changed || Arc::strong_count(&own) == 1 {
+                            all.remove(&key);
+                            return own.cancel();
+                        }
+                    }
+                }),
+        );
         changed
     }
 
     /// Whether the state that is here knows the user as it was. A state that cannot be read says nothing.
     fn is_current(&self, context: &Context) -> bool {
-        let Ok(shard) = self.shard(context) else { return true };
+        let Ok(shard) = self.shard(context) else {
+            return true;
+        };
         let is_over = match context.principal() {
             Principal::User(user) => user.until_ms != 0 && user.until_ms <= shard.time.now_ms(),
             Principal::Node | Principal::Anyone => false,
         };
         let is_outdated = context.shard() != FIRST && self.0.directory.is_outdated();
-        !is_over && !is_outdated && context.principal().is_current(&shard.state().read()).unwrap_or(true)
+        !is_over
+            && !is_outdated
+            && context
+                .principal()
+                .is_current(&shard.state().read())
+                .unwrap_or(true)
     }
 
     fn look_up(
@@ -210,7 +245,8 @@ impl Service {
                 None => Found::Nobody(Unauthenticated::Missing),
             },
             Credentials::Scram(name, key) => {
-                let found = user(name)?.filter(|info| info.user.scram.iter().any(|it| it.stored_key == key));
+                let found = user(name)?
+                    .filter(|info| info.user.scram.iter().any(|it| it.stored_key == key));
                 found.map_or(Found::Nobody(Unauthenticated::Wrong), |info| {
                     Found::Is(Principal::user(info, Proof::Password, 0))
                 })
@@ -218,29 +254,39 @@ impl Service {
             Credentials::Unreadable => Found::Nobody(Unauthenticated::Wrong),
             Credentials::Password(name, password) => Found::If(user(name)?, password.clone()),
             Credentials::Token(given) if jwt::is_one(given) => {
-                let Some(jwt) = &self.0.proofs.jwt else { return Ok(Found::Nobody(Unauthenticated::Wrong)) };
+                let Some(jwt) = &self.0.proofs.jwt else {
+                    return Ok(Found::Nobody(Unauthenticated::Wrong));
+                };
                 let (shown, issuer) = match jwt.shown(given, now_ms) {
                     Ok(shown) => (shown, jwt.issuer()),
-                    Err(jwt::Rejected::Invalid) => return Ok(Found::Nobody(Unauthenticated::Wrong)),
+                    Err(jwt::Rejected::Invalid) => {
+                        return Ok(Found::Nobody(Unauthenticated::Wrong));
+                    }
                     Err(jwt::Rejected::KeysPending) => return Ok(Found::KeysPending),
                 };
                 match user(&shown.user)? {
-                    Some(info) => {
-                        Found::Is(Principal::user(info, Proof::Token(issuer.to_owned()), shown.until_ms))
-                    }
+                    Some(info) => Found::Is(Principal::user(
+                        info,
+                        Proof::Token(issuer.to_owned()),
+                        shown.until_ms,
+                    )),
                     None => Found::Nobody(Unauthenticated::Wrong),
                 }
             }
             Credentials::Token(given) => {
                 let info = user_of(given).map(user).transpose()?.flatten();
                 let is_it = |token: &&ApiToken| {
-                    given.has_hash(&token.hash) && (token.expires_ms == 0 || now_ms < token.expires_ms)
+                    given.has_hash(&token.hash)
+                        && (token.expires_ms == 0 || now_ms < token.expires_ms)
                 };
-                let found = info.and_then(|info| Some((info.user.tokens.iter().find(is_it)?.clone(), info)));
+                let found = info
+                    .and_then(|info| Some((info.user.tokens.iter().find(is_it)?.clone(), info)));
                 match found {
-                    Some((token, info)) => {
-                        Found::Is(Principal::user(info, Proof::Token(token.name), token.expires_ms))
-                    }
+                    Some((token, info)) => Found::Is(Principal::user(
+                        info,
+                        Proof::Token(token.name),
+                        token.expires_ms,
+                    )),
                     None => Found::Nobody(Unauthenticated::Wrong),
                 }
             }
@@ -255,11 +301,17 @@ impl Service {
             Found::If(info, password) => (info, password),
         };
         let info = info.filter(|info| !info.user.password.is_empty());
-        let caller = info
-            .as_ref()
-            .map_or_else(Caller::default, |info| Caller { user: info.id, revision: info.revision });
+        let caller = info.as_ref().map_or_else(Caller::default, |info| Caller {
+            user: info.id,
+            revision: info.revision,
+        });
         let hash = info.as_ref().map(|info| info.user.password.clone());
-        let is_right = self.0.proofs.passwords.is_right(caller, hash, &password).await;
+        let is_right = self
+            .0
+            .proofs
+            .passwords
+            .is_right(caller, hash, &password)
+            .await;
         Ok(match (info, is_right.map_err(|_| Overload::Passwords)?) {
             (Some(info), true) => Ok(Principal::user(info, Proof::Password, 0)),
             _ => Err(Unauthenticated::Wrong),

@@ -39,12 +39,19 @@ impl Service {
         bytes_per_second: u64,
     ) -> Result<impl Stream<Item = Result<Bytes, QueryError>> + use<>, QueryError> {
         self.query(context, [Need::Admin], |_| Ok(())).await?;
-        let turn = self.0.backups.clone().try_acquire_owned().map_err(|_| Overload::Backups)?;
+        let turn = self
+            .0
+            .backups
+            .clone()
+            .try_acquire_owned()
+            .map_err(|_| Overload::Backups)?;
         let service = self.clone();
         let context = context.clone();
         Ok(self.stream_backup(|pieces| async move {
             let _turn = turn;
-            service.send_all(&context, Throttle::new(bytes_per_second), &pieces).await
+            service
+                .send_all(&context, Throttle::new(bytes_per_second), &pieces)
+                .await
         }))
     }
 
@@ -57,7 +64,9 @@ impl Service {
         let sending = Box::pin(send(pieces.clone()));
         self.0.streams.spawn(async move {
             // A place is kept for the error: a stream that just ends says that the backup is complete.
-            let Ok(last_word) = pieces.try_reserve() else { return };
+            let Ok(last_word) = pieces.try_reserve() else {
+                return;
+            };
             let sent = tokio::select! {
                 biased;
                 () = stopping.cancelled() => Err(Unavailable::ShuttingDown.into()),
@@ -78,10 +87,20 @@ impl Service {
         pieces: &Pieces,
     ) -> Result<(), QueryError> {
         let first = self.shard(context)?;
-        self.note(context, Act::BackUpCluster, self.me()?.name.clone(), true).await;
-        if self.0.directory.catalogue_with(first).layout.shards.is_empty() {
+        self.note(context, Act::BackUpCluster, self.me()?.name.clone(), true)
+            .await;
+        if self
+            .0
+            .directory
+            .catalogue_with(first)
+            .layout
+            .shards
+            .is_empty()
+        {
             let sending = async {
-                let backup = Backup::of(first.state(), self.me()?.cluster_id).await.map_err(failed)?;
+                let backup = Backup::of(first.state(), self.me()?.cluster_id)
+                    .await
+                    .map_err(failed)?;
                 send_snapshot(backup, &mut throttle, pieces).await
             };
             return unless_in_the_way(first, sending).await;
@@ -98,7 +117,12 @@ impl Service {
             for mut part in parts {
                 let _ = part.steps.send(true).await; // a part that has ended says why
                 while let Some(bytes) = part.pieces.next().await {
-                    send(bytes.map_err(|why| Part::failed(part.id, &why))?, &mut throttle, pieces).await?;
+                    send(
+                        bytes.map_err(|why| Part::failed(part.id, &why))?,
+                        &mut throttle,
+                        pieces,
+                    )
+                    .await?;
                 }
             }
             Ok(())
@@ -137,11 +161,18 @@ pub(super) async fn unless_in_the_way(
     }
 }
 
-async fn send(mut bytes: Bytes, throttle: &mut Throttle, pieces: &Pieces) -> Result<(), QueryError> {
+async fn send(
+    mut bytes: Bytes,
+    throttle: &mut Throttle,
+    pieces: &Pieces,
+) -> Result<(), QueryError> {
     while !bytes.is_empty() {
         let piece = bytes.split_to(bytes.len().min(PIECE_BYTES));
         throttle.pass(piece.len() as u64).await;
-        pieces.send_timeout(Ok(piece), TAKEN_WITHIN).await.map_err(|_| Overload::Untaken)?;
+        pieces
+            .send_timeout(Ok(piece), TAKEN_WITHIN)
+            .await
+            .map_err(|_| Overload::Untaken)?;
     }
     Ok(())
 }

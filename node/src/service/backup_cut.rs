@@ -51,7 +51,9 @@ impl Part {
 
     async fn step(&mut self) -> Result<(), QueryError> {
         let _ = self.steps.send(true).await; // a part that has ended says why
-        self.confirmed().await.map_err(|why| Self::failed(self.id, &why))
+        self.confirmed()
+            .await
+            .map_err(|why| Self::failed(self.id, &why))
     }
 }
 
@@ -61,8 +63,15 @@ impl Service {
     pub(super) async fn cut(&self, first: &Shard) -> Result<Vec<Part>, QueryError> {
         let shards = || {
             let catalogue = self.0.directory.catalogue_with(first);
-            let served = catalogue.layout.shards.iter().filter(|entry| entry.has_served());
-            served.map(|entry| entry.id).chain([FIRST]).collect::<Vec<_>>()
+            let served = catalogue
+                .layout
+                .shards
+                .iter()
+                .filter(|entry| entry.has_served());
+            served
+                .map(|entry| entry.id)
+                .chain([FIRST])
+                .collect::<Vec<_>>()
         };
         let mut attempts = 0;
         loop {
@@ -74,7 +83,9 @@ impl Service {
                 try_join_all(last.iter_mut().map(Part::step)).await?;
                 try_join_all(parts.iter_mut().map(Part::step)).await?;
                 let new = shards().into_iter().find(|id| !ids.contains(id));
-                new.map_or(Ok(()), |id| Err(Part::failed(id, "it was created during the backup")))
+                new.map_or(Ok(()), |id| {
+                    Err(Part::failed(id, "it was created during the backup"))
+                })
             };
             attempts += 1;
             match opened.await {
@@ -93,9 +104,11 @@ impl Service {
                 let taken = ReceiverStream::new(taken);
                 let text = |e: QueryError| e.describe().message;
                 let pieces = match self.served(id).is_some_and(|served| served.shard.leads()) {
-                    true => {
-                        self.backup_part(id, taken).map_err(text)?.map(move |it| it.map_err(text)).boxed()
-                    }
+                    true => self
+                        .backup_part(id, taken)
+                        .map_err(text)?
+                        .map(move |it| it.map_err(text))
+                        .boxed(),
                     false => self.0.directory.backup_of(id, taken.boxed()).await?,
                 };
                 let mut part = Part { id, steps, pieces };
@@ -125,11 +138,16 @@ impl Service {
             return Err(Unavailable::ShardDown(id).into());
         }
         Ok(self.stream_backup(|pieces| async move {
-            let opened = timeout(PAUSE_MAX, open_paused(&served, cluster_id, &mut steps, &pieces)).await;
+            let opened = timeout(
+                PAUSE_MAX,
+                open_paused(&served, cluster_id, &mut steps, &pieces),
+            )
+            .await;
             let backup = opened.map_err(|_| Unavailable::ShardDown(id))??;
             unless_in_the_way(&served.shard, async {
                 confirm_and_wait(&pieces, &mut steps).await?;
-                super::backup::send_snapshot(backup, &mut quorate_raft::Throttle::new(0), &pieces).await
+                super::backup::send_snapshot(backup, &mut quorate_raft::Throttle::new(0), &pieces)
+                    .await
             })
             .await
         }))
@@ -144,8 +162,11 @@ async fn open_paused(
 ) -> Result<Backup, QueryError> {
     let shard = &served.shard;
     let term = shard.leadership.borrow().term;
-    let _closed =
-        if planted(Bug::BackupWithoutPause) { None } else { Some(served.relays.gate.write().await) };
+    let _closed = if planted(Bug::BackupWithoutPause) {
+        None
+    } else {
+        Some(served.relays.gate.write().await)
+    };
     // This entry follows every relay that has passed the gate, here or at an earlier leader.
     let flushed = shard.proposer.propose(TrimRelayed::default().into()).await;
     drop(flushed.map_err(|e| shard.not_done(e))?);
@@ -153,20 +174,28 @@ async fn open_paused(
     if buggify("node/backup_cut/late") {
         sleep(LEADER_POLL).await;
     }
-    let backup =
-        Backup::of(shard.state(), cluster_id).await.map_err(|e| QueryError::Internal(e.to_string()))?;
+    let backup = Backup::of(shard.state(), cluster_id)
+        .await
+        .map_err(|e| QueryError::Internal(e.to_string()))?;
     confirm_and_wait(pieces, steps).await?;
     // Another leader would not have paused.
     shard.read(|_| ()).await?;
     let now = shard.leadership.borrow().term;
-    if now == term { Ok(backup) } else { Err(Unavailable::NoQuorum.into()) }
+    if now == term {
+        Ok(backup)
+    } else {
+        Err(Unavailable::NoQuorum.into())
+    }
 }
 
 async fn confirm_and_wait(
     pieces: &Pieces,
     steps: &mut (impl Stream<Item = bool> + Unpin),
 ) -> Result<(), QueryError> {
-    pieces.send(Ok(Bytes::new())).await.map_err(|_| Overload::Untaken)?;
+    pieces
+        .send(Ok(Bytes::new()))
+        .await
+        .map_err(|_| Overload::Untaken)?;
     loop {
         match timeout(TAKEN_WITHIN, steps.next()).await {
             Ok(Some(true)) => return Ok(()),

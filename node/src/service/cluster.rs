@@ -58,27 +58,59 @@ impl Service {
         let directory = &self.0.directory;
         let cluster_id = self.me()?.cluster_id;
         let Some(shard) = directory.replica(id) else {
-            let leader = directory.ask_hosts(id).await.filter(|host| host.leads).map_or(0, |host| host.id);
+            let leader = directory
+                .ask_hosts(id)
+                .await
+                .filter(|host| host.leads)
+                .map_or(0, |host| host.id);
             let mut membership = self.nodes();
-            let voters = hosts(&directory.catalogue().layout, id).map(|node| node.id).collect();
+            let voters = hosts(&directory.catalogue().layout, id)
+                .map(|node| node.id)
+                .collect();
             membership.voters = vec![voters];
-            return Ok(Members { cluster_id, membership, leader });
+            return Ok(Members {
+                cluster_id,
+                membership,
+                leader,
+            });
         };
         let leader = shard.leadership.borrow().leader.unwrap_or(0);
-        let membership = if id == FIRST { self.nodes() } else { shard.replica.membership() };
-        Ok(Members { cluster_id, membership, leader })
+        let membership = if id == FIRST {
+            self.nodes()
+        } else {
+            shard.replica.membership()
+        };
+        Ok(Members {
+            cluster_id,
+            membership,
+            leader,
+        })
     }
 
     /// The members of shard 0, and the data nodes.
     pub(super) fn nodes(&self) -> Membership {
         let catalogue = self.0.directory.catalogue();
         let first = self.0.directory.replica(FIRST);
-        let listed = catalogue.layout.nodes.iter().filter(|node| node.is_data_node || first.is_none());
-        let mut all = first.as_ref().map(|first| first.replica.membership()).unwrap_or_default();
-        all.members.extend(listed.map(|node| Member { id: node.id, peer: peer_of(node) }));
+        let listed = catalogue
+            .layout
+            .nodes
+            .iter()
+            .filter(|node| node.is_data_node || first.is_none());
+        let mut all = first
+            .as_ref()
+            .map(|first| first.replica.membership())
+            .unwrap_or_default();
+        all.members.extend(listed.map(|node| Member {
+            id: node.id,
+            peer: peer_of(node),
+        }));
         all.members.sort_by_key(|member| member.id);
         if first.is_none() {
-            all.voters = vec![hosts(&catalogue.layout, FIRST).map(|node| node.id).collect()];
+            all.voters = vec![
+                hosts(&catalogue.layout, FIRST)
+                    .map(|node| node.id)
+                    .collect(),
+            ];
         }
         all
     }
@@ -92,11 +124,14 @@ impl Service {
         let membership = self.nodes();
         let directory = &self.0.directory;
         // A new member that has not heard of itself yet knows no members, or those of long ago.
-        if membership.members.is_empty() || !directory.is_data_node() && membership.index() < me.joined_at {
+        if membership.members.is_empty()
+            || !directory.is_data_node() && membership.index() < me.joined_at
+        {
             return Err(Unavailable::Forming);
         }
         // A restored member has no address until a later entry gives it one.
-        let has_no_address = |member: &Member| member.id != me.node_id && member.peer.peer_addr.is_empty();
+        let has_no_address =
+            |member: &Member| member.id != me.node_id && member.peer.peer_addr.is_empty();
         if !directory.is_caught_up() && membership.members.iter().any(has_no_address) {
             return Err(Unavailable::Forming);
         }
@@ -106,14 +141,22 @@ impl Service {
     pub(super) async fn ask_all(&self, me: &Me, membership: &Membership) -> Vec<NodeStatus> {
         let catalogue = self.0.directory.catalogue();
         let shard = self.0.directory.replica(me.shard);
-        let now_ms = |shard: &Shard| shard.time.known_ms().unwrap_or_else(|| shard.replica.wall_ms());
+        let now_ms = |shard: &Shard| {
+            shard
+                .time
+                .known_ms()
+                .unwrap_or_else(|| shard.replica.wall_ms())
+        };
         let asked = membership.members.iter().map(async |Member { id, peer }| {
-            let asked_ms = shard.as_ref().map_or_else(|| self.0.directory.now_ms(), now_ms);
+            let asked_ms = shard
+                .as_ref()
+                .map_or_else(|| self.0.directory.now_ms(), now_ms);
             let asked_at = tokio::time::Instant::now();
             let answer = self.ask(me, *id, &peer.peer_addr).await;
             let answered_ms = asked_ms.saturating_add(asked_at.elapsed().as_millis() as u64);
-            let replicas =
-                answer.inspect_err(|why| tracing::debug!("failed to get the status of {}: {why}", peer.name));
+            let replicas = answer.inspect_err(|why| {
+                tracing::debug!("failed to get the status of {}: {why}", peer.name)
+            });
             let first = replicas.as_ref().ok().and_then(|all| all.first());
             let said_ms = first.map(|one| one.clock_ms).filter(|ms| *ms > 0);
             NodeStatus {
@@ -121,7 +164,10 @@ impl Service {
                 name: peer.name.clone(),
                 client_addr: peer.client_addr.clone(),
                 voter: membership.is_voter(*id),
-                is_data_node: catalogue.layout.node(&peer.name).is_some_and(|node| node.is_data_node),
+                is_data_node: catalogue
+                    .layout
+                    .node(&peer.name)
+                    .is_some_and(|node| node.is_data_node),
                 clock_ahead_ms: said_ms.map_or(0, |said| ahead(said, asked_ms, answered_ms)),
                 replicas: replicas.ok(),
             }
@@ -134,7 +180,11 @@ impl Service {
     ///
     /// # Errors
     /// See [`RemoveMemberError`].
-    pub async fn remove_member(&self, context: &Context, name: String) -> Result<(), RemoveMemberError> {
+    pub async fn remove_member(
+        &self,
+        context: &Context,
+        name: String,
+    ) -> Result<(), RemoveMemberError> {
         context.permit(Need::Admin)?;
         let Served { shard, members, .. } = &**context.served()?;
         let done = match self.vacate(context, &name).await {
@@ -146,7 +196,8 @@ impl Service {
             Err(e) => Err(e),
         };
         if matches!(done, Ok(()) | Err(RemoveMemberError::Refused(_))) {
-            self.note(context, Act::RemoveMember, name, done.is_ok()).await;
+            self.note(context, Act::RemoveMember, name, done.is_ok())
+                .await;
         }
         done
     }
@@ -172,15 +223,22 @@ impl Service {
             }
         };
         vacated.await.map_err(|e| match e {
-            CatalogueError::UnknownNode(name) => RemoveMemberError::Refused(RemoveError::UnknownMember(name)),
-            CatalogueError::Unfit { name, .. } => RemoveMemberError::Refused(RemoveError::Last(name)),
+            CatalogueError::UnknownNode(name) => {
+                RemoveMemberError::Refused(RemoveError::UnknownMember(name))
+            }
+            CatalogueError::Unfit { name, .. } => {
+                RemoveMemberError::Refused(RemoveError::Last(name))
+            }
             e => RemoveMemberError::Catalogue(e),
         })
     }
 
     /// This node's estimate of the replicated time, in milliseconds since 1970.
     pub fn now_ms(&self, context: &Context) -> u64 {
-        self.shard(context).map_or_else(|_| self.0.directory.now_ms(), |shard| shard.time.likely_ms())
+        self.shard(context).map_or_else(
+            |_| self.0.directory.now_ms(),
+            |shard| shard.time.likely_ms(),
+        )
     }
 
     /// The version that is active, or that the first entry of a new cluster will activate.
@@ -188,7 +246,9 @@ impl Service {
     /// # Errors
     /// See [`Unavailable`].
     pub fn active_version(&self, context: &Context) -> Result<u32, Unavailable> {
-        let Ok(shard) = self.shard(context) else { return Ok(self.0.directory.catalogue().layout.version) };
+        let Ok(shard) = self.shard(context) else {
+            return Ok(self.0.directory.catalogue().layout.version);
+        };
         Ok(first_version(&shard.replica).unwrap_or_else(|| shard.replica.active_version()))
     }
 
@@ -196,14 +256,19 @@ impl Service {
     ///
     /// # Errors
     /// See [`RaiseVersionError`].
-    pub async fn raise_version(&self, context: &Context, to: u32) -> Result<u32, RaiseVersionError> {
+    pub async fn raise_version(
+        &self,
+        context: &Context,
+        to: u32,
+    ) -> Result<u32, RaiseVersionError> {
         context.permit(Need::Admin)?;
         let Served { shard, members, .. } = &**context.served()?;
         let done = members.raise(to).await;
         let done = done.map_err(|e| RaiseVersionError::of(e, |leader| shard.not_leader(leader)));
         if matches!(done, Ok(_) | Err(RaiseVersionError::Refused(_))) {
             let subject = done.as_ref().map_or(to, |active| *active).to_string();
-            self.note(context, Act::RaiseVersion, subject, done.is_ok()).await;
+            self.note(context, Act::RaiseVersion, subject, done.is_ok())
+                .await;
         }
         if done.is_ok() && self.has_data_shards() {
             self.0.directory.spread_version(shard).await;
@@ -213,7 +278,13 @@ impl Service {
 
     async fn ask(&self, me: &Me, id: u64, peer_addr: &str) -> Result<Vec<ReplicaStatus>, String> {
         if id == me.node_id {
-            let status = |shard: &Shard| shard.replica.status().map(Into::into).map_err(|e| e.to_string());
+            let status = |shard: &Shard| {
+                shard
+                    .replica
+                    .status()
+                    .map(Into::into)
+                    .map_err(|e| e.to_string())
+            };
             return self.0.directory.replicas().iter().map(status).collect();
         }
         fetch_status(&self.0.transport, me, (id, peer_addr), STATUS_TIMEOUT).await
@@ -222,8 +293,12 @@ impl Service {
 
 /// How far a clock that said this is ahead of the one that saw the question leave and the answer come.
 fn ahead(said_ms: u64, asked_ms: u64, answered_ms: u64) -> i64 {
-    let difference = |one: u64, other: u64| i64::try_from(i128::from(one) - i128::from(other)).unwrap_or(0);
-    match (difference(said_ms, answered_ms), difference(said_ms, asked_ms)) {
+    let difference =
+        |one: u64, other: u64| i64::try_from(i128::from(one) - i128::from(other)).unwrap_or(0);
+    match (
+        difference(said_ms, answered_ms),
+        difference(said_ms, asked_ms),
+    ) {
         (late @ 1.., _) => late,
         (_, early @ ..0) => early,
         _ => 0,

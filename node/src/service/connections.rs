@@ -50,11 +50,21 @@ impl Service {
         }
         let (of_namespace, of_user) = self.connections_max(context);
         let take = |whose: String, max| self.0.connections.take(whose, connection, max);
-        let quota = Refusal::QuotaReached { what: "connections", limit: of_namespace };
-        let mut shares =
-            vec![take(format!("namespace {}", context.stored_namespace()), of_namespace).ok_or(quota)?];
+        let quota = Refusal::QuotaReached {
+            what: "connections",
+            limit: of_namespace,
+        };
+        let mut shares = vec![
+            take(
+                format!("namespace {}", context.stored_namespace()),
+                of_namespace,
+            )
+            .ok_or(quota)?,
+        ];
         if let Principal::User(user) = context.principal() {
-            shares.push(take(format!("user {}", user.name), of_user).ok_or(Overload::UserConnections)?);
+            shares.push(
+                take(format!("user {}", user.name), of_user).ok_or(Overload::UserConnections)?,
+            );
         }
         Ok(shares)
     }
@@ -83,14 +93,20 @@ impl Shares {
             return None;
         }
         *connections.entry(connection).or_default() += 1;
-        Some(Share { all: Arc::clone(self), whose, connection })
+        Some(Share {
+            all: Arc::clone(self),
+            whose,
+            connection,
+        })
     }
 }
 
 impl Drop for Share {
     fn drop(&mut self) {
         let mut all = self.all.0.lock();
-        let Some(connections) = all.get_mut(&self.whose) else { return };
+        let Some(connections) = all.get_mut(&self.whose) else {
+            return;
+        };
         if let Some(streams) = connections.get_mut(&self.connection) {
             *streams -= 1;
             if *streams == 0 {
@@ -115,7 +131,10 @@ mod tests {
         let again = take(1, 2);
         let other = take(2, 2);
         assert!(first.is_some() && again.is_some() && other.is_some());
-        assert!(take(3, 2).is_none() && take(2, 2).is_some(), "a third connection is one too many");
+        assert!(
+            take(3, 2).is_none() && take(2, 2).is_some(),
+            "a third connection is one too many"
+        );
         assert!(
             all.take("ben".into(), ("clients", 3), 1).is_some()
                 && all.take("cleo".into(), ("clients", 3), 0).is_none()
@@ -123,6 +142,9 @@ mod tests {
         drop(first);
         assert!(take(3, 2).is_none(), "the first still has a stream");
         drop((again, other));
-        assert!(all.0.lock().is_empty(), "nothing is left of who has nothing open");
+        assert!(
+            all.0.lock().is_empty(),
+            "nothing is left of who has nothing open"
+        );
     }
 }

@@ -115,7 +115,11 @@ impl Service {
         });
         let subscription = or_default(attach.subscription);
         let source = (attach.queue.clone(), subscription.clone());
-        let mut attach = Attach { namespace: context.namespace().into(), subscription, ..attach };
+        let mut attach = Attach {
+            namespace: context.namespace().into(),
+            subscription,
+            ..attach
+        };
         if shard.replica.written_version() < OUTBOXES
             && (attach.priority != 0 || attach.discards)
             && !self.is_active(context, OUTBOXES).await?
@@ -131,7 +135,12 @@ impl Service {
             return Err(CommandError::Unknown);
         }
         let (events, ready) = Ready::new(EVENTS_WAITING_MAX);
-        let Attached { consumer, generation, settings, .. } = attached;
+        let Attached {
+            consumer,
+            generation,
+            settings,
+            ..
+        } = attached;
         let is_ordered = settings.order() != Order::None;
         let service = self.clone();
         let context = context.clone();
@@ -153,8 +162,15 @@ impl Service {
 }
 
 impl<E> Session<E> {
-    async fn run(self, attached: Attached, requests: impl Stream<Item = Result<Request, E>> + Unpin) {
-        let news = self.shard.hub.open(self.consumer, self.generation, self.session_timeout);
+    async fn run(
+        self,
+        attached: Attached,
+        requests: impl Stream<Item = Result<Request, E>> + Unpin,
+    ) {
+        let news = self
+            .shard
+            .hub
+            .open(self.consumer, self.generation, self.session_timeout);
         let (ordered, in_order) = mpsc::channel(REQUESTS_UNANSWERED_MAX);
         let mut write = std::pin::pin!(self.write(attached, news, in_order));
         let (ended, is_leaving) = tokio::select! {
@@ -168,7 +184,12 @@ impl<E> Session<E> {
         };
         // The reader is gone, so the writer ends after the last answer. The client repeats unread settles at
         // the next leader, but cannot learn there what became of those that were proposed here.
-        if is_leaving && matches!(tokio::time::timeout(FINISH_TIMEOUT, write).await, Ok(Ok(()))) {
+        if is_leaving
+            && matches!(
+                tokio::time::timeout(FINISH_TIMEOUT, write).await,
+                Ok(Ok(()))
+            )
+        {
             return;
         }
         if let Err(cut) = ended {
@@ -197,8 +218,13 @@ impl<E> Session<E> {
                 return Unavailable::NoQuorum.into();
             }
             // Reserved first, so that the writer has a detach before it hears that the session has ended.
-            let Ok(place) = ordered.reserve().await else { return std::future::pending().await };
-            let item = self.take(request).await.unwrap_or_else(|e| InOrder::Fails(Ended::Service(e.into())));
+            let Ok(place) = ordered.reserve().await else {
+                return std::future::pending().await;
+            };
+            let item = self
+                .take(request)
+                .await
+                .unwrap_or_else(|e| InOrder::Fails(Ended::Service(e.into())));
             let last = matches!(item, InOrder::Detach(_) | InOrder::Fails(_));
             place.send(item);
             if last {
@@ -214,27 +240,61 @@ impl<E> Session<E> {
             Request::Settle { id, ranges, .. } if ranges.is_empty() => {
                 InOrder::Time(id, self.shard.time.now_ms())
             }
-            Request::Settle { id, ranges, urgency } => {
-                let urgency = if self.is_ordered { Urgency::AtOnce } else { urgency };
+            Request::Settle {
+                id,
+                ranges,
+                urgency,
+            } => {
+                let urgency = if self.is_ordered {
+                    Urgency::AtOnce
+                } else {
+                    urgency
+                };
                 let began = (self.shard.time.now_ms(), Instant::now());
                 let (queue, subscription) = &self.source;
-                let traced = self.service.0.tracer.settling(&self.context, (queue, subscription), &ranges);
+                let traced =
+                    self.service
+                        .0
+                        .tracer
+                        .settling(&self.context, (queue, subscription), &ranges);
                 let mut pending = Vec::new();
                 for part in split(ranges)? {
                     let reasons = self.service.reasons(&self.shard, part.iter());
                     let command = settle(consumer, part, reasons);
-                    pending.push(self.service.submit_when(urgency, &self.context, command).await?);
+                    pending.push(
+                        self.service
+                            .submit_when(urgency, &self.context, command)
+                            .await?,
+                    );
                 }
                 InOrder::Settle(id, began, pending, traced)
             }
             Request::Credit(credit) => {
-                let command = Credit { consumer, generation, credit, away: 0 };
+                let command = Credit {
+                    consumer,
+                    generation,
+                    credit,
+                    away: 0,
+                };
                 // No delivery waits for a credit of 0, and it precedes every later publish anyway.
-                let urgency = if credit == 0 { Urgency::WithNext } else { Urgency::AtOnce };
-                InOrder::Credit(credit, self.service.submit_when(urgency, &self.context, command).await?)
+                let urgency = if credit == 0 {
+                    Urgency::WithNext
+                } else {
+                    Urgency::AtOnce
+                };
+                InOrder::Credit(
+                    credit,
+                    self.service
+                        .submit_when(urgency, &self.context, command)
+                        .await?,
+                )
             }
             Request::Detach => {
-                let command = Detach { consumer, generation, died: false };
+                let command = Detach {
+                    consumer,
+                    generation,
+                    died: false,
+                };
                 InOrder::Detach(self.service.submit(&self.context, command).await?)
             }
         })
@@ -250,18 +310,25 @@ impl<E> Session<E> {
         let resumed = attached.resumed;
         let settings = attached.settings;
         let now_ms = self.now_ms;
-        self.send(Event::Attached { resumed, settings, now_ms }).await?;
+        self.send(Event::Attached {
+            resumed,
+            settings,
+            now_ms,
+        })
+        .await?;
         // The stream hears every lease assigned from here on; those before it are in the state.
         let held = self.held(self.consumer)?;
         if !held.is_session {
             return Err(ConsumeError::SessionEnded.into()); // before the stream opened: no news will tell
         }
         for lease in &held.leases {
-            self.deliver(*lease, settings.auto_ack, &Gone::default()).await?;
+            self.deliver(*lease, settings.auto_ack, &Gone::default())
+                .await?;
         }
         if resumed && planted(Bug::TwoHolders) {
             for lease in self.held(self.consumer - 1)?.leases {
-                self.deliver(lease, settings.auto_ack, &Gone::default()).await?;
+                self.deliver(lease, settings.auto_ack, &Gone::default())
+                    .await?;
             }
         }
         let mut gone = Gone::default();
@@ -320,7 +387,11 @@ impl<E> Session<E> {
     async fn deliver(&self, lease: Lease, auto_ack: bool, gone: &Gone) -> Result<(), Cut<E>> {
         let mut rest = lease;
         while rest.count > 0 {
-            let event_bytes = if buggify("node/consume/small_frame") { 1 } else { self.event_bytes().await };
+            let event_bytes = if buggify("node/consume/small_frame") {
+                1
+            } else {
+                self.event_bytes().await
+            };
             let part = || {
                 let part = read::lease_part(&self.shard.state().read(), &rest, event_bytes)?;
                 let bytes = part.0.iter().map(|leased| leased.message.len()).sum();
@@ -333,20 +404,27 @@ impl<E> Session<E> {
                 .await
                 .map_err(|e: StoreError| CommandError::from(e))?;
             let refused = if auto_ack {
-                self.acknowledge(&Lease { count: looked_at, ..rest }).await?
+                self.acknowledge(&Lease {
+                    count: looked_at,
+                    ..rest
+                })
+                .await?
             } else {
                 Vec::new()
             };
             let is_ours = |position: u64, token: u64| {
                 !gone.has(token)
                     && !refused.iter().any(|part| {
-                        (part.first_position..part.first_position + u64::from(part.count)).contains(&position)
+                        (part.first_position..part.first_position + u64::from(part.count))
+                            .contains(&position)
                     })
             };
             let now_ms = self.shard.time.now_ms();
             let lease_left_ms = lease.deadline_ms.saturating_sub(now_ms);
-            let deliveries =
-                messages.into_iter().filter(|m| is_ours(m.position, m.token)).map(|m| Delivery {
+            let deliveries = messages
+                .into_iter()
+                .filter(|m| is_ours(m.position, m.token))
+                .map(|m| Delivery {
                     position: m.position,
                     token: m.token,
                     attempt: lease.attempt,
@@ -359,14 +437,25 @@ impl<E> Session<E> {
             if let Some(first) = deliveries.first() {
                 if first.attempt == 1 {
                     let waited_ms = now_ms.saturating_sub(first.published_at_ms);
-                    self.service.0.meters.handed_out(deliveries.len() as u64, waited_ms);
+                    self.service
+                        .0
+                        .meters
+                        .handed_out(deliveries.len() as u64, waited_ms);
                 }
                 let given = deliveries.iter().map(|given| {
                     let waited_ms = now_ms.saturating_sub(given.published_at_ms);
-                    (given.position, Duration::from_millis(waited_ms), &given.message)
+                    (
+                        given.position,
+                        Duration::from_millis(waited_ms),
+                        &given.message,
+                    )
                 });
-                self.service.0.tracer.delivered(&self.context, &self.source, !auto_ack, given);
-                self.send_with(permit, Event::Deliveries { deliveries, now_ms }).await?;
+                self.service
+                    .0
+                    .tracer
+                    .delivered(&self.context, &self.source, !auto_ack, given);
+                self.send_with(permit, Event::Deliveries { deliveries, now_ms })
+                    .await?;
             }
             if buggify("node/consume/cut_delivery") {
                 return Err(Unavailable::NoQuorum.into());
@@ -401,7 +490,11 @@ impl<E> Session<E> {
                 outcome: Outcome::Ack.into(),
                 ..SettleRange::default()
             };
-            let command = Settle { consumer: self.consumer, ranges: vec![range], ..Settle::default() };
+            let command = Settle {
+                consumer: self.consumer,
+                ranges: vec![range],
+                ..Settle::default()
+            };
             let pending = self.service.submit(&self.context, command).await?;
             refused.extend(reply::<Settle>(&self.shard, pending.answer().await)?.refused);
         }
@@ -411,10 +504,22 @@ impl<E> Session<E> {
     /// Answers a request. True if it ended the session.
     async fn answer(&self, item: InOrder<E>, gone: &mut Gone) -> Result<bool, Cut<E>> {
         let (event, ends) = match item {
-            InOrder::Time(id, now_ms) => (Event::Settled { id, settled: Settled::default(), now_ms }, false),
-            InOrder::Settle(id, ..) if planted(Bug::SettleAnsweredEarly) => {
-                (Event::Settled { id, settled: Settled::default(), now_ms: 0 }, false)
-            }
+            InOrder::Time(id, now_ms) => (
+                Event::Settled {
+                    id,
+                    settled: Settled::default(),
+                    now_ms,
+                },
+                false,
+            ),
+            InOrder::Settle(id, ..) if planted(Bug::SettleAnsweredEarly) => (
+                Event::Settled {
+                    id,
+                    settled: Settled::default(),
+                    now_ms: 0,
+                },
+                false,
+            ),
             InOrder::Settle(id, (now_ms, since), pending, traced) => {
                 let mut settled = Settled::default();
                 for part in pending {
@@ -422,7 +527,14 @@ impl<E> Session<E> {
                 }
                 self.service.0.tracer.settled(&self.context, traced, since);
                 gone.add(&settled.revoked);
-                (Event::Settled { id, settled, now_ms }, false)
+                (
+                    Event::Settled {
+                        id,
+                        settled,
+                        now_ms,
+                    },
+                    false,
+                )
             }
             InOrder::Credit(credit, pending) => {
                 reply::<Credit>(&self.shard, pending.answer().await)?;
@@ -446,6 +558,9 @@ impl<E> Session<E> {
     }
 
     async fn send_with(&self, permit: Option<Permit>, event: Event) -> Result<(), Cut<E>> {
-        self.events.send((Ok(event), permit)).await.map_err(|_| Cut::ByClient)
+        self.events
+            .send((Ok(event), permit))
+            .await
+            .map_err(|_| Cut::ByClient)
     }
 }

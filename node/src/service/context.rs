@@ -28,18 +28,36 @@ pub struct Context {
 }
 
 impl Context {
-    pub(super) fn new(principal: Principal, namespace: String, served: Option<Arc<Served>>) -> Self {
-        Self { principal, namespace, served, is_vouched: false, is_audited: true, is_legacy: false }
+    pub(super) fn new(
+        principal: Principal,
+        namespace: String,
+        served: Option<Arc<Served>>,
+    ) -> Self {
+        Self {
+            principal,
+            namespace,
+            served,
+            is_vouched: false,
+            is_audited: true,
+            is_legacy: false,
+        }
     }
 
     /// The same principal, in another namespace of the same shard.
     pub(super) fn in_namespace(&self, namespace: &str) -> Self {
-        Self { namespace: namespace.to_owned(), ..self.clone() }
+        Self {
+            namespace: namespace.to_owned(),
+            ..self.clone()
+        }
     }
 
     /// For commands on reserved keys, which no grant covers. They still fail if the user changes first.
     pub(super) fn vouched(&self, is_audited: bool) -> Self {
-        Self { is_vouched: true, is_audited, ..self.clone() }
+        Self {
+            is_vouched: true,
+            is_audited,
+            ..self.clone()
+        }
     }
 
     pub(super) fn is_audited(&self) -> bool {
@@ -83,12 +101,18 @@ impl Context {
 
     /// Whose share of the memory budgets the request uses: its namespace's, if the caller belongs there.
     pub fn owner(&self) -> &str {
-        if self.permit(Need::Something).is_ok() { partitions::split(&self.namespace).0 } else { "" }
+        if self.permit(Need::Something).is_ok() {
+            partitions::split(&self.namespace).0
+        } else {
+            ""
+        }
     }
 
     /// The shard that holds it.
     pub fn shard(&self) -> ShardId {
-        self.served.as_ref().map_or(FIRST, |served| served.shard.id())
+        self.served
+            .as_ref()
+            .map_or(FIRST, |served| served.shard.id())
     }
 
     pub(super) fn served(&self) -> Result<&Arc<Served>, Unavailable> {
@@ -100,6 +124,10 @@ impl Context {
     }
 
     pub(super) fn permit_command(&self, op: &Op) -> Result<(), Denied> {
-        if self.is_vouched { Ok(()) } else { self.principal.permit_command(&self.namespace, op) }
+        if self.is_vouched {
+            Ok(())
+        } else {
+            self.principal.permit_command(&self.namespace, op)
+        }
     }
 }

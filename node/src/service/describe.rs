@@ -11,8 +11,8 @@ use quorate_machine::limits::NODE_NAME_BYTES_MAX;
 use super::access::{Denied, Unauthenticated};
 use super::describe_shards;
 use super::error::{
-    AdmitError, CommandError, ConsumeError, LeadError, NoSpace, Overload, QueryError, RaiseVersionError,
-    RemoveMemberError, Unavailable,
+    AdmitError, CommandError, ConsumeError, LeadError, NoSpace, Overload, QueryError,
+    RaiseVersionError, RemoveMemberError, Unavailable,
 };
 use super::reason::Reason;
 use crate::cluster::{RaiseError, RemoveError};
@@ -86,18 +86,19 @@ impl Describe for Unavailable {
             )
             .with([("leader_name", name), ("leader_addr", client_addr)]),
             Self::NoQuorum => {
-                let message = "no quorum: this node knows of no leader backed by a majority of the members";
+                let message =
+                    "no quorum: this node knows of no leader backed by a majority of the members";
                 Description::new(Reason::NoQuorum, message)
             }
             Self::Forming => {
-                let message =
-                    "no quorum: the cluster has not formed yet; waiting for the other --bootstrap nodes";
+                let message = "no quorum: the cluster has not formed yet; waiting for the other --bootstrap nodes";
                 Description::new(Reason::NoQuorum, message)
                     .action("start the other --bootstrap nodes, then retry")
             }
-            Self::ShuttingDown => {
-                Description::new(Reason::ShuttingDown, "the node that handles the request is shutting down")
-            }
+            Self::ShuttingDown => Description::new(
+                Reason::ShuttingDown,
+                "the node that handles the request is shutting down",
+            ),
             Self::AccessChanged => Description::new(
                 Reason::AccessChanged,
                 "the user or its permissions changed during the request",
@@ -121,27 +122,34 @@ impl Describe for Overload {
         let of = |message: &str| Description::new(Reason::Overloaded, message);
         match self {
             Self::Waiting => of("too many requests are in flight on this node"),
-            Self::Watches => {
-                of("too many key watches or queue followers on this node").action("open fewer at once")
-            }
+            Self::Watches => of("too many key watches or queue followers on this node")
+                .action("open fewer at once"),
             Self::MemberChanges => of("too many membership changes are pending"),
-            Self::IdempotencyKeys => {
-                of("the namespace's key-value store is too full for more idempotency keys")
-                    .action("retry when keys have expired, lower --idempotency-window, or use message ids")
-            }
+            Self::IdempotencyKeys => of(
+                "the namespace's key-value store is too full for more idempotency keys",
+            )
+            .action("retry when keys have expired, lower --idempotency-window, or use message ids"),
             Self::Backups => of("too many backups are running on this node"),
             Self::BackupInTheWay => {
                 of("backup aborted: the node needs the disk space that the backup was holding")
                     .action("retry the backup at a higher rate, or free disk space first")
             }
-            Self::Passwords => of("too many password checks are pending").action("use a token instead"),
-            Self::JwtKeys => of("the token cannot be verified until the issuer's keys (JWKS) are fetched")
-                .action("retry; if this persists, check that the nodes can reach --jwt-keys"),
+            Self::Passwords => {
+                of("too many password checks are pending").action("use a token instead")
+            }
+            Self::JwtKeys => {
+                of("the token cannot be verified until the issuer's keys (JWKS) are fetched")
+                    .action("retry; if this persists, check that the nodes can reach --jwt-keys")
+            }
             Self::NamespaceRate => of("namespace publish rate limit exceeded").action(SLOWER),
             Self::UserRate => of("user request rate limit exceeded").action(SLOWER),
-            Self::UserConnections => of("user connection limit reached for producers and consumers")
-                .action("share connections between producers and consumers"),
-            Self::Untaken => of("clients are not reading their responses; this node cannot buffer more"),
+            Self::UserConnections => {
+                of("user connection limit reached for producers and consumers")
+                    .action("share connections between producers and consumers")
+            }
+            Self::Untaken => {
+                of("clients are not reading their responses; this node cannot buffer more")
+            }
             Self::FellBehind => of("slow consumer: it is not reading its deliveries fast enough")
                 .action("reattach with less credit (prefetch)"),
         }
@@ -157,18 +165,25 @@ impl Describe for NoSpace {
                 };
                 Description::new(Reason::NoSpace, short.to_string()).with([
                     ("nodes", &list(|node| node.name.clone())),
-                    ("free_bytes", &list(|node| node.report.free_bytes.to_string())),
-                    ("reserve_bytes", &list(|node| node.report.reserve_bytes.to_string())),
+                    (
+                        "free_bytes",
+                        &list(|node| node.report.free_bytes.to_string()),
+                    ),
+                    (
+                        "reserve_bytes",
+                        &list(|node| node.report.reserve_bytes.to_string()),
+                    ),
                 ])
             }
-            Self::Leader { node, room } => {
-                Description::new(Reason::NoSpace, format!("low disk space: the leader {node} has {room}"))
-                    .with([
-                        ("nodes", node),
-                        ("free_bytes", &room.free_bytes),
-                        ("reserve_bytes", &room.reserve_bytes),
-                    ])
-            }
+            Self::Leader { node, room } => Description::new(
+                Reason::NoSpace,
+                format!("low disk space: the leader {node} has {room}"),
+            )
+            .with([
+                ("nodes", node),
+                ("free_bytes", &room.free_bytes),
+                ("reserve_bytes", &room.reserve_bytes),
+            ]),
         }
     }
 }
@@ -180,8 +195,7 @@ impl Describe for AdmitError {
                 Description::new(Reason::Unauthenticated, "authentication required")
             }
             Self::Unauthenticated(Unauthenticated::Wrong) => {
-                let message =
-                    "authentication failed: the user, password or token is invalid, expired or revoked";
+                let message = "authentication failed: the user, password or token is invalid, expired or revoked";
                 Description::new(Reason::Unauthenticated, message)
                     .action("check the credentials, or get a new token: `quorate token create`")
             }
@@ -194,14 +208,20 @@ impl Describe for AdmitError {
 
 impl Describe for Denied {
     fn describe(&self) -> Description {
-        let Self { user, permission, resource, name } = self;
+        let Self {
+            user,
+            permission,
+            resource,
+            name,
+        } = self;
         let on = match (*resource, *permission) {
             _ if name.is_empty() => format!("the {resource}"),
             // A grant on one queue, subject or key is enough.
             ("namespace", "publish" | "manage") => format!("anything in the namespace {name:?}"),
             _ => format!("the {resource} {name:?}"),
         };
-        let message = format!("permission denied: user {user:?} lacks {permission} permission on {on}");
+        let message =
+            format!("permission denied: user {user:?} lacks {permission} permission on {on}");
         Description::new(Reason::PermissionDenied, message).with([
             ("user", user),
             ("permission", permission),
@@ -243,12 +263,12 @@ impl Describe for ConsumeError {
     fn describe(&self) -> Description {
         match self {
             Self::Command(e) => e.describe(),
-            Self::Superseded => {
-                Description::new(Reason::ConsumerFenced, "another stream took over this consumer session")
-            }
+            Self::Superseded => Description::new(
+                Reason::ConsumerFenced,
+                "another stream took over this consumer session",
+            ),
             Self::SessionEnded => {
-                let message =
-                    "the consumer session ended: its queue was deleted, or it was detached elsewhere";
+                let message = "the consumer session ended: its queue was deleted, or it was detached elsewhere";
                 Description::new(Reason::UnknownConsumer, message)
             }
         }
@@ -284,9 +304,8 @@ impl Describe for LeadError {
     fn describe(&self) -> Description {
         match self {
             Self::UnknownMember(name) => RemoveError::UnknownMember(name.clone()).describe(),
-            Self::Unfit(unfit) => {
-                Description::new(Reason::MemberUnfit, unfit.to_string()).with([("member", &unfit.name)])
-            }
+            Self::Unfit(unfit) => Description::new(Reason::MemberUnfit, unfit.to_string())
+                .with([("member", &unfit.name)]),
             Self::Denied(denied) => denied.describe(),
             Self::Unavailable(why) => why.describe(),
         }
@@ -303,9 +322,15 @@ impl Describe for RemoveError {
                 Description::new(Reason::UnknownMember, message).with([("member", &name)])
             }
             Self::Last(name) => of(Reason::QuorumAtRisk).with([("member", name)]),
-            Self::QuorumAtRisk { name, rest, answering } => {
-                of(Reason::QuorumAtRisk).with([("member", name), ("rest", rest), ("answering", answering)])
-            }
+            Self::QuorumAtRisk {
+                name,
+                rest,
+                answering,
+            } => of(Reason::QuorumAtRisk).with([
+                ("member", name),
+                ("rest", rest),
+                ("answering", answering),
+            ]),
             Self::Overloaded => Overload::MemberChanges.describe(),
             Self::NotChanged(e) => busy(&e.to_string()),
         }
@@ -337,7 +362,8 @@ impl Describe for RaiseError {
 }
 
 fn unknown() -> Description {
-    let message = "the outcome is unknown: this node lost leadership or quorum after accepting the write";
+    let message =
+        "the outcome is unknown: this node lost leadership or quorum after accepting the write";
     Description::new(Reason::Unknown, message)
 }
 
@@ -347,5 +373,7 @@ fn busy(why: &str) -> Description {
 }
 
 pub(super) fn facts<const N: usize>(facts: [(&'static str, &dyn Display); N]) -> Details {
-    facts.map(|(name, value)| (name, cut(value.to_string(), TOLD_BYTES_MAX))).into()
+    facts
+        .map(|(name, value)| (name, cut(value.to_string(), TOLD_BYTES_MAX)))
+        .into()
 }

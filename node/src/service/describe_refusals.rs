@@ -9,15 +9,23 @@ impl Describe for Refusal {
     fn describe(&self) -> Description {
         let told = Description::new(reason(self), self.to_string());
         let told = match self {
-            Self::LagReached { .. } => {
-                told.action("start a consumer, seek or delete the subscription, or raise its max_lag")
+            Self::LagReached { .. } => told
+                .action("start a consumer, seek or delete the subscription, or raise its max_lag"),
+            Self::StepsHeldUp { .. } => {
+                told.action("retry when the shard is back; see `quorate shard list`")
             }
-            Self::StepsHeldUp { .. } => told.action("retry when the shard is back; see `quorate shard list`"),
-            Self::BehindStep => told.action("retry later; `quorate queue show` says what is blocked"),
-            Self::PreconditionFailed { part: Part::Settle, .. } => told.action(Reason::StaleLease.action()),
+            Self::BehindStep => {
+                told.action("retry later; `quorate queue show` says what is blocked")
+            }
+            Self::PreconditionFailed {
+                part: Part::Settle, ..
+            } => told.action(Reason::StaleLease.action()),
             _ => told,
         };
-        Description { details: details(self), ..told }
+        Description {
+            details: details(self),
+            ..told
+        }
     }
 }
 
@@ -32,8 +40,12 @@ fn reason(refusal: &Refusal) -> Reason {
         Refusal::QuotaReached { .. } => Reason::QuotaReached,
         Refusal::UnknownQueue(_) => Reason::UnknownQueue,
         Refusal::UnknownSubscription(_) => Reason::UnknownSubscription,
-        Refusal::QueueExists(_) | Refusal::SettingsDiffer { is_queue: true, .. } => Reason::QueueExists,
-        Refusal::SubscriptionExists(_) | Refusal::SettingsDiffer { .. } => Reason::SubscriptionExists,
+        Refusal::QueueExists(_) | Refusal::SettingsDiffer { is_queue: true, .. } => {
+            Reason::QueueExists
+        }
+        Refusal::SubscriptionExists(_) | Refusal::SettingsDiffer { .. } => {
+            Reason::SubscriptionExists
+        }
         Refusal::UnknownUser(_) | Refusal::UnknownToken(_) => Reason::UnknownUser,
         Refusal::UserExists(_) => Reason::UserExists,
         Refusal::LastAdmin => Reason::LastAdmin,
@@ -71,7 +83,9 @@ fn reason(refusal: &Refusal) -> Reason {
 fn details(refusal: &Refusal) -> Details {
     match refusal {
         Refusal::Invalid { field, problem } => of_invalid(field, problem),
-        Refusal::UnknownNamespace(name) | Refusal::NamespaceExists(name) => facts([("namespace", name)]),
+        Refusal::UnknownNamespace(name) | Refusal::NamespaceExists(name) => {
+            facts([("namespace", name)])
+        }
         Refusal::NamespaceInUse { queues, keys } => facts([("queues", queues), ("keys", keys)]),
         Refusal::QuotaReached { what, limit } => facts([("what", what), ("limit", limit)]),
         Refusal::UnknownQueue(name) | Refusal::QueueExists(name) => facts([("queue", name)]),
@@ -83,41 +97,66 @@ fn details(refusal: &Refusal) -> Details {
         }
         Refusal::RevisionChanged { given, current }
         | Refusal::ProducerFenced { given, current }
-        | Refusal::ConsumerFenced { given, current } => facts([("given", given), ("current", current)]),
-        Refusal::OutOfRange { position, first, next } => {
-            facts([("position", position), ("first", first), ("next", next)])
+        | Refusal::ConsumerFenced { given, current } => {
+            facts([("given", given), ("current", current)])
         }
-        Refusal::UnknownMessage(position) | Refusal::NotDelayed(position) => facts([("position", position)]),
+        Refusal::OutOfRange {
+            position,
+            first,
+            next,
+        } => facts([("position", position), ("first", first), ("next", next)]),
+        Refusal::UnknownMessage(position) | Refusal::NotDelayed(position) => {
+            facts([("position", position)])
+        }
         Refusal::UnknownExchange(name) => facts([("exchange", name)]),
         Refusal::AwaitsQueue(queue) => facts([("what", &"messages in transit"), ("queue", queue)]),
         Refusal::Stopped(queue) => facts([("what", &"stopped binding or route"), ("queue", queue)]),
         Refusal::BehindStep => facts([("what", &"steps in transit")]),
-        Refusal::StepsHeldUp { name, shard } => {
-            facts([("what", &"steps in transit"), ("name", name), ("shard", shard)])
-        }
+        Refusal::StepsHeldUp { name, shard } => facts([
+            ("what", &"steps in transit"),
+            ("name", name),
+            ("shard", shard),
+        ]),
         Refusal::InUse { name, what } => facts([("name", name), ("what", what)]),
         Refusal::UnknownId(id) => facts([("id", id)]),
         Refusal::UnknownUser(name) | Refusal::UserExists(name) => facts([("user", name)]),
         Refusal::UnknownToken(name) => facts([("token", name)]),
-        Refusal::QueueFull { what, holds, more, limit } => {
-            facts([("what", what), ("holds", holds), ("more", more), ("limit", limit)])
-        }
-        Refusal::CopiesPending { messages, bytes } => {
-            facts([("what", &"pending copies"), ("holds", messages), ("bytes", bytes)])
-        }
-        Refusal::LagReached { subscription, holds, more, limit } => {
-            of_lag(subscription, *holds, *more, *limit)
-        }
-        Refusal::TransitFull { partition, messages, bytes } => facts([
+        Refusal::QueueFull {
+            what,
+            holds,
+            more,
+            limit,
+        } => facts([
+            ("what", what),
+            ("holds", holds),
+            ("more", more),
+            ("limit", limit),
+        ]),
+        Refusal::CopiesPending { messages, bytes } => facts([
+            ("what", &"pending copies"),
+            ("holds", messages),
+            ("bytes", bytes),
+        ]),
+        Refusal::LagReached {
+            subscription,
+            holds,
+            more,
+            limit,
+        } => of_lag(subscription, *holds, *more, *limit),
+        Refusal::TransitFull {
+            partition,
+            messages,
+            bytes,
+        } => facts([
             ("what", &"messages in transit"),
             ("partition", partition),
             ("holds", messages),
             ("bytes", bytes),
         ]),
         Refusal::PartitionRequired { queue, partitions }
-        | Refusal::CrossPartition { queue, partitions, .. } => {
-            facts([("queue", queue), ("partitions", partitions)])
-        }
+        | Refusal::CrossPartition {
+            queue, partitions, ..
+        } => facts([("queue", queue), ("partitions", partitions)]),
         Refusal::TooFewPartitions(partitions) => facts([("partitions", partitions)]),
         Refusal::Unroutable(subject) => facts([("subject", subject)]),
         Refusal::PreconditionFailed { part, nth, found } => of_precondition(*part, *nth, *found),
@@ -148,12 +187,17 @@ fn of_lag(subscription: &str, holds: u64, more: u64, limit: u64) -> Details {
 
 fn of_invalid(field: &'static str, problem: &Problem) -> Details {
     match problem {
-        Problem::Over { found, limit, unit: _ } => {
-            facts([("field", &field), ("found", found), ("limit", limit)])
-        }
-        Problem::NotWithin { found, min, max } => {
-            facts([("field", &field), ("found", found), ("least", min), ("limit", max)])
-        }
+        Problem::Over {
+            found,
+            limit,
+            unit: _,
+        } => facts([("field", &field), ("found", found), ("limit", limit)]),
+        Problem::NotWithin { found, min, max } => facts([
+            ("field", &field),
+            ("found", found),
+            ("least", min),
+            ("limit", max),
+        ]),
         Problem::Other(_) => facts([("field", &field)]),
     }
 }

@@ -8,8 +8,11 @@ use super::reason::Reason;
 use crate::shards::{FIRST, ShardId};
 
 pub(super) fn wrong_shard(right: ShardId) -> Description {
-    Description::new(Reason::WrongShard, format!("the namespace is in shard {right}"))
-        .with([("shard", &right)])
+    Description::new(
+        Reason::WrongShard,
+        format!("the namespace is in shard {right}"),
+    )
+    .with([("shard", &right)])
 }
 
 pub(super) fn client_too_old(shard: ShardId) -> Description {
@@ -21,8 +24,9 @@ pub(super) fn client_too_old(shard: ShardId) -> Description {
 }
 
 pub(super) fn partitioned(queue: &str) -> Description {
-    let message =
-        format!("queue {queue:?} is partitioned, and this client would see only one of its partitions");
+    let message = format!(
+        "queue {queue:?} is partitioned, and this client would see only one of its partitions"
+    );
     Description::new(Reason::ClientTooOld, message).with([("queue", &queue)])
 }
 
@@ -32,7 +36,10 @@ pub(super) fn no_partitions() -> Description {
 }
 
 pub(super) fn in_transit(why: &str) -> Description {
-    Description::new(Reason::InTransit, format!("the request is committed, but {why}"))
+    Description::new(
+        Reason::InTransit,
+        format!("the request is committed, but {why}"),
+    )
 }
 
 pub(super) fn unknown_shard(id: ShardId) -> Description {
@@ -44,8 +51,11 @@ pub(super) fn unknown_shard(id: ShardId) -> Description {
 }
 
 pub(super) fn shard_down(id: ShardId) -> Description {
-    Description::new(Reason::NoQuorum, format!("shard {id} has no leader, or it does not answer"))
-        .with([("shard", &id)])
+    Description::new(
+        Reason::NoQuorum,
+        format!("shard {id} has no leader, or it does not answer"),
+    )
+    .with([("shard", &id)])
 }
 
 pub(super) fn catalogue_outdated() -> Description {
@@ -60,20 +70,27 @@ impl Describe for CatalogueError {
     fn describe(&self) -> Description {
         match self {
             Self::Shard(e) => CommandError::from(e.clone()).describe(),
-            Self::NeedsUpgrade => Description::new(Reason::Invalid, "data shards need format version 6")
-                .action("run `quorate cluster upgrade finalize`"),
+            Self::NeedsUpgrade => {
+                Description::new(Reason::Invalid, "data shards need format version 6")
+                    .action("run `quorate cluster upgrade finalize`")
+            }
             Self::UnknownNode(name) => LeadError::UnknownMember(name.clone()).describe(),
             Self::UnknownShard(id) => unknown_shard(*id),
             Self::Unfit { name, problem } => {
-                LeadError::Unfit(Unfit::new(&cut(name.clone(), NODE_NAME_BYTES_MAX), problem)).describe()
+                LeadError::Unfit(Unfit::new(&cut(name.clone(), NODE_NAME_BYTES_MAX), problem))
+                    .describe()
             }
-            Self::Busy(why) => {
-                Description::new(Reason::Overloaded, why).action("check `quorate shard list`, then retry")
-            }
+            Self::Busy(why) => Description::new(Reason::Overloaded, why)
+                .action("check `quorate shard list`, then retry"),
             Self::Lagging(shards) => {
-                let shards = shards.iter().map(ShardId::to_string).collect::<Vec<_>>().join(",");
-                let message =
-                    format!("the change is committed, but these shards have not confirmed it: {shards}");
+                let shards = shards
+                    .iter()
+                    .map(ShardId::to_string)
+                    .collect::<Vec<_>>()
+                    .join(",");
+                let message = format!(
+                    "the change is committed, but these shards have not confirmed it: {shards}"
+                );
                 Description::new(Reason::ShardsLagging, message).with([("shards", &shards)])
             }
         }

@@ -37,7 +37,11 @@ impl Service {
     ///
     /// # Errors
     /// The caller is no administrator, or the node is no member yet.
-    pub async fn diagnose(&self, context: &Context, who: &Credentials) -> Result<Diagnosis, QueryError> {
+    pub async fn diagnose(
+        &self,
+        context: &Context,
+        who: &Credentials,
+    ) -> Result<Diagnosis, QueryError> {
         context.permit(Need::Admin)?;
         let me = self.me()?;
         let samples = match tokio::time::timeout(QUEUES_WITHIN, self.metrics(Some(who))).await {
@@ -45,7 +49,15 @@ impl Service {
             Ok(Err(_)) | Err(_) => self.metrics(None).await.unwrap_or_default(),
         };
         let process = self.0.process.get();
-        let (settings, log) = process.map(|process| (process.settings(), process.log())).unwrap_or_default();
-        Ok(Diagnosis { name: me.name.clone(), program: env!("CARGO_PKG_VERSION"), settings, log, samples })
+        let (settings, log) = process
+            .map(|process| (process.settings(), process.log()))
+            .unwrap_or_default();
+        Ok(Diagnosis {
+            name: me.name.clone(),
+            program: env!("CARGO_PKG_VERSION"),
+            settings,
+            log,
+            samples,
+        })
     }
 }

@@ -151,7 +151,10 @@ pub struct Unfit {
 impl Unfit {
     /// Creates the error from a member's name and the cause.
     pub fn new(name: &str, problem: &str) -> Self {
-        Self { name: name.into(), problem: problem.into() }
+        Self {
+            name: name.into(),
+            problem: problem.into(),
+        }
     }
 }
 
@@ -297,13 +300,15 @@ impl RemoveMemberError {
     /// Converts the membership task's error. `leads` builds the redirect to the leader.
     pub fn of(e: RemoveError, leads: impl FnOnce(Option<u64>) -> Unavailable) -> Self {
         match e {
-            RemoveError::UnknownMember(_) | RemoveError::Last(_) | RemoveError::QuorumAtRisk { .. } => {
-                Self::Refused(e)
-            }
+            RemoveError::UnknownMember(_)
+            | RemoveError::Last(_)
+            | RemoveError::QuorumAtRisk { .. } => Self::Refused(e),
             RemoveError::Overloaded | RemoveError::NotChanged(NotChanged::Busy(_)) => {
                 Self::Busy(e.to_string())
             }
-            RemoveError::NotChanged(NotChanged::NotLeader { leader }) => Self::Unavailable(leads(leader)),
+            RemoveError::NotChanged(NotChanged::NotLeader { leader }) => {
+                Self::Unavailable(leads(leader))
+            }
             RemoveError::NotChanged(NotChanged::Unknown) => Self::Unknown,
         }
     }
@@ -314,8 +319,12 @@ impl RaiseVersionError {
     pub fn of(e: RaiseError, leads: impl FnOnce(Option<u64>) -> Unavailable) -> Self {
         match e {
             RaiseError::NotRead { .. } | RaiseError::Silent { .. } => Self::Refused(e),
-            RaiseError::Overloaded | RaiseError::NotChanged(NotChanged::Busy(_)) => Self::Busy(e.to_string()),
-            RaiseError::NotChanged(NotChanged::NotLeader { leader }) => Self::Unavailable(leads(leader)),
+            RaiseError::Overloaded | RaiseError::NotChanged(NotChanged::Busy(_)) => {
+                Self::Busy(e.to_string())
+            }
+            RaiseError::NotChanged(NotChanged::NotLeader { leader }) => {
+                Self::Unavailable(leads(leader))
+            }
             RaiseError::NotChanged(NotChanged::Unknown) => Self::Unknown,
         }
     }

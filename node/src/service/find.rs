@@ -50,8 +50,14 @@ impl Service {
         let mut sources = Vec::new();
         let mut next = None;
         let collect = |QueueSummary { name, subs, .. }| {
-            if context.permit(Need::To(Permission::Peek, Subject::Queue(&name))).is_ok() {
-                sources.extend(subs.into_iter().map(|sub| (name.clone(), sub.name, sub.stat.parked > 0)));
+            if context
+                .permit(Need::To(Permission::Peek, Subject::Queue(&name)))
+                .is_ok()
+            {
+                sources.extend(
+                    subs.into_iter()
+                        .map(|sub| (name.clone(), sub.name, sub.stat.parked > 0)),
+                );
             }
             next = (sources.len() >= SUBSCRIPTIONS_MAX).then_some(name);
             next.is_none()
@@ -64,8 +70,13 @@ impl Service {
             let bytes: usize = held.map(|(_, message)| message.encoded_len()).sum();
             let reserve = || self.send_budget().try_acquire(context.owner(), bytes);
             let _earlier = (bytes > LEAST_BYTES).then(reserve).transpose()?;
-            let search =
-                Search { queue, subscription, text: text.into(), newest_first: true, ..Search::default() };
+            let search = Search {
+                queue,
+                subscription,
+                text: text.into(),
+                newest_first: true,
+                ..Search::default()
+            };
             match self.find_in(context, search, has_parked).await {
                 Ok(one) if one.is_complete && one.status.is_none() && one.messages.is_empty() => {}
                 Err(e @ QueryError::Refused(Refusal::PartitionRequired { .. })) => return Err(e),
@@ -85,25 +96,55 @@ impl Service {
     ) -> Result<Matches, QueryError> {
         let cut = |message: &mut Message| {
             let text = str::from_utf8(&message.body);
-            message
-                .body
-                .truncate(text.map_or(BODY_BYTES_MAX, |text| text.floor_char_boundary(BODY_BYTES_MAX)));
+            message.body.truncate(text.map_or(BODY_BYTES_MAX, |text| {
+                text.floor_char_boundary(BODY_BYTES_MAX)
+            }));
         };
         let source = (&*search.queue, &*search.subscription);
-        let (status, _) = self.message_status(context, source, &search.text, 0).await?;
+        let (status, _) = self
+            .message_status(context, source, &search.text, 0)
+            .await?;
         let mut found = self.search(context, &search, MATCHES_MAX, cut).await?;
         if found.next != 0 && found.messages.len() >= MATCHES_MAX as usize {
             // Newer messages that only contain the text must not crowd out those that it names.
-            let whole = Search { is_whole: true, ..search.clone() };
-            found.messages.extend(self.search(context, &whole, MATCHES_MAX, cut).await?.messages);
+            let whole = Search {
+                is_whole: true,
+                ..search.clone()
+            };
+            found.messages.extend(
+                self.search(context, &whole, MATCHES_MAX, cut)
+                    .await?
+                    .messages,
+            );
         }
         if found.next != 0 && has_parked {
             // What is stuck is often older than the scan reaches.
-            let parked = Search { states: vec![State::Parked], ..search.clone() };
-            found.messages.extend(self.search(context, &parked, MATCHES_MAX, cut).await?.messages);
+            let parked = Search {
+                states: vec![State::Parked],
+                ..search.clone()
+            };
+            found.messages.extend(
+                self.search(context, &parked, MATCHES_MAX, cut)
+                    .await?
+                    .messages,
+            );
         }
-        let messages = found.messages.into_iter().map(|one| (one.0.position, one)).collect();
-        let Search { queue, subscription, .. } = search;
-        Ok(Matches { queue, subscription, status, messages, is_complete: found.next == 0 })
+        let messages = found
+            .messages
+            .into_iter()
+            .map(|one| (one.0.position, one))
+            .collect();
+        let Search {
+            queue,
+            subscription,
+            ..
+        } = search;
+        Ok(Matches {
+            queue,
+            subscription,
+            status,
+            messages,
+            is_complete: found.next == 0,
+        })
     }
 }

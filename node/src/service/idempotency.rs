@@ -8,7 +8,9 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use prost::Message as _;
-use quorate_machine::command::{Condition, IDEMPOTENCY_PREFIX, OpenProducer, Put, Require, RequireVersion};
+use quorate_machine::command::{
+    Condition, IDEMPOTENCY_PREFIX, OpenProducer, Put, Require, RequireVersion,
+};
 use quorate_machine::limits::{KV_KEYS_MAX, TRANSACTION_PARTS_MAX, TRANSACTIONS_UNACKED_MAX};
 use quorate_machine::read;
 use quorate_machine::reply::{ProducerOpened, Refusal, Transacted};
@@ -84,23 +86,42 @@ impl Service {
     ) -> Result<Transacted, CommandError> {
         check(context, &transaction, once)?;
         let user = context.principal().caller().unwrap_or_default().user;
-        let hash = Sha256::new().chain_update(user.to_be_bytes()).chain_update(&once.key).finalize();
+        let hash = Sha256::new()
+            .chain_update(user.to_be_bytes())
+            .chain_update(&once.key)
+            .finalize();
         let key = format!("{IDEMPOTENCY_PREFIX}{}", hex(&hash[..16]));
-        let mut result = self.commit_with_record(context, transaction.clone(), once, &key).await;
-        if let Err(CommandError::Refused(Refusal::UnknownProducer | Refusal::ProducerFenced { .. })) = result
+        let mut result = self
+            .commit_with_record(context, transaction.clone(), once, &key)
+            .await;
+        if let Err(CommandError::Refused(
+            Refusal::UnknownProducer | Refusal::ProducerFenced { .. },
+        )) = result
         {
             // The session expired while it was idle, or a client took it over.
-            context.served()?.idempotency.0.lock().await.remove(context.namespace());
-            result = self.commit_with_record(context, transaction, once, &key).await;
+            context
+                .served()?
+                .idempotency
+                .0
+                .lock()
+                .await
+                .remove(context.namespace());
+            result = self
+                .commit_with_record(context, transaction, once, &key)
+                .await;
         }
         let mut done = match result {
             // The first attempt may be the very reason for a refusal: it settled the lease, or filled the
             // queue.
             Err(
-                error @ (CommandError::Refused(_) | CommandError::NoSpace(_) | CommandError::Overload(_)),
+                error @ (CommandError::Refused(_)
+                | CommandError::NoSpace(_)
+                | CommandError::Overload(_)),
             ) => {
                 let first = self.first_result(context, once, key).await?.ok_or(error)?;
-                self.await_transit(context, first.transit, super::relay::CALL_WAIT).await.map(|()| first)?
+                self.await_transit(context, first.transit, super::relay::CALL_WAIT)
+                    .await
+                    .map(|()| first)?
             }
             other => other?,
         };
@@ -117,19 +138,39 @@ impl Service {
     ) -> Result<Transacted, CommandError> {
         let shard = self.shard(context)?;
         let usage = || read::namespace(&shard.state().read(), context.namespace());
-        if shard.replica.written_version() < OUTBOXES && usage().is_ok_and(|it| it.keys >= NAMESPACE_KEYS_MAX)
+        if shard.replica.written_version() < OUTBOXES
+            && usage().is_ok_and(|it| it.keys >= NAMESPACE_KEYS_MAX)
         {
             return Err(Overload::IdempotencyKeys.into());
         }
-        let (ProducerOpened { producer, epoch, .. }, seq) = self.next_number(context, once.window_ms).await?;
+        let (
+            ProducerOpened {
+                producer, epoch, ..
+            },
+            seq,
+        ) = self.next_number(context, once.window_ms).await?;
         transaction.producer = producer;
         transaction.epoch = epoch;
         transaction.seq = seq;
-        let record = Record { fingerprint: Bytes::copy_from_slice(&once.fingerprint[..16]), producer, seq };
-        let is_absent = Condition::Version(RequireVersion { key: key.into(), version: 0 });
-        transaction.require.push(Require { condition: Some(is_absent) });
+        let record = Record {
+            fingerprint: Bytes::copy_from_slice(&once.fingerprint[..16]),
+            producer,
+            seq,
+        };
+        let is_absent = Condition::Version(RequireVersion {
+            key: key.into(),
+            version: 0,
+        });
+        transaction.require.push(Require {
+            condition: Some(is_absent),
+        });
         let value = record.encode_to_vec().into();
-        transaction.put.push(Put { key: key.into(), value, delete: false, ttl_ms: once.window_ms });
+        transaction.put.push(Put {
+            key: key.into(),
+            value,
+            delete: false,
+            ttl_ms: once.window_ms,
+        });
         self.commit(&context.vouched(false), transaction).await
     }
 
@@ -170,31 +211,54 @@ impl Service {
             let Some(record) = entry.and_then(|entry| Record::decode(entry.value).ok()) else {
                 return Ok(None);
             };
-            Ok(Some((read::receipt(state, record.producer, record.seq)?, record.fingerprint)))
+            Ok(Some((
+                read::receipt(state, record.producer, record.seq)?,
+                record.fingerprint,
+            )))
         };
         match self.query(context, [Need::Nothing], look).await?.0 {
             None => Ok(None),
             Some((_, fingerprint)) if fingerprint != once.fingerprint[..16] => {
                 Err(invalid("was already used for a different request"))
             }
-            Some((None, _)) => Err(invalid("was already used, and the result is no longer stored")),
-            Some((Some(receipt), _)) => Ok(Some(Transacted { duplicate: true, ..receipt })),
+            Some((None, _)) => Err(invalid(
+                "was already used, and the result is no longer stored",
+            )),
+            Some((Some(receipt), _)) => Ok(Some(Transacted {
+                duplicate: true,
+                ..receipt
+            })),
         }
     }
 }
 
 /// The command is vouched for because of its record, so the caller's own parts are authorized here.
-fn check(context: &Context, transaction: &Transaction, once: &Idempotency) -> Result<(), CommandError> {
+fn check(
+    context: &Context,
+    transaction: &Transaction,
+    once: &Idempotency,
+) -> Result<(), CommandError> {
     if !(1..=KEY_BYTES_MAX).contains(&once.key.len()) {
         return Err(invalid(&format!("must be 1 to {KEY_BYTES_MAX} bytes")));
     }
     transaction.check_not_empty()?;
-    at_most("require", transaction.require.len(), TRANSACTION_PARTS_MAX - 1)?;
+    at_most(
+        "require",
+        transaction.require.len(),
+        TRANSACTION_PARTS_MAX - 1,
+    )?;
     at_most("put", transaction.put.len(), TRANSACTION_PARTS_MAX - 1)?;
-    transaction.put.iter().try_for_each(|put| check_key(&put.key))?;
+    transaction
+        .put
+        .iter()
+        .try_for_each(|put| check_key(&put.key))?;
     Ok(context.permit_command(&transaction.outline(context.namespace()).into())?)
 }
 
 fn invalid(problem: &str) -> CommandError {
-    Refusal::Invalid { field: "Idempotency-Key", problem: problem.into() }.into()
+    Refusal::Invalid {
+        field: "Idempotency-Key",
+        problem: problem.into(),
+    }
+    .into()
 }

@@ -30,7 +30,9 @@ impl KeyUse {
         if transaction.settle.is_empty() || !depends_on_partition(transaction) {
             return;
         }
-        let (namespace, None | Some(0)) = split(&transaction.namespace) else { return };
+        let (namespace, None | Some(0)) = split(&transaction.namespace) else {
+            return;
+        };
         let mut all = self.0.lock();
         let queues = entry(&mut all, namespace, BTreeMap::new);
         let now = Instant::now();
@@ -48,12 +50,21 @@ impl KeyUse {
         queue: &str,
         partitions: u32,
     ) -> Result<Option<Refusal>, ReadError> {
-        let mut noted = self.0.lock().get(split(namespace).0).cloned().unwrap_or_default();
+        let mut noted = self
+            .0
+            .lock()
+            .get(split(namespace).0)
+            .cloned()
+            .unwrap_or_default();
         noted.retain(|_, at| at.elapsed() < REMEMBERED_FOR);
         let first = bind(namespace, 0);
         let before = read::partitions(state, &first, queue)?;
-        let refuse =
-            |problem: String| Ok(Some(Refusal::Invalid { field: "partitions", problem: problem.into() }));
+        let refuse = |problem: String| {
+            Ok(Some(Refusal::Invalid {
+                field: "partitions",
+                problem: problem.into(),
+            }))
+        };
         if before == 0 {
             let consumers = consumers(state, &first, queue)?;
             let uses = if noted.contains_key(queue) && !consumers.is_empty() {
@@ -72,7 +83,9 @@ impl KeyUse {
             ));
         }
         for other in noted.keys().filter(|other| *other != queue) {
-            let Ok(count @ 2..) = read::partitions(state, &first, other) else { continue };
+            let Ok(count @ 2..) = read::partitions(state, &first, other) else {
+                continue;
+            };
             let loses_keys = count != partitions && (before == count || before == partitions);
             if loses_keys && !consumers(state, &first, other)?.is_empty() {
                 return refuse(format!(
@@ -88,7 +101,10 @@ impl KeyUse {
 /// Whether it uses a key other than that of a reply, or messages other than its leases.
 fn depends_on_partition(transaction: &Transact) -> bool {
     let is_own = |key: &str| !key.starts_with(REPLY_PREFIX) && !key.starts_with(IDEMPOTENCY_PREFIX);
-    let mut conditions = transaction.require.iter().filter_map(|one| one.condition.as_ref());
+    let mut conditions = transaction
+        .require
+        .iter()
+        .filter_map(|one| one.condition.as_ref());
     !transaction.cancel.is_empty()
         || !transaction.take_parked.is_empty()
         || transaction.put.iter().any(|put| is_own(&put.key))
@@ -104,7 +120,11 @@ fn is_inherited(consumer: &ConsumerInfo, shard: &Shard) -> bool {
     consumer.generation > 1 || !shard.hub.was_here(consumer.consumer)
 }
 
-fn consumers(state: &impl Read, namespace: &str, queue: &str) -> Result<Vec<ConsumerInfo>, ReadError> {
+fn consumers(
+    state: &impl Read,
+    namespace: &str,
+    queue: &str,
+) -> Result<Vec<ConsumerInfo>, ReadError> {
     let mut all = Vec::new();
     for sub in read::subs(state, namespace, queue)? {
         all.extend(read::consumers_of(state, namespace, queue, &sub.name)?);
@@ -113,7 +133,11 @@ fn consumers(state: &impl Read, namespace: &str, queue: &str) -> Result<Vec<Cons
 }
 
 /// Allocates only for a new name.
-fn entry<'a, V>(map: &'a mut BTreeMap<String, V>, name: &str, new: impl FnOnce() -> V) -> &'a mut V {
+fn entry<'a, V>(
+    map: &'a mut BTreeMap<String, V>,
+    name: &str,
+    new: impl FnOnce() -> V,
+) -> &'a mut V {
     if !map.contains_key(name) {
         if map.len() == REMEMBERED_MAX {
             map.pop_first();

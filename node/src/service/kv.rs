@@ -24,13 +24,18 @@ pub(super) fn check_key(key: &str) -> Result<(), Refusal> {
         _ if key.starts_with(SCHEDULE_PREFIX) => {
             format!("{key:?} is reserved for a schedule; use the schedule API to change it")
         }
-        _ if key.starts_with(IDEMPOTENCY_PREFIX) => format!("{key:?} is reserved for an idempotency key"),
+        _ if key.starts_with(IDEMPOTENCY_PREFIX) => {
+            format!("{key:?} is reserved for an idempotency key")
+        }
         _ if key.starts_with(quorate_terms::names::KAFKA_PREFIX) => {
             format!("{key:?} is reserved for Kafka groups and transactions")
         }
         _ => return Ok(()),
     };
-    Err(Refusal::Invalid { field: "key", problem: problem.into() })
+    Err(Refusal::Invalid {
+        field: "key",
+        problem: problem.into(),
+    })
 }
 
 impl Service {
@@ -38,10 +43,23 @@ impl Service {
     ///
     /// # Errors
     /// See [`QueryError`].
-    pub async fn keys(&self, context: &Context, keys: &[String]) -> Result<(Vec<KvEntry>, u64), QueryError> {
-        let needs = keys.iter().map(|key| Need::To(Permission::Peek, Subject::Key(key)));
-        let found = self.query(context, needs, |state| read::kv(state, context.namespace(), keys)).await?;
-        found.0.iter().try_for_each(|entry| permit_key(context, entry))?;
+    pub async fn keys(
+        &self,
+        context: &Context,
+        keys: &[String],
+    ) -> Result<(Vec<KvEntry>, u64), QueryError> {
+        let needs = keys
+            .iter()
+            .map(|key| Need::To(Permission::Peek, Subject::Key(key)));
+        let found = self
+            .query(context, needs, |state| {
+                read::kv(state, context.namespace(), keys)
+            })
+            .await?;
+        found
+            .0
+            .iter()
+            .try_for_each(|entry| permit_key(context, entry))?;
         Ok(found)
     }
 
@@ -58,8 +76,10 @@ impl Service {
     ) -> Result<((Vec<KvEntry>, bool), u64), QueryError> {
         let limit = bounded("limit", limit, PAGE_MAX, PAGE_MAX)?;
         let needs = [Need::To(Permission::Peek, Subject::Keys(prefix))];
-        self.visible_keys(context, needs, (prefix, after, limit), |entry| permit_key(context, entry).is_ok())
-            .await
+        self.visible_keys(context, needs, (prefix, after, limit), |entry| {
+            permit_key(context, entry).is_ok()
+        })
+        .await
     }
 
     /// Deletes keys that begin with a prefix, in several transactions. Returns how many, and whether there
@@ -67,7 +87,11 @@ impl Service {
     ///
     /// # Errors
     /// See [`CommandError`]. Some keys may have been deleted.
-    pub async fn delete_keys(&self, context: &Context, prefix: &str) -> Result<(u64, bool), CommandError> {
+    pub async fn delete_keys(
+        &self,
+        context: &Context,
+        prefix: &str,
+    ) -> Result<(u64, bool), CommandError> {
         let needs = [Need::To(Permission::Peek, Subject::Keys(prefix))];
         let mut deleted = 0;
         let mut after = String::new();
@@ -75,11 +99,24 @@ impl Service {
             let page = (prefix, after.as_str(), TRANSACTION_PARTS_MAX as u32);
             let is_own = |entry: &KvEntry| !quorate_terms::names::is_reserved_key(&entry.key);
             let ((entries, more), _) = self.visible_keys(context, needs, page, is_own).await?;
-            let Some(last) = entries.last() else { return Ok((deleted, false)) };
+            let Some(last) = entries.last() else {
+                return Ok((deleted, false));
+            };
             after = last.key.clone();
             deleted = deleted + entries.len() as u64;
-            let put = entries.into_iter().map(|one| Put { key: one.key, delete: true, ..Put::default() });
-            self.transact(context, Transaction { put: put.collect(), ..Transaction::default() }).await?;
+            let put = entries.into_iter().map(|one| Put {
+                key: one.key,
+                delete: true,
+                ..Put::default()
+            });
+            self.transact(
+                context,
+                Transaction {
+                    put: put.collect(),
+                    ..Transaction::default()
+                },
+            )
+            .await?;
             if !more {
                 return Ok((deleted, false));
             }
@@ -129,7 +166,10 @@ impl Service {
         let shard = self.shard(context)?.clone();
         let deadline = tokio::time::Instant::now() + Duration::from_millis(wait_ms);
         let keys = [key];
-        let watch = shard.hub.watch(context.owner(), &keys[0]).ok_or(Overload::Watches)?;
+        let watch = shard
+            .hub
+            .watch(context.owner(), &keys[0])
+            .ok_or(Overload::Watches)?;
         loop {
             // Before it looks: a change after the look is not missed.
             let changed = watch.changed();

@@ -64,24 +64,49 @@ impl Service {
         let accounts = self.accounts(context).await?;
         let catalogue = self.0.directory.catalogue();
         let layout = self.0.directory.layout();
-        let nodes = hosts(&layout, FIRST).map(|node| node.name.clone()).collect();
-        let first = ShardEntry { is_active: true, nodes, ..ShardEntry::default() };
+        let nodes = hosts(&layout, FIRST)
+            .map(|node| node.name.clone())
+            .collect();
+        let first = ShardEntry {
+            is_active: true,
+            nodes,
+            ..ShardEntry::default()
+        };
         let info = |entry: &ShardEntry| {
-            let placed = catalogue.placements.iter().filter(|it| it.shards.contains(&entry.id));
-            let visible = placed.filter(|it| context.principal().permit(&it.name, Need::Something).is_ok());
+            let placed = catalogue
+                .placements
+                .iter()
+                .filter(|it| it.shards.contains(&entry.id));
+            let visible = placed.filter(|it| {
+                context
+                    .principal()
+                    .permit(&it.name, Need::Something)
+                    .is_ok()
+            });
             ShardInfo {
                 namespaces: visible.map(|it| it.name.clone()).collect(),
                 ..condition(entry, &accounts)
             }
         };
-        let mut shards: Vec<ShardInfo> = [&first].into_iter().chain(&layout.shards).map(info).collect();
+        let mut shards: Vec<ShardInfo> = [&first]
+            .into_iter()
+            .chain(&layout.shards)
+            .map(info)
+            .collect();
         let view = view(&layout, &shards, &accounts, &self.0.directory);
         let mut blocked = view.blocked(&layout);
         for shard in &mut shards {
-            shard.blocked = blocked.remove(&shard.entry.id).map(|it| it.reason).unwrap_or_default();
+            shard.blocked = blocked
+                .remove(&shard.entry.id)
+                .map(|it| it.reason)
+                .unwrap_or_default();
         }
         Ok(Overview {
-            nodes: layout.nodes.iter().map(|node| (node.clone(), view.nodes[&node.name].is_up)).collect(),
+            nodes: layout
+                .nodes
+                .iter()
+                .map(|node| (node.clone(), view.nodes[&node.name].is_up))
+                .collect(),
             shards,
             is_paused: layout.is_paused,
             planned: view.plan(layout),
@@ -100,13 +125,29 @@ impl Service {
         to: &str,
     ) -> Result<(), CommandError> {
         let subject = format!("{id}: {from} to {to}");
-        self.administer(context, Act::MoveShard, subject, self.0.directory.move_shard(id, from, to)).await
+        self.administer(
+            context,
+            Act::MoveShard,
+            subject,
+            self.0.directory.move_shard(id, from, to),
+        )
+        .await
     }
 
     /// Pauses or resumes balancing.
-    pub async fn set_balancing(&self, context: &Context, is_paused: bool) -> Result<(), CommandError> {
+    pub async fn set_balancing(
+        &self,
+        context: &Context,
+        is_paused: bool,
+    ) -> Result<(), CommandError> {
         let subject = if is_paused { "pause" } else { "resume" }.into();
-        self.administer(context, Act::ChangeBalancing, subject, self.0.directory.set_paused(is_paused)).await
+        self.administer(
+            context,
+            Act::ChangeBalancing,
+            subject,
+            self.0.directory.set_paused(is_paused),
+        )
+        .await
     }
 
     /// Starts or stops moving all replicas off a node.
@@ -117,8 +158,15 @@ impl Service {
         is_leaving: bool,
     ) -> Result<(), CommandError> {
         let subject = format!("{} {name}", if is_leaving { "vacate" } else { "keep" });
-        let change = async { self.0.directory.set_leaving(name, is_leaving).await.map(drop) };
-        self.administer(context, Act::ChangeBalancing, subject, change).await
+        let change = async {
+            self.0
+                .directory
+                .set_leaving(name, is_leaving)
+                .await
+                .map(drop)
+        };
+        self.administer(context, Act::ChangeBalancing, subject, change)
+            .await
     }
 
     /// Has a node found a data shard again, after the loss of all its replicas.
@@ -129,7 +177,13 @@ impl Service {
         name: &str,
     ) -> Result<(), CommandError> {
         let subject = format!("{id}: {name}");
-        self.administer(context, Act::RefoundShard, subject, self.0.directory.refound(id, name)).await
+        self.administer(
+            context,
+            Act::RefoundShard,
+            subject,
+            self.0.directory.refound(id, name),
+        )
+        .await
     }
 
     async fn administer(
@@ -151,11 +205,24 @@ fn condition(entry: &ShardEntry, accounts: &[NodeStatus]) -> ShardInfo {
     let replicas: Vec<(&NodeStatus, &ReplicaStatus)> = accounts
         .iter()
         .filter(|node| entry.uses(&node.name))
-        .flat_map(|node| node.replicas.iter().flatten().map(move |replica| (node, replica)))
-        .filter(|(_, replica)| replica.shard == entry.id && replica.numbers_from >= entry.numbers_from)
+        .flat_map(|node| {
+            node.replicas
+                .iter()
+                .flatten()
+                .map(move |replica| (node, replica))
+        })
+        .filter(|(_, replica)| {
+            replica.shard == entry.id && replica.numbers_from >= entry.numbers_from
+        })
         .collect();
-    let leader = replicas.iter().filter(|(_, it)| it.role == "leader").max_by_key(|(_, it)| it.term);
-    let target = replicas.iter().find(|(node, _)| node.name == entry.to).map_or(0, |(_, it)| it.applied);
+    let leader = replicas
+        .iter()
+        .filter(|(_, it)| it.role == "leader")
+        .max_by_key(|(_, it)| it.term);
+    let target = replicas
+        .iter()
+        .find(|(node, _)| node.name == entry.to)
+        .map_or(0, |(_, it)| it.applied);
     let (answering, voters) = match entry.id {
         FIRST => (
             replicas.iter().filter(|(node, _)| node.voter).count(),
@@ -163,7 +230,8 @@ fn condition(entry: &ShardEntry, accounts: &[NodeStatus]) -> ShardInfo {
         ),
         // The target of a move replaces a voter, or does not vote yet.
         _ => {
-            let voters = entry.nodes.len() - usize::from(entry.from.is_empty() && !entry.to.is_empty());
+            let voters =
+                entry.nodes.len() - usize::from(entry.from.is_empty() && !entry.to.is_empty());
             // A recovered shard has fewer voters than the catalogue wants.
             let recovered = leader.filter(|(_, it)| it.data_loss_epoch > 0 && it.voters > 0);
             let voters = recovered.map_or(voters, |(_, it)| voters.min(it.voters as usize));
@@ -171,11 +239,22 @@ fn condition(entry: &ShardEntry, accounts: &[NodeStatus]) -> ShardInfo {
             (answering, voters.max(answering))
         }
     };
-    let has_replica = |node: &&NodeStatus| node.replicas.iter().flatten().any(|it| it.shard == entry.id);
+    let has_replica = |node: &&NodeStatus| {
+        node.replicas
+            .iter()
+            .flatten()
+            .any(|it| it.shard == entry.id)
+    };
     ShardInfo {
         entry: entry.clone(),
-        replicas: accounts.iter().filter(has_replica).map(|node| node.name.clone()).collect(),
-        leader: leader.map(|(node, _)| node.name.clone()).unwrap_or_default(),
+        replicas: accounts
+            .iter()
+            .filter(has_replica)
+            .map(|node| node.name.clone())
+            .collect(),
+        leader: leader
+            .map(|(node, _)| node.name.clone())
+            .unwrap_or_default(),
         namespaces: Vec::new(),
         lag_entries: leader
             .filter(|_| !entry.to.is_empty())
@@ -187,29 +266,57 @@ fn condition(entry: &ShardEntry, accounts: &[NodeStatus]) -> ShardInfo {
 }
 
 /// What the planner would see, if no node counts as lost.
-fn view(layout: &Layout, shards: &[ShardInfo], accounts: &[NodeStatus], directory: &Directory) -> View {
+fn view(
+    layout: &Layout,
+    shards: &[ShardInfo],
+    accounts: &[NodeStatus],
+    directory: &Directory,
+) -> View {
     // A node without replicas has no status to estimate from.
     let sizes = directory.sizes();
     let node = |entry: &NodeEntry| {
-        let replicas = accounts.iter().find(|it| it.id == entry.id).and_then(|it| it.replicas.as_ref());
+        let replicas = accounts
+            .iter()
+            .find(|it| it.id == entry.id)
+            .and_then(|it| it.replicas.as_ref());
         let all = || replicas.into_iter().flatten();
-        let estimate = || all().map(|it| it.disk_free.saturating_sub(it.reserve)).min().unwrap_or(u64::MAX);
+        let estimate = || {
+            all()
+                .map(|it| it.disk_free.saturating_sub(it.reserve))
+                .min()
+                .unwrap_or(u64::MAX)
+        };
         NodeView {
             is_up: replicas.is_some(),
             is_lost: false,
             can_lead: replicas.is_some() && all().all(|it| !it.drained && it.disk == "ok"),
-            free_bytes: sizes.free_bytes.get(&entry.name).copied().unwrap_or_else(estimate),
+            free_bytes: sizes
+                .free_bytes
+                .get(&entry.name)
+                .copied()
+                .unwrap_or_else(estimate),
         }
     };
     let shard = |it: &ShardInfo| ShardView {
         leader: it.leader.clone(),
-        bytes: sizes.shard_bytes.get(&it.entry.id).copied().unwrap_or(it.state_bytes),
+        bytes: sizes
+            .shard_bytes
+            .get(&it.entry.id)
+            .copied()
+            .unwrap_or(it.state_bytes),
     };
     // A leader that has lost its majority keeps its role, but can move nothing.
-    let has_majority = |it: &ShardInfo| it.tolerance >= 0 || sizes.shard_bytes.contains_key(&it.entry.id);
-    let led = shards.iter().filter(|shard| !shard.leader.is_empty() && has_majority(shard));
+    let has_majority =
+        |it: &ShardInfo| it.tolerance >= 0 || sizes.shard_bytes.contains_key(&it.entry.id);
+    let led = shards
+        .iter()
+        .filter(|shard| !shard.leader.is_empty() && has_majority(shard));
     View {
-        nodes: layout.nodes.iter().map(|entry| (entry.name.clone(), node(entry))).collect(),
+        nodes: layout
+            .nodes
+            .iter()
+            .map(|entry| (entry.name.clone(), node(entry)))
+            .collect(),
         shards: led.map(|it| (it.entry.id, shard(it))).collect(),
         replicas: directory.settings().replicas,
     }

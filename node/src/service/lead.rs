@@ -19,7 +19,11 @@ impl Service {
     /// The error for a name that no member of the context's shard has.
     pub(super) fn no_member(&self, context: &Context, name: &str) -> LeadError {
         match self.0.directory.catalogue().layout.node(name) {
-            Some(_) => Unfit::new(name, &format!("has no replica of shard {}", context.shard())).into(),
+            Some(_) => Unfit::new(
+                name,
+                &format!("has no replica of shard {}", context.shard()),
+            )
+            .into(),
             None => LeadError::UnknownMember(name.to_owned()),
         }
     }
@@ -50,17 +54,24 @@ impl Service {
         }
         let membership = shard.replica.membership();
         let successor = match to {
-            "" => shard.replica.successor().and_then(|id| membership.members.iter().find(|m| m.id == id)),
+            "" => shard
+                .replica
+                .successor()
+                .and_then(|id| membership.members.iter().find(|m| m.id == id)),
             name => Some(named(&membership, name).map_err(|_| self.no_member(context, name))?),
         };
         let Some(Member { id, peer }) = successor else {
-            return Err(Unfit::new(&me.name, "remains the leader: no other voter is available").into());
+            return Err(
+                Unfit::new(&me.name, "remains the leader: no other voter is available").into(),
+            );
         };
         if *id == me.node_id {
             return Ok(me.name.clone());
         }
         if !membership.is_voter(*id) {
-            return Err(Unfit::new(&peer.name, "is not a voter yet: it is still catching up").into());
+            return Err(
+                Unfit::new(&peer.name, "is not a voter yet: it is still catching up").into(),
+            );
         }
         if why_unfit(&shard.replica, *id).is_some() {
             let _ = shard.replica.read_barrier(HAND_OVER_TIMEOUT).await;
@@ -78,10 +89,11 @@ impl Service {
         let leader = shard.leadership.borrow().leader;
         match leader {
             Some(leader) if leader == *id => Ok(peer.name.clone()),
-            _ => {
-                Err(Unfit::new(&peer.name, "did not become leader in time: it is unreachable or lagging")
-                    .into())
-            }
+            _ => Err(Unfit::new(
+                &peer.name,
+                "did not become leader in time: it is unreachable or lagging",
+            )
+            .into()),
         }
     }
 
@@ -90,7 +102,12 @@ impl Service {
     ///
     /// # Errors
     /// See [`LeadError`]. Any member can pass it on.
-    pub async fn drain(&self, context: &Context, name: &str, drained: bool) -> Result<(), LeadError> {
+    pub async fn drain(
+        &self,
+        context: &Context,
+        name: &str,
+        drained: bool,
+    ) -> Result<(), LeadError> {
         context.permit(Need::Admin)?;
         let me = self.me()?;
         let membership = self.nodes();
@@ -107,7 +124,10 @@ impl Service {
 
 /// Why a voter cannot take over from this leader now.
 fn why_unfit(leader: &Replica, id: u64) -> Option<&'static str> {
-    let follower = leader.followers().into_iter().find(|follower| follower.id == id);
+    let follower = leader
+        .followers()
+        .into_iter()
+        .find(|follower| follower.id == id);
     match follower.map(|follower| (follower.report, follower.lag_entries)) {
         Some((None, _)) | None => Some("is unreachable"),
         Some((Some(report), _)) if report.drained => {
@@ -119,7 +139,10 @@ fn why_unfit(leader: &Replica, id: u64) -> Option<&'static str> {
 }
 
 /// Whoever came last, where a new member takes the place of a lost one.
-pub(super) fn named<'a>(membership: &'a Membership, name: &'a str) -> Result<&'a Member, LeadError> {
+pub(super) fn named<'a>(
+    membership: &'a Membership,
+    name: &'a str,
+) -> Result<&'a Member, LeadError> {
     let found = membership.named(name).max_by_key(|member| member.id);
     found.ok_or_else(|| LeadError::UnknownMember(name.to_owned()))
 }

@@ -17,12 +17,17 @@ impl Service {
     /// This node, once it is a member.
     pub fn member_id(&self) -> Option<MemberId> {
         let me = self.me().ok()?;
-        Some(MemberId { cluster_id: me.cluster_id, node_id: me.node_id })
+        Some(MemberId {
+            cluster_id: me.cluster_id,
+            node_id: me.node_id,
+        })
     }
 
     /// Whether this node is serving and does not lead the shard.
     pub fn is_follower(&self, shard: ShardId) -> bool {
-        self.is_member() && !self.is_stopping() && !self.served(shard).is_some_and(|it| it.shard.leads())
+        self.is_member()
+            && !self.is_stopping()
+            && !self.served(shard).is_some_and(|it| it.shard.leads())
     }
 
     /// Whether this node has a replica of the shard.
@@ -33,7 +38,11 @@ impl Service {
     /// The shard's leader, if it is another node. Waits briefly during an election. A node without a replica
     /// falls back to a node that has one.
     pub async fn other_leader(&self, shard: ShardId) -> Option<Host> {
-        if self.is_follower(shard) { self.0.directory.find_host(shard).await } else { None }
+        if self.is_follower(shard) {
+            self.0.directory.find_host(shard).await
+        } else {
+            None
+        }
     }
 
     /// Returns when this node no longer takes `leader` for the shard's leader.

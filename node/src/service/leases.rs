@@ -42,12 +42,19 @@ impl Service {
         let since = Instant::now();
         let look = |state: &StateReader<'_>| -> Result<Vec<_>, ReadError> {
             let holder = |one: &Range| {
-                read::holder(state, context.namespace(), source, (one.first_position, one.first_token))
+                read::holder(
+                    state,
+                    context.namespace(),
+                    source,
+                    (one.first_position, one.first_token),
+                )
             };
             leases.iter().map(holder).collect()
         };
         // The command validates a lease that is found. Only "not found" needs a linearizable read.
-        let found = look(&shard.state().read()).ok().filter(|all| all.iter().all(Option::is_some));
+        let found = look(&shard.state().read())
+            .ok()
+            .filter(|all| all.iter().all(Option::is_some));
         let holders = match found {
             Some(holders) => holders,
             None => self.query(context, [need], look).await?.0,
@@ -60,7 +67,11 @@ impl Service {
         let mut pending = Vec::new();
         for (consumer, ranges) in by_holder {
             let reasons = self.reasons(shard, ranges.iter());
-            pending.push((consumer, self.submit(context, settle(consumer, ranges, reasons)).await?));
+            pending.push((
+                consumer,
+                self.submit(context, settle(consumer, ranges, reasons))
+                    .await?,
+            ));
         }
         let mut answers = BTreeMap::new();
         for (consumer, pending) in pending {
@@ -72,7 +83,9 @@ impl Service {
         self.0.tracer.settled(context, traced, since);
         self.end_finished(context, answers.keys().copied()).await;
         let result = |(holder, lease): (&Option<u64>, &Range)| {
-            let settled = holder.and_then(|holder| answers.get(&holder)).ok_or(Refusal::StaleLease)?;
+            let settled = holder
+                .and_then(|holder| answers.get(&holder))
+                .ok_or(Refusal::StaleLease)?;
             result_at(settled, lease.first_position)
         };
         Ok(holders.iter().zip(&leases).map(result).collect())
@@ -87,11 +100,22 @@ impl Service {
     ) -> BoxFuture<'a, Result<Vec<LeaseResult>, CommandError>> {
         let settle = move |lease: Range| async move {
             let Some(bytes) = lease.report.as_ref().map(|report| report.len()) else {
-                return Ok(self.settle_leases(context, source, vec![lease]).await?.remove(0));
+                return Ok(self
+                    .settle_leases(context, source, vec![lease])
+                    .await?
+                    .remove(0));
             };
             let settle = vec![(source.0.into(), source.1.into(), lease)];
             match self
-                .transact_once(context, Transaction { settle, bytes, ..Transaction::default() }, None)
+                .transact_once(
+                    context,
+                    Transaction {
+                        settle,
+                        bytes,
+                        ..Transaction::default()
+                    },
+                    None,
+                )
                 .await
             {
                 Err(CommandError::Refused(Refusal::PreconditionFailed { .. })) => {
@@ -101,31 +125,59 @@ impl Service {
                 done => done.map(|_| Ok(None)),
             }
         };
-        Box::pin(futures::future::try_join_all(leases.into_iter().map(settle)))
+        Box::pin(futures::future::try_join_all(
+            leases.into_iter().map(settle),
+        ))
     }
 
     /// The consumers that hold a transaction's leases, as far as this node knows.
-    pub(super) fn holders(&self, context: &Context, leases: &[(String, String, Range)]) -> BTreeSet<u64> {
+    pub(super) fn holders(
+        &self,
+        context: &Context,
+        leases: &[(String, String, Range)],
+    ) -> BTreeSet<u64> {
         let holder = |(queue, sub, one): &(String, String, Range)| {
             let state = self.shard(context).ok()?.state().read();
-            read::holder(&state, context.namespace(), (queue, sub), (one.first_position, one.first_token))
-                .ok()?
+            read::holder(
+                &state,
+                context.namespace(),
+                (queue, sub),
+                (one.first_position, one.first_token),
+            )
+            .ok()?
         };
         leases.iter().filter_map(holder).collect()
     }
 
     /// Ends one-shot sessions that hold nothing any more. The session timer would end them a second later,
     /// but in order `total` the next receiver waits for that.
-    pub(super) async fn end_finished(&self, context: &Context, consumers: impl IntoIterator<Item = u64>) {
-        let Ok(shard) = self.shard(context) else { return };
+    pub(super) async fn end_finished(
+        &self,
+        context: &Context,
+        consumers: impl IntoIterator<Item = u64>,
+    ) {
+        let Ok(shard) = self.shard(context) else {
+            return;
+        };
         for consumer in consumers {
-            let session = read::consumer(&shard.state().read(), consumer).ok().flatten();
+            let session = read::consumer(&shard.state().read(), consumer)
+                .ok()
+                .flatten();
             if let Some(session) = session.filter(one_shot::is_finished) {
-                let detach = Detach { consumer, generation: session.generation, died: false };
+                let detach = Detach {
+                    consumer,
+                    generation: session.generation,
+                    died: false,
+                };
                 // The caller need not wait: its next command comes after this one in the log. But a command
                 // that nobody awaits is not proposed.
                 if let Ok(pending) = self.submit(context, detach).await {
-                    self.0.streams.spawn(self.0.stopping.clone().run_until_cancelled_owned(pending.answer()));
+                    self.0.streams.spawn(
+                        self.0
+                            .stopping
+                            .clone()
+                            .run_until_cancelled_owned(pending.answer()),
+                    );
                 }
             }
         }
@@ -136,19 +188,37 @@ impl Service {
 fn check(leases: &[Range]) -> Result<(), Refusal> {
     at_most("leases", leases.len(), SETTLE_RANGES_MAX)?;
     let mut seen = BTreeSet::new();
-    match leases.iter().find(|one| !seen.insert((one.first_position, one.first_token))) {
+    match leases
+        .iter()
+        .find(|one| !seen.insert((one.first_position, one.first_token)))
+    {
         Some(twice) => {
-            let problem = format!("the lease of message {} is listed twice", twice.first_position);
-            Err(Refusal::Invalid { field: "lease", problem: problem.into() })
+            let problem = format!(
+                "the lease of message {} is listed twice",
+                twice.first_position
+            );
+            Err(Refusal::Invalid {
+                field: "lease",
+                problem: problem.into(),
+            })
         }
         None => Ok(()),
     }
 }
 
 fn result_at(settled: &Settled, position: u64) -> LeaseResult {
-    let covers = |first: u64, count: u32| (first..first.saturating_add(count.into())).contains(&position);
-    match settled.refused.iter().find(|part| covers(part.first_position, part.count)) {
+    let covers =
+        |first: u64, count: u32| (first..first.saturating_add(count.into())).contains(&position);
+    match settled
+        .refused
+        .iter()
+        .find(|part| covers(part.first_position, part.count))
+    {
         Some(refused) => Err(refused.refusal.clone()),
-        None => Ok(settled.left.iter().find(|part| covers(part.first_position, part.count)).map(|it| it.how)),
+        None => Ok(settled
+            .left
+            .iter()
+            .find(|part| covers(part.first_position, part.count))
+            .map(|it| it.how)),
     }
 }

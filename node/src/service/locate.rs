@@ -28,28 +28,44 @@ impl Service {
         }
         let catalogue = self.0.directory.catalogue();
         let name = or_default(split(namespace).0.into());
-        let placed = catalogue.placements.iter().filter(|it| split(&it.name).0 == name);
+        let placed = catalogue
+            .placements
+            .iter()
+            .filter(|it| split(&it.name).0 == name);
         let mut ids: BTreeSet<ShardId> = placed.flat_map(|it| it.shards.iter().copied()).collect();
         ids.insert(catalogue.shard_of(&name));
-        let asked = ids.into_iter().map(async |id| self.is_leaderless(id).await.then_some(id));
+        let asked = ids
+            .into_iter()
+            .map(async |id| self.is_leaderless(id).await.then_some(id));
         join_all(asked).await.into_iter().flatten().collect()
     }
 
     /// [`Self::await_definitions`], which gives up early if a partition's shard has no leader. Clients would
     /// otherwise abandon the call, and not learn that it is committed.
-    pub(super) async fn await_defined(&self, context: &Context, queue: &str) -> Result<(), CommandError> {
+    pub(super) async fn await_defined(
+        &self,
+        context: &Context,
+        queue: &str,
+    ) -> Result<(), CommandError> {
         let outage = async {
             loop {
                 tokio::time::sleep(OUTAGE_LOOK_INTERVAL).await;
-                let count =
-                    read::partitions(&self.shard(context)?.state().read(), context.namespace(), queue);
+                let count = read::partitions(
+                    &self.shard(context)?.state().read(),
+                    context.namespace(),
+                    queue,
+                );
                 let down = self.leaderless(context.namespace()).await;
                 let catalogue = self.0.directory.catalogue();
                 let shard_of = |k| catalogue.shard_of(&bind(split(context.namespace()).0, k));
                 // A deleted queue has no count any more.
-                if let Some(k) = (1..count.unwrap_or(PARTITIONS_MAX)).find(|k| down.contains(&shard_of(*k))) {
-                    let why =
-                        format!("partition {k} has not taken it yet: shard {} has no leader", shard_of(k));
+                if let Some(k) =
+                    (1..count.unwrap_or(PARTITIONS_MAX)).find(|k| down.contains(&shard_of(*k)))
+                {
+                    let why = format!(
+                        "partition {k} has not taken it yet: shard {} has no leader",
+                        shard_of(k)
+                    );
                     return Err(CommandError::InTransit(why));
                 }
             }
@@ -67,14 +83,23 @@ impl Service {
             // A follower cannot tell that its leader has lost the majority.
             None => {
                 self.leader_addr(id).await.is_none()
-                    || !self.0.directory.ask_hosts(id).await.is_some_and(|host| host.leads)
+                    || !self
+                        .0
+                        .directory
+                        .ask_hosts(id)
+                        .await
+                        .is_some_and(|host| host.leads)
             }
         }
     }
 
     async fn leader_addr(&self, id: ShardId) -> Option<String> {
         match self.is_follower(id) {
-            true => self.other_leader(id).await.filter(|host| host.leads).map(|host| host.client_addr),
+            true => self
+                .other_leader(id)
+                .await
+                .filter(|host| host.leads)
+                .map(|host| host.client_addr),
             false => self.me().ok().map(|me| me.place.client_addr.clone()),
         }
     }

@@ -214,14 +214,22 @@ impl Service {
     pub fn readiness(&self) -> [(&'static str, bool); 7] {
         let directory = &self.0.directory;
         let all = self.all_served();
-        let is_confirmed = directory.is_data_node() && directory.is_confirmed_within(CONFIRMED_WITHIN);
+        let is_confirmed =
+            directory.is_data_node() && directory.is_confirmed_within(CONFIRMED_WITHIN);
         let any = |holds: fn(&Shard) -> bool| all.iter().any(|served| holds(&served.shard));
-        let is_drained = directory.peer_api().is_drained() || any(|shard| shard.replica.is_drained());
+        let is_drained =
+            directory.peer_api().is_drained() || any(|shard| shard.replica.is_drained());
         [
             ("member", self.is_member()),
             ("caught_up", directory.is_caught_up()),
-            ("leader_known", is_confirmed || any(|shard| shard.leadership.borrow().leader.is_some())),
-            ("in_touch", is_confirmed || any(|shard| shard.replica.is_in_touch())),
+            (
+                "leader_known",
+                is_confirmed || any(|shard| shard.leadership.borrow().leader.is_some()),
+            ),
+            (
+                "in_touch",
+                is_confirmed || any(|shard| shard.replica.is_in_touch()),
+            ),
             ("not_drained", self.is_member() && !is_drained),
             ("serving", !self.is_stopping()),
             ("delivering", !self.0.send_budget.is_stuck()),
@@ -259,7 +267,11 @@ impl Service {
     }
 
     /// Proposes a command and waits for its reply.
-    async fn propose<C: Ask>(&self, context: &Context, command: C) -> Result<C::Reply, CommandError> {
+    async fn propose<C: Ask>(
+        &self,
+        context: &Context,
+        command: C,
+    ) -> Result<C::Reply, CommandError> {
         let command = check(context, command.into())?;
         typed::<C>(self.propose_any(context, command, None).await?)
     }
@@ -283,10 +295,19 @@ impl Service {
         Box::pin(async move {
             let room = match room {
                 Some(room) => room,
-                None => self.0.admission.command_permit(context.owner(), cost(&command)).await?,
+                None => {
+                    self.0
+                        .admission
+                        .command_permit(context.owner(), cost(&command))
+                        .await?
+                }
             };
             let shard = self.shard(context)?;
-            let checks = [Op::check_before_exchanges, Op::check_before_outboxes, Op::check_before_joins];
+            let checks = [
+                Op::check_before_exchanges,
+                Op::check_before_outboxes,
+                Op::check_before_joins,
+            ];
             for (version, check) in [EXCHANGES, OUTBOXES, JOINS].into_iter().zip(checks) {
                 if shard.replica.written_version() < version
                     && let Some(Err(refusal)) = command.op().map(check)
@@ -298,7 +319,10 @@ impl Service {
             if let Some(refusal) = shard.precheck(&command).await? {
                 return Err(refusal.into());
             }
-            let defines = command.op().and_then(Op::defines).map(|(_, queue)| queue.to_owned());
+            let defines = command
+                .op()
+                .and_then(Op::defines)
+                .map(|(_, queue)| queue.to_owned());
             let pending = shard.take(command, Urgency::AtOnce, room).await?;
             let answer = pending.answer().await.map_err(|e| shard.not_done(e))?;
             let reply = answer.map_err(|refusal| context.told(refusal.into()))?;
@@ -310,7 +334,11 @@ impl Service {
     }
 
     /// Takes a command without messages into the order of commands.
-    async fn submit(&self, context: &Context, command: impl Into<Op>) -> Result<Pending, CommandError> {
+    async fn submit(
+        &self,
+        context: &Context,
+        command: impl Into<Op>,
+    ) -> Result<Pending, CommandError> {
         self.submit_when(Urgency::AtOnce, context, command).await
     }
 
@@ -321,7 +349,11 @@ impl Service {
         command: impl Into<Op>,
     ) -> Result<Pending, CommandError> {
         let command = check(context, command.into())?;
-        let room = self.0.admission.command_permit(context.owner(), cost(&command)).await?;
+        let room = self
+            .0
+            .admission
+            .command_permit(context.owner(), cost(&command))
+            .await?;
         Ok(self.shard(context)?.take(command, urgency, room).await?)
     }
 
@@ -340,8 +372,11 @@ impl Service {
         needs: impl IntoIterator<Item = Need<'n>>,
         look: impl FnOnce(&StateReader<'_>) -> Result<T, ReadError>,
     ) -> Result<(T, u64), QueryError> {
-        needs.into_iter().try_for_each(|need| context.permit(need))?;
-        let look_if_current = |state: &StateReader<'_>| match context.principal().is_current(state) {
+        needs
+            .into_iter()
+            .try_for_each(|need| context.permit(need))?;
+        let look_if_current = |state: &StateReader<'_>| match context.principal().is_current(state)
+        {
             Ok(true) => look(state).map(Some),
             Ok(false) => Ok(None),
             Err(e) => Err(e.into()),
@@ -361,8 +396,15 @@ fn check(context: &Context, op: Op) -> Result<Measured, CommandError> {
     if !planted(Bug::PermissionIgnored) {
         context.permit_command(&op)?;
     }
-    let by = op.audit().filter(|_| context.is_audited()).map(|_| context.principal().by());
-    Ok(Measured::of(Command { op: Some(op), caller: context.principal().caller(), by })?)
+    let by = op
+        .audit()
+        .filter(|_| context.is_audited())
+        .map(|_| context.principal().by());
+    Ok(Measured::of(Command {
+        op: Some(op),
+        caller: context.principal().caller(),
+        by,
+    })?)
 }
 
 /// What a command without messages takes until it is answered, in bytes: encoded, and taken apart.
@@ -381,8 +423,9 @@ fn reply<C: Ask>(shard: &Shard, answer: proposal::Answer) -> Result<C::Reply, Co
 }
 
 fn typed<C: Ask>(reply: Reply) -> Result<C::Reply, CommandError> {
-    C::reply(reply)
-        .ok_or_else(|| CommandError::Internal("unexpected reply type from the state machine".into()))
+    C::reply(reply).ok_or_else(|| {
+        CommandError::Internal("unexpected reply type from the state machine".into())
+    })
 }
 
 /// A count from a request: 0 means the default, and more than the most is refused.
@@ -393,5 +436,9 @@ fn bounded(field: &'static str, given: u32, default: u32, most: u32) -> Result<u
 
 /// The namespace or subscription that is meant: none named means the one called `default`.
 fn or_default(name: String) -> String {
-    if name.is_empty() { "default".into() } else { name }
+    if name.is_empty() {
+        "default".into()
+    } else {
+        name
+    }
 }

@@ -47,18 +47,39 @@ pub struct Listed {
 
 impl Listed {
     /// One that this state holds.
-    pub(super) fn stored(state: &impl Read, shard: ShardId, info: NamespaceInfo) -> Result<Self, ReadError> {
-        let in_transit = read::outboxes(state, Some(&info.name))?.iter().map(|outbox| outbox.messages).sum();
+    pub(super) fn stored(
+        state: &impl Read,
+        shard: ShardId,
+        info: NamespaceInfo,
+    ) -> Result<Self, ReadError> {
+        let in_transit = read::outboxes(state, Some(&info.name))?
+            .iter()
+            .map(|outbox| outbox.messages)
+            .sum();
         let awaited_queue = read::awaited_queue(state, &info.name)?.unwrap_or_default();
-        let info = NamespaceInfo { keys: read::kept_keys(state, &info)?, ..info };
-        Ok(Self { info, shard, is_available: true, partition_shards: vec![shard], in_transit, awaited_queue })
+        let info = NamespaceInfo {
+            keys: read::kept_keys(state, &info)?,
+            ..info
+        };
+        Ok(Self {
+            info,
+            shard,
+            is_available: true,
+            partition_shards: vec![shard],
+            in_transit,
+            awaited_queue,
+        })
     }
 }
 
 impl NewQuotas {
     fn over(self, old: Quotas) -> Quotas {
         let idempotency_keys = self.idempotency_keys.unwrap_or(old.idempotency_keys);
-        Quotas { keys: self.keys.unwrap_or(old.keys), idempotency_keys, ..self.others }
+        Quotas {
+            keys: self.keys.unwrap_or(old.keys),
+            idempotency_keys,
+            ..self.others
+        }
     }
 }
 
@@ -78,7 +99,14 @@ impl Service {
         let quotas = quotas.over(Quotas::default());
         match bounded("partitions", partitions, 0, 1)? {
             0 => self
-                .propose(context, PutNamespace { name, revision: 0, quotas: Some(quotas) })
+                .propose(
+                    context,
+                    PutNamespace {
+                        name,
+                        revision: 0,
+                        quotas: Some(quotas),
+                    },
+                )
                 .await
                 .map(|_| FIRST),
             _ => Box::pin(self.place_namespace(context, name, quotas)).await,
@@ -100,14 +128,22 @@ impl Service {
         check_plain(name)?;
         let result = self.put(context, name, Some(quotas), revision).await;
         // The revision may have changed by an earlier attempt that ended before the other partitions.
-        let is_conflict = matches!(result, Err(CommandError::Refused(Refusal::RevisionChanged { .. })));
+        let is_conflict = matches!(
+            result,
+            Err(CommandError::Refused(Refusal::RevisionChanged { .. }))
+        );
         if result.is_ok() || is_conflict && self.has_quotas(context, name, quotas)? {
             self.put_partitions(context, name, Some(quotas)).await?;
         }
         result
     }
 
-    fn has_quotas(&self, context: &Context, name: &str, quotas: NewQuotas) -> Result<bool, CommandError> {
+    fn has_quotas(
+        &self,
+        context: &Context,
+        name: &str,
+        quotas: NewQuotas,
+    ) -> Result<bool, CommandError> {
         let state = self.shard(context)?.state().read();
         let current = match read::placement(&state, name)? {
             Some(placed) => placed.quotas,
@@ -120,10 +156,17 @@ impl Service {
     ///
     /// # Errors
     /// See [`CommandError`].
-    pub async fn delete_namespace(&self, context: &Context, name: &str) -> Result<(), CommandError> {
+    pub async fn delete_namespace(
+        &self,
+        context: &Context,
+        name: &str,
+    ) -> Result<(), CommandError> {
         check_plain(name)?;
         let look = |state: &quorate_storage::state::StateReader<'_>| {
-            Ok((read::partition_shards(state, name)?, read::placement(state, name)?))
+            Ok((
+                read::partition_shards(state, name)?,
+                read::placement(state, name)?,
+            ))
         };
         let ((partitions, placed), _) = self.query(context, [Need::Admin], look).await?;
         if !partitions.is_empty() && name != "default" {
@@ -131,7 +174,11 @@ impl Service {
             let mut all = self.list_placed(placed.into_iter().collect()).await;
             if all.is_empty() {
                 let state = self.shard(context)?.state().read();
-                all.push(Listed::stored(&state, FIRST, read::namespace(&state, name)?)?);
+                all.push(Listed::stored(
+                    &state,
+                    FIRST,
+                    read::namespace(&state, name)?,
+                )?);
             }
             all.extend(self.list_partitions(context, name).await?);
             all.iter().try_for_each(Listed::check_empty)?;
@@ -148,7 +195,11 @@ impl Service {
         quotas: Option<NewQuotas>,
     ) -> Result<(), CommandError> {
         let found = read::partition_shards(&self.shard(context)?.state().read(), name)?;
-        let hidden: Vec<String> = found.into_keys().rev().map(|partition| bind(name, partition)).collect();
+        let hidden: Vec<String> = found
+            .into_keys()
+            .rev()
+            .map(|partition| bind(name, partition))
+            .collect();
         for some in hidden.chunks(AT_ONCE) {
             try_join_all(some.iter().map(|name| self.put(context, name, quotas, 0))).await?;
         }
@@ -165,21 +216,30 @@ impl Service {
         context.permit(Need::Admin)?;
         let mut attempts = 0;
         loop {
-            let placed = self.query(context, [Need::Admin], |state| read::placement(state, name)).await;
+            let placed = self
+                .query(context, [Need::Admin], |state| read::placement(state, name))
+                .await;
             let placed = placed.ok().and_then(|(placed, _)| placed);
             let (old_revision, old_quotas) = match &placed {
                 Some(placed) if quotas.is_none() => {
-                    return Box::pin(self.delete_placed(context, placed.clone())).await.map(|()| 0);
+                    return Box::pin(self.delete_placed(context, placed.clone()))
+                        .await
+                        .map(|()| 0);
                 }
                 Some(placed) => (placed.revision, placed.quotas),
-                None => {
-                    self.look_at(context, Need::Admin, name).await.map(|old| (old.revision, old.quotas))?
-                }
+                None => self
+                    .look_at(context, Need::Admin, name)
+                    .await
+                    .map(|old| (old.revision, old.quotas))?,
             };
             let revision = if given == 0 { old_revision } else { given };
             let quotas = quotas.map(|quotas| quotas.over(old_quotas));
             attempts += 1;
-            let command = PutNamespace { name: name.to_owned(), revision, quotas };
+            let command = PutNamespace {
+                name: name.to_owned(),
+                revision,
+                quotas,
+            };
             match self.propose(context, command).await {
                 Err(CommandError::Refused(Refusal::RevisionChanged { .. }))
                     if given == 0 && attempts < ATTEMPTS_MAX => {}
@@ -197,7 +257,8 @@ impl Service {
     /// # Errors
     /// See [`QueryError`].
     pub async fn namespace(&self, context: &Context) -> Result<NamespaceInfo, QueryError> {
-        self.look_at(context, Need::Something, context.namespace()).await
+        self.look_at(context, Need::Something, context.namespace())
+            .await
     }
 
     /// The same with its shards. Unless the context names a partition, the counts cover all.
@@ -207,7 +268,11 @@ impl Service {
     pub async fn listed_namespace(&self, context: &Context) -> Result<Listed, QueryError> {
         let info = self.namespace(context).await?;
         let own = Listed::stored(&self.shard(context)?.state().read(), context.shard(), info)?;
-        if context.namespace().contains('@') { Ok(own) } else { self.with_partitions(context, own).await }
+        if context.namespace().contains('@') {
+            Ok(own)
+        } else {
+            self.with_partitions(context, own).await
+        }
     }
 
     async fn look_at(
@@ -216,7 +281,10 @@ impl Service {
         need: Need<'_>,
         name: &str,
     ) -> Result<NamespaceInfo, QueryError> {
-        Ok(self.query(context, [need], |state| read::namespace(state, name)).await?.0)
+        Ok(self
+            .query(context, [need], |state| read::namespace(state, name))
+            .await?
+            .0)
     }
 
     /// The namespaces by name in which whoever asks may do something, and whether there are more.
@@ -235,9 +303,18 @@ impl Service {
         let is_wanted = |it: &&Placement| {
             *it.name > *after
                 && !it.name.contains('@')
-                && context.principal().permit(&it.name, Need::Something).is_ok()
+                && context
+                    .principal()
+                    .permit(&it.name, Need::Something)
+                    .is_ok()
         };
-        let placed = catalogue.placements.iter().filter(is_wanted).take(limit + 1).cloned().collect();
+        let placed = catalogue
+            .placements
+            .iter()
+            .filter(is_wanted)
+            .take(limit + 1)
+            .cloned()
+            .collect();
         let mut all = self.list_placed(placed).await;
         let listed = |info| Listed {
             info,
@@ -251,7 +328,14 @@ impl Service {
         all.sort_by(|one, other| one.info.name.cmp(&other.info.name));
         let more = more || all.len() > limit;
         all.truncate(limit);
-        Ok((try_join_all(all.into_iter().map(|one| self.with_partitions(context, one))).await?, more))
+        Ok((
+            try_join_all(
+                all.into_iter()
+                    .map(|one| self.with_partitions(context, one)),
+            )
+            .await?,
+            more,
+        ))
     }
 
     /// The same of those in the context's shard, if asked for with the hidden ones of partitions.
@@ -265,7 +349,9 @@ impl Service {
         let mut found: Vec<NamespaceInfo> = Vec::new();
         let mut after: String = after.to_owned();
         loop {
-            let look = |state: &quorate_storage::state::StateReader<'_>| read::namespaces(state, &after, 0);
+            let look = |state: &quorate_storage::state::StateReader<'_>| {
+                read::namespaces(state, &after, 0)
+            };
             let ((page, more), _) = self.query(context, [Need::Nothing], look).await?;
             let last = page.last().map(|info| info.name.clone());
             let principal = context.principal();
@@ -288,5 +374,9 @@ impl Service {
 
 /// Partitions are created, changed and deleted with their namespace.
 fn check_plain(name: &str) -> Result<(), Refusal> {
-    if name.contains('@') { quorate_machine::check_name("name", name) } else { Ok(()) }
+    if name.contains('@') {
+        quorate_machine::check_name("name", name)
+    } else {
+        Ok(())
+    }
 }

@@ -38,7 +38,10 @@ pub struct Groups {
 }
 
 fn parked(search: Search) -> Search {
-    Search { states: vec![State::Parked], ..search }
+    Search {
+        states: vec![State::Parked],
+        ..search
+    }
 }
 
 impl Service {
@@ -58,13 +61,23 @@ impl Service {
                 found.with_key += 1;
                 return true;
             }
-            let first = Group { first_position: peeked.position, ..Group::default() };
+            let first = Group {
+                first_position: peeked.position,
+                ..Group::default()
+            };
             let reason = last_reason(&peeked);
-            let group =
-                found.by_reason.entry(if by_kind { kind_of(reason) } else { reason.into() }).or_insert(first);
+            let group = found
+                .by_reason
+                .entry(if by_kind {
+                    kind_of(reason)
+                } else {
+                    reason.into()
+                })
+                .or_insert(first);
             group.messages += 1;
-            group.last_failed_ms =
-                group.last_failed_ms.max(peeked.failures.last().map_or(0, |it| it.time_ms));
+            group.last_failed_ms = group
+                .last_failed_ms
+                .max(peeked.failures.last().map_or(0, |it| it.time_ms));
             found.by_reason.len() < GROUPS_MAX
         };
         let next = self.scan(context, &parked(search), PAGE_MAX, count).await?;
@@ -75,9 +88,18 @@ impl Service {
     ///
     /// # Errors
     /// See [`QueryError`].
-    pub async fn count_parked(&self, context: &Context, search: Search) -> Result<(u64, u64), QueryError> {
+    pub async fn count_parked(
+        &self,
+        context: &Context,
+        search: Search,
+    ) -> Result<(u64, u64), QueryError> {
         // As in the state machine: positions and filters do not select what is parked only with its key.
-        let Selector { from_position, to_position, filter, .. } = &search.selector;
+        let Selector {
+            from_position,
+            to_position,
+            filter,
+            ..
+        } = &search.selector;
         let takes_keys = *from_position == 0 && *to_position == 0 && filter.is_none();
         let mut found = 0;
         let count = |peeked: Peeked, _| {
@@ -118,7 +140,11 @@ impl Service {
                 queue: search.queue.clone(),
                 subscription: search.subscription.clone(),
                 action: action.into(),
-                selector: Selector { from_position, to_position, ..Selector::default() },
+                selector: Selector {
+                    from_position,
+                    to_position,
+                    ..Selector::default()
+                },
                 per_second: 0,
             };
             pending.push(self.submit(context, command).await?);
@@ -126,6 +152,9 @@ impl Service {
         for one in pending {
             reply::<Unpark>(self.shard(context)?, one.answer().await)?;
         }
-        Ok((ranges.iter().map(|(first, last)| last - first + 1).sum(), next))
+        Ok((
+            ranges.iter().map(|(first, last)| last - first + 1).sum(),
+            next,
+        ))
     }
 }

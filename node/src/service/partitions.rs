@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::try_join_all;
-use quorate_machine::command::{CreateQueue, Op, PartitionQueue, PlaceNamespace, PutNamespace, Quotas};
+use quorate_machine::command::{
+    CreateQueue, Op, PartitionQueue, PlaceNamespace, PutNamespace, Quotas,
+};
 use quorate_machine::read::{self, QueueInfo};
 use quorate_machine::reply::{Refusal, Reply};
 use quorate_machine::versions::JOINS;
@@ -34,25 +36,58 @@ impl Service {
         create: CreateQueue,
         partitions: u32,
     ) -> Result<(QueueInfo, bool), CommandError> {
-        let create = CreateQueue { namespace: context.namespace().into(), ..create };
+        let create = CreateQueue {
+            namespace: context.namespace().into(),
+            ..create
+        };
         self.check_room_for_queue(context, &create.name)?;
         self.await_deletion(context, &create.name).await?;
-        let CreateQueue { name, filter, routes, forward, settings, queue: own, .. } = create.clone();
+        let CreateQueue {
+            name,
+            filter,
+            routes,
+            forward,
+            settings,
+            queue: own,
+            ..
+        } = create.clone();
         let command = match partitions {
             0 | 1 => create.into(),
             _ => {
-                self.partition_command(context, PartitionQueue { create, partitions, ..Default::default() })
-                    .await?
+                self.partition_command(
+                    context,
+                    PartitionQueue {
+                        create,
+                        partitions,
+                        ..Default::default()
+                    },
+                )
+                .await?
             }
         };
         let delivery = (&settings, filter.as_ref(), &forward);
-        let done = self.propose_any(context, check(context, command)?, None).await;
-        let done =
-            done.map_err(|error| self.with_differences(context, error, (&name, ""), Some(&own), delivery))?;
-        let Reply::QueueCreated { settings, created, created_at_ms, queue } = done else {
-            return Err(CommandError::Internal("unexpected reply type from the state machine".into()));
+        let done = self
+            .propose_any(context, check(context, command)?, None)
+            .await;
+        let done = done.map_err(|error| {
+            self.with_differences(context, error, (&name, ""), Some(&own), delivery)
+        })?;
+        let Reply::QueueCreated {
+            settings,
+            created,
+            created_at_ms,
+            queue,
+        } = done
+        else {
+            return Err(CommandError::Internal(
+                "unexpected reply type from the state machine".into(),
+            ));
         };
-        let found = read::partitions(&self.shard(context)?.state().read(), context.namespace(), &name);
+        let found = read::partitions(
+            &self.shard(context)?.state().read(),
+            context.namespace(),
+            &name,
+        );
         let settings = Some((settings, filter, forward));
         let partitions = found.unwrap_or(0);
         Ok((
@@ -82,7 +117,11 @@ impl Service {
         partitions: u32,
         remap_keys: bool,
     ) -> Result<(), CommandError> {
-        let command = PartitionQueue { partitions, remaps_keys: remap_keys, ..PartitionQueue::default() };
+        let command = PartitionQueue {
+            partitions,
+            remaps_keys: remap_keys,
+            ..PartitionQueue::default()
+        };
         self.set_partitions(context, name, command).await
     }
 
@@ -117,7 +156,13 @@ impl Service {
     ) -> Result<(), CommandError> {
         let served = context.served()?;
         let look = |state: &StateReader<'_>| {
-            served.key_use.check(&served.shard, state, context.namespace(), &name, command.partitions)
+            served.key_use.check(
+                &served.shard,
+                state,
+                context.namespace(),
+                &name,
+                command.partitions,
+            )
         };
         // Without the confirmation, the command is refused anyway or changes nothing.
         if command.remaps_keys
@@ -126,10 +171,20 @@ impl Service {
         {
             return Err(refusal.into());
         }
-        let create = CreateQueue { namespace: context.namespace().into(), name, ..CreateQueue::default() };
-        let command = PartitionQueue { create, raises: true, ..command };
+        let create = CreateQueue {
+            namespace: context.namespace().into(),
+            name,
+            ..CreateQueue::default()
+        };
+        let command = PartitionQueue {
+            create,
+            raises: true,
+            ..command
+        };
         let command = self.partition_command(context, command).await?;
-        self.propose_any(context, check(context, command)?, None).await.map(drop)
+        self.propose_any(context, check(context, command)?, None)
+            .await
+            .map(drop)
     }
 
     /// A caller extends the namespace when it lacks partitions, which can create shards for good. So the
@@ -140,9 +195,16 @@ impl Service {
         command: PartitionQueue,
     ) -> Result<Op, CommandError> {
         let look = |state: &StateReader<'_>| read::partition_shards(state, context.namespace());
-        let (found, _) = self.query(context, [Need::Any(&command.create.name)], look).await?;
-        let lacks_partitions = (1..command.partitions.min(PARTITIONS_MAX)).any(|k| !found.contains_key(&k));
-        Ok(PartitionQueue { lacks_partitions, ..command }.into())
+        let (found, _) = self
+            .query(context, [Need::Any(&command.create.name)], look)
+            .await?;
+        let lacks_partitions =
+            (1..command.partitions.min(PARTITIONS_MAX)).any(|k| !found.contains_key(&k));
+        Ok(PartitionQueue {
+            lacks_partitions,
+            ..command
+        }
+        .into())
     }
 
     /// The partitions that a new producer is to send to; 0 if the queue has none, or the caller may not know.
@@ -156,7 +218,11 @@ impl Service {
                 .map(|count| if is_settled { count } else { 0 })
         };
         let is_visible = !queue.is_empty() && context.permit(Need::Any(queue)).is_ok();
-        self.shard(context).ok().filter(|_| is_visible).and_then(|shard| look(shard).ok()).unwrap_or(0)
+        self.shard(context)
+            .ok()
+            .filter(|_| is_visible)
+            .and_then(|shard| look(shard).ok())
+            .unwrap_or(0)
     }
 
     /// Adds partitions to a namespace for a short time, up to `partitions`. Those from `shards` on share the
@@ -182,10 +248,16 @@ impl Service {
                 Some(placed) if placed.is_closing => {
                     return Err(Refusal::UnknownNamespace(name.clone()).into());
                 }
-                Some(placed) => (placed.shards.first().copied().unwrap_or(FIRST), placed.quotas),
+                Some(placed) => (
+                    placed.shards.first().copied().unwrap_or(FIRST),
+                    placed.quotas,
+                ),
                 None => (FIRST, read::namespace(state, &name)?.quotas),
             };
-            Ok((without_gaps(first, read::partition_shards(state, &name)?), quotas))
+            Ok((
+                without_gaps(first, read::partition_shards(state, &name)?),
+                quotas,
+            ))
         };
         loop {
             let ((have, quotas), _) = self.query(context, [Need::Admin], look).await?;
@@ -195,14 +267,19 @@ impl Service {
                 }
                 return Ok(have.len() as u32);
             }
-            let add = |k: usize, shard| self.add_partition(context, bind(&name, k as u32), quotas, shard);
+            let add =
+                |k: usize, shard| self.add_partition(context, bind(&name, k as u32), quotas, shard);
             if have.len() < distinct {
                 let (shard, _placing) = Box::pin(self.0.directory.choose_shard()).await?;
                 add(have.len(), shard).await?;
             } else {
                 // The first partitions may share a shard, if they are older than the others' shards.
                 let mut seen = BTreeSet::new();
-                let shards = Vec::from_iter(have.iter().filter(|shard| seen.insert(**shard)).take(distinct));
+                let shards = Vec::from_iter(
+                    have.iter()
+                        .filter(|shard| seen.insert(**shard))
+                        .take(distinct),
+                );
                 let missing = (have.len()..wanted).take(AT_ONCE);
                 try_join_all(missing.map(|k| add(k, *shards[k % shards.len()]))).await?;
             }
@@ -217,8 +294,28 @@ impl Service {
         shard: ShardId,
     ) -> Result<(), CommandError> {
         let added = match shard {
-            FIRST => self.propose(context, PutNamespace { name, revision: 0, quotas: Some(quotas) }).await,
-            _ => self.propose(context, PlaceNamespace { name, quotas, shard }).await,
+            FIRST => {
+                self.propose(
+                    context,
+                    PutNamespace {
+                        name,
+                        revision: 0,
+                        quotas: Some(quotas),
+                    },
+                )
+                .await
+            }
+            _ => {
+                self.propose(
+                    context,
+                    PlaceNamespace {
+                        name,
+                        quotas,
+                        shard,
+                    },
+                )
+                .await
+            }
         };
         match added {
             Ok(_) | Err(CommandError::Refused(Refusal::NamespaceExists(_))) => Ok(()),
@@ -236,10 +333,17 @@ impl Service {
         let mut placed = Vec::new();
         {
             let state = self.shard(context)?.state().read();
-            for hidden in read::partition_shards(&state, name)?.into_keys().map(|k| bind(name, k)) {
+            for hidden in read::partition_shards(&state, name)?
+                .into_keys()
+                .map(|k| bind(name, k))
+            {
                 match read::placement(&state, &hidden)? {
                     Some(placement) => placed.push(placement),
-                    None => stored.push(Listed::stored(&state, FIRST, read::namespace(&state, &hidden)?)?),
+                    None => stored.push(Listed::stored(
+                        &state,
+                        FIRST,
+                        read::namespace(&state, &hidden)?,
+                    )?),
                 }
             }
         }
@@ -255,7 +359,10 @@ impl Service {
     ) -> Result<Listed, QueryError> {
         let shards = read::partition_shards(&self.shard(context)?.state().read(), &all.info.name)?;
         all.partition_shards = without_gaps(all.shard, shards);
-        for Listed { info, is_available, .. } in self.list_partitions(context, &all.info.name).await? {
+        for Listed {
+            info, is_available, ..
+        } in self.list_partitions(context, &all.info.name).await?
+        {
             all.is_available &= is_available;
             all.info.consumers += info.consumers;
             all.info.producers += info.producers;
@@ -269,7 +376,12 @@ impl Service {
 }
 
 /// The shard of each partition. One that follows a missing one does not count yet.
-pub(super) fn without_gaps(first: ShardId, others: std::collections::BTreeMap<u32, ShardId>) -> Vec<ShardId> {
-    let others = (1..).zip(others).map_while(|(expected, (k, shard))| (k == expected).then_some(shard));
+pub(super) fn without_gaps(
+    first: ShardId,
+    others: std::collections::BTreeMap<u32, ShardId>,
+) -> Vec<ShardId> {
+    let others = (1..)
+        .zip(others)
+        .map_while(|(expected, (k, shard))| (k == expected).then_some(shard));
     [first].into_iter().chain(others).collect()
 }

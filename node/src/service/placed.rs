@@ -37,7 +37,15 @@ impl Service {
             return Err(Refusal::NamespaceExists(name).into());
         }
         let (shard, _placing) = self.0.directory.choose_shard().await?;
-        self.propose(context, PlaceNamespace { name, quotas, shard }).await?;
+        self.propose(
+            context,
+            PlaceNamespace {
+                name,
+                quotas,
+                shard,
+            },
+        )
+        .await?;
         self.0.directory.await_spread(self.shard(context)?).await;
         Ok(shard)
     }
@@ -54,18 +62,29 @@ impl Service {
             self.check_empty(&placement).await?;
             self.propose(
                 context,
-                PutNamespace { name: name.clone(), revision: placement.revision, quotas: None },
+                PutNamespace {
+                    name: name.clone(),
+                    revision: placement.revision,
+                    quotas: None,
+                },
             )
             .await?;
         }
         while Instant::now() < deadline {
-            match self.query(context, [Need::Admin], |state| read::placement(state, &name)).await?.0 {
+            match self
+                .query(context, [Need::Admin], |state| {
+                    read::placement(state, &name)
+                })
+                .await?
+                .0
+            {
                 Some(now) if now.is_closing => sleep(DELETE_POLL).await,
                 Some(now) => {
                     self.check_empty(&now).await?;
-                    return Err(
-                        CatalogueError::Busy("the namespace was in use during its deletion".into()).into()
-                    );
+                    return Err(CatalogueError::Busy(
+                        "the namespace was in use during its deletion".into(),
+                    )
+                    .into());
                 }
                 None => {
                     self.0.directory.await_spread(self.shard(context)?).await;
@@ -77,18 +96,33 @@ impl Service {
     }
 
     async fn check_empty(&self, placement: &Placement) -> Result<(), CommandError> {
-        self.list_placed(vec![placement.clone()]).await.iter().try_for_each(Listed::check_empty)
+        self.list_placed(vec![placement.clone()])
+            .await
+            .iter()
+            .try_for_each(Listed::check_empty)
     }
 
     /// Asks the shards of these namespaces what they hold.
     pub(super) async fn list_placed(&self, placements: Vec<Placement>) -> Vec<Listed> {
         let mut names = BTreeMap::<ShardId, Vec<String>>::new();
         for placement in &placements {
-            names.entry(shard_of(placement)).or_default().push(placement.name.clone());
+            names
+                .entry(shard_of(placement))
+                .or_default()
+                .push(placement.name.clone());
         }
-        let answers = join_all(names.into_iter().map(|(id, names)| self.0.directory.usage(id, names))).await;
-        let mut usage: BTreeMap<_, _> =
-            answers.into_iter().flatten().flatten().map(|it| (it.name.clone(), it)).collect();
+        let answers = join_all(
+            names
+                .into_iter()
+                .map(|(id, names)| self.0.directory.usage(id, names)),
+        )
+        .await;
+        let mut usage: BTreeMap<_, _> = answers
+            .into_iter()
+            .flatten()
+            .flatten()
+            .map(|it| (it.name.clone(), it))
+            .collect();
         let listed = |placement: Placement| {
             let found = usage.remove(&placement.name);
             let shard = shard_of(&placement);
@@ -106,7 +140,12 @@ impl Service {
                 awaited_queue,
                 ..
             } = found.unwrap_or_default();
-            let Placement { name, revision, quotas, .. } = placement;
+            let Placement {
+                name,
+                revision,
+                quotas,
+                ..
+            } = placement;
             let info = NamespaceInfo {
                 name,
                 revision,
@@ -120,7 +159,14 @@ impl Service {
                 idempotency_keys,
                 bytes,
             };
-            Listed { info, shard, is_available, partition_shards: vec![shard], in_transit, awaited_queue }
+            Listed {
+                info,
+                shard,
+                is_available,
+                partition_shards: vec![shard],
+                in_transit,
+                awaited_queue,
+            }
         };
         placements.into_iter().map(listed).collect()
     }
@@ -129,14 +175,21 @@ impl Service {
 impl Listed {
     pub(super) fn check_empty(&self) -> Result<(), CommandError> {
         let name = quorate_terms::partitions::split(&self.info.name).0.into();
-        match (self.info.queues, self.info.keys + self.info.idempotency_keys) {
+        match (
+            self.info.queues,
+            self.info.keys + self.info.idempotency_keys,
+        ) {
             _ if !self.is_available => {
                 Err(CatalogueError::Busy("the namespace's shard has no leader".into()).into())
             }
             (0, 0) if !self.awaited_queue.is_empty() => {
                 Err(Refusal::AwaitsQueue(self.awaited_queue.clone()).into())
             }
-            (0, 0) if self.in_transit > 0 => Err(Refusal::InUse { name, what: "messages in transit" }.into()),
+            (0, 0) if self.in_transit > 0 => Err(Refusal::InUse {
+                name,
+                what: "messages in transit",
+            }
+            .into()),
             (0, 0) => Ok(()),
             (queues, keys) => Err(Refusal::NamespaceInUse { queues, keys }.into()),
         }

@@ -122,7 +122,14 @@ impl Service {
         context: &Context,
         open: OpenProducer,
     ) -> Result<ProducerOpened, CommandError> {
-        self.propose(context, OpenProducer { namespace: context.namespace().into(), ..open }).await
+        self.propose(
+            context,
+            OpenProducer {
+                namespace: context.namespace().into(),
+                ..open
+            },
+        )
+        .await
     }
 
     /// Opens a producer session and publishes what comes. Ends when the batches or the leadership do, or the
@@ -211,19 +218,36 @@ impl Session {
             Some(refusal) if !batch.close => BatchOutcome::Refused(refusal.into()),
             _ => self.offer(batch).await,
         };
-        InOrder { first_seq, count, outcome, since, traced }
+        InOrder {
+            first_seq,
+            count,
+            outcome,
+            since,
+            traced,
+        }
     }
 
     async fn offer<E>(&mut self, batch: Batch) -> BatchOutcome<E> {
         let first_seq = batch.first_seq;
         let count = batch.messages.len() as u64;
         self.service.enforce_rate_limit(&self.context, count).await;
-        let bytes: usize = batch.messages.iter().map(|encoded| encoded.len() + MESSAGE_BYTES).sum();
-        let room =
-            match async { self.context.served()?.admission.room(self.context.owner(), bytes).await }.await {
-                Ok(room) => room,
-                Err(e) => return BatchOutcome::NotTaken(e.into()),
-            };
+        let bytes: usize = batch
+            .messages
+            .iter()
+            .map(|encoded| encoded.len() + MESSAGE_BYTES)
+            .sum();
+        let room = match async {
+            self.context
+                .served()?
+                .admission
+                .room(self.context.owner(), bytes)
+                .await
+        }
+        .await
+        {
+            Ok(room) => room,
+            Err(e) => return BatchOutcome::NotTaken(e.into()),
+        };
         if buggify("node/produce/not_taken") {
             return BatchOutcome::NotTaken(CommandError::from(Unavailable::NoQuorum).into());
         }
@@ -248,7 +272,9 @@ impl Session {
     /// Whether a publish would be refused. A queue without limits takes what comes: it is looked at now and
     /// then, and when something was refused.
     async fn precheck(&mut self, command: &Measured) -> Result<Option<Refusal>, CommandError> {
-        let Some(Op::Publish(Publish { queue, .. })) = command.op() else { return Ok(None) };
+        let Some(Op::Publish(Publish { queue, .. })) = command.op() else {
+            return Ok(None);
+        };
         let refused = self.sequence.refused();
         let looked = &mut self.looked;
         if looked.queue == *queue && looked.batches_left > 0 && looked.refused == refused {
@@ -257,10 +283,17 @@ impl Session {
         }
         let is_limited = is_limited(&self.shard.state().read(), self.context.namespace(), queue);
         if is_limited? == Some(false) && looked.refused == refused {
-            *looked = Looked { queue: queue.clone(), batches_left: BATCHES_UNLOOKED_MAX, refused };
+            *looked = Looked {
+                queue: queue.clone(),
+                batches_left: BATCHES_UNLOOKED_MAX,
+                refused,
+            };
             return Ok(None);
         }
-        *looked = Looked { refused, ..Looked::default() };
+        *looked = Looked {
+            refused,
+            ..Looked::default()
+        };
         Ok(self.shard.precheck(command).await?)
     }
 
@@ -272,17 +305,38 @@ impl Session {
         }
         if batch.close {
             let problem = "must be sent without messages, after the last receipt".into();
-            return Err(Refusal::Invalid { field: "close", problem }.into());
+            return Err(Refusal::Invalid {
+                field: "close",
+                problem,
+            }
+            .into());
         }
         if takes_room(&batch, self.opened.last_seq) {
             self.service.check_room(&self.shard)?;
         }
-        self.context.principal().remove_false_user_ids(self.context.namespace(), &mut batch.messages);
+        self.context
+            .principal()
+            .remove_false_user_ids(self.context.namespace(), &mut batch.messages);
         let (lengths, messages, attributes) = pack(&batch.messages, &self.shard)?;
-        let Batch { queue, first_seq, acked_seq, .. } = batch;
+        let Batch {
+            queue,
+            first_seq,
+            acked_seq,
+            ..
+        } = batch;
         let namespace = self.context.namespace().to_owned();
-        Ok(Publish { namespace, queue, producer, epoch, first_seq, acked_seq, lengths, messages, attributes }
-            .into())
+        Ok(Publish {
+            namespace,
+            queue,
+            producer,
+            epoch,
+            first_seq,
+            acked_seq,
+            lengths,
+            messages,
+            attributes,
+        }
+        .into())
     }
 }
 
@@ -300,13 +354,24 @@ pub(super) fn pack(messages: &[Bytes], shard: &Shard) -> Result<(Vec<u32>, Bytes
     }
     if attributes & ASSIGNED != 0 && shard.replica.written_version() < OUTBOXES {
         let problem = "needs format version 6: run `quorate cluster upgrade finalize`".into();
-        return Err(Refusal::Invalid { field: "partition", problem });
+        return Err(Refusal::Invalid {
+            field: "partition",
+            problem,
+        });
     }
     let mut messages = Cow::Borrowed(messages);
     if messages.iter().any(Bytes::is_empty) {
-        messages.to_mut().iter_mut().filter(|it| it.is_empty()).for_each(|it| *it = EMPTY_MESSAGE.into());
+        messages
+            .to_mut()
+            .iter_mut()
+            .filter(|it| it.is_empty())
+            .for_each(|it| *it = EMPTY_MESSAGE.into());
     }
-    at_most("messages", messages.iter().map(Bytes::len).sum(), PUBLISH_BYTES_MAX)?;
+    at_most(
+        "messages",
+        messages.iter().map(Bytes::len).sum(),
+        PUBLISH_BYTES_MAX,
+    )?;
     let (lengths, bytes) = Publish::pack(&messages);
     Ok((lengths, bytes, attributes))
 }
@@ -327,7 +392,14 @@ async fn answer_in_order<E>(
     mut in_order: mpsc::Receiver<InOrder<E>>,
     answers: &mpsc::Sender<Result<Answer, ProducerEnded<E>>>,
 ) -> Option<ProducerEnded<E>> {
-    while let Some(InOrder { first_seq, count, outcome, since, traced }) = in_order.recv().await {
+    while let Some(InOrder {
+        first_seq,
+        count,
+        outcome,
+        since,
+        traced,
+    }) = in_order.recv().await
+    {
         let outcome = match outcome {
             BatchOutcome::Refused(e) => Err(e),
             BatchOutcome::NotTaken(ended) => return Some(ended),
@@ -340,7 +412,10 @@ async fn answer_in_order<E>(
                     Ok(Ok(Reply::Published { positions })) => Ok(positions),
                     Ok(Ok(Reply::Relaying { positions, transit })) => {
                         // No later batch may be confirmed first, and the client resends this one.
-                        match service.await_transit(context, Some(transit), STREAM_WAIT).await {
+                        match service
+                            .await_transit(context, Some(transit), STREAM_WAIT)
+                            .await
+                        {
                             Ok(()) => Ok(positions),
                             Err(e) => return Some(e.into()),
                         }
@@ -363,11 +438,24 @@ async fn answer_in_order<E>(
             Ok(_) => service.0.meters.published(count, since.elapsed()),
             Err(e) => service.0.meters.refused(e.describe().reason),
         }
-        service.0.tracer.stored(context, traced, outcome.as_deref().unwrap_or_default(), since);
+        service.0.tracer.stored(
+            context,
+            traced,
+            outcome.as_deref().unwrap_or_default(),
+            since,
+        );
         if buggify("node/produce/lose_receipt") {
             return Some(CommandError::Unknown.into());
         }
-        if answers.send(Ok(Answer { first_seq, count, outcome })).await.is_err() {
+        if answers
+            .send(Ok(Answer {
+                first_seq,
+                count,
+                outcome,
+            }))
+            .await
+            .is_err()
+        {
             return None;
         }
     }
@@ -380,10 +468,19 @@ mod tests {
 
     #[test]
     fn batch_needs_disk_space_unless_all_its_messages_are_duplicates() {
-        for (first_seq, takes) in
-            [(0, true), (3, false), (9, false), (10, true), (11, true), (u64::MAX, true)]
-        {
-            let batch = Batch { first_seq, messages: vec![Bytes::new(); 2], ..Batch::default() };
+        for (first_seq, takes) in [
+            (0, true),
+            (3, false),
+            (9, false),
+            (10, true),
+            (11, true),
+            (u64::MAX, true),
+        ] {
+            let batch = Batch {
+                first_seq,
+                messages: vec![Bytes::new(); 2],
+                ..Batch::default()
+            };
             assert_eq!(takes_room(&batch, 10), takes, "{first_seq}");
         }
     }

@@ -78,7 +78,12 @@ impl Lanes {
             bytes += message.len();
             bytes <= COMMAND_BYTES_MAX
         };
-        let count = lane.waiting.iter().take(TRANSACTION_MESSAGES_MAX).take_while(fits).count();
+        let count = lane
+            .waiting
+            .iter()
+            .take(TRANSACTION_MESSAGES_MAX)
+            .take_while(fits)
+            .count();
         all.waiting -= count;
         Some(lane.waiting.drain(..count).collect())
     }
@@ -97,32 +102,59 @@ impl Service {
         once: Option<&Idempotency>,
     ) -> Result<Transacted, CommandError> {
         let is_single = once.is_none() && !queue.is_empty() && messages.len() == 1;
-        let Some(message) = messages.pop_if(|message| is_single && message.len() <= GATHERED_BYTES_MAX)
+        let Some(message) =
+            messages.pop_if(|message| is_single && message.len() <= GATHERED_BYTES_MAX)
         else {
             return Box::pin(self.publish_batch(context, queue, messages, once)).await;
         };
         context.permit(Need::To(Permission::Publish, Subject::Queue(&queue)))?;
         let caller = context.principal().caller().unwrap_or_default();
-        let key = (context.namespace().to_owned(), queue.clone(), caller.user, caller.revision);
+        let key = (
+            context.namespace().to_owned(),
+            queue.clone(),
+            caller.user,
+            caller.revision,
+        );
         let (reply, stored) = oneshot::channel();
         if context.served()?.lanes.add(&key, (message, reply))? {
-            self.0.streams.spawn(self.clone().write_lane(context.clone(), key));
+            self.0
+                .streams
+                .spawn(self.clone().write_lane(context.clone(), key));
         }
         let positions = vec![stored.await.unwrap_or(Err(CommandError::Unknown))?];
-        Ok(Transacted { published: vec![Placed { queue, positions, nth: 0 }], ..Transacted::default() })
+        Ok(Transacted {
+            published: vec![Placed {
+                queue,
+                positions,
+                nth: 0,
+            }],
+            ..Transacted::default()
+        })
     }
 
     async fn write_lane(self, context: Context, key: LaneKey) {
-        while let Some(group) = context.served().ok().and_then(|served| served.lanes.take(&key)) {
+        while let Some(group) = context
+            .served()
+            .ok()
+            .and_then(|served| served.lanes.take(&key))
+        {
             // The callers of a group that is cut short get an unknown outcome.
-            self.0.stopping.run_until_cancelled(Box::pin(self.write_group(&context, &key.1, group))).await;
+            self.0
+                .stopping
+                .run_until_cancelled(Box::pin(self.write_group(&context, &key.1, group)))
+                .await;
         }
     }
 
     async fn write_group(&self, context: &Context, queue: &str, group: Vec<Waiting>) {
         let write = async |messages: Vec<Bytes>| {
-            let done = self.publish_batch(context, queue.into(), messages, None).await?;
-            let runs = done.published.into_iter().flat_map(|placed| placed.positions);
+            let done = self
+                .publish_batch(context, queue.into(), messages, None)
+                .await?;
+            let runs = done
+                .published
+                .into_iter()
+                .flat_map(|placed| placed.positions);
             Ok::<Vec<_>, CommandError>(runs.flat_map(one_by_one).collect())
         };
         let (messages, replies): (Vec<_>, Vec<_>) = group.into_iter().unzip();
@@ -130,7 +162,12 @@ impl Service {
             Ok(positions) => positions.into_iter().map(Ok).collect(),
             // One message may be the cause, or only some may fit: each gets the answer it would get alone.
             Err(CommandError::Refused(_)) if messages.len() > 1 => {
-                let alone = async |message| write(vec![message]).await?.pop().ok_or(CommandError::Unknown);
+                let alone = async |message| {
+                    write(vec![message])
+                        .await?
+                        .pop()
+                        .ok_or(CommandError::Unknown)
+                };
                 futures::future::join_all(messages.into_iter().map(alone)).await
             }
             Err(error) => vec![Err(error); messages.len()],
@@ -150,7 +187,11 @@ impl Service {
         let since = Instant::now();
         let count = u32::try_from(messages.len()).unwrap_or(u32::MAX);
         let bytes = messages.iter().map(Bytes::len).sum();
-        let transaction = Transaction { publish: vec![(queue, messages)], bytes, ..Transaction::default() };
+        let transaction = Transaction {
+            publish: vec![(queue, messages)],
+            bytes,
+            ..Transaction::default()
+        };
         let done = self.transact_once(context, transaction, once).await;
         match &done {
             Ok(done) if done.duplicate => {}
@@ -183,9 +224,16 @@ mod tests {
     fn publishes_arriving_while_all_writers_are_busy_are_batched() {
         let lanes = Lanes::default();
         let key = LaneKey::default();
-        let started: Vec<_> = (0..40).map(|_| add(&lanes, &key, GATHERED_BYTES_MAX).unwrap()).collect();
-        assert_eq!(started.iter().filter(|started| **started).count(), WRITERS_MAX);
-        let sizes: Vec<_> = (0..4).map(|_| lanes.take(&key).map(|group| group.len())).collect();
+        let started: Vec<_> = (0..40)
+            .map(|_| add(&lanes, &key, GATHERED_BYTES_MAX).unwrap())
+            .collect();
+        assert_eq!(
+            started.iter().filter(|started| **started).count(),
+            WRITERS_MAX
+        );
+        let sizes: Vec<_> = (0..4)
+            .map(|_| lanes.take(&key).map(|group| group.len()))
+            .collect();
         assert_eq!(sizes, [Some(32), Some(8), None, None]);
         assert!(lanes.0.lock().lanes.is_empty());
     }

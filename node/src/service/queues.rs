@@ -1,11 +1,13 @@
 //! Queue management, and linearizable reads of queue contents and statistics.
 
 use quorate_machine::command::{
-    CreateQueue, DeleteQueue, Filter, Forward, Permission, Purge, QueueSettings, Reschedule, Settings,
-    UpdateQueue,
+    CreateQueue, DeleteQueue, Filter, Forward, Permission, Purge, QueueSettings, Reschedule,
+    Settings, UpdateQueue,
 };
 use quorate_machine::limits::PAGE_MAX;
-use quorate_machine::read::{self, Peeked, ProducerInfo, QueueInfo, ReadError, Stat, State, Trace, Warning};
+use quorate_machine::read::{
+    self, Peeked, ProducerInfo, QueueInfo, ReadError, Stat, State, Trace, Warning,
+};
 use quorate_machine::reply::Refusal;
 use quorate_machine::store::Read;
 use quorate_machine::tables::Blocked;
@@ -57,16 +59,27 @@ impl Service {
         own: Option<&QueueSettings>,
         delivery: (&Settings, Option<&Filter>, &Forward),
     ) -> CommandError {
-        if let CommandError::Refused(Refusal::QueueExists(name) | Refusal::SubscriptionExists(name)) = &error
+        if let CommandError::Refused(Refusal::QueueExists(name) | Refusal::SubscriptionExists(name)) =
+            &error
             && let Ok(shard) = self.shard(context)
-            && let Ok(names) =
-                read::differences(&shard.state().read(), &bind(context.namespace(), 0), source, own, delivery)
+            && let Ok(names) = read::differences(
+                &shard.state().read(),
+                &bind(context.namespace(), 0),
+                source,
+                own,
+                delivery,
+            )
             && !names.is_empty()
         {
             let is_queue = own.is_some();
             let name = name.clone();
             let settings = names.join(", ");
-            return Refusal::SettingsDiffer { is_queue, name, settings }.into();
+            return Refusal::SettingsDiffer {
+                is_queue,
+                name,
+                settings,
+            }
+            .into();
         }
         error
     }
@@ -84,7 +97,9 @@ impl Service {
         let limit = bounded("limit", limit, PAGE_MAX, PAGE_MAX)?;
         if context.permit(Need::Something).is_err() {
             // The same answer whether or not the namespace exists.
-            return self.query(context, [Need::Nothing], |_| Ok((Vec::new(), false))).await;
+            return self
+                .query(context, [Need::Nothing], |_| Ok((Vec::new(), false)))
+                .await;
         }
         let mut after = after.to_owned();
         let mut seen = Vec::new();
@@ -99,7 +114,11 @@ impl Service {
             let ((found, more), index) = self.query(context, [Need::Nothing], look).await?;
             after = found.last().map_or(after, |last| last.name.clone());
             applied_index = index.max(applied_index);
-            seen.extend(found.into_iter().filter(|queue| context.permit(Need::Any(&queue.name)).is_ok()));
+            seen.extend(
+                found
+                    .into_iter()
+                    .filter(|queue| context.permit(Need::Any(&queue.name)).is_ok()),
+            );
             if !more || seen.len() >= limit as usize {
                 let is_cut = seen.len() > limit as usize;
                 seen.truncate(limit as usize);
@@ -112,10 +131,15 @@ impl Service {
     ///
     /// # Errors
     /// See [`QueryError`].
-    pub async fn queue(&self, context: &Context, name: &str) -> Result<(QueueInfo, u64), QueryError> {
+    pub async fn queue(
+        &self,
+        context: &Context,
+        name: &str,
+    ) -> Result<(QueueInfo, u64), QueryError> {
         let namespace = context.namespace();
         let shard = self.shard(context)?;
-        let look = |state: &StateReader<'_>| with_age(read::queue(state, namespace, name)?, state, shard);
+        let look =
+            |state: &StateReader<'_>| with_age(read::queue(state, namespace, name)?, state, shard);
         self.query(context, [Need::Any(name)], look).await
     }
 
@@ -130,12 +154,20 @@ impl Service {
     ) -> Result<(Vec<String>, Vec<String>), QueryError> {
         let look = |state: &StateReader<'_>| {
             let namespace = context.namespace();
-            Ok((read::warnings(state, namespace, name)?, read::forwarded_from(state, namespace, name)?))
+            Ok((
+                read::warnings(state, namespace, name)?,
+                read::forwarded_from(state, namespace, name)?,
+            ))
         };
         let ((warnings, mut sources), _) = self.query(context, [Need::Any(name)], look).await?;
         sources.retain(|source| context.permit(Need::Any(source)).is_ok());
         let warnings = warnings.iter().map(|warning| describe(name, warning));
-        Ok((warnings.chain(self.transit_warnings(context, name)?).collect(), sources))
+        Ok((
+            warnings
+                .chain(self.transit_warnings(context, name)?)
+                .collect(),
+            sources,
+        ))
     }
 
     /// Deletes a queue and what it holds.
@@ -143,15 +175,33 @@ impl Service {
     /// # Errors
     /// See [`CommandError`].
     pub async fn delete_queue(&self, context: &Context, name: String) -> Result<(), CommandError> {
-        self.propose(context, DeleteQueue { namespace: context.namespace().into(), name }).await
+        self.propose(
+            context,
+            DeleteQueue {
+                namespace: context.namespace().into(),
+                name,
+            },
+        )
+        .await
     }
 
     /// Changes a queue's settings. Returns their revision.
     ///
     /// # Errors
     /// See [`CommandError`].
-    pub async fn update_queue(&self, context: &Context, command: UpdateQueue) -> Result<u64, CommandError> {
-        self.propose(context, UpdateQueue { namespace: context.namespace().into(), ..command }).await
+    pub async fn update_queue(
+        &self,
+        context: &Context,
+        command: UpdateQueue,
+    ) -> Result<u64, CommandError> {
+        self.propose(
+            context,
+            UpdateQueue {
+                namespace: context.namespace().into(),
+                ..command
+            },
+        )
+        .await
     }
 
     /// Removes the messages of a queue that nobody holds.
@@ -159,15 +209,29 @@ impl Service {
     /// # Errors
     /// See [`CommandError`].
     pub async fn purge_queue(&self, context: &Context, name: String) -> Result<(), CommandError> {
-        self.propose(context, Purge { namespace: context.namespace().into(), name }).await
+        self.propose(
+            context,
+            Purge {
+                namespace: context.namespace().into(),
+                name,
+            },
+        )
+        .await
     }
 
     /// Cancels a delayed message, or delays it until another time.
     ///
     /// # Errors
     /// See [`CommandError`].
-    pub async fn reschedule(&self, context: &Context, command: Reschedule) -> Result<(), CommandError> {
-        let command = Reschedule { namespace: context.namespace().into(), ..command };
+    pub async fn reschedule(
+        &self,
+        context: &Context,
+        command: Reschedule,
+    ) -> Result<(), CommandError> {
+        let command = Reschedule {
+            namespace: context.namespace().into(),
+            ..command
+        };
         if command.id.starts_with(quorate_terms::joins::EVENT_PREFIX) {
             context.permit_command(&command.clone().into())?;
             Box::pin(self.check_no_step(context, &command.id, false)).await?;
@@ -179,14 +243,26 @@ impl Service {
     ///
     /// # Errors
     /// See [`QueryError`].
-    pub async fn peek(&self, context: &Context, peek: Peek) -> Result<((Vec<Peeked>, u64), u64), QueryError> {
+    pub async fn peek(
+        &self,
+        context: &Context,
+        peek: Peek,
+    ) -> Result<((Vec<Peeked>, u64), u64), QueryError> {
         let count = bounded("count", peek.count, PEEK_DEFAULT, PAGE_MAX)?;
         let subscription = or_default(peek.subscription);
         let namespace = context.namespace();
         let queue = &peek.queue;
         let need = Need::To(Permission::Peek, Subject::Queue(queue));
         self.query(context, [need], |state| {
-            read::peek(state, namespace, queue, &subscription, peek.from_position, count, peek.state)
+            read::peek(
+                state,
+                namespace,
+                queue,
+                &subscription,
+                peek.from_position,
+                count,
+                peek.state,
+            )
         })
         .await
     }
@@ -203,7 +279,9 @@ impl Service {
         from: u64,
     ) -> Result<(Trace, u64), QueryError> {
         let need = Need::To(Permission::Peek, Subject::Queue(queue));
-        let look = |state: &StateReader<'_>| read::trace(state, context.namespace(), queue, position, from);
+        let look = |state: &StateReader<'_>| {
+            read::trace(state, context.namespace(), queue, position, from)
+        };
         self.query(context, [need], look).await
     }
 
@@ -220,7 +298,11 @@ impl Service {
         let subscription = or_default(subscription);
         let shard = self.shard(context)?;
         self.query(context, [Need::Any(queue)], |state| {
-            aged(read::stat(state, context.namespace(), queue, &subscription)?, state, shard)
+            aged(
+                read::stat(state, context.namespace(), queue, &subscription)?,
+                state,
+                shard,
+            )
         })
         .await
     }
@@ -237,7 +319,10 @@ impl Service {
     ) -> Result<((Vec<ProducerInfo>, bool), u64), QueryError> {
         let limit = bounded("limit", limit, PAGE_MAX, PAGE_MAX)?;
         let need = Need::To(Permission::Manage, Subject::Some);
-        self.query(context, [need], |state| read::producers(state, context.namespace(), after, limit)).await
+        self.query(context, [need], |state| {
+            read::producers(state, context.namespace(), after, limit)
+        })
+        .await
     }
 }
 
@@ -246,7 +331,9 @@ fn describe(queue: &str, warning: &Warning) -> String {
                            it and set it again";
     match warning {
         Warning::NoTarget(sub, to) => {
-            format!("{queue}/{sub} forwards to the queue {to}, which does not exist; copies wait for it")
+            format!(
+                "{queue}/{sub} forwards to the queue {to}, which does not exist; copies wait for it"
+            )
         }
         Warning::RuleStopped(sub, to) => {
             format!("the forward rule from {queue}/{sub} to {to} is stopped: {STOPPED}")
@@ -255,7 +342,9 @@ fn describe(queue: &str, warning: &Warning) -> String {
             "forward rules lead from {queue}/{sub} through {to} back to {queue}. A message is not forwarded \
              to a queue that it came from, so it can be lost there; for delayed retries, use a backoff"
         ),
-        Warning::RouteStopped(route) => format!("the route {route} to {queue} is stopped: {STOPPED}"),
+        Warning::RouteStopped(route) => {
+            format!("the route {route} to {queue} is stopped: {STOPPED}")
+        }
         Warning::BindingStopped(from) => format!(
             "a binding from the exchange {from:?} to {queue} is stopped: no user who declared it has the \
              permissions for it; bind it again as a user who has them, or restore an owner's grant"
@@ -274,7 +363,9 @@ fn describe(queue: &str, warning: &Warning) -> String {
                 Blocked::Full | Blocked::Unspecified => {
                     "it or the namespace is full; consume from it, or raise the limit"
                 }
-                Blocked::Unsuitable => "it retains the latest message per key, and they have no key",
+                Blocked::Unsuitable => {
+                    "it retains the latest message per key, and they have no key"
+                }
                 Blocked::Unroutable => {
                     "the exchange does not exist, no binding or queue matches, or the binding's owner lacks a \
                      permission; declare and bind it, or restore the grant"
@@ -290,8 +381,15 @@ fn describe(queue: &str, warning: &Warning) -> String {
     }
 }
 
-fn with_age(mut queue: QueueInfo, state: &impl Read, shard: &Shard) -> Result<QueueInfo, ReadError> {
-    queue.stat = queue.stat.map(|stat| aged(stat, state, shard)).transpose()?;
+fn with_age(
+    mut queue: QueueInfo,
+    state: &impl Read,
+    shard: &Shard,
+) -> Result<QueueInfo, ReadError> {
+    queue.stat = queue
+        .stat
+        .map(|stat| aged(stat, state, shard))
+        .transpose()?;
     Ok(queue)
 }
 

@@ -67,14 +67,20 @@ impl Used {
     }
 
     fn cost(&self, amount: u64) -> Duration {
-        let micros = (u128::from(amount) * 1_000_000).checked_div(self.per_second.into()).unwrap_or(0);
+        let micros = (u128::from(amount) * 1_000_000)
+            .checked_div(self.per_second.into())
+            .unwrap_or(0);
         Duration::from_micros(u64::try_from(micros).unwrap_or(u64::MAX))
     }
 
     /// Uses so much, or says how long it takes until that is possible.
     fn take(&mut self, amount: u64, now: Instant) -> Result<(), Duration> {
         let is_shared = now < self.borrowed_until;
-        let from = if is_shared { self.share_until.min(self.until) } else { self.until };
+        let from = if is_shared {
+            self.share_until.min(self.until)
+        } else {
+            self.until
+        };
         if from > now {
             return Err(from - now);
         }
@@ -87,10 +93,21 @@ impl Used {
     }
 
     /// Uses so much in advance, and returns the borrower's pause. The error is the debt.
-    fn borrow(&mut self, amount: u64, now: Instant, pause_max: Duration) -> Result<Duration, Duration> {
+    fn borrow(
+        &mut self,
+        amount: u64,
+        now: Instant,
+        pause_max: Duration,
+    ) -> Result<Duration, Duration> {
         let cost = self.cost(amount);
         let debt = self.until.saturating_duration_since(now);
-        if debt > if cost > pause_max { LARGE_DEBT_MAX } else { DEBT_MAX } {
+        if debt
+            > if cost > pause_max {
+                LARGE_DEBT_MAX
+            } else {
+                DEBT_MAX
+            }
+        {
             return Err(debt);
         }
         self.until = paid_at(self.until, cost, now);
@@ -102,7 +119,10 @@ impl Used {
             self.cheap_until = cheap_until;
             price = 1;
         }
-        Ok(cost.saturating_mul(price).min(self.until.saturating_duration_since(now)).min(pause_max))
+        Ok(cost
+            .saturating_mul(price)
+            .min(self.until.saturating_duration_since(now))
+            .min(pause_max))
     }
 }
 
@@ -133,7 +153,8 @@ fn update<T>(
             if all.len() >= REMEMBERED {
                 all.retain(|_, used| now < used.until.max(used.looked_at) + BURST);
             }
-            all.entry(whose.to_owned()).or_insert_with(|| Used::new(0, now))
+            all.entry(whose.to_owned())
+                .or_insert_with(|| Used::new(0, now))
         }
     };
     if now >= used.looked_at + LOOK_INTERVAL {
@@ -149,7 +170,11 @@ fn update<T>(
 impl RateLimiter {
     /// Each user may have so much.
     pub fn new(user: UserLimits) -> Self {
-        Self { user, namespaces: Mutex::default(), users: Mutex::default() }
+        Self {
+            user,
+            namespaces: Mutex::default(),
+            users: Mutex::default(),
+        }
     }
 
     /// What each user may have.
@@ -181,7 +206,9 @@ impl RateLimiter {
         quota: impl FnOnce() -> Option<u64>,
         pause_max: Duration,
     ) -> Result<Duration, Duration> {
-        update(&self.namespaces, namespace, quota, |used, now| used.borrow(messages, now, pause_max))
+        update(&self.namespaces, namespace, quota, |used, now| {
+            used.borrow(messages, now, pause_max)
+        })
     }
 
     /// Uses a request of a user.
@@ -212,9 +239,17 @@ mod tests {
         }
         // Ten seconds, and the one before that nobody used.
         assert!((1100..=1110).contains(&taken), "{taken}");
-        assert!(take(&all, "b", 1_000_000, || Some(100)).is_ok(), "whoever begins may");
-        assert!(take(&all, "b", 1, || Some(100)).is_err_and(|wait| wait > Duration::from_secs(9_000)));
-        assert!((0..9).all(|_| take(&all, "c", 1_000_000, || Some(0)).is_ok()), "0 is no bound");
+        assert!(
+            take(&all, "b", 1_000_000, || Some(100)).is_ok(),
+            "whoever begins may"
+        );
+        assert!(
+            take(&all, "b", 1, || Some(100)).is_err_and(|wait| wait > Duration::from_secs(9_000))
+        );
+        assert!(
+            (0..9).all(|_| take(&all, "c", 1_000_000, || Some(0)).is_ok()),
+            "0 is no bound"
+        );
     }
 
     const PAUSE_MAX: Duration = Duration::from_secs(10);
@@ -224,17 +259,33 @@ mod tests {
         let began = Instant::now();
         let mut used = Used::new(10, began);
         assert_eq!(used.borrow(400, began, PAUSE_MAX), Ok(PAUSE_MAX));
-        let waits = (0..10_000).map(|step| used.take(1, began + step * Duration::from_millis(10)).err());
-        assert!(waits.flatten().all(|wait| wait <= Duration::from_millis(200)));
-        assert!(used.until <= began + Duration::from_secs(101), "the debt is paid");
+        let waits =
+            (0..10_000).map(|step| used.take(1, began + step * Duration::from_millis(10)).err());
+        assert!(
+            waits
+                .flatten()
+                .all(|wait| wait <= Duration::from_millis(200))
+        );
+        assert!(
+            used.until <= began + Duration::from_secs(101),
+            "the debt is paid"
+        );
     }
 
     #[tokio::test(start_paused = true)]
     async fn bulk_borrower_is_refused_while_a_small_one_pauses_briefly() {
         let now = Instant::now();
         let mut used = Used::new(100, now);
-        assert_eq!((0..9).filter(|_| used.borrow(10_000, now, PAUSE_MAX).is_ok()).count(), 4);
-        assert_eq!(used.borrow(1, now, PAUSE_MAX), Ok(Duration::from_millis(10)));
+        assert_eq!(
+            (0..9)
+                .filter(|_| used.borrow(10_000, now, PAUSE_MAX).is_ok())
+                .count(),
+            4
+        );
+        assert_eq!(
+            used.borrow(1, now, PAUSE_MAX),
+            Ok(Duration::from_millis(10))
+        );
     }
 
     #[tokio::test(start_paused = true)]

@@ -63,8 +63,9 @@ impl Service {
         count: u64,
     ) -> Result<Page, QueryError> {
         let need = Need::To(Permission::Peek, Subject::Queue(queue));
-        let look = self
-            .query(context, [need], |state| read::messages(state, context.namespace(), queue, start, count));
+        let look = self.query(context, [need], |state| {
+            read::messages(state, context.namespace(), queue, start, count)
+        });
         Ok(look.await?.0)
     }
 
@@ -73,7 +74,12 @@ impl Service {
     /// # Errors
     /// See [`QueryError`].
     pub async fn read(&self, context: &Context, wanted: Wanted) -> Result<Parts, QueryError> {
-        let Wanted { queue, start, count, follow } = wanted;
+        let Wanted {
+            queue,
+            start,
+            count,
+            follow,
+        } = wanted;
         let left = if count == 0 { u64::MAX } else { count };
         // The first part is read as every read is: what was acknowledged before the call is in it.
         let first = self.read_page(context, &queue, &start, left).await?;
@@ -86,7 +92,15 @@ impl Service {
             Ok(permit) => First::Read(first, permit),
             Err(_) => First::At(first.from),
         };
-        let reader = Reader { shard, namespace, queue, left, follow, send_budget, parts };
+        let reader = Reader {
+            shard,
+            namespace,
+            queue,
+            left,
+            follow,
+            send_budget,
+            parts,
+        };
         let service = self.clone();
         let context = context.clone();
         self.0.streams.spawn(async move {
@@ -115,7 +129,9 @@ impl Reader {
             First::At(from) => self.page(from).await?,
         };
         loop {
-            let Page { queue, next, end, .. } = page;
+            let Page {
+                queue, next, end, ..
+            } = page;
             self.left = self.left.saturating_sub(page.messages.len() as u64);
             let empty = page.messages.is_empty() && page.from == next;
             if empty {
@@ -157,8 +173,17 @@ impl Reader {
 
     /// What this node has applied is committed, so this needs no barrier.
     fn read(&self, from: u64, count: u64) -> Result<Page, QueryError> {
-        let start = Start { kind: StartKind::Position.into(), at: from };
-        Ok(read::messages(&self.shard.state().read(), &self.namespace, &self.queue, &start, count)?)
+        let start = Start {
+            kind: StartKind::Position.into(),
+            at: from,
+        };
+        Ok(read::messages(
+            &self.shard.state().read(),
+            &self.namespace,
+            &self.queue,
+            &start,
+            count,
+        )?)
     }
 
     /// The next page, once the send budget has space for it.
@@ -168,10 +193,15 @@ impl Reader {
             let bytes = bytes(&page);
             Ok((page, bytes))
         };
-        self.send_budget.make(quorate_terms::partitions::split(&self.namespace).0, page).await
+        self.send_budget
+            .make(quorate_terms::partitions::split(&self.namespace).0, page)
+            .await
     }
 }
 
 fn bytes(page: &Page) -> usize {
-    page.messages.iter().map(|stored| stored.message.len()).sum()
+    page.messages
+        .iter()
+        .map(|stored| stored.message.len())
+        .sum()
 }

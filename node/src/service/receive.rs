@@ -91,8 +91,16 @@ impl Service {
         let credit = bounded("count", wanted.count, 1, COUNT_MAX)?;
         Refusal::unless_at_most("wait_ms", wanted.wait_ms, WAIT_MS_MAX, "ms")?;
         if !matches!(wanted.lease_ms, 0 | LEASE_MS_MIN..=LEASE_MS_MAX) {
-            let problem = Problem::NotWithin { found: wanted.lease_ms, min: LEASE_MS_MIN, max: LEASE_MS_MAX };
-            return Err(Refusal::Invalid { field: "lease_ms", problem }.into());
+            let problem = Problem::NotWithin {
+                found: wanted.lease_ms,
+                min: LEASE_MS_MIN,
+                max: LEASE_MS_MAX,
+            };
+            return Err(Refusal::Invalid {
+                field: "lease_ms",
+                problem,
+            }
+            .into());
         }
         let deadline = Instant::now() + Duration::from_millis(wanted.wait_ms);
         let source = (wanted.queue, or_default(wanted.subscription));
@@ -107,21 +115,36 @@ impl Service {
             credit,
             session_timeout_ms: SESSION_TIMEOUT_MS_MIN,
             name: wanted.name,
-            credit_bytes: if wanted.bytes == 0 { PEEK_BYTES_MAX } else { wanted.bytes.min(PEEK_BYTES_MAX) }
-                as u64,
-            role: if has_roles { Role::Passive } else { Role::Shared }.into(),
+            credit_bytes: if wanted.bytes == 0 {
+                PEEK_BYTES_MAX
+            } else {
+                wanted.bytes.min(PEEK_BYTES_MAX)
+            } as u64,
+            role: if has_roles {
+                Role::Passive
+            } else {
+                Role::Shared
+            }
+            .into(),
             once: version >= OUTBOXES,
             ..Attach::default()
         };
         let shard = self.shard(context)?.clone();
         let command = check(context, attach.into())?;
-        let room = self.0.admission.command_permit(context.owner(), cost(&command)).await?;
+        let room = self
+            .0
+            .admission
+            .command_permit(context.owner(), cost(&command))
+            .await?;
         let service = self.clone();
         let context = context.clone();
         let (reply, received) = oneshot::channel();
         // A task, so that the session is cleaned up if the caller goes away, even during the attach.
         self.0.streams.spawn(async move {
-            match service.propose_with::<Attach>(&context, command, room).await {
+            match service
+                .propose_with::<Attach>(&context, command, room)
+                .await
+            {
                 Ok(attached) => {
                     let call = Call {
                         service,
@@ -143,8 +166,16 @@ impl Service {
 
 impl Call {
     async fn run(self, deadline: Instant, lease_ms: u64, mut reply: Reply) {
-        let Attached { consumer, generation, .. } = self.attached;
-        let news = self.shard.hub.open(consumer, generation, Duration::from_millis(SESSION_TIMEOUT_MS_MIN));
+        let Attached {
+            consumer,
+            generation,
+            ..
+        } = self.attached;
+        let news = self.shard.hub.open(
+            consumer,
+            generation,
+            Duration::from_millis(SESSION_TIMEOUT_MS_MIN),
+        );
         let result = tokio::select! {
             biased;
             () = reply.closed() => Err(CommandError::Unknown),
@@ -153,10 +184,18 @@ impl Call {
             why = self.service.access_changed(&self.context) => Err(why.into()),
             () = self.service.0.stopping.cancelled() => Err(Unavailable::ShuttingDown.into()),
         };
-        let has_leases =
-            result.as_ref().is_ok_and(|(it, _)| !it.deliveries.is_empty() && !it.is_acknowledged);
+        let has_leases = result
+            .as_ref()
+            .is_ok_and(|(it, _)| !it.deliveries.is_empty() && !it.is_acknowledged);
         if reply.send(result.map(|(_, encoded)| encoded)).is_err() || !has_leases {
-            let detach = self.shard.proposer.propose(Detach { consumer, generation, died: false }.into());
+            let detach = self.shard.proposer.propose(
+                Detach {
+                    consumer,
+                    generation,
+                    died: false,
+                }
+                .into(),
+            );
             // If this fails, the leader's session timer ends the session.
             let _ = self.service.0.stopping.run_until_cancelled(detach).await;
         }
@@ -169,14 +208,35 @@ impl Call {
         deadline: Instant,
         lease_ms: u64,
     ) -> Result<(Received, Encoded), CommandError> {
-        let nothing = || Ok((Received::default(), ((self.encode)(&Received::default())?, None)));
-        let Attached { consumer, generation, settings, .. } = self.attached;
-        if self.held()?.is_empty() && tokio::time::timeout_at(deadline, news.recv()).await.is_err() {
+        let nothing = || {
+            Ok((
+                Received::default(),
+                ((self.encode)(&Received::default())?, None),
+            ))
+        };
+        let Attached {
+            consumer,
+            generation,
+            settings,
+            ..
+        } = self.attached;
+        if self.held()?.is_empty()
+            && tokio::time::timeout_at(deadline, news.recv())
+                .await
+                .is_err()
+        {
             return nothing();
         }
         // The attach has ended the credit if messages were ready then.
-        if read::consumer(&self.shard.state().read(), consumer)?.is_none_or(|session| session.credit > 0) {
-            let stop = Credit { consumer, generation, credit: 0, away: 0 };
+        if read::consumer(&self.shard.state().read(), consumer)?
+            .is_none_or(|session| session.credit > 0)
+        {
+            let stop = Credit {
+                consumer,
+                generation,
+                credit: 0,
+                away: 0,
+            };
             match self.service.propose(&self.context, stop).await {
                 // Its queue is gone, for example. The next call reports that.
                 Err(CommandError::Refused(Refusal::UnknownConsumer)) => return nothing(),
@@ -184,18 +244,24 @@ impl Call {
             }
         }
         if lease_ms != 0 && !settings.auto_ack {
-            self.settle(&self.held()?, Outcome::Extend, lease_ms).await?;
+            self.settle(&self.held()?, Outcome::Extend, lease_ms)
+                .await?;
         }
         let leases = self.held()?;
         let ((mut received, mut bytes), permit) = if self.has_memory {
             (self.load(&leases)?.0, None)
         } else {
-            self.service.send_budget().make(self.context.owner(), || self.load(&leases)).await?
+            self.service
+                .send_budget()
+                .make(self.context.owner(), || self.load(&leases))
+                .await?
         };
         if settings.auto_ack {
             let refused = self.settle(&leases, Outcome::Ack, 0).await?;
             if !refused.is_empty() {
-                received.deliveries.retain(|one| !refused.iter().any(|range| range.contains(&one.position)));
+                received
+                    .deliveries
+                    .retain(|one| !refused.iter().any(|range| range.contains(&one.position)));
                 bytes = (self.encode)(&received)?;
             }
         }
@@ -217,7 +283,12 @@ impl Call {
         if leases.is_empty() {
             return Ok(Vec::new());
         }
-        let range = |&Lease { first_position, count, first_token, .. }| SettleRange {
+        let range = |&Lease {
+                         first_position,
+                         count,
+                         first_token,
+                         ..
+                     }| SettleRange {
             first_position,
             count,
             first_token,
@@ -226,9 +297,16 @@ impl Call {
             reason: 0,
         };
         let ranges = leases.iter().map(range).collect();
-        let settle = Settle { consumer: self.attached.consumer, ranges, reasons: Vec::new() };
+        let settle = Settle {
+            consumer: self.attached.consumer,
+            ranges,
+            reasons: Vec::new(),
+        };
         let refused = self.service.propose(&self.context, settle).await?.refused;
-        Ok(refused.iter().map(|it| it.first_position..it.first_position + u64::from(it.count)).collect())
+        Ok(refused
+            .iter()
+            .map(|it| it.first_position..it.first_position + u64::from(it.count))
+            .collect())
     }
 
     /// The messages and their encoding, and its length.
@@ -247,7 +325,10 @@ impl Call {
                 message: leased.message,
             }));
         }
-        let received = Received { deliveries, is_acknowledged: self.attached.settings.auto_ack };
+        let received = Received {
+            deliveries,
+            is_acknowledged: self.attached.settings.auto_ack,
+        };
         let bytes = (self.encode)(&received)?;
         let length = bytes.len();
         Ok(((received, bytes), length))
@@ -259,9 +340,17 @@ impl Call {
         for first in deliveries.iter().filter(|one| one.attempt == 1) {
             self.service.0.meters.handed_out(1, waited_ms(first));
         }
-        let traced =
-            deliveries.iter().map(|one| (one.position, Duration::from_millis(waited_ms(one)), &one.message));
+        let traced = deliveries.iter().map(|one| {
+            (
+                one.position,
+                Duration::from_millis(waited_ms(one)),
+                &one.message,
+            )
+        });
         let is_leased = !self.attached.settings.auto_ack;
-        self.service.0.tracer.delivered(&self.context, &self.source, is_leased, traced);
+        self.service
+            .0
+            .tracer
+            .delivered(&self.context, &self.source, is_leased, traced);
     }
 }

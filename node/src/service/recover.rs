@@ -40,15 +40,22 @@ impl Service {
         // A majority that may not serve must not prevent a recovery.
         let directory = &self.0.directory;
         let is_superseded = directory.lacks_recovery(replica)
-            && !directory.ask_hosts(me.shard).await.is_some_and(|host| host.leads);
+            && !directory
+                .ask_hosts(me.shard)
+                .await
+                .is_some_and(|host| host.leads);
         let asked = membership.members.iter().map(async |Member { id, peer }| {
-            let account = peers::ask(&self.0.transport, me, &peer.peer_addr).await.ok();
+            let account = peers::ask(&self.0.transport, me, &peer.peer_addr)
+                .await
+                .ok();
             Survivor {
                 id: *id,
                 name: peer.name.clone(),
                 peer_addr: peer.peer_addr.clone(),
                 voter: membership.is_voter(*id) && !is_superseded,
-                tail: account.filter(|one| one.incarnation == peer.incarnation[..]).map(|one| one.tail),
+                tail: account
+                    .filter(|one| one.incarnation == peer.incarnation[..])
+                    .map(|one| one.tail),
             }
         });
         Ok(join_all(asked).await)
@@ -70,10 +77,17 @@ impl Service {
     /// member can pass it on.
     pub async fn recover(&self, context: &Context, name: &str) -> Result<(), LeadError> {
         let survivors = self.survivors(context).await?;
-        let chosen = survivors.iter().filter(|one| one.name == name).max_by_key(|one| one.id);
+        let chosen = survivors
+            .iter()
+            .filter(|one| one.name == name)
+            .max_by_key(|one| one.id);
         let chosen = chosen.ok_or_else(|| self.no_member(context, name))?;
         // The node restarts for a recovery, so the caller may have missed the response and asked again.
-        if chosen.tail.is_some() && survivors.iter().all(|one| one.voter == (one.id == chosen.id)) {
+        if chosen.tail.is_some()
+            && survivors
+                .iter()
+                .all(|one| one.voter == (one.id == chosen.id))
+        {
             return Ok(());
         }
         if let Some(why) = unfit(chosen, &survivors) {
@@ -100,9 +114,17 @@ fn unfit(chosen: &Survivor, all: &[Survivor]) -> Option<String> {
             "cannot be used for recovery: {answering} of {count} voters are reachable, which is a majority"
         ));
     }
-    let Some(tail) = chosen.tail else { return Some("is unreachable".into()) };
-    let longer = all.iter().filter(|one| one.tail > Some(tail)).max_by_key(|one| one.tail)?;
-    Some(format!("has a shorter log than {}; recover from that member instead", longer.name))
+    let Some(tail) = chosen.tail else {
+        return Some("is unreachable".into());
+    };
+    let longer = all
+        .iter()
+        .filter(|one| one.tail > Some(tail))
+        .max_by_key(|one| one.tail)?;
+    Some(format!(
+        "has a shorter log than {}; recover from that member instead",
+        longer.name
+    ))
 }
 
 #[cfg(test)]
@@ -128,8 +150,15 @@ mod tests {
         assert_eq!(judge(&[Some((1, 9)), None, None], 1), "is unreachable");
         assert!(judge(&[Some((1, 9)), Some((1, 9)), None], 0).contains("2 of 3"));
         let two_of_five = [Some((1, 9)), Some((2, 3)), None, None, None];
-        assert!(judge(&two_of_five, 0).contains("shorter log than n2"), "the term counts first");
+        assert!(
+            judge(&two_of_five, 0).contains("shorter log than n2"),
+            "the term counts first"
+        );
         assert_eq!(judge(&two_of_five, 1), "");
-        assert_eq!(judge(&[None, Some((2, 3)), Some((2, 3)), None, None], 2), "", "either of two");
+        assert_eq!(
+            judge(&[None, Some((2, 3)), Some((2, 3)), None, None], 2),
+            "",
+            "either of two"
+        );
     }
 }

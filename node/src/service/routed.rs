@@ -24,7 +24,10 @@ impl Turns {
     fn of(&self, namespace: &str) -> Arc<tokio::sync::Mutex<()>> {
         let mut all = self.0.lock();
         all.retain(|_, turn| turn.strong_count() > 0);
-        let turn = all.get(namespace).and_then(Weak::upgrade).unwrap_or_default();
+        let turn = all
+            .get(namespace)
+            .and_then(Weak::upgrade)
+            .unwrap_or_default();
         all.insert(namespace.into(), Arc::downgrade(&turn));
         turn
     }
@@ -40,9 +43,16 @@ impl Service {
     ) -> Result<Transacted, CommandError> {
         let turn = context.served()?.turns.of(context.namespace());
         loop {
-            let room = context.served()?.admission.room(context.owner(), cost).await?;
+            let room = context
+                .served()?
+                .admission
+                .room(context.owner(), cost)
+                .await?;
             let _turn = turn.lock().await;
-            match self.propose_with::<Transact>(context, command.clone(), room).await {
+            match self
+                .propose_with::<Transact>(context, command.clone(), room)
+                .await
+            {
                 Err(CommandError::Refused(Refusal::Postponed)) => {}
                 done => return done,
             }
@@ -50,12 +60,21 @@ impl Service {
     }
 
     /// Waits until every queue with space has its copy, so that a read after the confirmation finds it.
-    pub(super) async fn await_fan_out(&self, context: &Context, fan_out: u64) -> Result<(), CommandError> {
+    pub(super) async fn await_fan_out(
+        &self,
+        context: &Context,
+        fan_out: u64,
+    ) -> Result<(), CommandError> {
         let shard = self.shard(context)?;
         let deadline = tokio::time::Instant::now() + FAN_OUT_TIMEOUT;
         // The only refusal is that the namespace is gone.
-        while read::is_fanning_out(&shard.state().read(), context.namespace(), fan_out).unwrap_or(false) {
-            if shard.check_leader().is_err() || self.is_stopping() || tokio::time::Instant::now() > deadline {
+        while read::is_fanning_out(&shard.state().read(), context.namespace(), fan_out)
+            .unwrap_or(false)
+        {
+            if shard.check_leader().is_err()
+                || self.is_stopping()
+                || tokio::time::Instant::now() > deadline
+            {
                 return Err(CommandError::Unknown);
             }
             tokio::time::sleep(FAN_OUT_INTERVAL).await;

@@ -68,15 +68,26 @@ impl Search {
     fn matches(&self, peeked: &Peeked, message: &Message) -> bool {
         let Selector { key, filter, .. } = &self.selector;
         key.as_ref().is_none_or(|key| *key == message.key)
-            && filter.as_ref().is_none_or(|filter| filter_takes(filter, message))
-            && self.reason.as_ref().is_none_or(|reason| !peeked.with_key && reason == last_reason(peeked))
-            && self.kind.as_ref().is_none_or(|kind| !peeked.with_key && *kind == kind_of(last_reason(peeked)))
+            && filter
+                .as_ref()
+                .is_none_or(|filter| filter_takes(filter, message))
+            && self
+                .reason
+                .as_ref()
+                .is_none_or(|reason| !peeked.with_key && reason == last_reason(peeked))
+            && self
+                .kind
+                .as_ref()
+                .is_none_or(|kind| !peeked.with_key && *kind == kind_of(last_reason(peeked)))
             && self.id.as_ref().is_none_or(|id| *id == message.id)
             && (self.positions.is_empty() || self.positions.contains(&peeked.position))
             && contains(&message.body, &self.contains)
             && (message.id == self.text
                 || message.key == self.text
-                || message.headers.iter().any(|header| header.value == self.text)
+                || message
+                    .headers
+                    .iter()
+                    .any(|header| header.value == self.text)
                 || if self.is_whole {
                     has_word(&message.body, &self.text)
                 } else {
@@ -99,10 +110,12 @@ impl Search {
 /// Whether `o-1` occurs other than in `o-13`.
 fn has_word(body: &[u8], text: &str) -> bool {
     let body = String::from_utf8_lossy(body);
-    let is_inside =
-        |neighbour: Option<char>| neighbour.is_some_and(|it| it.is_alphanumeric() || "-_".contains(it));
+    let is_inside = |neighbour: Option<char>| {
+        neighbour.is_some_and(|it| it.is_alphanumeric() || "-_".contains(it))
+    };
     body.match_indices(text).any(|(at, _)| {
-        !is_inside(body[..at].chars().next_back()) && !is_inside(body[at + text.len()..].chars().next())
+        !is_inside(body[..at].chars().next_back())
+            && !is_inside(body[at + text.len()..].chars().next())
     })
 }
 
@@ -113,9 +126,12 @@ fn contains(body: &[u8], text: &str) -> bool {
     }
     let mut rest = if body.contains(&b'\\') { body } else { &[] };
     while let Some(quote) = rest.iter().position(|byte| *byte == b'"') {
-        let mut strings = serde_json::Deserializer::from_slice(&rest[quote..]).into_iter::<String>();
+        let mut strings =
+            serde_json::Deserializer::from_slice(&rest[quote..]).into_iter::<String>();
         match strings.next() {
-            Some(Ok(string)) if !string.contains(text) => rest = &rest[quote + strings.byte_offset()..],
+            Some(Ok(string)) if !string.contains(text) => {
+                rest = &rest[quote + strings.byte_offset()..]
+            }
             found => return matches!(found, Some(Ok(_))),
         }
     }
@@ -149,15 +165,22 @@ impl Service {
             // The matches stay in memory while the scan waits for its next page.
             if wants_more && bytes > LEAST_BYTES {
                 permit = Ok(None); // the new one replaces it
-                permit = self.send_budget().try_acquire(context.owner(), bytes).map(Some);
+                permit = self
+                    .send_budget()
+                    .try_acquire(context.owner(), bytes)
+                    .map(Some);
             }
             wants_more && permit.is_ok()
         };
         let mut search = search.clone();
         // An unfinished message is found by its id however long the queue is.
-        if let Some(id) = search.id.as_ref().filter(|id| !id.is_empty() && search.resume == 0)
-            && let (Some(status), _) =
-                self.message_status(context, (&search.queue, &search.subscription), id, 0).await?
+        if let Some(id) = search
+            .id
+            .as_ref()
+            .filter(|id| !id.is_empty() && search.resume == 0)
+            && let (Some(status), _) = self
+                .message_status(context, (&search.queue, &search.subscription), id, 0)
+                .await?
             && status.finished.is_none()
             && (search.selector.from_position, search.selector.to_position) == (0, 0)
         {
@@ -182,7 +205,11 @@ impl Service {
         mut each: impl FnMut(Peeked, Message) -> bool,
     ) -> Result<u64, QueryError> {
         check_filter(search.selector.filter.as_ref())?;
-        let last = if search.selector.to_position == 0 { u64::MAX } else { search.selector.to_position };
+        let last = if search.selector.to_position == 0 {
+            u64::MAX
+        } else {
+            search.selector.to_position
+        };
         let mut from = search.selector.from_position.max(search.resume);
         for _ in 0..PAGES_MAX {
             let (page, next) = self.page(context, search, (from, page_size)).await?;
@@ -211,11 +238,23 @@ impl Service {
     ) -> Result<u64, QueryError> {
         check_filter(search.selector.filter.as_ref())?;
         let look = |state: &StateReader<'_>| {
-            read::stat(state, context.namespace(), &search.queue, &search.subscription)
+            read::stat(
+                state,
+                context.namespace(),
+                &search.queue,
+                &search.subscription,
+            )
         };
-        let (stat, _) =
-            self.query(context, [Need::To(Permission::Peek, Subject::Queue(&search.queue))], look).await?;
-        let bounds = [search.selector.to_position, search.resume].into_iter().filter(|bound| *bound != 0);
+        let (stat, _) = self
+            .query(
+                context,
+                [Need::To(Permission::Peek, Subject::Queue(&search.queue))],
+                look,
+            )
+            .await?;
+        let bounds = [search.selector.to_position, search.resume]
+            .into_iter()
+            .filter(|bound| *bound != 0);
         let mut last = bounds.fold(stat.last_position, u64::min);
         let first = search.selector.from_position.max(1);
         let mut window = u64::from(PAGE_MAX);
@@ -224,8 +263,13 @@ impl Service {
                 break;
             }
             let from = last.saturating_sub(window - 1).max(first);
-            let (page, next) =
-                self.page(context, search, (from, (last - from + 1).min(PAGE_MAX.into()) as u32)).await?;
+            let (page, next) = self
+                .page(
+                    context,
+                    search,
+                    (from, (last - from + 1).min(PAGE_MAX.into()) as u32),
+                )
+                .await?;
             if (1..=last).contains(&next) {
                 window = (window / 2).min(next - from).max(1);
                 continue;
@@ -258,6 +302,13 @@ impl Service {
                 is_wanted,
             )
         };
-        Ok(self.query(context, [Need::To(Permission::Peek, Subject::Queue(&search.queue))], look).await?.0)
+        Ok(self
+            .query(
+                context,
+                [Need::To(Permission::Peek, Subject::Queue(&search.queue))],
+                look,
+            )
+            .await?
+            .0)
     }
 }

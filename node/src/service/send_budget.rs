@@ -126,12 +126,18 @@ impl SendBudget {
     }
 
     fn starved_since(&self) -> Option<Instant> {
-        self.0.starved.lock().as_ref().filter(|it| it.end.elapsed() < 5 * LOOK_INTERVAL).map(|it| it.start)
+        self.0
+            .starved
+            .lock()
+            .as_ref()
+            .filter(|it| it.end.elapsed() < 5 * LOOK_INTERVAL)
+            .map(|it| it.start)
     }
 
     /// Whether the responses that wait for memory have stopped moving.
     pub(super) fn is_stuck(&self) -> bool {
-        self.starved_since().is_some_and(|since| since.elapsed() > STUCK_AFTER)
+        self.starved_since()
+            .is_some_and(|since| since.elapsed() > STUCK_AFTER)
     }
 
     /// Whether half of the room for what is short is taken.
@@ -166,17 +172,29 @@ impl SendBudget {
     /// Follows how an answer is taken. `disconnect` ends the connection.
     pub fn taker(&self, disconnect: impl Fn() + Send + Sync + 'static) -> Taker {
         let handed_ms = AtomicU64::new(self.now_ms());
-        let call = Arc::new(Call { handed_ms, disconnect: Box::new(disconnect) });
+        let call = Arc::new(Call {
+            handed_ms,
+            disconnect: Box::new(disconnect),
+        });
         let mut clients = self.0.clients.lock();
         clients.last_id += 1;
         let id = clients.last_id;
         clients.calls.insert(id, Arc::clone(&call));
         drop(clients);
-        Taker { send_budget: self.clone(), id, call }
+        Taker {
+            send_budget: self.clone(),
+            id,
+            call,
+        }
     }
 
     fn of(&self, owner: &str, bytes: usize) -> Share {
-        if bytes > SHORT_BYTES_MAX { &self.0.long } else { &self.0.short }.share(owner)
+        if bytes > SHORT_BYTES_MAX {
+            &self.0.long
+        } else {
+            &self.0.short
+        }
+        .share(owner)
     }
 
     fn now_ms(&self) -> u64 {
@@ -195,9 +213,20 @@ impl SendBudget {
             let handed_ms = call.handed_ms.load(Ordering::Relaxed);
             handed_ms != 0 && now_ms.saturating_sub(handed_ms) >= WAIT_TIMEOUT.as_millis() as u64
         };
-        let idle: Vec<Arc<Call>> = self.0.clients.lock().calls.values().filter(is_idle).cloned().collect();
+        let idle: Vec<Arc<Call>> = self
+            .0
+            .clients
+            .lock()
+            .calls
+            .values()
+            .filter(is_idle)
+            .cloned()
+            .collect();
         if !idle.is_empty() {
-            tracing::debug!(calls = idle.len(), "disconnecting clients that stopped reading");
+            tracing::debug!(
+                calls = idle.len(),
+                "disconnecting clients that stopped reading"
+            );
         }
         idle.iter().for_each(|call| (call.disconnect)());
     }
@@ -205,14 +234,19 @@ impl SendBudget {
 
 impl Permit {
     fn new(permit: quorate_budget::Permit, bytes: usize) -> Self {
-        Self { _permit: permit, _holding: Holding::new(Component::Outbox, bytes) }
+        Self {
+            _permit: permit,
+            _holding: Holding::new(Component::Outbox, bytes),
+        }
     }
 }
 
 impl Taker {
     /// The client was handed a part of the answer.
     pub fn handed(&self) {
-        self.call.handed_ms.store(self.send_budget.now_ms(), Ordering::Relaxed);
+        self.call
+            .handed_ms
+            .store(self.send_budget.now_ms(), Ordering::Relaxed);
     }
 
     /// It has taken all that it was handed.
@@ -283,9 +317,15 @@ mod tests {
         assert_eq!(long.len(), 4);
         let short = all(&send_budget, 1);
         assert_eq!(short.len() * LEAST_BYTES, SHORT_BUDGET_BYTES / 4 * 3);
-        assert!(send_budget.try_acquire("bank", LONG).is_ok() && send_budget.try_acquire("bank", 1).is_ok());
+        assert!(
+            send_budget.try_acquire("bank", LONG).is_ok()
+                && send_budget.try_acquire("bank", 1).is_ok()
+        );
         drop((long, short));
-        assert!(send_budget.try_acquire("shop", usize::MAX).is_ok(), "whatever is longest has room");
+        assert!(
+            send_budget.try_acquire("shop", usize::MAX).is_ok(),
+            "whatever is longest has room"
+        );
     }
 
     #[tokio::test(start_paused = true)]
@@ -313,11 +353,19 @@ mod tests {
             made.borrow_mut().push(Arc::downgrade(&item));
             Ok::<_, ()>((item, LONG))
         };
-        let kept = || made.borrow().iter().map(|item| item.strong_count()).collect::<Vec<_>>();
+        let kept = || {
+            made.borrow()
+                .iter()
+                .map(|item| item.strong_count())
+                .collect::<Vec<_>>()
+        };
         let mut second = std::pin::pin!(send_budget.make("shop", make));
         assert!(waits(second.as_mut()).await);
         assert!(ready.next().await.is_some());
-        assert!(waits(second.as_mut()).await, "the client may not have it yet");
+        assert!(
+            waits(second.as_mut()).await,
+            "the client may not have it yet"
+        );
         assert_eq!(kept(), [0]);
         assert!(futures::poll!(ready.next()).is_pending());
         let (_item, room) = second.await.expect("it is made");
@@ -331,7 +379,10 @@ mod tests {
         let taker = || {
             let gone = Arc::new(AtomicBool::new(false));
             let says = Arc::clone(&gone);
-            (send_budget.taker(move || says.store(true, Ordering::Relaxed)), gone)
+            (
+                send_budget.taker(move || says.store(true, Ordering::Relaxed)),
+                gone,
+            )
         };
         let [idle, slow, done] = [taker(), taker(), taker()];
         done.0.took();
@@ -341,9 +392,17 @@ mod tests {
         let mut rooms = all(&send_budget, LONG);
         assert!(gone(&idle) && !gone(&slow) && !gone(&done));
         let mut waits = std::pin::pin!(send_budget.room("shop", LONG));
-        assert!(tokio::time::timeout(WAIT_TIMEOUT - LOOK_INTERVAL, &mut waits).await.is_err());
+        assert!(
+            tokio::time::timeout(WAIT_TIMEOUT - LOOK_INTERVAL, &mut waits)
+                .await
+                .is_err()
+        );
         assert!(!gone(&slow));
-        assert!(tokio::time::timeout(2 * LOOK_INTERVAL, &mut waits).await.is_err());
+        assert!(
+            tokio::time::timeout(2 * LOOK_INTERVAL, &mut waits)
+                .await
+                .is_err()
+        );
         assert!(gone(&slow) && !gone(&done));
         rooms.pop();
         assert!(tokio::time::timeout(LOOK_INTERVAL, waits).await.is_ok());

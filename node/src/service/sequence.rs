@@ -30,20 +30,36 @@ impl Sequence {
     pub fn new(stored: u64) -> Self {
         let under_way = VecDeque::new();
         let over = None;
-        Self(Mutex::new(Inner { stored, under_way, hoped: stored, refused: 0, over }))
+        Self(Mutex::new(Inner {
+            stored,
+            under_way,
+            hoped: stored,
+            refused: 0,
+            over,
+        }))
     }
 
     /// Why a batch that begins with this number is refused, if that is certain.
     pub fn refusal(&self, first_seq: u64) -> Option<Refusal> {
         let inner = self.0.lock();
-        let gap = Refusal::SequenceGap { given: first_seq, last: inner.hoped };
-        inner.over.clone().or_else(|| (first_seq > inner.hoped.saturating_add(1)).then_some(gap))
+        let gap = Refusal::SequenceGap {
+            given: first_seq,
+            last: inner.hoped,
+        };
+        inner
+            .over
+            .clone()
+            .or_else(|| (first_seq > inner.hoped.saturating_add(1)).then_some(gap))
     }
 
     /// A batch was proposed; one without messages ends the session.
     pub fn proposed(&self, first_seq: u64, count: u64) {
         let mut inner = self.0.lock();
-        let batch = if count == 0 { (0, 0) } else { (first_seq, first_seq.saturating_add(count - 1)) };
+        let batch = if count == 0 {
+            (0, 0)
+        } else {
+            (first_seq, first_seq.saturating_add(count - 1))
+        };
         inner.under_way.push_back(batch);
         inner.hoped = continued(inner.hoped, batch);
     }
@@ -51,15 +67,24 @@ impl Sequence {
     /// The oldest batch under way has its answer.
     pub fn answered(&self, answer: &Result<Reply, Refusal>) {
         let mut inner = self.0.lock();
-        let Some(batch) = inner.under_way.pop_front() else { return };
+        let Some(batch) = inner.under_way.pop_front() else {
+            return;
+        };
         match answer {
             Ok(_) => inner.stored = inner.stored.max(batch.1),
             Err(refusal) => {
-                if matches!(refusal, Refusal::UnknownProducer | Refusal::ProducerFenced { .. }) {
+                if matches!(
+                    refusal,
+                    Refusal::UnknownProducer | Refusal::ProducerFenced { .. }
+                ) {
                     inner.over = Some(refusal.clone());
                 }
                 inner.refused += 1;
-                inner.hoped = inner.under_way.iter().copied().fold(inner.stored, continued);
+                inner.hoped = inner
+                    .under_way
+                    .iter()
+                    .copied()
+                    .fold(inner.stored, continued);
             }
         }
     }
@@ -72,7 +97,11 @@ impl Sequence {
 
 /// The last number that is stored after a batch, if it is not refused for another reason than a gap.
 fn continued(last: u64, (first, end): (u64, u64)) -> u64 {
-    if first.saturating_sub(1) <= last { last.max(end) } else { last }
+    if first.saturating_sub(1) <= last {
+        last.max(end)
+    } else {
+        last
+    }
 }
 
 #[cfg(test)]
@@ -82,7 +111,12 @@ mod tests {
     const STORED: Result<Reply, Refusal> = Ok(Reply::Done);
 
     fn full() -> Result<Reply, Refusal> {
-        Err(Refusal::QueueFull { what: "messages", holds: 1, more: 1, limit: 1 })
+        Err(Refusal::QueueFull {
+            what: "messages",
+            holds: 1,
+            more: 1,
+            limit: 1,
+        })
     }
 
     fn gap(given: u64, last: u64) -> Option<Refusal> {
@@ -97,9 +131,15 @@ mod tests {
             assert_eq!(sequence.refusal(fine), None, "{fine}");
         }
         sequence.proposed(11, 5);
-        assert_eq!((sequence.refusal(16), sequence.refusal(17)), (None, gap(17, 15)));
+        assert_eq!(
+            (sequence.refusal(16), sequence.refusal(17)),
+            (None, gap(17, 15))
+        );
         sequence.answered(&STORED);
-        assert_eq!((sequence.refusal(16), sequence.refusal(17)), (None, gap(17, 15)));
+        assert_eq!(
+            (sequence.refusal(16), sequence.refusal(17)),
+            (None, gap(17, 15))
+        );
     }
 
     #[test]
@@ -109,7 +149,10 @@ mod tests {
             sequence.proposed(first, 2);
         }
         sequence.answered(&full());
-        assert_eq!((sequence.refusal(7), sequence.refusal(3)), (gap(7, 0), gap(3, 0)));
+        assert_eq!(
+            (sequence.refusal(7), sequence.refusal(3)),
+            (gap(7, 0), gap(3, 0))
+        );
         assert_eq!(sequence.refusal(1), None);
         // It comes again, while those that were proposed behind it still have no answer.
         sequence.proposed(1, 2);
@@ -120,15 +163,24 @@ mod tests {
         }
         sequence.answered(&STORED);
         sequence.answered(&STORED);
-        assert_eq!((sequence.refusal(5), sequence.refusal(6)), (None, gap(6, 4)));
+        assert_eq!(
+            (sequence.refusal(5), sequence.refusal(6)),
+            (None, gap(6, 4))
+        );
     }
 
     #[test]
     fn fenced_producer_session_rejects_all_later_batches() {
         let sequence = Sequence::new(4);
         sequence.proposed(5, 1);
-        let fenced = Refusal::ProducerFenced { given: 1, current: 2 };
+        let fenced = Refusal::ProducerFenced {
+            given: 1,
+            current: 2,
+        };
         sequence.answered(&Err(fenced.clone()));
-        assert_eq!((sequence.refusal(5), sequence.refusal(1)), (Some(fenced.clone()), Some(fenced)));
+        assert_eq!(
+            (sequence.refusal(5), sequence.refusal(1)),
+            (Some(fenced.clone()), Some(fenced))
+        );
     }
 }

@@ -59,14 +59,21 @@ impl Service {
             stop: self.0.stopping.child_token(),
         });
         self.0.directory.add(served.shard.clone());
-        self.0.served.write().insert(served.shard.id(), served.clone());
+        self.0
+            .served
+            .write()
+            .insert(served.shard.id(), served.clone());
         self.run_for(&served, schedules::keep(self.clone(), served.clone()));
         self.run_for(&served, self.clone().keep_relaying(served.clone()));
         if chores.samples_rates {
             self.run_for(&served, rates::keep(served.clone()));
         }
         if chores.compact_above_bytes > 0 {
-            self.run_for(&served, self.clone().keep_compact(served.clone(), chores.compact_above_bytes));
+            self.run_for(
+                &served,
+                self.clone()
+                    .keep_compact(served.clone(), chores.compact_above_bytes),
+            );
         }
     }
 
@@ -86,10 +93,15 @@ impl Service {
     pub(super) fn all_served(&self) -> Vec<Arc<Served>> {
         let catalogue = self.0.directory.catalogue();
         let all = self.0.served.read();
-        all.values().filter(|served| is_listed(&catalogue, &served.shard)).cloned().collect()
+        all.values()
+            .filter(|served| is_listed(&catalogue, &served.shard))
+            .cloned()
+            .collect()
     }
 
     fn run_for(&self, served: &Served, task: impl Future<Output = ()> + Send + 'static) {
-        self.0.streams.spawn(served.stop.clone().run_until_cancelled_owned(task));
+        self.0
+            .streams
+            .spawn(served.stop.clone().run_until_cancelled_owned(task));
     }
 }

@@ -34,8 +34,15 @@ pub struct Range {
 
 /// A settle of a consumer. Its ranges share the reasons that they have in common.
 pub(super) fn settle(consumer: u64, ranges: Vec<Range>, mut reasons: Reasons) -> command::Settle {
-    let ranges = ranges.into_iter().map(|range| with_number(range, &mut reasons)).collect();
-    command::Settle { consumer, ranges, reasons: reasons.into_list() }
+    let ranges = ranges
+        .into_iter()
+        .map(|range| with_number(range, &mut reasons))
+        .collect();
+    command::Settle {
+        consumer,
+        ranges,
+        reasons: reasons.into_list(),
+    }
 }
 
 /// Splits a request into parts that each fit in one command, in the order in which to propose them.
@@ -52,9 +59,13 @@ pub(super) fn split(mut ranges: Vec<Range>) -> Result<Vec<Vec<Range>>, Refusal> 
         return Ok(vec![ranges]);
     }
     ranges.sort_by_key(|range| range.first_position);
-    let (kept, returned) =
-        ranges.into_iter().partition(|range| matches!(range.outcome, Outcome::Ack | Outcome::Extend));
-    Ok(parts(kept).into_iter().chain(parts(returned).into_iter().rev()).collect())
+    let (kept, returned) = ranges
+        .into_iter()
+        .partition(|range| matches!(range.outcome, Outcome::Ack | Outcome::Extend));
+    Ok(parts(kept)
+        .into_iter()
+        .chain(parts(returned).into_iter().rev())
+        .collect())
 }
 
 fn parts(ranges: Vec<Range>) -> Vec<Vec<Range>> {
@@ -64,7 +75,10 @@ fn parts(ranges: Vec<Range>) -> Vec<Vec<Range>> {
     for mut rest in ranges {
         loop {
             let count = rest.count.min(room);
-            part.push(Range { count, ..rest.clone() });
+            part.push(Range {
+                count,
+                ..rest.clone()
+            });
             room -= count;
             if room == 0 || part.len() == SETTLE_RANGES_MAX {
                 parts.push(std::mem::take(&mut part));
@@ -97,10 +111,25 @@ pub(super) fn at_most(field: &'static str, found: usize, limit: usize) -> Result
 
 /// A range with the number of its reason.
 pub(super) fn with_number(range: Range, reasons: &mut Reasons) -> command::SettleRange {
-    let Range { first_position, count, first_token, outcome, delay_ms, reason, report: _ } = range;
+    let Range {
+        first_position,
+        count,
+        first_token,
+        outcome,
+        delay_ms,
+        reason,
+        report: _,
+    } = range;
     let outcome = outcome.into();
     let reason = reasons.number(reason);
-    command::SettleRange { first_position, count, first_token, outcome, delay_ms, reason }
+    command::SettleRange {
+        first_position,
+        count,
+        first_token,
+        outcome,
+        delay_ms,
+        reason,
+    }
 }
 
 /// The reasons that ranges have in common, each once.
@@ -114,7 +143,11 @@ pub(super) struct Reasons {
 impl Reasons {
     /// None yet. Those that are not kept are forgotten as they come.
     pub(super) fn new(are_kept: bool) -> Self {
-        Self { numbers: BTreeMap::new(), are_kept, keeps_stacks: true }
+        Self {
+            numbers: BTreeMap::new(),
+            are_kept,
+            keeps_stacks: true,
+        }
     }
 
     /// The number of a reason, counted from 1; 0 if there is none.
@@ -123,12 +156,17 @@ impl Reasons {
         if length > REASON_BYTES_MAX {
             return command::SettleRange::REASON_TOO_LONG;
         }
-        reason.truncate(if self.keeps_stacks { usize::MAX } else { length });
+        reason.truncate(if self.keeps_stacks {
+            usize::MAX
+        } else {
+            length
+        });
         if reason.is_empty() || !self.are_kept {
             return 0;
         }
         // As many as there are ranges at most.
-        let next = u32::try_from(self.numbers.len() + 1).unwrap_or(command::SettleRange::REASON_TOO_LONG);
+        let next =
+            u32::try_from(self.numbers.len() + 1).unwrap_or(command::SettleRange::REASON_TOO_LONG);
         *self.numbers.entry(reason).or_insert(next)
     }
 
@@ -147,29 +185,48 @@ mod tests {
     use super::*;
 
     fn range(reason: &str) -> Range {
-        Range { count: 1, reason: reason.into(), ..Range::default() }
+        Range {
+            count: 1,
+            reason: reason.into(),
+            ..Range::default()
+        }
     }
 
     #[test]
     fn failure_reasons_are_deduplicated_in_order() {
         let long = "x".repeat(REASON_BYTES_MAX + 1);
-        let ranges = ["b", "", "a", "b", &long, "a", &long[1..]].map(range).to_vec();
+        let ranges = ["b", "", "a", "b", &long, "a", &long[1..]]
+            .map(range)
+            .to_vec();
         let numbers = |settle: &command::Settle| -> Vec<u32> {
             settle.ranges.iter().map(|range| range.reason).collect()
         };
         let kept = settle(7, ranges.clone(), Reasons::new(true));
-        assert_eq!(numbers(&kept), [1, 0, 2, 1, command::SettleRange::REASON_TOO_LONG, 2, 3]);
+        assert_eq!(
+            numbers(&kept),
+            [1, 0, 2, 1, command::SettleRange::REASON_TOO_LONG, 2, 3]
+        );
         assert_eq!(kept.reasons, ["b", "a", &long[1..]]);
         let forgotten = settle(7, ranges, Reasons::new(false));
         let invalid = command::SettleRange::REASON_TOO_LONG;
-        assert_eq!(numbers(&forgotten), [0, 0, 0, 0, invalid, 0, 0], "unlawful in any case");
+        assert_eq!(
+            numbers(&forgotten),
+            [0, 0, 0, 0, invalid, 0, 0],
+            "unlawful in any case"
+        );
         assert!(forgotten.reasons.is_empty());
     }
 
     #[test]
     fn settle_request_with_too_many_ranges_or_messages_is_rejected() {
         assert!(split(vec![range("r"); SETTLE_REQUEST_RANGES_MAX + 1]).is_err());
-        assert!(split(vec![Range { count: SETTLE_REQUEST_MESSAGES_MAX as u32 + 1, ..range("") }]).is_err());
+        assert!(
+            split(vec![Range {
+                count: SETTLE_REQUEST_MESSAGES_MAX as u32 + 1,
+                ..range("")
+            }])
+            .is_err()
+        );
     }
 
     #[test]
@@ -183,7 +240,11 @@ mod tests {
         };
         let ack = Outcome::Ack;
         let release = Outcome::Release;
-        let parts = split(vec![of(1, 600, release), of(601, 513, ack), of(2000, 0, ack)]);
+        let parts = split(vec![
+            of(1, 600, release),
+            of(601, 513, ack),
+            of(2000, 0, ack),
+        ]);
         let expected = vec![
             vec![of(601, 512, ack)],
             vec![of(1113, 1, ack), of(2000, 0, ack)],

@@ -37,7 +37,11 @@ impl Service {
     ///
     /// # Errors
     /// There is too much before them.
-    pub(super) async fn let_publish(&self, context: &Context, messages: u64) -> Result<(), Overload> {
+    pub(super) async fn let_publish(
+        &self,
+        context: &Context,
+        messages: u64,
+    ) -> Result<(), Overload> {
         soon(|| self.use_messages(context, messages)).await
     }
 
@@ -52,15 +56,22 @@ impl Service {
         pause_max: Duration,
     ) -> Result<Duration, Overload> {
         let quota = || Some(self.quotas(context)?.messages_per_second);
-        let charged =
-            self.0.rate_limiter.publish_ahead(context.stored_namespace(), messages, quota, pause_max);
+        let charged = self.0.rate_limiter.publish_ahead(
+            context.stored_namespace(),
+            messages,
+            quota,
+            pause_max,
+        );
         charged.map_err(|_| Overload::NamespaceRate)
     }
 
     /// On how many connections there may be producers and consumers of a namespace, and of a user.
     pub(super) fn connections_max(&self, context: &Context) -> (u64, u64) {
         let quota = self.quotas(context).map_or(0, |quotas| quotas.connections);
-        (if quota == 0 { u64::MAX } else { quota }, self.0.rate_limiter.user_limits().connections_max)
+        (
+            if quota == 0 { u64::MAX } else { quota },
+            self.0.rate_limiter.user_limits().connections_max,
+        )
     }
 
     /// What the state that is here says that a namespace may have, if it knows.
@@ -70,8 +81,13 @@ impl Service {
     }
 
     fn use_request(&self, context: &Context) -> Result<(), (Overload, Duration)> {
-        let Principal::User(user) = context.principal() else { return Ok(()) };
-        self.0.rate_limiter.ask(&user.name).map_err(|wait| (Overload::UserRate, wait))
+        let Principal::User(user) = context.principal() else {
+            return Ok(());
+        };
+        self.0
+            .rate_limiter
+            .ask(&user.name)
+            .map_err(|wait| (Overload::UserRate, wait))
     }
 
     fn use_messages(&self, context: &Context, messages: u64) -> Result<(), (Overload, Duration)> {
@@ -79,7 +95,10 @@ impl Service {
             return Ok(());
         }
         let quota = || Some(self.quotas(context)?.messages_per_second);
-        let used = self.0.rate_limiter.publish(context.stored_namespace(), messages, quota);
+        let used = self
+            .0
+            .rate_limiter
+            .publish(context.stored_namespace(), messages, quota);
         used.map_err(|wait| (Overload::NamespaceRate, wait))
     }
 }

@@ -31,29 +31,56 @@ impl Service {
     ) -> Result<(Option<Status>, u64), QueryError> {
         Refusal::unless_at_most("wait_ms", wait_ms, WAIT_MS_MAX, "ms")?;
         if id.is_empty() {
-            return Err(Refusal::Invalid { field: "id", problem: "must not be empty".into() }.into());
+            return Err(Refusal::Invalid {
+                field: "id",
+                problem: "must not be empty".into(),
+            }
+            .into());
         }
         let shard = self.shard(context)?.clone();
         let deadline = Instant::now() + Duration::from_millis(wait_ms);
         let watch = (wait_ms > 0)
-            .then(|| shard.hub.watch_status(context.owner(), id).ok_or(Overload::Watches))
+            .then(|| {
+                shard
+                    .hub
+                    .watch_status(context.owner(), id)
+                    .ok_or(Overload::Watches)
+            })
             .transpose()?;
         let look = |state: &StateReader<'_>| {
             let namespace = context.namespace();
-            if wait_ms > 0 && read::sub_options(state, namespace, source.0, source.1)?.keep_status_ms == 0 {
-                let problem = "must be set on the subscription before callers can wait for an outcome".into();
-                return Err(Refusal::Invalid { field: "keep_status_ms", problem }.into());
+            if wait_ms > 0
+                && read::sub_options(state, namespace, source.0, source.1)?.keep_status_ms == 0
+            {
+                let problem =
+                    "must be set on the subscription before callers can wait for an outcome".into();
+                return Err(Refusal::Invalid {
+                    field: "keep_status_ms",
+                    problem,
+                }
+                .into());
             }
             read::current_status(state, namespace, source, id)
         };
         loop {
             // Before the read, so that no later change is missed.
             let changed = watch.as_ref().map(|watch| watch.changed());
-            let found =
-                self.query(context, [Need::To(Permission::Peek, Subject::Queue(source.0))], look).await?;
-            let state = found.0.as_ref().map_or(State::Done, |status| status.message.state);
-            let goes_on = !matches!(state, State::Done | State::Parked) && Instant::now() < deadline;
-            let Some(changed) = changed.filter(|_| goes_on) else { return Ok(found) };
+            let found = self
+                .query(
+                    context,
+                    [Need::To(Permission::Peek, Subject::Queue(source.0))],
+                    look,
+                )
+                .await?;
+            let state = found
+                .0
+                .as_ref()
+                .map_or(State::Done, |status| status.message.state);
+            let goes_on =
+                !matches!(state, State::Done | State::Parked) && Instant::now() < deadline;
+            let Some(changed) = changed.filter(|_| goes_on) else {
+                return Ok(found);
+            };
             tokio::select! {
                 biased;
                 () = changed => {}

@@ -24,9 +24,23 @@ impl Service {
         command: CreateSub,
     ) -> Result<SubCreated, CommandError> {
         self.check_room_for_sub(context, &command.queue, &command.name)?;
-        let CreateSub { queue, name, settings, filter, forward, .. } = command.clone();
-        let done =
-            self.propose(context, CreateSub { namespace: context.namespace().into(), ..command }).await;
+        let CreateSub {
+            queue,
+            name,
+            settings,
+            filter,
+            forward,
+            ..
+        } = command.clone();
+        let done = self
+            .propose(
+                context,
+                CreateSub {
+                    namespace: context.namespace().into(),
+                    ..command
+                },
+            )
+            .await;
         let delivery = (&settings, filter.as_ref(), &forward);
         done.map_err(|error| self.with_differences(context, error, (&queue, &name), None, delivery))
     }
@@ -40,14 +54,25 @@ impl Service {
         context: &Context,
         command: SetSubOptions,
     ) -> Result<(), CommandError> {
-        self.propose(context, SetSubOptions { namespace: context.namespace().into(), ..command }).await
+        self.propose(
+            context,
+            SetSubOptions {
+                namespace: context.namespace().into(),
+                ..command
+            },
+        )
+        .await
     }
 
     /// The subscriptions of a queue, with their figures.
     ///
     /// # Errors
     /// See [`QueryError`].
-    pub async fn subs(&self, context: &Context, queue: &str) -> Result<(Vec<SubInfo>, u64), QueryError> {
+    pub async fn subs(
+        &self,
+        context: &Context,
+        queue: &str,
+    ) -> Result<(Vec<SubInfo>, u64), QueryError> {
         let shard = self.shard(context)?;
         let look = |state: &StateReader<'_>| {
             let mut found = read::subs(state, context.namespace(), queue)?;
@@ -63,8 +88,19 @@ impl Service {
     ///
     /// # Errors
     /// See [`CommandError`].
-    pub async fn update_sub(&self, context: &Context, command: UpdateSub) -> Result<u64, CommandError> {
-        self.propose(context, UpdateSub { namespace: context.namespace().into(), ..command }).await
+    pub async fn update_sub(
+        &self,
+        context: &Context,
+        command: UpdateSub,
+    ) -> Result<u64, CommandError> {
+        self.propose(
+            context,
+            UpdateSub {
+                namespace: context.namespace().into(),
+                ..command
+            },
+        )
+        .await
     }
 
     /// Deletes a subscription and its progress.
@@ -77,7 +113,15 @@ impl Service {
         queue: String,
         name: String,
     ) -> Result<(), CommandError> {
-        self.propose(context, DeleteSub { namespace: context.namespace().into(), queue, name }).await
+        self.propose(
+            context,
+            DeleteSub {
+                namespace: context.namespace().into(),
+                queue,
+                name,
+            },
+        )
+        .await
     }
 
     /// Pauses or resumes a subscription.
@@ -85,7 +129,14 @@ impl Service {
     /// # Errors
     /// See [`CommandError`].
     pub async fn pause_sub(&self, context: &Context, command: Pause) -> Result<(), CommandError> {
-        self.propose(context, Pause { namespace: context.namespace().into(), ..command }).await
+        self.propose(
+            context,
+            Pause {
+                namespace: context.namespace().into(),
+                ..command
+            },
+        )
+        .await
     }
 
     /// Moves a subscription. Returns the position from which it goes on.
@@ -93,7 +144,14 @@ impl Service {
     /// # Errors
     /// See [`CommandError`].
     pub async fn seek_sub(&self, context: &Context, command: Seek) -> Result<u64, CommandError> {
-        self.propose(context, Seek { namespace: context.namespace().into(), ..command }).await
+        self.propose(
+            context,
+            Seek {
+                namespace: context.namespace().into(),
+                ..command
+            },
+        )
+        .await
     }
 
     /// Why nothing is delivered.
@@ -111,7 +169,11 @@ impl Service {
         });
         let ((mut obstacles, _), applied_index) = look.await?;
         // Keys and header values are part of their messages.
-        let may = |permission| context.permit(Need::To(permission, Subject::Queue(queue))).is_ok();
+        let may = |permission| {
+            context
+                .permit(Need::To(permission, Subject::Queue(queue)))
+                .is_ok()
+        };
         if !may(Permission::Peek) && !may(Permission::Consume) {
             for obstacle in &mut obstacles {
                 if let Obstacle::Retrying { key, .. }
@@ -146,8 +208,9 @@ impl Service {
         queue: &str,
         subscription: &str,
     ) -> Result<(Vec<ConsumerInfo>, u64), QueryError> {
-        let look =
-            |state: &StateReader<'_>| read::consumers_of(state, context.namespace(), queue, subscription);
+        let look = |state: &StateReader<'_>| {
+            read::consumers_of(state, context.namespace(), queue, subscription)
+        };
         self.query(context, [Need::Any(queue)], look).await
     }
 
@@ -155,7 +218,18 @@ impl Service {
     ///
     /// # Errors
     /// See [`CommandError`].
-    pub async fn unpark(&self, context: &Context, command: Unpark) -> Result<Unparked, CommandError> {
-        self.propose(context, Unpark { namespace: context.namespace().into(), ..command }).await
+    pub async fn unpark(
+        &self,
+        context: &Context,
+        command: Unpark,
+    ) -> Result<Unparked, CommandError> {
+        self.propose(
+            context,
+            Unpark {
+                namespace: context.namespace().into(),
+                ..command
+            },
+        )
+        .await
     }
 }

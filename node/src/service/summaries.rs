@@ -28,7 +28,8 @@ impl Service {
         if context.permit(Need::Something).is_err() {
             return Ok(());
         }
-        let visible = |queue: QueueSummary| context.permit(Need::Any(&queue.name)).is_err() || each(queue);
+        let visible =
+            |queue: QueueSummary| context.permit(Need::Any(&queue.name)).is_err() || each(queue);
         Ok(walk(self.shard(context)?, context.namespace(), after, visible).await?)
     }
 }
@@ -44,10 +45,17 @@ pub(super) async fn walk(
     loop {
         let (page, more) = read::summaries(&shard.state().read(), namespace, &after, PAGE_QUEUES)?;
         let stamped_ms = read::now_ms(&shard.state().read())?;
-        let unstamped_ms = shard.time.now_ms().saturating_sub(stamped_ms).min(UNSTAMPED_MS_MAX);
+        let unstamped_ms = shard
+            .time
+            .now_ms()
+            .saturating_sub(stamped_ms)
+            .min(UNSTAMPED_MS_MAX);
         after = page.last().map_or(after, |last| last.name.clone());
         for mut queue in page {
-            queue.subs.iter_mut().for_each(|sub| sub.stat = sub.stat.older_by(unstamped_ms));
+            queue
+                .subs
+                .iter_mut()
+                .for_each(|sub| sub.stat = sub.stat.older_by(unstamped_ms));
             if !each(queue) {
                 return Ok(());
             }

@@ -26,18 +26,43 @@ impl Service {
     }
 
     /// A queue with its options, and the index of the entry whose state that is.
-    pub async fn declared_queue(&self, context: &Context, name: &str) -> Result<(Declared, u64), QueryError> {
-        self.query(context, [Need::Any(name)], |state| read::declared(state, context.namespace(), name)).await
+    pub async fn declared_queue(
+        &self,
+        context: &Context,
+        name: &str,
+    ) -> Result<(Declared, u64), QueryError> {
+        self.query(context, [Need::Any(name)], |state| {
+            read::declared(state, context.namespace(), name)
+        })
+        .await
     }
 
     /// Keeps an unused queue from expiring.
     pub async fn renew_queue(&self, context: &Context, name: String) -> Result<(), CommandError> {
-        self.propose(context, RenewQueue { namespace: context.namespace().into(), name }).await
+        self.propose(
+            context,
+            RenewQueue {
+                namespace: context.namespace().into(),
+                name,
+            },
+        )
+        .await
     }
 
     /// Deletes a queue under conditions.
-    pub async fn remove_queue(&self, context: &Context, command: RemoveQueue) -> Result<(), CommandError> {
-        self.propose(context, RemoveQueue { namespace: context.namespace().into(), ..command }).await
+    pub async fn remove_queue(
+        &self,
+        context: &Context,
+        command: RemoveQueue,
+    ) -> Result<(), CommandError> {
+        self.propose(
+            context,
+            RemoveQueue {
+                namespace: context.namespace().into(),
+                ..command
+            },
+        )
+        .await
     }
 
     /// Creates an exchange, or replaces the alternate and the labels of one.
@@ -51,16 +76,28 @@ impl Service {
         self.check_room(self.shard(context)?)?;
         self.propose(
             context,
-            DeclareExchange { namespace: context.namespace().into(), name, exchange, replace },
+            DeclareExchange {
+                namespace: context.namespace().into(),
+                name,
+                exchange,
+                replace,
+            },
         )
         .await
     }
 
     /// The settings of an exchange.
     pub async fn exchange(&self, context: &Context, name: &str) -> Result<Exchange, QueryError> {
-        Refusal::unless_at_most("name", name.len(), quorate_machine::limits::ROUTING_KEY_BYTES_MAX, "bytes")?;
+        Refusal::unless_at_most(
+            "name",
+            name.len(),
+            quorate_machine::limits::ROUTING_KEY_BYTES_MAX,
+            "bytes",
+        )?;
         Ok(self
-            .query(context, [Need::Any(name)], |state| read::exchange(state, context.namespace(), name))
+            .query(context, [Need::Any(name)], |state| {
+                read::exchange(state, context.namespace(), name)
+            })
             .await?
             .0)
     }
@@ -91,7 +128,11 @@ impl Service {
         name: String,
         if_unused: bool,
     ) -> Result<(), CommandError> {
-        let command = RemoveExchange { namespace: context.namespace().into(), name, if_unused };
+        let command = RemoveExchange {
+            namespace: context.namespace().into(),
+            name,
+            if_unused,
+        };
         while !self.propose(context, command.clone()).await? {}
         Ok(())
     }
@@ -103,17 +144,34 @@ impl Service {
         mut binding: Binding,
         remove: bool,
     ) -> Result<(), CommandError> {
-        binding.headers.sort_by(|a, b| (&a.name, &a.value).cmp(&(&b.name, &b.value)));
-        binding.labels.sort_by(|a, b| (&a.name, &a.value).cmp(&(&b.name, &b.value)));
+        binding
+            .headers
+            .sort_by(|a, b| (&a.name, &a.value).cmp(&(&b.name, &b.value)));
+        binding
+            .labels
+            .sort_by(|a, b| (&a.name, &a.value).cmp(&(&b.name, &b.value)));
         if !remove && let Err(full) = self.check_room(self.shard(context)?) {
             let which = if binding.to_exchange {
                 Bindings::From(&binding.source)
             } else {
                 Bindings::ToQueue(&binding.target)
             };
-            self.bindings(context, which, &[]).await?.0.contains(&binding).then_some(()).ok_or(full)?;
+            self.bindings(context, which, &[])
+                .await?
+                .0
+                .contains(&binding)
+                .then_some(())
+                .ok_or(full)?;
         }
-        self.propose(context, Bind { namespace: context.namespace().into(), binding, remove }).await
+        self.propose(
+            context,
+            Bind {
+                namespace: context.namespace().into(),
+                binding,
+                remove,
+            },
+        )
+        .await
     }
 
     /// A page of bindings, and the cursor of the next one.

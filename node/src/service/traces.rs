@@ -74,7 +74,10 @@ pub(super) struct Tracer {
 
 impl Tracer {
     pub(super) fn new(collector: Option<Arc<dyn Traces>>) -> Self {
-        Self { collector, held: Mutex::default() }
+        Self {
+            collector,
+            held: Mutex::default(),
+        }
     }
 
     /// Looks through a batch for `queue`.
@@ -82,20 +85,45 @@ impl Tracer {
         if self.collector.is_none() {
             return Traced::default();
         }
-        let found = (0..).zip(messages).filter_map(|(nth, message)| Some((nth, parent(message)?, "stored")));
-        Traced { queue: queue.to_owned(), messages: found.collect() }
+        let found = (0..)
+            .zip(messages)
+            .filter_map(|(nth, message)| Some((nth, parent(message)?, "stored")));
+        Traced {
+            queue: queue.to_owned(),
+            messages: found.collect(),
+        }
     }
 
     /// The batch is on disk, or was refused.
-    pub(super) fn stored(&self, context: &Context, traced: Traced, at: &[PositionRun], since: Instant) {
-        let Some(collector) = self.collector.as_ref().filter(|_| !traced.messages.is_empty()) else { return };
+    pub(super) fn stored(
+        &self,
+        context: &Context,
+        traced: Traced,
+        at: &[PositionRun],
+        since: Instant,
+    ) {
+        let Some(collector) = self
+            .collector
+            .as_ref()
+            .filter(|_| !traced.messages.is_empty())
+        else {
+            return;
+        };
         for (nth, parent, outcome) in traced.messages {
             let position = position_of(nth, at);
             let outcome = if position == 0 { "refused" } else { outcome };
             let namespace = context.namespace().to_owned();
             let queue = traced.queue.clone();
             let took = since.elapsed();
-            collector.ended(Span { name: "store", parent, namespace, queue, position, took, outcome });
+            collector.ended(Span {
+                name: "store",
+                parent,
+                namespace,
+                queue,
+                position,
+                took,
+                outcome,
+            });
         }
     }
 
@@ -108,12 +136,21 @@ impl Tracer {
         are_held: bool,
         deliveries: impl Iterator<Item = (u64, Duration, &'m Bytes)>,
     ) {
-        let Some(collector) = &self.collector else { return };
+        let Some(collector) = &self.collector else {
+            return;
+        };
         for (position, took, message) in deliveries {
-            let Some(parent) = parent(message) else { continue };
+            let Some(parent) = parent(message) else {
+                continue;
+            };
             let namespace = context.namespace().to_owned();
             if are_held {
-                let lease = (namespace.clone(), queue.clone(), subscription.clone(), position);
+                let lease = (
+                    namespace.clone(),
+                    queue.clone(),
+                    subscription.clone(),
+                    position,
+                );
                 let mut held = self.held.lock();
                 if held.len() >= HELD_MAX {
                     held.pop_first();
@@ -122,7 +159,15 @@ impl Tracer {
             }
             let queue = queue.clone();
             let outcome = "delivered";
-            collector.ended(Span { name: "deliver", parent, namespace, queue, position, took, outcome });
+            collector.ended(Span {
+                name: "deliver",
+                parent,
+                namespace,
+                queue,
+                position,
+                took,
+                outcome,
+            });
         }
     }
 
@@ -136,30 +181,58 @@ impl Tracer {
         if self.collector.is_none() {
             return Traced::default();
         }
-        let key =
-            |position| (context.namespace().to_owned(), queue.to_owned(), subscription.to_owned(), position);
+        let key = |position| {
+            (
+                context.namespace().to_owned(),
+                queue.to_owned(),
+                subscription.to_owned(),
+                position,
+            )
+        };
         let mut held = self.held.lock();
         let mut messages = Vec::new();
-        for range in ranges.into_iter().filter(|range| range.outcome != Outcome::Extend) {
+        for range in ranges
+            .into_iter()
+            .filter(|range| range.outcome != Outcome::Extend)
+        {
             let end = range.first_position.saturating_add(u64::from(range.count));
-            let found: Vec<Lease> =
-                held.range(key(range.first_position)..key(end)).map(|(lease, _)| lease.clone()).collect();
+            let found: Vec<Lease> = held
+                .range(key(range.first_position)..key(end))
+                .map(|(lease, _)| lease.clone())
+                .collect();
             for lease in found {
                 let parent = held.remove(&lease).unwrap_or_default();
                 messages.push((lease.3, parent, in_a_word(range.outcome)));
             }
         }
-        Traced { queue: queue.to_owned(), messages }
+        Traced {
+            queue: queue.to_owned(),
+            messages,
+        }
     }
 
     /// They are settled.
     pub(super) fn settled(&self, context: &Context, traced: Traced, since: Instant) {
-        let Some(collector) = self.collector.as_ref().filter(|_| !traced.messages.is_empty()) else { return };
+        let Some(collector) = self
+            .collector
+            .as_ref()
+            .filter(|_| !traced.messages.is_empty())
+        else {
+            return;
+        };
         for (position, parent, outcome) in traced.messages {
             let namespace = context.namespace().to_owned();
             let queue = traced.queue.clone();
             let took = since.elapsed();
-            collector.ended(Span { name: "settle", parent, namespace, queue, position, took, outcome });
+            collector.ended(Span {
+                name: "settle",
+                parent,
+                namespace,
+                queue,
+                position,
+                took,
+                outcome,
+            });
         }
     }
 }
@@ -167,8 +240,12 @@ impl Tracer {
 /// The `traceparent` of an encoded message whose trace is recorded.
 fn parent(message: &Bytes) -> Option<String> {
     let headers = Message::decode(message.clone()).ok()?.headers;
-    let header = headers.into_iter().find(|header| header.name.eq_ignore_ascii_case(TRACEPARENT))?;
-    let text = std::str::from_utf8(&header.value).ok()?.get(..TRACEPARENT_BYTES)?;
+    let header = headers
+        .into_iter()
+        .find(|header| header.name.eq_ignore_ascii_case(TRACEPARENT))?;
+    let text = std::str::from_utf8(&header.value)
+        .ok()?
+        .get(..TRACEPARENT_BYTES)?;
     let flags = u8::from_str_radix(text.get(TRACEPARENT_BYTES - 2..)?, 16).ok()?;
     (flags & 1 == 1).then(|| text.to_owned())
 }

@@ -122,7 +122,11 @@ impl Transaction {
             cancel: self.cancel.len(),
             take_parked: self.take_parked.len(),
             publish: self.publish.len(),
-            messages: self.publish.iter().map(|(_, messages)| messages.len()).sum(),
+            messages: self
+                .publish
+                .iter()
+                .map(|(_, messages)| messages.len())
+                .sum(),
             put: self.put.len(),
             joins: self.joins.len(),
         }
@@ -130,23 +134,34 @@ impl Transaction {
 
     pub(super) fn check_not_empty(&self) -> Result<(), Refusal> {
         match self.counts().sum() {
-            0 => Err(Refusal::Invalid { field: "transaction", problem: "must not be empty".into() }),
+            0 => Err(Refusal::Invalid {
+                field: "transaction",
+                problem: "must not be empty".into(),
+            }),
             _ => Ok(()),
         }
     }
 
     /// The parts of its command that permissions depend on. Messages matter only if they are routed.
     pub(super) fn outline(&self, namespace: &str) -> Transact {
-        let lease =
-            |(queue, ..): &(String, _, _)| SettleLease { queue: queue.clone(), ..SettleLease::default() };
+        let lease = |(queue, ..): &(String, _, _)| SettleLease {
+            queue: queue.clone(),
+            ..SettleLease::default()
+        };
         let batch = |(queue, messages): &(String, Vec<Bytes>)| {
-            let (lengths, messages) =
-                Publish::pack(if ["", quorate_terms::routing::EXCHANGES].contains(&queue.as_str()) {
+            let (lengths, messages) = Publish::pack(
+                if ["", quorate_terms::routing::EXCHANGES].contains(&queue.as_str()) {
                     messages
                 } else {
                     &[]
-                });
-            PublishTo { queue: queue.clone(), lengths, messages, attributes: 0 }
+                },
+            );
+            PublishTo {
+                queue: queue.clone(),
+                lengths,
+                messages,
+                attributes: 0,
+            }
         };
         Transact {
             namespace: namespace.into(),
@@ -177,23 +192,47 @@ impl Transaction {
         namespace: String,
         mut reasons: Reasons,
     ) -> Result<Transact, Refusal> {
-        let reports = (0..)
-            .zip(&self.settle)
-            .filter_map(|(nth, (.., range))| Some(Report { nth, value: range.report.clone()? }));
+        let reports = (0..).zip(&self.settle).filter_map(|(nth, (.., range))| {
+            Some(Report {
+                nth,
+                value: range.report.clone()?,
+            })
+        });
         // No subscription keeps statuses before version 6.
-        let reports = reports.filter(|_| shard.replica.written_version() >= OUTBOXES).collect();
+        let reports = reports
+            .filter(|_| shard.replica.written_version() >= OUTBOXES)
+            .collect();
         let settle = self.settle.into_iter().map(|(queue, subscription, range)| {
             let range = with_number(range, &mut reasons);
-            SettleLease { queue, subscription, range }
+            SettleLease {
+                queue,
+                subscription,
+                range,
+            }
         });
         let settle = settle.collect();
         let publish = self.publish.into_iter().map(|(queue, messages)| {
             let (lengths, messages, attributes) = pack(&messages, shard)?;
-            Ok(PublishTo { queue, lengths, messages, attributes })
+            Ok(PublishTo {
+                queue,
+                lengths,
+                messages,
+                attributes,
+            })
         });
         let publish = publish.collect::<Result<_, Refusal>>()?;
         let Self {
-            producer, epoch, seq, acked_seq, require, cancel, take_parked, put, joins, tolerance, ..
+            producer,
+            epoch,
+            seq,
+            acked_seq,
+            require,
+            cancel,
+            take_parked,
+            put,
+            joins,
+            tolerance,
+            ..
         } = self;
         let reasons = reasons.into_list();
         Ok(Transact {
@@ -229,7 +268,8 @@ impl Service {
         context: &Context,
         transaction: Transaction,
     ) -> Result<Transacted, CommandError> {
-        self.transact_with(context, transaction, Arrival::Required).await
+        self.transact_with(context, transaction, Arrival::Required)
+            .await
     }
 
     /// The same with a choice of how long to wait. The result has `transit` only if messages may not have
@@ -243,7 +283,10 @@ impl Service {
         transaction: Transaction,
         arrival: Arrival,
     ) -> Result<Transacted, CommandError> {
-        transaction.put.iter().try_for_each(|put| check_key(&put.key))?;
+        transaction
+            .put
+            .iter()
+            .try_for_each(|put| check_key(&put.key))?;
         self.commit_with(context, transaction, arrival).await
     }
 
@@ -253,16 +296,31 @@ impl Service {
         context: &Context,
         transaction: Transaction,
     ) -> Result<Transacted, CommandError> {
-        self.commit_with(context, transaction, Arrival::Required).await
+        self.commit_with(context, transaction, Arrival::Required)
+            .await
     }
 
     /// Checks a transaction's size and rate, and readies its messages and joins.
-    async fn prepare(&self, context: &Context, transaction: &mut Transaction) -> Result<(), CommandError> {
+    async fn prepare(
+        &self,
+        context: &Context,
+        transaction: &mut Transaction,
+    ) -> Result<(), CommandError> {
         transaction.counts().check()?;
-        let continuations = transaction.joins.iter().filter(|join| !join.queue.is_empty()).count();
-        self.let_publish(context, (transaction.counts().messages + continuations) as u64).await?;
+        let continuations = transaction
+            .joins
+            .iter()
+            .filter(|join| !join.queue.is_empty())
+            .count();
+        self.let_publish(
+            context,
+            (transaction.counts().messages + continuations) as u64,
+        )
+        .await?;
         for (_, messages) in &mut transaction.publish {
-            context.principal().remove_false_user_ids(context.namespace(), messages);
+            context
+                .principal()
+                .remove_false_user_ids(context.namespace(), messages);
         }
         if transaction.removed_names().next().is_some() {
             Box::pin(self.prepare_removals(context, transaction)).await?;
@@ -280,17 +338,24 @@ impl Service {
         arrival: Arrival,
     ) -> Result<Transacted, CommandError> {
         self.prepare(context, &mut transaction).await?;
-        let is_routed =
-            transaction.publish.iter().any(|(queue, _)| queue == quorate_terms::routing::EXCHANGES);
+        let is_routed = transaction
+            .publish
+            .iter()
+            .any(|(queue, _)| queue == quorate_terms::routing::EXCHANGES);
         let (routes, exchange_routes) = match context.namespace().contains('@') {
             true => Box::pin(self.probe(context, &mut transaction)).await?,
             false => Default::default(),
         };
         let cost = transaction.cost();
-        let room = context.served()?.admission.room(context.owner(), cost).await?;
+        let room = context
+            .served()?
+            .admission
+            .room(context.owner(), cost)
+            .await?;
         let shard = self.shard(context)?;
         let keeps_report = |(queue, sub, range): &(String, String, Range)| {
-            let options = || read::sub_options(&shard.state().read(), context.namespace(), queue, sub);
+            let options =
+                || read::sub_options(&shard.state().read(), context.namespace(), queue, sub);
             range.report.is_some() && options().is_ok_and(|options| options.keep_status_ms != 0)
         };
         if transaction.takes_room() || transaction.settle.iter().any(keeps_report) {
@@ -298,21 +363,42 @@ impl Service {
         }
         let since = Instant::now();
         let tracer = &self.0.tracer;
-        let stored: Vec<Traced> =
-            transaction.publish.iter().map(|(queue, messages)| tracer.look(queue, messages)).collect();
-        let settled = transaction.settle.iter().map(|(queue, subscription, range)| {
-            let subscription = if subscription.is_empty() { "default" } else { subscription };
-            tracer.settling(context, (queue, subscription), [range])
-        });
+        let stored: Vec<Traced> = transaction
+            .publish
+            .iter()
+            .map(|(queue, messages)| tracer.look(queue, messages))
+            .collect();
+        let settled = transaction
+            .settle
+            .iter()
+            .map(|(queue, subscription, range)| {
+                let subscription = if subscription.is_empty() {
+                    "default"
+                } else {
+                    subscription
+                };
+                tracer.settling(context, (queue, subscription), [range])
+            });
         let settled: Vec<Traced> = settled.collect();
         let reasons = self.reasons(shard, transaction.settle.iter().map(|(_, _, range)| range));
         let command = transaction.into_command(shard, context.namespace().into(), reasons)?;
-        let command = check(context, Transact { routes, exchange_routes, ..command }.into())?;
+        let command = check(
+            context,
+            Transact {
+                routes,
+                exchange_routes,
+                ..command
+            }
+            .into(),
+        )?;
         if let Some(Op::Transact(checked)) = command.op() {
             context.served()?.key_use.note(checked);
         }
         let again = is_routed.then(|| command.clone());
-        let mut done = match (self.propose_with::<Transact>(context, command, room).await, again) {
+        let mut done = match (
+            self.propose_with::<Transact>(context, command, room).await,
+            again,
+        ) {
             (Err(CommandError::Refused(Refusal::Postponed)), Some(command)) => {
                 Box::pin(self.propose_postponed(context, command, cost)).await?
             }
@@ -350,7 +436,10 @@ impl Service {
             return Ok(span);
         }
         if arrival == Arrival::Required {
-            return self.await_transit(context, span, CALL_WAIT).await.map(|()| None);
+            return self
+                .await_transit(context, span, CALL_WAIT)
+                .await
+                .map(|()| None);
         }
         let served = context.served()?;
         let is_blocked = || span.is_some_and(|span| served.is_blocked(span).unwrap_or(true));

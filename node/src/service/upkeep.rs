@@ -24,15 +24,30 @@ impl Service {
     ///
     /// # Errors
     /// See [`LeadError`]. Any member can pass it on.
-    pub async fn upkeep(&self, context: &Context, name: &str, upkeep: Upkeep) -> Result<SoFar, LeadError> {
+    pub async fn upkeep(
+        &self,
+        context: &Context,
+        name: &str,
+        upkeep: Upkeep,
+    ) -> Result<SoFar, LeadError> {
         context.permit(Need::Admin)?;
         let shard = self.shard(context)?;
         let me = shard.replica.me();
         let membership = shard.replica.membership();
-        let Member { id, peer } = named(&membership, name).map_err(|_| self.no_member(context, name))?;
+        let Member { id, peer } =
+            named(&membership, name).map_err(|_| self.no_member(context, name))?;
         let so_far = match *id == me.node_id {
             true => shard.replica.upkeep(upkeep).await,
-            false => ask_for_upkeep(&self.0.transport, me, (*id, &peer.peer_addr), upkeep, ASK_TIMEOUT).await,
+            false => {
+                ask_for_upkeep(
+                    &self.0.transport,
+                    me,
+                    (*id, &peer.peer_addr),
+                    upkeep,
+                    ASK_TIMEOUT,
+                )
+                .await
+            }
         };
         so_far.map_err(|why| Unfit::new(name, &why).into())
     }
@@ -53,13 +68,20 @@ impl Service {
     async fn compact_one(&self, context: &Context, above_bytes: u64) -> Result<(), LeadError> {
         let shard = self.shard(context)?;
         shard.check_leader()?;
-        let mut accounts = self.ask_all(shard.replica.me(), &shard.replica.membership()).await;
+        let mut accounts = self
+            .ask_all(shard.replica.me(), &shard.replica.membership())
+            .await;
         accounts
             .iter_mut()
             .flat_map(|it| &mut it.replicas)
             .for_each(|all| all.retain(|it| it.shard == shard.id()));
-        let Some(name) = next_to_compact(&accounts, above_bytes) else { return Ok(()) };
-        let upkeep = Upkeep { id: shard.time.now_ms(), work: Work::Compact };
+        let Some(name) = next_to_compact(&accounts, above_bytes) else {
+            return Ok(());
+        };
+        let upkeep = Upkeep {
+            id: shard.time.now_ms(),
+            work: Work::Compact,
+        };
         while !self.upkeep(context, name, upkeep).await?.done {}
         Ok(())
     }
@@ -68,12 +90,16 @@ impl Service {
 /// Nobody while a member is away or drained; the leader last. A copy costs what is in use, so more than that
 /// must be free.
 fn next_to_compact(accounts: &[NodeStatus], above_bytes: u64) -> Option<&str> {
-    let replicas = accounts.iter().map(|one| Some((one.name.as_str(), one.replicas.as_ref()?.first()?)));
+    let replicas = accounts
+        .iter()
+        .map(|one| Some((one.name.as_str(), one.replicas.as_ref()?.first()?)));
     let replicas: Vec<(&str, &ReplicaStatus)> = replicas.collect::<Option<_>>()?;
     if replicas.iter().any(|(_, replica)| replica.drained) {
         return None;
     }
-    let due =
-        replicas.into_iter().filter(|(_, one)| one.state_free_bytes > above_bytes.max(one.state_bytes / 2));
-    due.min_by_key(|(_, one)| one.role == "leader").map(|(name, _)| name)
+    let due = replicas
+        .into_iter()
+        .filter(|(_, one)| one.state_free_bytes > above_bytes.max(one.state_bytes / 2));
+    due.min_by_key(|(_, one)| one.role == "leader")
+        .map(|(name, _)| name)
 }

@@ -53,15 +53,40 @@ impl Service {
         if check_name("name", &name).is_err() && !self.is_active(context, OWNERS).await? {
             let problem = "may have only the characters a-z A-Z 0-9 . _ - until the upgrade is finalized: run \
                            `quorate cluster upgrade finalize`";
-            return Err(Refusal::Invalid { field: "name", problem: problem.into() }.into());
+            return Err(Refusal::Invalid {
+                field: "name",
+                problem: problem.into(),
+            }
+            .into());
         }
         check_size(&change)?;
-        let mut user = User { password: self.password(&name, change.password).await?, ..User::default() };
-        change.grant.into_iter().for_each(|one| grant(&mut user.grants, one));
-        user.tokens.extend(token.map(|(name, hash)| ApiToken { name, hash, expires_ms: 0 }));
-        let done = self.propose(context, PutUser { name, revision: 0, user: Some(user) }).await.map(drop);
+        let mut user = User {
+            password: self.password(&name, change.password).await?,
+            ..User::default()
+        };
+        change
+            .grant
+            .into_iter()
+            .for_each(|one| grant(&mut user.grants, one));
+        user.tokens.extend(token.map(|(name, hash)| ApiToken {
+            name,
+            hash,
+            expires_ms: 0,
+        }));
+        let done = self
+            .propose(
+                context,
+                PutUser {
+                    name,
+                    revision: 0,
+                    user: Some(user),
+                },
+            )
+            .await
+            .map(drop);
         // The first user ends the access without credentials.
-        self.spread(context, done, *context.principal() == Principal::Anyone).await
+        self.spread(context, done, *context.principal() == Principal::Anyone)
+            .await
     }
 
     /// Changes the password or the grants of a user. A new password ends the sessions of the old one.
@@ -75,9 +100,17 @@ impl Service {
         change: Change,
     ) -> Result<(), CommandError> {
         check_size(&change)?;
-        let Change { password, grant: more, revoke: less } = change;
+        let Change {
+            password,
+            grant: more,
+            revoke: less,
+        } = change;
         let is_own = more.is_empty() && less.is_empty();
-        context.permit(if is_own { Need::Self_(name) } else { Need::Admin })?;
+        context.permit(if is_own {
+            Need::Self_(name)
+        } else {
+            Need::Admin
+        })?;
         let password = match password {
             Some(password) => Some(self.password(name, Some(password)).await?),
             None => None,
@@ -89,11 +122,14 @@ impl Service {
                 user.tokens.retain(|token| !is_session(token));
             }
             less.iter().for_each(|one| revoke(&mut user.grants, one));
-            more.iter().cloned().for_each(|one| grant(&mut user.grants, one));
+            more.iter()
+                .cloned()
+                .for_each(|one| grant(&mut user.grants, one));
             Ok(())
         };
         let done = self.change_user(context, name, changed).await;
-        self.spread(context, done, password.is_some() || !less.is_empty()).await
+        self.spread(context, done, password.is_some() || !less.is_empty())
+            .await
     }
 
     /// Deletes a user.
@@ -104,7 +140,15 @@ impl Service {
         context.permit(Need::Admin)?;
         let delete = async {
             let found = self.user(context, Need::Admin, name).await?;
-            self.propose(context, PutUser { name: found.name, revision: found.revision, user: None }).await
+            self.propose(
+                context,
+                PutUser {
+                    name: found.name,
+                    revision: found.revision,
+                    user: None,
+                },
+            )
+            .await
         };
         self.spread(context, delete.await.map(drop), true).await
     }
@@ -120,7 +164,11 @@ impl Service {
         limit: u32,
     ) -> Result<(Vec<UserInfo>, bool), QueryError> {
         let limit = bounded("limit", limit, PAGE_MAX, PAGE_MAX)?;
-        let (found, _) = self.query(context, [Need::Admin], |state| read::users(state, after, limit)).await?;
+        let (found, _) = self
+            .query(context, [Need::Admin], |state| {
+                read::users(state, after, limit)
+            })
+            .await?;
         Ok(found)
     }
 
@@ -140,18 +188,32 @@ impl Service {
         let changed = |user: &mut User| {
             // The user was read, so this node leads and knows the time.
             let now_ms = time.now_ms();
-            let expires_ms = if ttl_ms == 0 { 0 } else { now_ms.saturating_add(ttl_ms) };
-            user.tokens.retain(|token| token.expires_ms == 0 || now_ms < token.expires_ms);
+            let expires_ms = if ttl_ms == 0 {
+                0
+            } else {
+                now_ms.saturating_add(ttl_ms)
+            };
+            user.tokens
+                .retain(|token| token.expires_ms == 0 || now_ms < token.expires_ms);
             // Tokens are in the order of their creation.
             if user.tokens.len() >= TOKENS_MAX
                 && let Some(oldest) = user.tokens.iter().position(is_session)
             {
                 user.tokens.remove(oldest);
             }
-            user.tokens.push(ApiToken { name: name.clone(), hash: hash.clone(), expires_ms });
+            user.tokens.push(ApiToken {
+                name: name.clone(),
+                hash: hash.clone(),
+                expires_ms,
+            });
             Ok(())
         };
-        self.spread(context, self.change_user(context, user, changed).await, false).await
+        self.spread(
+            context,
+            self.change_user(context, user, changed).await,
+            false,
+        )
+        .await
     }
 
     /// A new token for a user, in the format that clients make. It is valid once its hash is stored.
@@ -164,14 +226,28 @@ impl Service {
     ///
     /// # Errors
     /// See [`CommandError`].
-    pub async fn revoke_token(&self, context: &Context, user: &str, name: &str) -> Result<(), CommandError> {
+    pub async fn revoke_token(
+        &self,
+        context: &Context,
+        user: &str,
+        name: &str,
+    ) -> Result<(), CommandError> {
         context.permit(Need::Self_(user))?;
         let changed = |user: &mut User| {
             let before = user.tokens.len();
             user.tokens.retain(|token| token.name != name);
-            if user.tokens.len() < before { Ok(()) } else { Err(Refusal::UnknownToken(name.to_owned())) }
+            if user.tokens.len() < before {
+                Ok(())
+            } else {
+                Err(Refusal::UnknownToken(name.to_owned()))
+            }
         };
-        self.spread(context, self.change_user(context, user, changed).await, true).await
+        self.spread(
+            context,
+            self.change_user(context, user, changed).await,
+            true,
+        )
+        .await
     }
 
     /// Revokes the token that the caller presented, which needs no permission.
@@ -179,31 +255,68 @@ impl Service {
     /// # Errors
     /// See [`CommandError`].
     pub async fn revoke_own_token(&self, context: &Context) -> Result<(), CommandError> {
-        let Principal::User(me) = context.principal() else { return Ok(()) };
-        let Proof::Token(name) = &me.by else { return Ok(()) };
+        let Principal::User(me) = context.principal() else {
+            return Ok(());
+        };
+        let Proof::Token(name) = &me.by else {
+            return Ok(());
+        };
         let changed = |user: &mut User| {
             user.tokens.retain(|token| token.name != *name);
             Ok(())
         };
-        self.spread(context, self.change_user(&context.vouched(true), &me.name, changed).await, true).await
+        self.spread(
+            context,
+            self.change_user(&context.vouched(true), &me.name, changed)
+                .await,
+            true,
+        )
+        .await
     }
 
     /// The user who asks, as it is now; `None` if there are no users.
     ///
     /// # Errors
     /// See [`QueryError`].
-    pub async fn who_am_i(&self, context: &Context) -> Result<Option<(UserInfo, Proof)>, QueryError> {
-        let Principal::User(me) = context.principal() else { return Ok(None) };
+    pub async fn who_am_i(
+        &self,
+        context: &Context,
+    ) -> Result<Option<(UserInfo, Proof)>, QueryError> {
+        let Principal::User(me) = context.principal() else {
+            return Ok(None);
+        };
         if !self.has_data_shards() {
-            return Ok(Some((self.user(context, Need::Nothing, &me.name).await?, me.by.clone())));
+            return Ok(Some((
+                self.user(context, Need::Nothing, &me.name).await?,
+                me.by.clone(),
+            )));
         }
         // Logins to data shards must work while shard 0 has no leader.
-        let copy =
-            self.0.directory.catalogue().user(&me.name).filter(|copy| copy.id == me.caller.user).cloned();
-        let Some(UserCopy { name, id, revision, user: Some(user) }) = copy else {
+        let copy = self
+            .0
+            .directory
+            .catalogue()
+            .user(&me.name)
+            .filter(|copy| copy.id == me.caller.user)
+            .cloned();
+        let Some(UserCopy {
+            name,
+            id,
+            revision,
+            user: Some(user),
+        }) = copy
+        else {
             return Err(Unavailable::AccessChanged.into());
         };
-        Ok(Some((UserInfo { id, revision, name, user }, me.by.clone())))
+        Ok(Some((
+            UserInfo {
+                id,
+                revision,
+                name,
+                user,
+            },
+            me.by.clone(),
+        )))
     }
 
     /// Whether a user has a permission. Whoever asks is the user, or an administrator.
@@ -225,8 +338,14 @@ impl Service {
             Resource::Subject => Subject::Subject(name),
             Resource::Key => Subject::Key(name),
         };
-        let need = if permission == Permission::Admin { Need::Admin } else { Need::To(permission, subject) };
-        Ok(somebody.permit(&or_default(context.namespace().into()), need).is_ok())
+        let need = if permission == Permission::Admin {
+            Need::Admin
+        } else {
+            Need::To(permission, subject)
+        };
+        Ok(somebody
+            .permit(&or_default(context.namespace().into()), need)
+            .is_ok())
     }
 
     /// One user, for administrators.
@@ -237,8 +356,15 @@ impl Service {
         self.user(context, Need::Admin, name).await
     }
 
-    async fn user(&self, context: &Context, need: Need<'_>, name: &str) -> Result<UserInfo, QueryError> {
-        let (found, _) = self.query(context, [need], |state| read::user(state, name)).await?;
+    async fn user(
+        &self,
+        context: &Context,
+        need: Need<'_>,
+        name: &str,
+    ) -> Result<UserInfo, QueryError> {
+        let (found, _) = self
+            .query(context, [need], |state| read::user(state, name))
+            .await?;
         found.ok_or_else(|| Refusal::UnknownUser(name.to_owned()).into())
     }
 
@@ -251,11 +377,27 @@ impl Service {
     ) -> Result<(), CommandError> {
         let mut attempts = 0;
         loop {
-            let UserInfo { revision, name, mut user, .. } = self.user(context, Need::Nothing, name).await?;
+            let UserInfo {
+                revision,
+                name,
+                mut user,
+                ..
+            } = self.user(context, Need::Nothing, name).await?;
             change(&mut user)?;
             attempts += 1;
-            match self.propose(context, PutUser { name, revision, user: Some(user) }).await {
-                Err(CommandError::Refused(Refusal::RevisionChanged { .. })) if attempts < ATTEMPTS_MAX => {}
+            match self
+                .propose(
+                    context,
+                    PutUser {
+                        name,
+                        revision,
+                        user: Some(user),
+                    },
+                )
+                .await
+            {
+                Err(CommandError::Refused(Refusal::RevisionChanged { .. }))
+                    if attempts < ATTEMPTS_MAX => {}
                 done => return done.map(drop),
             }
         }
@@ -269,8 +411,12 @@ impl Service {
         revokes: bool,
     ) -> Result<(), CommandError> {
         // A repeated revocation finds nothing left to revoke, and has to wait all the same.
-        let is_repeated =
-            matches!(done, Err(CommandError::Refused(Refusal::UnknownUser(_) | Refusal::UnknownToken(_))));
+        let is_repeated = matches!(
+            done,
+            Err(CommandError::Refused(
+                Refusal::UnknownUser(_) | Refusal::UnknownToken(_)
+            ))
+        );
         let directory = &self.0.directory;
         let first = self.shard(context)?;
         if revokes && (done.is_ok() || is_repeated && directory.is_revoking()) {
@@ -288,13 +434,22 @@ impl Service {
         };
         if user.contains(':') {
             let problem = "cannot be used by a user with a colon in the name; use a token".into();
-            return Err(Refusal::Invalid { field: "password", problem }.into());
+            return Err(Refusal::Invalid {
+                field: "password",
+                problem,
+            }
+            .into());
         }
         let bytes = password.expose().len();
         if !(PASSWORD_BYTES_MIN..=PASSWORD_BYTES_MAX).contains(&bytes) {
             let problem =
-                format!("must be {PASSWORD_BYTES_MIN} to {PASSWORD_BYTES_MAX} bytes, got {bytes}").into();
-            return Err(Refusal::Invalid { field: "password", problem }.into());
+                format!("must be {PASSWORD_BYTES_MIN} to {PASSWORD_BYTES_MAX} bytes, got {bytes}")
+                    .into();
+            return Err(Refusal::Invalid {
+                field: "password",
+                problem,
+            }
+            .into());
         }
         let hash = self.0.proofs.passwords.hash(password).await;
         hash.map_err(|_| Overload::Passwords.into())
@@ -307,8 +462,18 @@ fn is_for_the_same(a: &Grant, b: &Grant) -> bool {
 
 /// Merging is quadratic. A caller may still give each permission of a grant separately.
 fn check_size(change: &Change) -> Result<(), Refusal> {
-    let count: usize = change.grant.iter().chain(&change.revoke).map(|it| it.permissions.len().max(1)).sum();
-    Refusal::unless_at_most("grants", count, 16 * GRANTS_MAX, "permissions in one change")
+    let count: usize = change
+        .grant
+        .iter()
+        .chain(&change.revoke)
+        .map(|it| it.permissions.len().max(1))
+        .sum();
+    Refusal::unless_at_most(
+        "grants",
+        count,
+        16 * GRANTS_MAX,
+        "permissions in one change",
+    )
 }
 
 /// Adds permissions to what there is for the same.
@@ -325,7 +490,8 @@ fn grant(grants: &mut Vec<Grant>, more: Grant) {
 
 fn revoke(grants: &mut Vec<Grant>, less: &Grant) {
     for one in grants.iter_mut().filter(|one| is_for_the_same(one, less)) {
-        one.permissions.retain(|permission| !less.permissions.contains(permission));
+        one.permissions
+            .retain(|permission| !less.permissions.contains(permission));
     }
     grants.retain(|one| !one.permissions.is_empty());
 }

@@ -63,13 +63,21 @@ impl Shard {
     pub fn other_leader(&self) -> Option<Member> {
         let leader = self.leadership.borrow().leader;
         let leader = leader.filter(|id| *id != self.replica.node_id())?;
-        self.replica.membership().members.into_iter().find(|member| member.id == leader)
+        self.replica
+            .membership()
+            .members
+            .into_iter()
+            .find(|member| member.id == leader)
     }
 
     /// An error that names the leader, unless this node leads.
     pub fn check_leader(&self) -> Result<(), Unavailable> {
         let now = self.leadership.borrow().clone();
-        if now.mine { Ok(()) } else { Err(self.not_leader(now.leader)) }
+        if now.mine {
+            Ok(())
+        } else {
+            Err(self.not_leader(now.leader))
+        }
     }
 
     /// The same, once there is a leader or there has been none for a while.
@@ -85,9 +93,14 @@ impl Shard {
 
     /// Where the leader is, as an error.
     pub fn not_leader(&self, leader: Option<u64>) -> Unavailable {
-        let Some(id) = leader else { return Unavailable::NoQuorum };
+        let Some(id) = leader else {
+            return Unavailable::NoQuorum;
+        };
         match self.replica.members().into_iter().find(|m| m.id == id) {
-            Some(member) => Unavailable::NotLeader { name: member.name, client_addr: member.client_addr },
+            Some(member) => Unavailable::NotLeader {
+                name: member.name,
+                client_addr: member.client_addr,
+            },
             None => Unavailable::NoQuorum,
         }
     }
@@ -95,7 +108,10 @@ impl Shard {
     /// Returns when this node no longer leads the shard.
     pub async fn lost_leadership(&self) -> Unavailable {
         let mut leadership = self.leadership.clone();
-        let leader = leadership.wait_for(|l| !l.mine).await.map_or(None, |l| l.leader);
+        let leader = leadership
+            .wait_for(|l| !l.mine)
+            .await
+            .map_or(None, |l| l.leader);
         self.not_leader(leader)
     }
 
@@ -120,12 +136,17 @@ impl Shard {
     ) -> Result<Pending, Unavailable> {
         self.await_leader().await?;
         let intercepted = self.interceptor.as_ref().zip(command.op());
-        let rewrite = match intercepted.map(|(interceptor, op)| interceptor.command(self.state(), op)) {
-            None | Some(Intercepted::Pass) => None,
-            Some(Intercepted::Watch(rewrite)) => Some(rewrite),
-            Some(Intercepted::Answer(answer)) => return Ok(Pending::ready(answer)),
-        };
-        Ok(self.proposer.submit(command, urgency, permit).await.rewritten(rewrite))
+        let rewrite =
+            match intercepted.map(|(interceptor, op)| interceptor.command(self.state(), op)) {
+                None | Some(Intercepted::Pass) => None,
+                Some(Intercepted::Watch(rewrite)) => Some(rewrite),
+                Some(Intercepted::Answer(answer)) => return Ok(Pending::ready(answer)),
+            };
+        Ok(self
+            .proposer
+            .submit(command, urgency, permit)
+            .await
+            .rewritten(rewrite))
     }
 
     /// Why a command would be refused after all that was acknowledged before the call, if that can be told
@@ -144,7 +165,10 @@ impl Shard {
 
     /// Reads the state, linearizably: what was acknowledged before the call is seen. Comes with the index of
     /// the entry whose state it was.
-    pub async fn read<T>(&self, look: impl FnOnce(&StateReader<'_>) -> T) -> Result<(T, u64), ShardError> {
+    pub async fn read<T>(
+        &self,
+        look: impl FnOnce(&StateReader<'_>) -> T,
+    ) -> Result<(T, u64), ShardError> {
         self.barrier().await?;
         let state = self.state().read(); // holds the next entry back until both are read
         let applied_index = self.state().applied().last.map_or(0, |id| id.index);
@@ -157,7 +181,10 @@ impl Shard {
             self.await_leader().await?;
             let barriers = if planted(Bug::BarrierSkipped) { 0 } else { 1 };
             for _ in 0..barriers + u32::from(buggify("node/shard/another_barrier")) {
-                self.replica.read_barrier(READ_TIMEOUT).await.map_err(|e| self.not_done(e))?;
+                self.replica
+                    .read_barrier(READ_TIMEOUT)
+                    .await
+                    .map_err(|e| self.not_done(e))?;
             }
             // After an outage the state still has what has expired meanwhile.
             self.time.stamped().await;

@@ -83,7 +83,10 @@ impl DataDir {
     pub fn open_to_read(path: &Path) -> Result<DataDir, Error> {
         if !names(path)?.iter().any(|name| name.starts_with(IDENTITY)) {
             let what = "not found, so this is not a node's data directory".into();
-            return Err(Error::Identity { path: path.to_owned(), what });
+            return Err(Error::Identity {
+                path: path.to_owned(),
+                what,
+            });
         }
         let (path, lock) = enter(path)?;
         check_restored(&path)?;
@@ -100,7 +103,9 @@ impl DataDir {
             if check_restored(&path).is_err() {
                 remove(&path, is_data)?;
                 // What was there before the restore has been set aside, and stays.
-                shard_dirs::list(&path)?.into_iter().try_for_each(|id| shard_dirs::remove(&path, id))?;
+                shard_dirs::list(&path)?
+                    .into_iter()
+                    .try_for_each(|id| shard_dirs::remove(&path, id))?;
                 remove(&path, |name| name == RESTORING)?;
             }
             return Self::load(path, lock);
@@ -154,8 +159,14 @@ impl DataDir {
         for environment in environments {
             preflight::check(&environment.join(DATA_FILE))?;
         }
-        let number = number_of(&fs::metadata(&path).map_err(|e| Error::io("inspecting", &path, &e))?);
-        Ok(DataDir(Arc::new(Inner { path, lock, number, identity: Mutex::new(identity) })))
+        let number =
+            number_of(&fs::metadata(&path).map_err(|e| Error::io("inspecting", &path, &e))?);
+        Ok(DataDir(Arc::new(Inner {
+            path,
+            lock,
+            number,
+            identity: Mutex::new(identity),
+        })))
     }
 
     /// What the directory holds.
@@ -170,7 +181,11 @@ impl DataDir {
 
     /// Who the directory belongs to, if it belongs to anybody.
     pub fn identity(&self) -> Option<Identity> {
-        self.0.identity.lock().as_ref().map(|(_, identity)| identity.clone())
+        self.0
+            .identity
+            .lock()
+            .as_ref()
+            .map(|(_, identity)| identity.clone())
     }
 
     /// Gives a new directory to a node. Durable when it returns.
@@ -179,14 +194,20 @@ impl DataDir {
     /// [`Error::Identity`] if it belongs to somebody already or the name is too long, [`Error::Disk`].
     pub fn create(&self, identity: Identity) -> Result<(), Error> {
         let mut slot = self.0.identity.lock();
-        let refuse = |what: &str| Error::Identity { path: self.0.path.clone(), what: what.into() };
+        let refuse = |what: &str| Error::Identity {
+            path: self.0.path.clone(),
+            what: what.into(),
+        };
         if slot.is_some() {
             return Err(refuse("the directory already belongs to a node"));
         }
         if identity.name.len() > identity::NAME_BYTES_MAX {
             return Err(refuse("the node name is too long"));
         }
-        let identity = Identity { format_version: identity::FORMAT, ..identity };
+        let identity = Identity {
+            format_version: identity::FORMAT,
+            ..identity
+        };
         identity::save(&self.0.path, 1, &identity)?;
         *slot = Some((1, identity));
         Ok(())
@@ -200,16 +221,26 @@ impl DataDir {
     /// Fails with [`Error::Gone`] unless the directory, its lock, its identity and its log are still those
     /// that are in use. It blocks, so it is for disk actors.
     pub(crate) fn check_place(&self, log: Number) -> Result<(), Error> {
-        let Inner { path, lock, number, .. } = &*self.0;
-        let gone = |what: String| Error::Gone { path: path.clone(), what };
+        let Inner {
+            path, lock, number, ..
+        } = &*self.0;
+        let gone = |what: String| Error::Gone {
+            path: path.clone(),
+            what,
+        };
         let lock = lock.metadata().map(|meta| number_of(&meta)).ok();
-        let wanted = [("it", path.clone(), Some(*number)), (LOCK, path.join(LOCK), lock)];
+        let wanted = [
+            ("it", path.clone(), Some(*number)),
+            (LOCK, path.join(LOCK), lock),
+        ];
         let log = ("log/owner", self.log_path().join(OWNER_FILE), Some(log));
         for (name, path, wanted) in wanted.into_iter().chain([log]) {
             match fs::metadata(&path) {
                 Ok(meta) if Some(number_of(&meta)) == wanted => {}
                 Ok(_) => return Err(gone(format!("{name} was replaced"))),
-                Err(e) if e.kind() == ErrorKind::NotFound => return Err(gone(format!("{name} is missing"))),
+                Err(e) if e.kind() == ErrorKind::NotFound => {
+                    return Err(gone(format!("{name} is missing")));
+                }
                 Err(e) => return Err(gone(format!("{name} is inaccessible: {e}"))),
             }
         }
@@ -222,7 +253,9 @@ impl DataDir {
     /// Which file says whose the log is.
     pub(crate) fn log_number(&self) -> Result<Number, Error> {
         let path = self.log_path().join(OWNER_FILE);
-        fs::metadata(&path).map(|meta| number_of(&meta)).map_err(|e| Error::io("inspecting", &path, &e))
+        fs::metadata(&path)
+            .map(|meta| number_of(&meta))
+            .map_err(|e| Error::io("inspecting", &path, &e))
     }
 
     pub(crate) fn log_path(&self) -> PathBuf {
@@ -231,7 +264,12 @@ impl DataDir {
 
     /// The data shard whose replica a directory is, whatever its name.
     pub fn data_shard_at(path: &Path) -> Option<u32> {
-        names(path).ok()?.iter().filter_map(|name| state_of(name)).map(|(shard, _)| shard).find(|id| *id != 0)
+        names(path)
+            .ok()?
+            .iter()
+            .filter_map(|name| state_of(name))
+            .map(|(shard, _)| shard)
+            .find(|id| *id != 0)
     }
 
     /// Where the state of a shard is in this generation: each snapshot that is installed makes a new one,
@@ -245,8 +283,14 @@ impl DataDir {
 
     /// The generation of the shard's state that counts: the highest that has its name. 0 if there is none.
     pub(crate) fn state_generation(&self, shard: u32) -> Result<u64, Error> {
-        let states = names(&self.0.path)?.into_iter().filter_map(|name| state_of(&name));
-        Ok(states.filter(|(of, _)| *of == shard).map(|(_, generation)| generation).max().unwrap_or(0))
+        let states = names(&self.0.path)?
+            .into_iter()
+            .filter_map(|name| state_of(&name));
+        Ok(states
+            .filter(|(of, _)| *of == shard)
+            .map(|(_, generation)| generation)
+            .max()
+            .unwrap_or(0))
     }
 
     /// Removes what is beside the shard's state: a generation that was replaced, and one that did not get its
@@ -255,7 +299,10 @@ impl DataDir {
         let kept = self.state_path(shard, generation);
         let plain = format!("{STATE}{shard}");
         let dotted = format!("{STATE}{shard}.");
-        for name in names(&self.0.path)?.into_iter().filter(|n| *n == plain || n.starts_with(&dotted)) {
+        for name in names(&self.0.path)?
+            .into_iter()
+            .filter(|n| *n == plain || n.starts_with(&dotted))
+        {
             let path = self.0.path.join(name);
             if path != kept {
                 fs::remove_dir_all(&path).map_err(|e| Error::io("removing", &path, &e))?;
@@ -274,9 +321,14 @@ impl DataDir {
     /// From now on a missing log is amnesia. Called when the log exists and before anything is promised.
     pub(crate) fn mark_voted(&self) -> Result<(), Error> {
         let mut slot = self.0.identity.lock();
-        let Some((sequence, identity)) = slot.as_mut() else { return self.owner().map(drop) };
+        let Some((sequence, identity)) = slot.as_mut() else {
+            return self.owner().map(drop);
+        };
         if !identity.voted {
-            let marked = Identity { voted: true, ..identity.clone() };
+            let marked = Identity {
+                voted: true,
+                ..identity.clone()
+            };
             identity::save(&self.0.path, *sequence + 1, &marked)?;
             *sequence = *sequence + 1;
             *identity = marked;
@@ -297,8 +349,9 @@ impl DataDir {
             file.sync_all()
         });
         // The process ends all the same; without the mark it may start again and meet the damage again.
-        if let Err(e) =
-            written.map_err(|e| Error::io("writing", &path, &e)).and_then(|()| sync_dir(&self.0.path))
+        if let Err(e) = written
+            .map_err(|e| Error::io("writing", &path, &e))
+            .and_then(|()| sync_dir(&self.0.path))
         {
             tracing::error!("failed to write the corruption marker: {e}");
         }
@@ -306,7 +359,9 @@ impl DataDir {
 
     /// The pod in which the node was a member last, if it said so.
     pub fn pod(path: &Path) -> Option<String> {
-        fs::read_to_string(path.join(POD)).ok().filter(|uid| !uid.is_empty())
+        fs::read_to_string(path.join(POD))
+            .ok()
+            .filter(|uid| !uid.is_empty())
     }
 
     /// Notes that the node is a member in this pod.
@@ -339,8 +394,11 @@ impl DataDir {
     pub fn set_aside(path: &Path) -> Result<PathBuf, Error> {
         let _lock = take_lock(path)?;
         let names = names(path)?;
-        let taken =
-            names.iter().filter_map(|n| n.strip_prefix(ASIDE)?.parse::<u32>().ok()).max().unwrap_or(0);
+        let taken = names
+            .iter()
+            .filter_map(|n| n.strip_prefix(ASIDE)?.parse::<u32>().ok())
+            .max()
+            .unwrap_or(0);
         let aside = path.join(format!("{ASIDE}{}", taken + 1));
         fs::create_dir(&aside).map_err(|e| Error::io("making", &aside, &e))?;
         // The identity goes last: until then a crash leaves a directory that still says whose it is.
@@ -360,26 +418,40 @@ impl DataDir {
 
 /// Takes the lock of a directory. Returns its full path, too.
 fn enter(path: &Path) -> Result<(PathBuf, File), Error> {
-    let path = path.canonicalize().map_err(|e| Error::io("inspecting", path, &e))?;
+    let path = path
+        .canonicalize()
+        .map_err(|e| Error::io("inspecting", path, &e))?;
     let lock = take_lock(&path)?;
     finish_discard(&path)?;
     Ok((path, lock))
 }
 
 fn check_restored(path: &Path) -> Result<(), Error> {
-    if path.join(RESTORING).exists() { Err(Error::HalfRestored { path: path.to_owned() }) } else { Ok(()) }
+    if path.join(RESTORING).exists() {
+        Err(Error::HalfRestored {
+            path: path.to_owned(),
+        })
+    } else {
+        Ok(())
+    }
 }
 
 /// Whether a node has made it. A volume may have files of its own there.
 fn is_data(name: &str) -> bool {
     let name = name.strip_suffix(".new").unwrap_or(name);
-    [LOG, POD, DAMAGED].contains(&name) || identity::COPIES.contains(&name) || state_of(name).is_some()
+    [LOG, POD, DAMAGED].contains(&name)
+        || identity::COPIES.contains(&name)
+        || state_of(name).is_some()
 }
 
 pub(crate) fn remove(path: &Path, which: impl Fn(&str) -> bool) -> Result<(), Error> {
     for name in names(path)?.into_iter().filter(|name| which(name)) {
         let old = path.join(name);
-        let removed = if old.is_dir() { fs::remove_dir_all(&old) } else { fs::remove_file(&old) };
+        let removed = if old.is_dir() {
+            fs::remove_dir_all(&old)
+        } else {
+            fs::remove_file(&old)
+        };
         removed.map_err(|e| Error::io("removing", &old, &e))?;
     }
     sync_dir(path)
@@ -423,8 +495,10 @@ fn make(path: &Path) -> Result<(), Error> {
         Some(above) if above != Path::new("") => above.to_owned(),
         _ => PathBuf::from("."),
     };
-    let new: Vec<&Path> =
-        path.ancestors().take_while(|path| *path != Path::new("") && !path.exists()).collect();
+    let new: Vec<&Path> = path
+        .ancestors()
+        .take_while(|path| *path != Path::new("") && !path.exists())
+        .collect();
     fs::create_dir_all(path).map_err(|e| Error::io("making", path, &e))?;
     new.into_iter().try_for_each(|made| sync_dir(&above(made)))
 }
@@ -432,10 +506,17 @@ fn make(path: &Path) -> Result<(), Error> {
 pub(crate) fn take_lock(path: &Path) -> Result<File, Error> {
     let at = path.join(LOCK);
     let failed = |e: std::io::Error| Error::io("locking", &at, &e);
-    let lock = File::options().create(true).truncate(false).write(true).open(&at).map_err(failed)?;
+    let lock = File::options()
+        .create(true)
+        .truncate(false)
+        .write(true)
+        .open(&at)
+        .map_err(failed)?;
     match lock.try_lock() {
         Ok(()) => Ok(lock),
-        Err(TryLockError::WouldBlock) => Err(Error::InUse { path: path.to_owned() }),
+        Err(TryLockError::WouldBlock) => Err(Error::InUse {
+            path: path.to_owned(),
+        }),
         Err(TryLockError::Error(e)) => Err(failed(e)),
     }
 }
@@ -444,7 +525,13 @@ pub(crate) fn names(path: &Path) -> Result<Vec<String>, Error> {
     let failed = |e: std::io::Error| Error::io("listing", path, &e);
     let mut names = Vec::new();
     for entry in fs::read_dir(path).map_err(failed)? {
-        names.push(entry.map_err(failed)?.file_name().to_string_lossy().into_owned());
+        names.push(
+            entry
+                .map_err(failed)?
+                .file_name()
+                .to_string_lossy()
+                .into_owned(),
+        );
     }
     names.sort();
     Ok(names)
@@ -464,18 +551,26 @@ fn environments(path: &Path) -> Result<Vec<PathBuf>, Error> {
     let mut states = BTreeMap::new();
     for name in names(path)? {
         if let Some((shard, generation)) = state_of(&name) {
-            let newest = states.entry(shard).or_insert_with(|| (generation, name.clone()));
+            let newest = states
+                .entry(shard)
+                .or_insert_with(|| (generation, name.clone()));
             if generation >= newest.0 {
                 *newest = (generation, name);
             }
         }
     }
-    Ok(states.into_values().map(|(_, name)| path.join(name)).collect())
+    Ok(states
+        .into_values()
+        .map(|(_, name)| path.join(name))
+        .collect())
 }
 
 fn check_log(path: &Path, identity: &Identity) -> Result<(), Error> {
-    let amnesia =
-        |what: &str| Error::Amnesia { path: path.to_owned(), node: identity.node_id, what: what.to_owned() };
+    let amnesia = |what: &str| Error::Amnesia {
+        path: path.to_owned(),
+        node: identity.node_id,
+        what: what.to_owned(),
+    };
     if !identity.voted {
         return Ok(());
     }

@@ -123,7 +123,10 @@ impl DiskRunner for Threads {
     }
 
     fn pause(&self, d: Duration) -> BoxFuture<'static, ()> {
-        #[expect(clippy::disallowed_methods, reason = "the one place: a simulation answers instead")]
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "the one place: a simulation answers instead"
+        )]
         Box::pin(async move { thread::sleep(d) })
     }
 }

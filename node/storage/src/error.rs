@@ -67,7 +67,9 @@ pub enum Error {
         expected: String,
     },
     /// Written by a newer program.
-    #[error("{what} has format {found}, but this build supports up to {supported}: use a newer build")]
+    #[error(
+        "{what} has format {found}, but this build supports up to {supported}: use a newer build"
+    )]
     NewerFormat {
         /// What was read.
         what: String,
@@ -221,15 +223,24 @@ impl Error {
     }
 
     pub(crate) fn io(what: &str, path: &Path, error: &std::io::Error) -> Error {
-        Error::Disk { what: format!("{what} {}", path.display()), reason: error.to_string() }
+        Error::Disk {
+            what: format!("{what} {}", path.display()),
+            reason: error.to_string(),
+        }
     }
 
     pub(crate) fn lmdb(what: &str, path: &Path, error: &heed::Error) -> Error {
-        Error::Disk { what: format!("{what} {}", path.display()), reason: error.to_string() }
+        Error::Disk {
+            what: format!("{what} {}", path.display()),
+            reason: error.to_string(),
+        }
     }
 
     pub(crate) fn corrupt(place: impl Into<String>, what: impl Into<String>) -> Error {
-        Error::Corrupt { place: place.into(), what: what.into() }
+        Error::Corrupt {
+            place: place.into(),
+            what: what.into(),
+        }
     }
 
     pub(crate) fn bad_backup(what: impl Into<String>) -> Error {
@@ -237,7 +248,10 @@ impl Error {
     }
 
     pub(crate) fn misuse(shard: u32, what: impl Into<String>) -> Error {
-        Error::Misuse { shard, what: what.into() }
+        Error::Misuse {
+            shard,
+            what: what.into(),
+        }
     }
 }
 

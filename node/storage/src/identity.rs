@@ -66,7 +66,9 @@ impl Identity {
 
     /// `None` if the bytes are not a whole, undamaged copy.
     pub(crate) fn decode(bytes: &[u8]) -> Result<Option<(u64, Identity)>, u16> {
-        let Some(body_len) = bytes.len().checked_sub(8) else { return Ok(None) };
+        let Some(body_len) = bytes.len().checked_sub(8) else {
+            return Ok(None);
+        };
         let (body, sum) = bytes.split_at(body_len);
         if body.len() < 6 || &body[..4] != MAGIC || XxHash3_64::oneshot(body).to_le_bytes() != sum {
             return Ok(None);
@@ -76,12 +78,21 @@ impl Identity {
         if format_version > FORMAT {
             return Err(format_version);
         }
-        if body.len() < FIXED || body.len() - FIXED != usize::from(u16::from_le_bytes([body[64], body[65]])) {
+        if body.len() < FIXED
+            || body.len() - FIXED != usize::from(u16::from_le_bytes([body[64], body[65]]))
+        {
             return Ok(None);
         }
-        let u64_at = |i: usize| body[i..i + 8].iter().rev().fold(0u64, |n, b| n << 8 | u64::from(*b));
+        let u64_at = |i: usize| {
+            body[i..i + 8]
+                .iter()
+                .rev()
+                .fold(0u64, |n, b| n << 8 | u64::from(*b))
+        };
         let id_at = |i: usize| -> [u8; 16] { std::array::from_fn(|n| body[i + n]) };
-        let Ok(name) = String::from_utf8(body[FIXED..].to_vec()) else { return Ok(None) };
+        let Ok(name) = String::from_utf8(body[FIXED..].to_vec()) else {
+            return Ok(None);
+        };
         let identity = Identity {
             format_version,
             cluster_id: id_at(16),
@@ -102,11 +113,15 @@ pub(crate) fn load(dir: &Path) -> Result<Option<(u64, Identity)>, Error> {
     for copy in COPIES {
         let path = dir.join(copy);
         match fs::read(&path) {
-            Ok(bytes) => copies.push(Identity::decode(&bytes).map_err(|found| Error::NewerFormat {
-                what: path.display().to_string(),
-                found,
-                supported: FORMAT,
-            })?),
+            Ok(bytes) => {
+                copies.push(
+                    Identity::decode(&bytes).map_err(|found| Error::NewerFormat {
+                        what: path.display().to_string(),
+                        found,
+                        supported: FORMAT,
+                    })?,
+                )
+            }
             Err(e) if e.kind() == ErrorKind::NotFound => {
                 missing += 1;
                 copies.push(None);
@@ -117,7 +132,11 @@ pub(crate) fn load(dir: &Path) -> Result<Option<(u64, Identity)>, Error> {
     if missing == 2 {
         return Ok(None);
     }
-    let Some((sequence, identity)) = copies.iter().flatten().max_by_key(|(sequence, _)| *sequence).cloned()
+    let Some((sequence, identity)) = copies
+        .iter()
+        .flatten()
+        .max_by_key(|(sequence, _)| *sequence)
+        .cloned()
     else {
         return Err(Error::corrupt(
             dir.join(COPIES[0]).display().to_string(),
@@ -127,7 +146,10 @@ pub(crate) fn load(dir: &Path) -> Result<Option<(u64, Identity)>, Error> {
     let good = Some((sequence, identity.clone()));
     for (copy, found) in COPIES.iter().zip(&copies) {
         if *found != good {
-            tracing::warn!(copy, "repairing a corrupt or outdated identity file from the other copy");
+            tracing::warn!(
+                copy,
+                "repairing a corrupt or outdated identity file from the other copy"
+            );
             write(&dir.join(copy), &identity.encode(sequence))?;
         }
     }
@@ -142,7 +164,9 @@ pub(crate) fn is_there(dir: &Path) -> bool {
 /// Writes both copies, one after the other: at any moment one of them is whole.
 pub(crate) fn save(dir: &Path, sequence: u64, identity: &Identity) -> Result<(), Error> {
     let bytes = identity.encode(sequence);
-    COPIES.iter().try_for_each(|copy| write(&dir.join(copy), &bytes))
+    COPIES
+        .iter()
+        .try_for_each(|copy| write(&dir.join(copy), &bytes))
 }
 
 fn write(path: &Path, bytes: &[u8]) -> Result<(), Error> {
@@ -157,7 +181,9 @@ fn write(path: &Path, bytes: &[u8]) -> Result<(), Error> {
 
 /// Makes the names in `dir` durable.
 pub(crate) fn sync_dir(dir: &Path) -> Result<(), Error> {
-    File::open(dir).and_then(|d| d.sync_all()).map_err(|e| Error::io("syncing", dir, &e))
+    File::open(dir)
+        .and_then(|d| d.sync_all())
+        .map_err(|e| Error::io("syncing", dir, &e))
 }
 
 #[cfg(test)]

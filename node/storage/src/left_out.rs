@@ -56,9 +56,17 @@ pub fn seeds(dir: &Path) -> Vec<String> {
 /// [`Error::Disk`].
 pub fn clear(dir: &Path) -> Result<(), Error> {
     let is_there = [PENDING, SEEDS].iter().any(|name| dir.join(name).exists());
-    if is_there { remove(dir, |name| name == PENDING || name == SEEDS) } else { Ok(()) }
+    if is_there {
+        remove(dir, |name| name == PENDING || name == SEEDS)
+    } else {
+        Ok(())
+    }
 }
 
 fn lines(path: &Path) -> Vec<String> {
-    fs::read_to_string(path).unwrap_or_default().lines().map(str::to_owned).collect()
+    fs::read_to_string(path)
+        .unwrap_or_default()
+        .lines()
+        .map(str::to_owned)
+        .collect()
 }

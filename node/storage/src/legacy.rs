@@ -50,15 +50,29 @@ impl Environment {
         let failed = |e: heed::Error| Error::lmdb("opening", &path, &e);
         let env = map::open_read_only(&path, bytes).map_err(failed)?;
         let txn = env.clone().static_read_txn().map_err(failed)?;
-        let missing =
-            |what: &str| Error::corrupt(path.display().to_string(), format!("its {what} is missing"));
-        let table =
-            |name| env.open_database(&txn, Some(name)).map_err(failed)?.ok_or_else(|| missing("table"));
+        let missing = |what: &str| {
+            Error::corrupt(path.display().to_string(), format!("its {what} is missing"))
+        };
+        let table = |name| {
+            env.open_database(&txn, Some(name))
+                .map_err(failed)?
+                .ok_or_else(|| missing("table"))
+        };
         let rows: Table = table("rows")?;
         let meta: Table = table("meta")?;
         let found = meta.get(&txn, owner::OWNER_KEY).map_err(failed)?;
-        owner::check(&path, found.ok_or_else(|| missing("owner record"))?, identity)?;
-        Ok(Self { txn, rows, meta, path, bytes })
+        owner::check(
+            &path,
+            found.ok_or_else(|| missing("owner record"))?,
+            identity,
+        )?;
+        Ok(Self {
+            txn,
+            rows,
+            meta,
+            path,
+            bytes,
+        })
     }
 
     fn read<T>(&self, result: heed::Result<T>) -> Result<T, Error> {
@@ -89,13 +103,20 @@ impl LegacyNode {
     /// # Errors
     /// It has another format, is in use, or is corrupt.
     pub fn open(path: &Path) -> Result<Self, Error> {
-        let other = |what: &str| Error::Identity { path: path.to_owned(), what: what.into() };
+        let other = |what: &str| Error::Identity {
+            path: path.to_owned(),
+            what: what.into(),
+        };
         if !is_legacy(path) {
-            return Err(other("it has no log in LMDB, so there is nothing to convert"));
+            return Err(other(
+                "it has no log in LMDB, so there is nothing to convert",
+            ));
         }
         let lock = File::open(path.join(LOCK)).ok();
         if let Some(Err(TryLockError::WouldBlock)) = lock.as_ref().map(File::try_lock) {
-            return Err(Error::InUse { path: path.to_owned() });
+            return Err(Error::InUse {
+                path: path.to_owned(),
+            });
         }
         let (_, identity) = identity::load(path)?.ok_or_else(|| other("not found"))?;
         let log = Environment::open(path.join(LOG), &identity)?;
@@ -105,9 +126,18 @@ impl LegacyNode {
             None => Applied::default(),
         };
         let last = applied.last.unwrap_or_default();
-        let mut node = Self { identity, applied, last, log, state, _lock: lock };
+        let mut node = Self {
+            identity,
+            applied,
+            last,
+            log,
+            state,
+            _lock: lock,
+        };
         if let Some((key, _)) = node.log.read(node.log.rows.last(&node.log.txn))? {
-            let index = key.last_chunk().map_or(0, |index| u64::from_be_bytes(*index));
+            let index = key
+                .last_chunk()
+                .map_or(0, |index| u64::from_be_bytes(*index));
             if index > last.index {
                 node.last = node.record(index)?.id;
             }
@@ -117,29 +147,52 @@ impl LegacyNode {
 
     /// The entries that the state has not applied, committed or not.
     pub fn unapplied(&self) -> impl Iterator<Item = Result<Record, Error>> {
-        (self.applied.last.map_or(0, |id| id.index + 1)..=self.last.index).map(|index| self.record(index))
+        (self.applied.last.map_or(0, |id| id.index + 1)..=self.last.index)
+            .map(|index| self.record(index))
     }
 
     fn record(&self, index: u64) -> Result<Record, Error> {
         let (id, kind, payload) = self.parse(index, true)?;
-        Ok(Record { id, kind, payload: Bytes::copy_from_slice(payload) })
+        Ok(Record {
+            id,
+            kind,
+            payload: Bytes::copy_from_slice(payload),
+        })
     }
 
     fn parse(&self, index: u64, verify: bool) -> Result<(LogId, Kind, &[u8]), Error> {
         let bad = |what: &str| self.log.corrupt(format!("log entry {index} {what}"));
         let key = [&[0; 4][..], &index.to_be_bytes()].concat();
-        let value =
-            self.log.read(self.log.rows.get(&self.log.txn, &key))?.ok_or_else(|| bad("is missing"))?;
-        let (head, payload) = value.split_first_chunk::<64>().ok_or_else(|| bad("is truncated"))?;
-        let word =
-            |at: usize| head[at..at + 8].iter().rev().fold(0, |word, byte| word << 8 | u64::from(*byte));
+        let value = self
+            .log
+            .read(self.log.rows.get(&self.log.txn, &key))?
+            .ok_or_else(|| bad("is missing"))?;
+        let (head, payload) = value
+            .split_first_chunk::<64>()
+            .ok_or_else(|| bad("is truncated"))?;
+        let word = |at: usize| {
+            head[at..at + 8]
+                .iter()
+                .rev()
+                .fold(0, |word, byte| word << 8 | u64::from(*byte))
+        };
         let sum = || XxHash3_64::oneshot_with_seed(XxHash3_64::oneshot(&head[..56]), payload);
         if word(16) != index || verify && sum() != word(56) {
             return Err(bad("has a checksum mismatch"));
         }
         let kinds = [Kind::Blank, Kind::Commands, Kind::Membership];
-        let kind = *kinds.get(usize::from(head[6])).ok_or_else(|| bad("is of an unknown kind"))?;
-        Ok((LogId { term: word(24), node: word(32), index }, kind, payload))
+        let kind = *kinds
+            .get(usize::from(head[6]))
+            .ok_or_else(|| bad("is of an unknown kind"))?;
+        Ok((
+            LogId {
+                term: word(24),
+                node: word(32),
+                index,
+            },
+            kind,
+            payload,
+        ))
     }
 
     /// A row's value. `verified` is the log entry that was verified last: many bodies can share one.
@@ -153,19 +206,33 @@ impl LegacyNode {
             Stored::Inline(value) => return Ok(value),
             Stored::InLog(place) => place,
         };
-        let (.., payload) = self.parse(place.index, verified.replace(place.index) != Some(place.index))?;
-        let body = payload.get(place.offset as usize..).and_then(|rest| rest.get(..place.len as usize));
-        body.ok_or_else(|| self.log.corrupt(format!("log entry {} lacks a message body", place.index)))
+        let (.., payload) = self.parse(
+            place.index,
+            verified.replace(place.index) != Some(place.index),
+        )?;
+        let body = payload
+            .get(place.offset as usize..)
+            .and_then(|rest| rest.get(..place.len as usize));
+        body.ok_or_else(|| {
+            self.log
+                .corrupt(format!("log entry {} lacks a message body", place.index))
+        })
     }
 
     /// One of the state's single rows, or zeros.
     fn meta<const N: usize>(&self, number: u8) -> Result<[u8; N], Error> {
         let key = [Rows::Meta as u8, number];
-        let Some(stored) = self.state.read(self.state.rows.get(&self.state.txn, &key))? else {
+        let Some(stored) = self
+            .state
+            .read(self.state.rows.get(&self.state.txn, &key))?
+        else {
             return Ok([0; N]);
         };
         let value = self.value(&key, stored, &mut None)?.try_into();
-        value.map_err(|_| self.state.corrupt("its timestamp or checksum has the wrong length".into()))
+        value.map_err(|_| {
+            self.state
+                .corrupt("its timestamp or checksum has the wrong length".into())
+        })
     }
 
     /// The state's rows as a backup, bodies included. They still need [`quorate_machine::legacy::upgrade`].
@@ -207,7 +274,10 @@ impl LegacyNode {
         let mut verified = None;
         let from = after.clone();
         let range = (Bound::Excluded(&from[..]), Bound::Unbounded);
-        for row in self.state.read(self.state.rows.range(&self.state.txn, &range))? {
+        for row in self
+            .state
+            .read(self.state.rows.range(&self.state.txn, &range))?
+        {
             let (key, stored) = self.state.read(row)?;
             filling.push(key, self.value(key, stored, &mut verified)?);
             key.clone_into(after);

@@ -47,9 +47,15 @@ const INSIDE_MIN: u64 = 1 << 20;
 /// lock.
 pub(crate) fn open_read_only(path: &Path, bytes: u64) -> heed::Result<Env<WithoutTls>> {
     let mut options = EnvOpenOptions::new().read_txn_without_tls();
-    options.map_size(bytes.next_multiple_of(1 << 20) as usize).max_dbs(3);
+    options
+        .map_size(bytes.next_multiple_of(1 << 20) as usize)
+        .max_dbs(3);
     // SAFETY: nobody writes the file while the directory is locked, so LMDB's own lock is not needed.
-    unsafe { options.flags(EnvFlags::READ_ONLY | EnvFlags::NO_LOCK).open(path) }
+    unsafe {
+        options
+            .flags(EnvFlags::READ_ONLY | EnvFlags::NO_LOCK)
+            .open(path)
+    }
 }
 
 /// How big an environment may become.
@@ -63,7 +69,10 @@ pub struct MapSize {
 
 impl Default for MapSize {
     fn default() -> Self {
-        MapSize { initial_bytes: 64 * GIB, max_bytes: 1024 * GIB }
+        MapSize {
+            initial_bytes: 64 * GIB,
+            max_bytes: 1024 * GIB,
+        }
     }
 }
 
@@ -156,21 +165,38 @@ impl Map {
     ) -> Result<Map, Error> {
         let data = path.join(DATA_FILE);
         let claimed = preflight::check(&data)?;
-        let limit = size.initial_bytes.min(size.max_bytes).max(claimed.min(size.max_bytes));
-        let env = open_env(path, reserved(limit).max(claimed.next_multiple_of(1 << 20)), flags)?;
+        let limit = size
+            .initial_bytes
+            .min(size.max_bytes)
+            .max(claimed.min(size.max_bytes));
+        let env = open_env(
+            path,
+            reserved(limit).max(claimed.next_multiple_of(1 << 20)),
+            flags,
+        )?;
         let failed = |e: heed::Error| Error::lmdb("opening", path, &e);
         let txn = env.read_txn().map_err(failed)?;
         let table = |name| -> Result<Table, Error> {
-            env.open_database(&txn, Some(name)).map_err(failed)?.ok_or_else(|| {
-                Error::corrupt(path.display().to_string(), format!("the table {name} is missing"))
-            })
+            env.open_database(&txn, Some(name))
+                .map_err(failed)?
+                .ok_or_else(|| {
+                    Error::corrupt(
+                        path.display().to_string(),
+                        format!("the table {name} is missing"),
+                    )
+                })
         };
         let rows = table(ROWS)?;
         let meta = table(META)?;
         let in_log = table(IN_LOG)?;
         match meta.get(&txn, owner::OWNER_KEY).map_err(failed)? {
             Some(row) => owner::check(path, row, identity)?,
-            None => return Err(Error::corrupt(path.display().to_string(), "its owner record is missing")),
+            None => {
+                return Err(Error::corrupt(
+                    path.display().to_string(),
+                    "its owner record is missing",
+                ));
+            }
         }
         let used = live_bytes([rows, meta, in_log], &txn).map_err(failed)?;
         // Committing a read transaction is what keeps its table handles open.
@@ -206,7 +232,8 @@ impl Map {
     ) -> Result<G, Failure> {
         let bytes = added.unwrap_or(0);
         if added.is_some()
-            && self.used.load(Ordering::Relaxed) + bytes + bytes / 4 > self.limit.load(Ordering::Relaxed)
+            && self.used.load(Ordering::Relaxed) + bytes + bytes / 4
+                > self.limit.load(Ordering::Relaxed)
         {
             return Err(Failure::Full);
         }
@@ -228,7 +255,9 @@ impl Map {
 
     /// Puts on disk what was written to an environment that [`begin`](Map::begin) made.
     pub fn sync(&self) -> Result<(), Failure> {
-        self.env.force_sync().map_err(|e| Failure::Fatal(Error::lmdb("syncing", &self.path, &e)))
+        self.env
+            .force_sync()
+            .map_err(|e| Failure::Fatal(Error::lmdb("syncing", &self.path, &e)))
     }
 
     /// Whether [`recover`](Map::recover) can make it larger.
@@ -251,8 +280,14 @@ impl Map {
         match failure {
             Failure::Fatal(error) => Err(error),
             Failure::Full if self.can_grow() => self.grow(runner, alone).await,
-            Failure::Full => self.wait_for_space(runner, "--map-bytes-max reached; waiting for space").await,
-            Failure::DiskFull => self.wait_for_space(runner, "the disk is full; waiting for space").await,
+            Failure::Full => {
+                self.wait_for_space(runner, "--map-bytes-max reached; waiting for space")
+                    .await
+            }
+            Failure::DiskFull => {
+                self.wait_for_space(runner, "the disk is full; waiting for space")
+                    .await
+            }
         }
     }
 
@@ -282,12 +317,20 @@ impl Map {
     }
 
     async fn grow<G>(&self, runner: &dyn DiskRunner, alone: impl Fn() -> G) -> Result<(), Error> {
-        while self.long.compare_exchange(0, -1, Ordering::AcqRel, Ordering::Acquire).is_err() {
+        while self
+            .long
+            .compare_exchange(0, -1, Ordering::AcqRel, Ordering::Acquire)
+            .is_err()
+        {
             self.waits_to_grow.store(true, Ordering::Relaxed);
             runner.pause(GROW_PAUSE).await;
         }
         self.waits_to_grow.store(false, Ordering::Relaxed);
-        let limit = self.limit.load(Ordering::Relaxed).saturating_mul(2).clamp(1 << 16, self.limit_max);
+        let limit = self
+            .limit
+            .load(Ordering::Relaxed)
+            .saturating_mul(2)
+            .clamp(1 << 16, self.limit_max);
         let result = {
             let _alone = (alone(), self.gate.write());
             // SAFETY: no transaction is active. Short readers hold the gate or what `alone` took, long ones
@@ -303,7 +346,11 @@ impl Map {
 
     /// How full it is, and will be when the `owed_bytes` are in it.
     pub fn quota(&self, owed_bytes: u64) -> Quota {
-        Quota { used_bytes: self.used.load(Ordering::Relaxed), owed_bytes, limit_bytes: self.limit_max }
+        Quota {
+            used_bytes: self.used.load(Ordering::Relaxed),
+            owed_bytes,
+            limit_bytes: self.limit_max,
+        }
     }
 
     /// Bytes that its volume still gave to this user at the last look; 0 if it did not answer, so that
@@ -325,10 +372,19 @@ impl Map {
         let volume = *self.volume.lock();
         let used = self.used.load(Ordering::Relaxed);
         // What was never written helps only where it can be written in place.
-        let held =
-            if volume.writes_in_place { self.preallocation.held_bytes() } else { self.claimed_bytes() };
+        let held = if volume.writes_in_place {
+            self.preallocation.held_bytes()
+        } else {
+            self.claimed_bytes()
+        };
         let on_volume = volume.free_bytes.saturating_add(held.saturating_sub(used));
-        FreeSpace::of(on_volume, (used, self.limit_max), owed, reserve_bytes, self.retry.is_waiting())
+        FreeSpace::of(
+            on_volume,
+            (used, self.limit_max),
+            owed,
+            reserve_bytes,
+            self.retry.is_waiting(),
+        )
     }
 
     /// Where it is.
@@ -355,7 +411,10 @@ impl Map {
         }
         let claimed = self.claimed_bytes();
         let most = self.env.info().map_size as u64;
-        match self.preallocation.take(claimed + 3 * bytes, most, || self.look().free_bytes) {
+        match self
+            .preallocation
+            .take(claimed + 3 * bytes, most, || self.look().free_bytes)
+        {
             Ok(taken) => {
                 let mut volume = self.volume.lock();
                 volume.free_bytes = volume.free_bytes.saturating_sub(taken.bytes);
@@ -363,15 +422,21 @@ impl Map {
             }
             Err(error) if is_full(&error) => {
                 // Deleted rows have left pages in the file; whether they lie well, the transaction will see.
-                let inside =
-                    self.preallocation.held_bytes().saturating_sub(self.used.load(Ordering::Relaxed));
+                let inside = self
+                    .preallocation
+                    .held_bytes()
+                    .saturating_sub(self.used.load(Ordering::Relaxed));
                 if !must || inside > bytes + bytes / 2 + INSIDE_MIN {
                     Ok(false)
                 } else {
                     Err(Failure::DiskFull)
                 }
             }
-            Err(error) => Err(Failure::Fatal(Error::io("allocating space in", &self.path, &error))),
+            Err(error) => Err(Failure::Fatal(Error::io(
+                "allocating space in",
+                &self.path,
+                &error,
+            ))),
         }
     }
 
@@ -384,14 +449,17 @@ impl Map {
         match &error {
             heed::Error::Mdb(MdbError::MapFull) => Failure::Full,
             heed::Error::Io(e) if is_full(e) => Failure::DiskFull,
-            heed::Error::Io(e) if is_short(e) && !covered && self.has_run_full() => Failure::DiskFull,
+            heed::Error::Io(e) if is_short(e) && !covered && self.has_run_full() => {
+                Failure::DiskFull
+            }
             _ => Failure::Fatal(Error::lmdb("writing", &self.path, &error)),
         }
     }
 
     /// Whether the volume has nothing left, for this file at least.
     fn has_run_full(&self) -> bool {
-        !planted(Bug::ShortWriteFatal) && (is_nothing_left(self.look()) || self.preallocation.is_stuck())
+        !planted(Bug::ShortWriteFatal)
+            && (is_nothing_left(self.look()) || self.preallocation.is_stuck())
     }
 }
 
@@ -427,7 +495,10 @@ fn open_env(path: &Path, map_bytes: u64, flags: EnvFlags) -> Result<Env<WithoutT
         closing.wait_timeout(Duration::from_secs(2));
     }
     let mut options = EnvOpenOptions::new().read_txn_without_tls();
-    options.map_size(map_bytes as usize).max_dbs(3).max_readers(READERS_MAX);
+    options
+        .map_size(map_bytes as usize)
+        .max_dbs(3)
+        .max_readers(READERS_MAX);
     // SAFETY: the directory's lock keeps other processes away, heed refuses a second opening in this one,
     // nobody else changes the file except to make it longer, and only an environment that is thrown away with
     // the process has a flag that weakens LMDB's syncing.
@@ -456,7 +527,8 @@ fn make(path: &Path, identity: &Identity, flags: EnvFlags) -> Result<(), Error> 
     let _: Table = env.create_database(&mut txn, Some(ROWS)).map_err(lmdb)?;
     let _: Table = env.create_database(&mut txn, Some(IN_LOG)).map_err(lmdb)?;
     let meta: Table = env.create_database(&mut txn, Some(META)).map_err(lmdb)?;
-    meta.put(&mut txn, owner::OWNER_KEY, &owner::encode(identity)).map_err(lmdb)?;
+    meta.put(&mut txn, owner::OWNER_KEY, &owner::encode(identity))
+        .map_err(lmdb)?;
     txn.commit().map_err(lmdb)
 }
 
@@ -473,9 +545,18 @@ mod tests {
 
     #[test]
     fn volume_with_almost_no_free_space_counts_as_full() {
-        let volume = |free_bytes, total_bytes| Volume { free_bytes, total_bytes, ..Volume::default() };
+        let volume = |free_bytes, total_bytes| Volume {
+            free_bytes,
+            total_bytes,
+            ..Volume::default()
+        };
         assert!(is_nothing_left(volume((2 << 20) - 1, 400 << 20)));
-        assert!(!is_nothing_left(volume(5 << 20, 400 << 20)), "a disk that fails");
-        assert!(!is_nothing_left(volume(1 << 20, 8 << 20)) && is_nothing_left(volume(1 << 16, 8 << 20)));
+        assert!(
+            !is_nothing_left(volume(5 << 20, 400 << 20)),
+            "a disk that fails"
+        );
+        assert!(
+            !is_nothing_left(volume(1 << 20, 8 << 20)) && is_nothing_left(volume(1 << 16, 8 << 20))
+        );
     }
 }

@@ -58,11 +58,21 @@ pub(crate) fn check(path: &Path, row: &[u8], identity: &Identity) -> Result<(), 
     if row.len() != BYTES {
         return Err(Error::corrupt(place(), "it has the wrong length"));
     }
-    Err(Error::Foreign { path: path.to_owned(), found: name(&row[8..32]), expected: name(&expected[8..32]) })
+    Err(Error::Foreign {
+        path: path.to_owned(),
+        found: name(&row[8..32]),
+        expected: name(&expected[8..32]),
+    })
 }
 
 fn name(cluster_and_node: &[u8]) -> String {
-    let cluster: String = cluster_and_node[..16].iter().map(|b| format!("{b:02x}")).collect();
-    let node = cluster_and_node[16..].iter().rev().fold(0u64, |n, b| n << 8 | u64::from(*b));
+    let cluster: String = cluster_and_node[..16]
+        .iter()
+        .map(|b| format!("{b:02x}"))
+        .collect();
+    let node = cluster_and_node[16..]
+        .iter()
+        .rev()
+        .fold(0u64, |n, b| n << 8 | u64::from(*b));
     format!("node {node} of cluster {cluster}")
 }

@@ -51,7 +51,11 @@ impl Preallocation {
             _ if reserve(&file, 0, meta.len()).is_ok() => 0,
             hollow => hollow,
         };
-        Ok(Preallocation { file, len: AtomicU64::new(meta.len()), hollow })
+        Ok(Preallocation {
+            file,
+            len: AtomicU64::new(meta.len()),
+            hollow,
+        })
     }
 
     /// Bytes that the volume has given to the file.
@@ -69,13 +73,19 @@ impl Preallocation {
         let wanted = (needed + AHEAD).min(most.max(needed));
         let mut len = self.len.load(Ordering::Relaxed);
         if wanted <= len {
-            return Ok(Taken { bytes: 0, is_whole: true });
+            return Ok(Taken {
+                bytes: 0,
+                is_whole: true,
+            });
         }
         // LMDB makes it longer, too.
         len = len.max(self.file.metadata()?.len());
         self.len.store(len, Ordering::Relaxed);
         if wanted <= len {
-            return Ok(Taken { bytes: 0, is_whole: true });
+            return Ok(Taken {
+                bytes: 0,
+                is_whole: true,
+            });
         }
         let step = (len / 4).clamp(STEP_MIN, STEP_MAX);
         let mut to = wanted.next_multiple_of(step).min(most.max(wanted));
@@ -91,7 +101,10 @@ impl Preallocation {
         if to > len {
             self.lengthen(len, to)?;
         }
-        Ok(Taken { bytes: to - len, is_whole: to >= wanted })
+        Ok(Taken {
+            bytes: to - len,
+            is_whole: to >= wanted,
+        })
     }
 
     fn lengthen(&self, len: u64, to: u64) -> io::Result<()> {
@@ -101,7 +114,8 @@ impl Preallocation {
         });
         if let Err(error) = taken {
             // A part of it may have been taken.
-            self.len.store(self.file.metadata()?.len(), Ordering::Relaxed);
+            self.len
+                .store(self.file.metadata()?.len(), Ordering::Relaxed);
             return Err(error);
         }
         // Whoever opens the file again takes a short one for a damaged one. But nothing claims what was added
@@ -124,14 +138,20 @@ impl Preallocation {
 
     /// Whether the volume does not give it another page.
     pub fn is_stuck(&self) -> bool {
-        let more = self.file.metadata().and_then(|meta| self.lengthen(meta.len(), meta.len() + TAKE_MIN));
+        let more = self
+            .file
+            .metadata()
+            .and_then(|meta| self.lengthen(meta.len(), meta.len() + TAKE_MIN));
         more.is_err_and(|error| is_full(&error))
     }
 }
 
 /// Whether the volume, or what this user may have of it, is full.
 pub(crate) fn is_full(error: &io::Error) -> bool {
-    matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
+    matches!(
+        error.kind(),
+        ErrorKind::StorageFull | ErrorKind::QuotaExceeded
+    )
 }
 
 /// Takes this part of the file from the volume; what is there stays. [`ErrorKind::Unsupported`] where the
@@ -141,7 +161,14 @@ pub(crate) fn reserve(file: &File, from: u64, bytes: u64) -> io::Result<()> {
     use std::os::fd::AsRawFd;
     loop {
         // SAFETY: takes no pointer, and the file is open.
-        let done = unsafe { libc::fallocate(file.as_raw_fd(), 0, from as libc::off_t, bytes as libc::off_t) };
+        let done = unsafe {
+            libc::fallocate(
+                file.as_raw_fd(),
+                0,
+                from as libc::off_t,
+                bytes as libc::off_t,
+            )
+        };
         match (done, io::Error::last_os_error()) {
             (0, _) => return Ok(()),
             (_, error) if error.kind() == ErrorKind::Interrupted => {}
@@ -178,9 +205,22 @@ mod tests {
     fn preallocation_allocates_real_disk_blocks() {
         let (dir, preallocation) = open(0);
         let taken = preallocation.take(1000, MANY, || MANY).unwrap();
-        assert!(taken.is_whole && taken.bytes >= AHEAD && preallocation.held_bytes() == taken.bytes);
-        assert!(blocks(&dir) >= taken.bytes, "no hole: {} of {}", blocks(&dir), taken.bytes);
-        assert_eq!(preallocation.take(2000, MANY, || 0).unwrap(), Taken { bytes: 0, is_whole: true });
+        assert!(
+            taken.is_whole && taken.bytes >= AHEAD && preallocation.held_bytes() == taken.bytes
+        );
+        assert!(
+            blocks(&dir) >= taken.bytes,
+            "no hole: {} of {}",
+            blocks(&dir),
+            taken.bytes
+        );
+        assert_eq!(
+            preallocation.take(2000, MANY, || 0).unwrap(),
+            Taken {
+                bytes: 0,
+                is_whole: true
+            }
+        );
     }
 
     #[test]
@@ -194,13 +234,31 @@ mod tests {
     fn preallocation_on_a_nearly_full_volume_takes_half_of_the_free_space() {
         let (_dir, preallocation) = open(0);
         let taken = preallocation.take(1 << 20, MANY, || 4 << 20).unwrap();
-        assert_eq!(taken, Taken { bytes: 2 << 20, is_whole: false });
+        assert_eq!(
+            taken,
+            Taken {
+                bytes: 2 << 20,
+                is_whole: false
+            }
+        );
         let full = preallocation.take(3 << 20, MANY, || 1 << 20).unwrap_err();
         assert!(is_full(&full));
         assert_eq!(preallocation.held_bytes(), 2 << 20);
-        assert!(!preallocation.take(2 << 20, MANY, || 0).unwrap().is_whole, "what is needed is there");
-        let more = preallocation.take((2 << 20) + (700 << 10), MANY, || 1 << 20).unwrap();
-        assert_eq!(more, Taken { bytes: 700 << 10, is_whole: false }, "more than half, since it is needed");
+        assert!(
+            !preallocation.take(2 << 20, MANY, || 0).unwrap().is_whole,
+            "what is needed is there"
+        );
+        let more = preallocation
+            .take((2 << 20) + (700 << 10), MANY, || 1 << 20)
+            .unwrap();
+        assert_eq!(
+            more,
+            Taken {
+                bytes: 700 << 10,
+                is_whole: false
+            },
+            "more than half, since it is needed"
+        );
     }
 
     #[test]

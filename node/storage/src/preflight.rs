@@ -23,11 +23,17 @@ struct Meta {
 /// be one that was committed to at least once and is whole.
 pub(crate) fn check(path: &Path) -> Result<u64, Error> {
     let file = File::open(path).map_err(|e| Error::io("opening", path, &e))?;
-    let length = file.metadata().map_err(|e| Error::io("inspecting", path, &e))?.len();
+    let length = file
+        .metadata()
+        .map_err(|e| Error::io("inspecting", path, &e))?
+        .len();
     let bad = |what: String| Error::corrupt(path.display().to_string(), what);
     let first = read_meta(&file, path, 0)?;
     if !first.page_bytes.is_power_of_two() || !(512..=65536).contains(&first.page_bytes) {
-        return Err(bad(format!("invalid page size of {} bytes", first.page_bytes)));
+        return Err(bad(format!(
+            "invalid page size of {} bytes",
+            first.page_bytes
+        )));
     }
     let second = read_meta(&file, path, u64::from(first.page_bytes))?;
     if second.page_bytes != first.page_bytes {
@@ -35,20 +41,36 @@ pub(crate) fn check(path: &Path) -> Result<u64, Error> {
     }
     // Each commit writes one meta page in turn, and an environment gets its name only after its first commit.
     if first.txn.abs_diff(second.txn) != 1 {
-        return Err(bad(format!("non-consecutive meta transactions {} and {}", first.txn, second.txn)));
+        return Err(bad(format!(
+            "non-consecutive meta transactions {} and {}",
+            first.txn, second.txn
+        )));
     }
-    let newest = if first.txn > second.txn { &first } else { &second };
-    let claimed = newest.last_page.checked_add(1).and_then(|n| n.checked_mul(u64::from(first.page_bytes)));
+    let newest = if first.txn > second.txn {
+        &first
+    } else {
+        &second
+    };
+    let claimed = newest
+        .last_page
+        .checked_add(1)
+        .and_then(|n| n.checked_mul(u64::from(first.page_bytes)));
     match claimed {
         Some(claimed) if claimed <= length => Ok(claimed),
-        Some(claimed) => Err(bad(format!("it is truncated: {length} bytes, expected at least {claimed}"))),
+        Some(claimed) => Err(bad(format!(
+            "it is truncated: {length} bytes, expected at least {claimed}"
+        ))),
         None => Err(bad("its last page number is out of range".into())),
     }
 }
 
 fn read_meta(file: &File, path: &Path, at: u64) -> Result<Meta, Error> {
-    let bad =
-        |what: &str| Error::corrupt(path.display().to_string(), format!("meta page at byte {at}: {what}"));
+    let bad = |what: &str| {
+        Error::corrupt(
+            path.display().to_string(),
+            format!("meta page at byte {at}: {what}"),
+        )
+    };
     let mut page = [0u8; META_BYTES];
     match file.read_exact_at(&mut page, at) {
         Ok(()) => {}

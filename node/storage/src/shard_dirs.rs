@@ -14,7 +14,11 @@ const REMOVED: &str = ".removed";
 
 /// The directory of a shard in a node's data directory.
 pub fn path(root: &Path, shard: u32) -> PathBuf {
-    if shard == 0 { root.to_owned() } else { root.join(SHARDS).join(shard.to_string()) }
+    if shard == 0 {
+        root.to_owned()
+    } else {
+        root.join(SHARDS).join(shard.to_string())
+    }
 }
 
 /// The data shards that have a directory, in order.
@@ -22,7 +26,11 @@ pub fn path(root: &Path, shard: u32) -> PathBuf {
 /// # Errors
 /// [`Error::Disk`].
 pub fn list(root: &Path) -> Result<Vec<u32>, Error> {
-    let is_id = |name: &String| name.parse().ok().filter(|id: &u32| *id != 0 && id.to_string() == *name);
+    let is_id = |name: &String| {
+        name.parse()
+            .ok()
+            .filter(|id: &u32| *id != 0 && id.to_string() == *name)
+    };
     let mut ids: Vec<u32> = entries(root)?.iter().filter_map(is_id).collect();
     ids.sort_unstable();
     Ok(ids)
@@ -43,7 +51,10 @@ pub fn remove(root: &Path, shard: u32) -> Result<(), Error> {
 /// # Errors
 /// [`Error::Disk`].
 pub fn sweep(root: &Path) -> Result<(), Error> {
-    for name in entries(root)?.into_iter().filter(|name| name.ends_with(REMOVED)) {
+    for name in entries(root)?
+        .into_iter()
+        .filter(|name| name.ends_with(REMOVED))
+    {
         let old = root.join(SHARDS).join(name);
         match fs::remove_dir_all(&old) {
             // Another replica's deletion may be sweeping too.
@@ -62,8 +73,10 @@ pub fn sweep(root: &Path) -> Result<(), Error> {
 /// [`Error::InUse`] while it is open, [`Error::Disk`].
 pub fn set_aside(root: &Path, shard: u32) -> Result<PathBuf, Error> {
     let prefix = format!("{shard}.aside-");
-    let taken =
-        entries(root)?.iter().filter_map(|name| name.strip_prefix(&prefix)?.parse::<u32>().ok()).max();
+    let taken = entries(root)?
+        .iter()
+        .filter_map(|name| name.strip_prefix(&prefix)?.parse::<u32>().ok())
+        .max();
     rename(root, shard, &format!("{prefix}{}", taken.unwrap_or(0) + 1))
 }
 
@@ -78,7 +91,11 @@ fn rename(root: &Path, shard: u32, name: &str) -> Result<PathBuf, Error> {
 
 fn entries(root: &Path) -> Result<Vec<String>, Error> {
     let all = root.join(SHARDS);
-    if all.exists() { names(&all) } else { Ok(Vec::new()) }
+    if all.exists() {
+        names(&all)
+    } else {
+        Ok(Vec::new())
+    }
 }
 
 #[cfg(test)]
@@ -98,6 +115,10 @@ mod tests {
         assert!(set_aside(root, 3).unwrap().ends_with("shards/3.aside-1"));
         assert_eq!(entries(root).unwrap(), ["10", "3.aside-1"]);
         DataDir::set_aside(root).unwrap();
-        assert_eq!(list(root).unwrap(), [10], "damage in shard 0 costs no other replica");
+        assert_eq!(
+            list(root).unwrap(),
+            [10],
+            "damage in shard 0 costs no other replica"
+        );
     }
 }

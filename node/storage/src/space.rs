@@ -88,9 +88,17 @@ impl FreeSpace {
     /// The one of the two that has less left above its reserve.
     #[must_use]
     pub fn tighter(self, other: FreeSpace) -> FreeSpace {
-        let left =
-            |room: &FreeSpace| (!room.waiting, i128::from(room.free_bytes) - i128::from(room.reserve_bytes));
-        if left(&other) < left(&self) { other } else { self }
+        let left = |room: &FreeSpace| {
+            (
+                !room.waiting,
+                i128::from(room.free_bytes) - i128::from(room.reserve_bytes),
+            )
+        };
+        if left(&other) < left(&self) {
+            other
+        } else {
+            self
+        }
     }
 }
 
@@ -101,8 +109,17 @@ impl fmt::Display for FreeSpace {
             Bound::Volume => "on disk",
             Bound::Quota => "under --map-bytes-max",
         };
-        write!(f, "{} free (reserve: {}) {place}", Size(self.free_bytes), Size(self.reserve_bytes))?;
-        if self.waiting { f.write_str(", and a write is waiting for space") } else { Ok(()) }
+        write!(
+            f,
+            "{} free (reserve: {}) {place}",
+            Size(self.free_bytes),
+            Size(self.reserve_bytes)
+        )?;
+        if self.waiting {
+            f.write_str(", and a write is waiting for space")
+        } else {
+            Ok(())
+        }
     }
 }
 
@@ -133,22 +150,39 @@ mod tests {
     use super::*;
 
     fn room(free_bytes: u64, reserve_bytes: u64) -> FreeSpace {
-        FreeSpace { free_bytes, reserve_bytes, bound: Bound::Volume, waiting: false }
+        FreeSpace {
+            free_bytes,
+            reserve_bytes,
+            bound: Bound::Volume,
+            waiting: false,
+        }
     }
 
     #[test]
     fn write_is_rejected_when_unreserved_disk_space_is_insufficient() {
         assert!(room(100, 60).admits(40) && !room(100, 60).admits(41) && !room(59, 60).admits(0));
-        assert!(!FreeSpace { waiting: true, ..room(100, 60) }.admits(0));
+        assert!(
+            !FreeSpace {
+                waiting: true,
+                ..room(100, 60)
+            }
+            .admits(0)
+        );
         assert!(room(119, 60).is_short() && !room(120, 60).is_short());
     }
 
     #[test]
     fn effective_space_limit_is_the_tighter_of_volume_and_quota() {
         let disk = room(100, 90);
-        let quota = FreeSpace { bound: Bound::Quota, ..room(50, 5) };
+        let quota = FreeSpace {
+            bound: Bound::Quota,
+            ..room(50, 5)
+        };
         assert_eq!((disk.tighter(quota), quota.tighter(disk)), (disk, disk));
-        let waiting = FreeSpace { waiting: true, ..quota };
+        let waiting = FreeSpace {
+            waiting: true,
+            ..quota
+        };
         assert_eq!(disk.tighter(waiting), waiting);
     }
 
@@ -156,8 +190,13 @@ mod tests {
     fn sizes_are_formatted_in_readable_units() {
         let told = room(12 << 20, 64 << 20).to_string();
         assert_eq!(told, "12 MiB free (reserve: 64 MiB) on disk");
-        let quota = FreeSpace { bound: Bound::Quota, waiting: true, ..room(1500, 16 << 30) };
-        let told = "1 KiB free (reserve: 16 GiB) under --map-bytes-max, and a write is waiting for space";
+        let quota = FreeSpace {
+            bound: Bound::Quota,
+            waiting: true,
+            ..room(1500, 16 << 30)
+        };
+        let told =
+            "1 KiB free (reserve: 16 GiB) under --map-bytes-max, and a write is waiting for space";
         assert_eq!(quota.to_string(), told);
     }
 }

@@ -24,7 +24,12 @@ impl SpaceRetry {
     ///
     /// # Errors
     /// [`Error::Closed`] once it is [`lost`](Patience::lose).
-    pub async fn wait(&self, runner: &dyn DiskRunner, path: &Path, what: &str) -> Result<(), Error> {
+    pub async fn wait(
+        &self,
+        runner: &dyn DiskRunner,
+        path: &Path,
+        what: &str,
+    ) -> Result<(), Error> {
         if self.is_lost() {
             return Err(Error::Closed);
         }

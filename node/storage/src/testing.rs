@@ -37,7 +37,11 @@ pub(crate) fn member(path: &Path) -> DataDir {
 }
 
 pub(crate) fn runner(threads: bool) -> Arc<dyn DiskRunner> {
-    if threads { Arc::new(Threads) } else { Arc::new(Inline) }
+    if threads {
+        Arc::new(Threads)
+    } else {
+        Arc::new(Inline)
+    }
 }
 
 /// Keeps actors from running until it is opened.
@@ -71,7 +75,12 @@ impl DiskRunner for Quick {
     }
 
     fn volume(&self, _path: &Path) -> Volume {
-        Volume { free_bytes: 47 << 30, total_bytes: 50 << 30, writes_in_place: true, ..Volume::default() }
+        Volume {
+            free_bytes: 47 << 30,
+            total_bytes: 50 << 30,
+            writes_in_place: true,
+            ..Volume::default()
+        }
     }
 }
 
@@ -86,11 +95,19 @@ pub(crate) fn counting() -> (OnFatal, Arc<AtomicUsize>) {
 }
 
 pub(crate) fn id(term: u64, index: u64) -> LogId {
-    LogId { term, node: 1, index }
+    LogId {
+        term,
+        node: 1,
+        index,
+    }
 }
 
 pub(crate) fn record(term: u64, index: u64, bytes: usize) -> Record {
-    Record { id: id(term, index), kind: Kind::Commands, payload: Bytes::from(vec![index as u8; bytes]) }
+    Record {
+        id: id(term, index),
+        kind: Kind::Commands,
+        payload: Bytes::from(vec![index as u8; bytes]),
+    }
 }
 
 pub(crate) fn open_log(dir: &DataDir, threads: bool) -> Log {
@@ -102,7 +119,9 @@ pub(crate) async fn gone(path: &Path) {
     let path = path.canonicalize().unwrap();
     for _ in 0..5000 {
         let owner = std::fs::File::open(path.join(OWNER_FILE));
-        if heed::env_closing_event(&path).is_none() && !owner.is_ok_and(|owner| owner.try_lock().is_err()) {
+        if heed::env_closing_event(&path).is_none()
+            && !owner.is_ok_and(|owner| owner.try_lock().is_err())
+        {
             return;
         }
         tokio::time::sleep(Duration::from_millis(1)).await;
@@ -111,5 +130,8 @@ pub(crate) async fn gone(path: &Path) {
 }
 
 pub(crate) fn runtime() -> tokio::runtime::Runtime {
-    tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap()
+    tokio::runtime::Builder::new_current_thread()
+        .enable_time()
+        .build()
+        .unwrap()
 }

@@ -23,7 +23,9 @@ fn used(path: &Path) -> Identity {
         let log = open_log(&dir, false);
         let shard = log.shard(0).unwrap();
         for index in 0..50 {
-            shard.append(vec![record(1, index, 3000)], Box::new(|r| r.unwrap())).unwrap();
+            shard
+                .append(vec![record(1, index, 3000)], Box::new(|r| r.unwrap()))
+                .unwrap();
         }
         shard.wait_durable(49).await.unwrap();
         drop(shard);
@@ -40,7 +42,13 @@ fn used_state(path: &Path) -> std::path::PathBuf {
         let dir = member(path);
         let runner = runner(false);
         let log = open_log(&dir, false);
-        let state = State::open(&dir, &log.shard(0).unwrap(), StateOptions::default(), &runner).unwrap();
+        let state = State::open(
+            &dir,
+            &log.shard(0).unwrap(),
+            StateOptions::default(),
+            &runner,
+        )
+        .unwrap();
         state.close().await.unwrap();
         log.close().await;
         gone(&path.join("state-0")).await;
@@ -59,19 +67,34 @@ fn new_data_directory_is_assigned_a_node_identity_only_once() {
     let tmp = tempfile::tempdir().unwrap();
     let dir = DataDir::open(tmp.path()).unwrap();
     assert_eq!(dir.contents(), Contents::New);
-    assert!(matches!(Log::open(&dir, LogOptions::default(), &runner(true)), Err(Error::Identity { .. })));
+    assert!(matches!(
+        Log::open(&dir, LogOptions::default(), &runner(true)),
+        Err(Error::Identity { .. })
+    ));
     dir.create(identity(1)).unwrap();
-    assert!(matches!(dir.create(identity(2)), Err(Error::Identity { .. })));
+    assert!(matches!(
+        dir.create(identity(2)),
+        Err(Error::Identity { .. })
+    ));
     drop(dir);
-    assert_eq!(DataDir::open(tmp.path()).unwrap().contents(), Contents::Member(identity(1)));
+    assert_eq!(
+        DataDir::open(tmp.path()).unwrap().contents(),
+        Contents::Member(identity(1))
+    );
 }
 
 #[test]
 fn data_directory_is_locked_to_one_process() {
     let tmp = tempfile::tempdir().unwrap();
     let dir = DataDir::open(tmp.path()).unwrap();
-    assert!(matches!(DataDir::open(tmp.path()), Err(Error::InUse { .. })));
-    assert!(matches!(DataDir::set_aside(tmp.path()), Err(Error::InUse { .. })));
+    assert!(matches!(
+        DataDir::open(tmp.path()),
+        Err(Error::InUse { .. })
+    ));
+    assert!(matches!(
+        DataDir::set_aside(tmp.path()),
+        Err(Error::InUse { .. })
+    ));
     drop(dir);
     DataDir::open(tmp.path()).unwrap();
 }
@@ -92,7 +115,10 @@ fn corrupt_identity_file_is_repaired_from_its_copy_unless_both_are_corrupt() {
     let good = fs::read(&a).unwrap();
     for (copy, cut) in [(&a, 0), (&a, 20), (&b, 60), (&b, good.len() - 1)] {
         fs::write(copy, &good[..cut]).unwrap();
-        assert_eq!(DataDir::open(tmp.path()).unwrap().identity(), Some(whose.clone()));
+        assert_eq!(
+            DataDir::open(tmp.path()).unwrap().identity(),
+            Some(whose.clone())
+        );
         assert_eq!(fs::read(copy).unwrap(), good);
     }
     fs::remove_file(&b).unwrap();
@@ -102,7 +128,10 @@ fn corrupt_identity_file_is_repaired_from_its_copy_unless_both_are_corrupt() {
         fs::write(&a, &good).unwrap();
         fs::write(&b, &good[..at]).unwrap();
         flip(&a, at);
-        assert!(matches!(DataDir::open(tmp.path()), Err(Error::Corrupt { .. })), "byte {at}");
+        assert!(
+            matches!(DataDir::open(tmp.path()), Err(Error::Corrupt { .. })),
+            "byte {at}"
+        );
     }
 }
 
@@ -119,7 +148,14 @@ fn identity_file_in_a_newer_format_is_rejected() {
         bytes[body..].copy_from_slice(&sum.to_le_bytes());
         fs::write(&path, bytes).unwrap();
     }
-    assert!(matches!(DataDir::open(tmp.path()), Err(Error::NewerFormat { found: 2, supported: 1, .. })));
+    assert!(matches!(
+        DataDir::open(tmp.path()),
+        Err(Error::NewerFormat {
+            found: 2,
+            supported: 1,
+            ..
+        })
+    ));
 }
 
 #[test]
@@ -132,9 +168,15 @@ fn used_directory_without_a_log_is_reported_as_data_loss() {
         let tmp = tempfile::tempdir().unwrap();
         used(tmp.path());
         lose(tmp.path()).unwrap();
-        assert!(matches!(DataDir::open(tmp.path()), Err(Error::Amnesia { node: 1, .. })));
+        assert!(matches!(
+            DataDir::open(tmp.path()),
+            Err(Error::Amnesia { node: 1, .. })
+        ));
         // And it stays so: looking at it repaired nothing.
-        assert!(matches!(DataDir::open(tmp.path()), Err(Error::Amnesia { node: 1, .. })));
+        assert!(matches!(
+            DataDir::open(tmp.path()),
+            Err(Error::Amnesia { node: 1, .. })
+        ));
     }
 }
 
@@ -144,7 +186,10 @@ fn directory_with_a_log_but_no_identity_file_fails_to_open() {
     used(tmp.path());
     fs::remove_file(tmp.path().join("identity.a")).unwrap();
     fs::remove_file(tmp.path().join("identity.b")).unwrap();
-    assert!(matches!(DataDir::open(tmp.path()), Err(Error::IdentityMissing { .. })));
+    assert!(matches!(
+        DataDir::open(tmp.path()),
+        Err(Error::IdentityMissing { .. })
+    ));
 }
 
 #[test]
@@ -153,9 +198,16 @@ fn log_from_another_node_is_rejected() {
     let two = tempfile::tempdir().unwrap();
     used(one.path());
     let dir = DataDir::open(two.path()).unwrap();
-    dir.create(Identity { node_id: 2, ..identity(2) }).unwrap();
+    dir.create(Identity {
+        node_id: 2,
+        ..identity(2)
+    })
+    .unwrap();
     fs::rename(one.path().join("log"), two.path().join("log")).unwrap();
-    assert!(matches!(Log::open(&dir, LogOptions::default(), &runner(true)), Err(Error::Foreign { .. })));
+    assert!(matches!(
+        Log::open(&dir, LogOptions::default(), &runner(true)),
+        Err(Error::Foreign { .. })
+    ));
 }
 
 #[test]
@@ -164,8 +216,16 @@ fn truncated_state_file_reports_corruption_without_crashing() {
     let data = used_state(tmp.path());
     let claimed = crate::preflight::check(&data).unwrap();
     for length in [claimed - 1, claimed / 2, 8192, 4097, 4096, 100, 1] {
-        fs::File::options().write(true).open(&data).unwrap().set_len(length).unwrap();
-        assert!(matches!(DataDir::open(tmp.path()), Err(Error::Corrupt { .. })), "{length} bytes");
+        fs::File::options()
+            .write(true)
+            .open(&data)
+            .unwrap()
+            .set_len(length)
+            .unwrap();
+        assert!(
+            matches!(DataDir::open(tmp.path()), Err(Error::Corrupt { .. })),
+            "{length} bytes"
+        );
     }
 }
 
@@ -179,7 +239,10 @@ fn corrupt_lmdb_meta_page_is_reported_instead_of_rolling_back() {
     for at in [16 + 128, 4096 + 16 + 128, 16 + 130, 4096 + 16] {
         fs::write(&data, &whole).unwrap();
         flip(&data, at);
-        assert!(matches!(DataDir::open(tmp.path()), Err(Error::Corrupt { .. })), "byte {at}");
+        assert!(
+            matches!(DataDir::open(tmp.path()), Err(Error::Corrupt { .. })),
+            "byte {at}"
+        );
     }
 }
 
@@ -212,8 +275,14 @@ fn wiping_a_data_directory_completes_even_if_interrupted_by_a_crash() {
         assert_eq!((dir.contents(), dir.has_set_aside()), (Contents::New, true));
         assert_eq!(DataDir::pod(tmp.path()), None);
         assert!(!tmp.path().join("log").exists() && tmp.path().join("lost+found").exists());
-        assert!(tmp.path().join("aside-1").exists(), "it may be the last copy of something");
-        assert!(matches!(DataDir::discard(tmp.path()), Err(Error::InUse { .. })));
+        assert!(
+            tmp.path().join("aside-1").exists(),
+            "it may be the last copy of something"
+        );
+        assert!(matches!(
+            DataDir::discard(tmp.path()),
+            Err(Error::InUse { .. })
+        ));
         drop(dir);
         used(tmp.path());
         DataDir::discard(tmp.path()).unwrap();
@@ -230,7 +299,9 @@ fn log_reports_the_free_space_of_its_volume() {
         assert_eq!(log.shard(0).unwrap().disk_free_bytes(), 47 << 30);
         let there = runner(true).volume(tmp.path());
         let nowhere = runner(true).volume(Path::new("/nowhere"));
-        assert!(there.free_bytes > 0 && there.free_bytes < there.total_bytes && !there.is_read_only);
+        assert!(
+            there.free_bytes > 0 && there.free_bytes < there.total_bytes && !there.is_read_only
+        );
         assert_eq!(nowhere, Volume::default());
     });
 }
@@ -249,7 +320,10 @@ impl DiskRunner for Turning {
     }
 
     fn volume(&self, path: &Path) -> Volume {
-        Volume { is_read_only: self.0.load(Ordering::Relaxed), ..Quick.volume(path) }
+        Volume {
+            is_read_only: self.0.load(Ordering::Relaxed),
+            ..Quick.volume(path)
+        }
     }
 }
 

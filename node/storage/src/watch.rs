@@ -39,15 +39,22 @@ impl Watch {
         state: &State,
         runner: &Arc<dyn DiskRunner>,
     ) -> Result<Watch, Error> {
-        let watched =
-            Watched { dir: dir.clone(), number: dir.log_number()?, log: log.clone(), state: state.clone() };
+        let watched = Watched {
+            dir: dir.clone(),
+            number: dir.log_number()?,
+            log: log.clone(),
+            state: state.clone(),
+        };
         let (looks, mut asked) = mpsc::channel::<Answer>(1);
         let actor = async move {
             while let Some(answer) = asked.recv().await {
                 let _ = answer.send(watched.look()); // whoever asked may not have waited
             }
         };
-        Ok(Watch { looks, actor: runner.run("quorate-watch", Box::pin(actor)) })
+        Ok(Watch {
+            looks,
+            actor: runner.run("quorate-watch", Box::pin(actor)),
+        })
     }
 
     /// Brings [`ShardLog::room`] and [`State::room`] up to date. It takes as long as the disk
@@ -80,7 +87,10 @@ impl Watched {
         match volumes.iter().any(|volume| volume.is_read_only) {
             true => {
                 let what = "its file system became read-only".into();
-                Err(Error::Gone { path: self.dir.path().to_owned(), what })
+                Err(Error::Gone {
+                    path: self.dir.path().to_owned(),
+                    what,
+                })
             }
             false => Ok(()),
         }

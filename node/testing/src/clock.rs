@@ -13,13 +13,18 @@ pub(crate) struct Movable {
 
 impl Movable {
     pub(crate) fn skip(&self, by: Duration) {
-        self.skipped_ms.fetch_add(u64::try_from(by.as_millis()).unwrap_or(u64::MAX), Ordering::Relaxed);
+        self.skipped_ms.fetch_add(
+            u64::try_from(by.as_millis()).unwrap_or(u64::MAX),
+            Ordering::Relaxed,
+        );
     }
 }
 
 impl Clock for Movable {
     fn now_ms(&self) -> u64 {
-        SystemClock.now_ms().saturating_add(self.skipped_ms.load(Ordering::Relaxed))
+        SystemClock
+            .now_ms()
+            .saturating_add(self.skipped_ms.load(Ordering::Relaxed))
     }
 
     fn skipped(&self) -> Duration {

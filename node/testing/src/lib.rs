@@ -73,12 +73,29 @@ impl TestCluster {
     /// # Panics
     /// If `nodes` is not between 1 and 9, and in the same cases as [`TestCluster::start`].
     pub async fn of(nodes: usize) -> Self {
-        assert!((1..=9).contains(&nodes), "a test cluster must have 1 to 9 nodes");
-        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
+        assert!(
+            (1..=9).contains(&nodes),
+            "a test cluster must have 1 to 9 nodes"
+        );
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(2)
+            .enable_all()
+            .build();
         let runtime = runtime.expect("failed to start the test cluster's runtime");
-        let starting = runtime.spawn(Nodes::start(nodes, Components::system(), std::env::temp_dir()));
-        let nodes = starting.await.expect("node startup panicked").expect("failed to start the nodes");
-        Self { endpoints: nodes.endpoints(), nodes: Arc::new(nodes), runtime: Some(runtime) }
+        let starting = runtime.spawn(Nodes::start(
+            nodes,
+            Components::system(),
+            std::env::temp_dir(),
+        ));
+        let nodes = starting
+            .await
+            .expect("node startup panicked")
+            .expect("failed to start the nodes");
+        Self {
+            endpoints: nodes.endpoints(),
+            nodes: Arc::new(nodes),
+            runtime: Some(runtime),
+        }
     }
 
     /// Returns the nodes' client URLs, such as `http://127.0.0.1:40123`. Join them with commas to set
@@ -92,7 +109,10 @@ impl TestCluster {
     /// # Panics
     /// Never: the endpoints are always valid.
     pub fn client(&self) -> Client {
-        Client::builder().endpoints(self.endpoints.clone()).build().expect("the endpoints are valid")
+        Client::builder()
+            .endpoints(self.endpoints.clone())
+            .build()
+            .expect("the endpoints are valid")
     }
 
     /// Returns the cluster's current time: the system time plus all [`TestCluster::advance`] offsets.
@@ -107,7 +127,8 @@ impl TestCluster {
     /// # Panics
     /// If the cluster has no leader for 20 s.
     pub async fn advance(&self, by: Duration) {
-        self.run(move |nodes| async move { nodes.advance(by).await }).await;
+        self.run(move |nodes| async move { nodes.advance(by).await })
+            .await;
     }
 
     /// Returns the name of the leader, and waits for one if necessary.
@@ -115,7 +136,10 @@ impl TestCluster {
     /// # Panics
     /// If the cluster has no leader for 20 s.
     pub async fn leader(&self) -> String {
-        Nodes::name(self.run(|nodes| async move { nodes.await_leader().await }).await)
+        Nodes::name(
+            self.run(|nodes| async move { nodes.await_leader().await })
+                .await,
+        )
     }
 
     /// Kills the leader without warning, waits until another node leads, and restarts it. A single node is
@@ -124,7 +148,10 @@ impl TestCluster {
     /// # Panics
     /// If the cluster has no leader for 20 s.
     pub async fn kill_leader(&self) -> String {
-        Nodes::name(self.run(|nodes| async move { nodes.kill_leader().await }).await)
+        Nodes::name(
+            self.run(|nodes| async move { nodes.kill_leader().await })
+                .await,
+        )
     }
 
     /// Separates these nodes from the others until [`TestCluster::heal`]. Clients still reach all nodes. It
@@ -133,7 +160,11 @@ impl TestCluster {
     /// # Panics
     /// If there is no node with one of these names.
     pub fn partition(&self, nodes: &[&str]) {
-        let apart = nodes.iter().map(|name| self.nodes.find(name).unwrap_or_else(|error| panic!("{error}")));
+        let apart = nodes.iter().map(|name| {
+            self.nodes
+                .find(name)
+                .unwrap_or_else(|error| panic!("{error}"))
+        });
         self.nodes.partition(apart.collect());
     }
 
@@ -148,7 +179,8 @@ impl TestCluster {
     /// # Panics
     /// If the cluster has no leader for 20 s.
     pub async fn expire_leases(&self) {
-        self.run(|nodes| async move { nodes.expire_leases().await }).await;
+        self.run(|nodes| async move { nodes.expire_leases().await })
+            .await;
     }
 
     /// Works where the nodes run, because the time of the test's own runtime may be paused.
@@ -157,14 +189,19 @@ impl TestCluster {
         F: Future<Output = io::Result<T>> + Send + 'static,
     {
         let runtime = self.runtime.as_ref().expect("it runs until it is dropped");
-        let done = runtime.spawn(work(Arc::clone(&self.nodes))).await.expect("the test cluster panicked");
+        let done = runtime
+            .spawn(work(Arc::clone(&self.nodes)))
+            .await
+            .expect("the test cluster panicked");
         done.unwrap_or_else(|error| panic!("{error}"))
     }
 }
 
 impl Drop for TestCluster {
     fn drop(&mut self) {
-        let Some(runtime) = self.runtime.take() else { return };
+        let Some(runtime) = self.runtime.take() else {
+            return;
+        };
         let (ended, end) = std::sync::mpsc::sync_channel(1);
         let nodes = Arc::clone(&self.nodes);
         runtime.spawn(async move {

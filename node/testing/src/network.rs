@@ -69,7 +69,11 @@ enum LineState {
 
 impl Network {
     /// Binds a free port for a node, and returns its address.
-    pub(crate) async fn bind(self: &Arc<Self>, node: usize, service: Service) -> io::Result<String> {
+    pub(crate) async fn bind(
+        self: &Arc<Self>,
+        node: usize,
+        service: Service,
+    ) -> io::Result<String> {
         let mut listener = Tcp.listen("127.0.0.1:0".into()).await?;
         let addr = listener.local_addr()?.to_string();
         let network = Arc::downgrade(self);
@@ -81,14 +85,25 @@ impl Network {
                 }
             }
         }));
-        self.0.lock().ports.insert(addr.clone(), Port { node, service, listener: None, _accepting });
+        self.0.lock().ports.insert(
+            addr.clone(),
+            Port {
+                node,
+                service,
+                listener: None,
+                _accepting,
+            },
+        );
         Ok(addr)
     }
 
     /// The transport of a node that is about to start.
     pub(crate) fn transport(self: &Arc<Self>, node: usize) -> Arc<dyn Transport> {
         self.0.lock().down.remove(&node);
-        Arc::new(Host { network: Arc::clone(self), node })
+        Arc::new(Host {
+            network: Arc::clone(self),
+            node,
+        })
     }
 
     /// Resets a node's connections and refuses new ones, as if its process had ended.
@@ -103,22 +118,31 @@ impl Network {
     }
 
     pub(crate) fn reset(&self, service: Service) {
-        self.0.lock().set(LineState::Reset, |line| line.service == service);
+        self.0
+            .lock()
+            .set(LineState::Reset, |line| line.service == service);
     }
 
     /// Separates these nodes from the others, instead of any earlier partition. Clients reach all nodes.
     pub(crate) fn partition(&self, apart: BTreeSet<usize>) {
         let mut inner = self.0.lock();
-        inner.set(LineState::Reset, |line| *line.state.lock() == LineState::Silent);
+        inner.set(LineState::Reset, |line| {
+            *line.state.lock() == LineState::Silent
+        });
         inner.apart = apart;
-        let crosses = |line: &Line| line.peer.is_some_and(|peer| inner.separates(line.node, peer));
+        let crosses = |line: &Line| {
+            line.peer
+                .is_some_and(|peer| inner.separates(line.node, peer))
+        };
         inner.set(LineState::Silent, crosses);
     }
 
     /// The nodes that are up and reach this one, itself included.
     pub(crate) fn reachable(&self, node: usize, count: usize) -> usize {
         let inner = self.0.lock();
-        (0..count).filter(|other| !inner.down.contains(other) && !inner.separates(node, *other)).count()
+        (0..count)
+            .filter(|other| !inner.down.contains(other) && !inner.separates(node, *other))
+            .count()
     }
 }
 
@@ -128,7 +152,12 @@ impl Inner {
     }
 
     fn set(&self, state: LineState, which: impl Fn(&Line) -> bool) {
-        for line in self.lines.iter().filter_map(Weak::upgrade).filter(|line| which(line)) {
+        for line in self
+            .lines
+            .iter()
+            .filter_map(Weak::upgrade)
+            .filter(|line| which(line))
+        {
             let mut own = line.state.lock();
             if *own != LineState::Reset {
                 *own = state;
@@ -137,13 +166,25 @@ impl Inner {
         }
     }
 
-    fn watch(&mut self, node: usize, service: Service, peer: Option<usize>, io: BoxedIo) -> BoxedIo {
+    fn watch(
+        &mut self,
+        node: usize,
+        service: Service,
+        peer: Option<usize>,
+        io: BoxedIo,
+    ) -> BoxedIo {
         let state = match peer {
             _ if self.down.contains(&node) => LineState::Reset,
             Some(peer) if self.separates(node, peer) => LineState::Silent,
             _ => LineState::Open,
         };
-        let line = Arc::new(Line { node, service, peer, state: state.into(), wakers: Default::default() });
+        let line = Arc::new(Line {
+            node,
+            service,
+            peer,
+            state: state.into(),
+            wakers: Default::default(),
+        });
         self.lines.retain(|line| line.strong_count() > 0);
         self.lines.push(Arc::downgrade(&line));
         Box::new(Watched { io, line })
@@ -151,11 +192,15 @@ impl Inner {
 
     /// HTTP clients know one URL, so another node serves it while its own is down, as behind a load balancer.
     fn hand_over(&mut self, node: usize, service: Service, io: BoxedIo) {
-        let serving =
-            self.ports.values().filter(|port| port.service == service && !self.down.contains(&port.node));
+        let serving = self
+            .ports
+            .values()
+            .filter(|port| port.service == service && !self.down.contains(&port.node));
         let serving = serving.filter(|port| port.node == node || service == Service::Http);
         let open = serving.filter_map(|port| Some((port.node, port.listener.clone()?)));
-        let found = open.filter(|(_, listener)| !listener.is_closed()).min_by_key(|(own, _)| *own != node);
+        let found = open
+            .filter(|(_, listener)| !listener.is_closed())
+            .min_by_key(|(own, _)| *own != node);
         if let Some((node, listener)) = found {
             drop(listener.try_send(self.watch(node, service, None, io)));
         }
@@ -174,8 +219,12 @@ impl Transport for Host {
         Box::pin(async move {
             let target = {
                 let inner = network.0.lock();
-                let port = inner.ports.get(&addr).filter(|_| !inner.down.contains(&node));
-                port.filter(|port| !inner.down.contains(&port.node)).map(|port| port.node)
+                let port = inner
+                    .ports
+                    .get(&addr)
+                    .filter(|_| !inner.down.contains(&node));
+                port.filter(|port| !inner.down.contains(&port.node))
+                    .map(|port| port.node)
             };
             let peer = target.ok_or(io::ErrorKind::ConnectionRefused)?;
             let io = Tcp.connect(addr).await?;
@@ -185,10 +234,19 @@ impl Transport for Host {
 
     fn listen(&self, addr: String) -> BoxFuture<'static, io::Result<Box<dyn Listener>>> {
         let (sender, accepted) = mpsc::channel(BACKLOG);
-        let port = self.network.0.lock().ports.get_mut(&addr).map(|port| port.listener = Some(sender));
-        let listener =
-            port.and_then(|()| addr.parse().ok()).map(|addr| Box::new(Handed { addr, accepted }) as _);
-        Box::pin(std::future::ready(listener.ok_or_else(|| io::ErrorKind::AddrNotAvailable.into())))
+        let port = self
+            .network
+            .0
+            .lock()
+            .ports
+            .get_mut(&addr)
+            .map(|port| port.listener = Some(sender));
+        let listener = port
+            .and_then(|()| addr.parse().ok())
+            .map(|addr| Box::new(Handed { addr, accepted }) as _);
+        Box::pin(std::future::ready(
+            listener.ok_or_else(|| io::ErrorKind::AddrNotAvailable.into()),
+        ))
     }
 }
 
@@ -199,7 +257,12 @@ struct Handed {
 
 impl Listener for Handed {
     fn accept(&mut self) -> BoxFuture<'_, io::Result<BoxedIo>> {
-        Box::pin(async { self.accepted.recv().await.ok_or_else(|| io::ErrorKind::NotConnected.into()) })
+        Box::pin(async {
+            self.accepted
+                .recv()
+                .await
+                .ok_or_else(|| io::ErrorKind::NotConnected.into())
+        })
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
@@ -230,14 +293,24 @@ impl Watched {
 }
 
 impl AsyncRead for Watched {
-    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        self.get_mut().poll(cx, false, |io, cx| io.poll_read(cx, buf))
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        self.get_mut()
+            .poll(cx, false, |io, cx| io.poll_read(cx, buf))
     }
 }
 
 impl AsyncWrite for Watched {
-    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        self.get_mut().poll(cx, true, |io, cx| io.poll_write(cx, buf))
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        self.get_mut()
+            .poll(cx, true, |io, cx| io.poll_write(cx, buf))
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -47,7 +47,9 @@ impl Nodes {
     /// Starts them with these components, except for clock and transport, and waits for a leader.
     /// Their data is in a new directory below `parent`.
     pub async fn start(count: usize, parts: Components, parent: PathBuf) -> io::Result<Self> {
-        let data = tempfile::Builder::new().prefix("quorate-test-").tempdir_in(parent)?;
+        let data = tempfile::Builder::new()
+            .prefix("quorate-test-")
+            .tempdir_in(parent)?;
         let network = Arc::<Network>::default();
         let clock = Arc::<Movable>::default();
         let mut configs = Vec::new();
@@ -60,15 +62,36 @@ impl Nodes {
             config.disk_reserve_bytes = config::DISK_RESERVE_BYTES_MIN;
             configs.push(config);
         }
-        let bootstrap: Vec<_> = configs.iter().map(|c| (c.name.clone(), c.peer_addr.clone())).collect();
-        configs.iter_mut().for_each(|config| config.bootstrap.clone_from(&bootstrap));
+        let bootstrap: Vec<_> = configs
+            .iter()
+            .map(|c| (c.name.clone(), c.peer_addr.clone()))
+            .collect();
+        configs
+            .iter_mut()
+            .for_each(|config| config.bootstrap.clone_from(&bootstrap));
         // The process is the test's: a store that fails fails the calls that need it.
         let on_fatal = Arc::new(|error: &_| eprintln!("test cluster storage failed: {error}"));
         let producers = Producers::default();
-        let interceptor = parts.interceptor.clone().or_else(|| Some(Arc::new(producers.clone())));
-        let parts = Components { clock: clock.clone(), on_fatal, interceptor, ..parts };
+        let interceptor = parts
+            .interceptor
+            .clone()
+            .or_else(|| Some(Arc::new(producers.clone())));
+        let parts = Components {
+            clock: clock.clone(),
+            on_fatal,
+            interceptor,
+            ..parts
+        };
         let running = Mutex::new((0..count).map(|_| None).collect());
-        let nodes = Self { configs, parts, clock, network, producers, running, data };
+        let nodes = Self {
+            configs,
+            parts,
+            clock,
+            network,
+            producers,
+            running,
+            data,
+        };
         futures::future::try_join_all((0..count).map(|node| nodes.launch(node))).await?;
         until_led(|| std::future::ready(nodes.has_formed().then_some(()))).await?;
         Ok(nodes)
@@ -81,7 +104,10 @@ impl Nodes {
             let membership = node.shard().replica.membership();
             shard.leadership.borrow().leader.is_some()
                 && membership.committed
-                && membership.voters.iter().all(|voters| voters.len() >= self.configs.len().min(VOTERS_MIN))
+                && membership
+                    .voters
+                    .iter()
+                    .all(|voters| voters.len() >= self.configs.len().min(VOTERS_MIN))
                 && shard.state().applied().last.is_some()
         };
         self.leader().is_some() && self.running.lock().iter().flatten().all(is_voter)
@@ -97,13 +123,18 @@ impl Nodes {
         let found = self.configs.iter().position(|it| it.name == name);
         let count = self.configs.len();
         found.ok_or_else(|| {
-            io::Error::other(format!("there is no node {name:?}; the nodes are n1 to n{count}"))
+            io::Error::other(format!(
+                "there is no node {name:?}; the nodes are n1 to n{count}"
+            ))
         })
     }
 
     /// The nodes' client URLs.
     pub fn endpoints(&self) -> Vec<String> {
-        self.configs.iter().map(|config| format!("http://{}", config.client_addr)).collect()
+        self.configs
+            .iter()
+            .map(|config| format!("http://{}", config.client_addr))
+            .collect()
     }
 
     /// The URL of the HTTP API, which any running node may serve.
@@ -117,8 +148,13 @@ impl Nodes {
     }
 
     async fn launch(&self, node: usize) -> io::Result<()> {
-        let parts = Components { transport: self.network.transport(node), ..self.parts.clone() };
-        let started = Node::start(self.configs[node].clone(), parts).await.map_err(io::Error::other)?;
+        let parts = Components {
+            transport: self.network.transport(node),
+            ..self.parts.clone()
+        };
+        let started = Node::start(self.configs[node].clone(), parts)
+            .await
+            .map_err(io::Error::other)?;
         self.running.lock()[node] = Some(started);
         Ok(())
     }
@@ -127,17 +163,27 @@ impl Nodes {
     pub fn leaders(&self) -> Vec<(usize, Shard)> {
         let running = self.running.lock();
         let count = self.configs.len();
-        let is_heard = |node| !self.network.is_down(node) && 2 * self.network.reachable(node, count) > count;
-        let heard = running.iter().enumerate().filter(|(node, _)| is_heard(*node));
+        let is_heard =
+            |node| !self.network.is_down(node) && 2 * self.network.reachable(node, count) > count;
+        let heard = running
+            .iter()
+            .enumerate()
+            .filter(|(node, _)| is_heard(*node));
         let replicas = heard.flat_map(|(node, running)| {
-            running.iter().flat_map(|it| it.service().directory().replicas()).map(move |shard| (node, shard))
+            running
+                .iter()
+                .flat_map(|it| it.service().directory().replicas())
+                .map(move |shard| (node, shard))
         });
         replicas.filter(|(_, shard)| shard.leads()).collect()
     }
 
     /// The node that leads shard 0.
     pub fn leader(&self) -> Option<usize> {
-        self.leaders().into_iter().find(|(_, shard)| shard.id() == FIRST).map(|(node, _)| node)
+        self.leaders()
+            .into_iter()
+            .find(|(_, shard)| shard.id() == FIRST)
+            .map(|(node, _)| node)
     }
 
     /// Waits until a node leads shard 0.
@@ -189,7 +235,9 @@ impl Nodes {
     pub async fn advance(&self, by: Duration) -> io::Result<()> {
         let mut left = by;
         for _ in 0..SCHEDULE_STOPS_MAX {
-            let Some(step) = self.run_schedules().await?.filter(|step| *step < left) else { break };
+            let Some(step) = self.run_schedules().await?.filter(|step| *step < left) else {
+                break;
+            };
             self.skip(step).await?;
             left -= step;
         }
@@ -201,32 +249,51 @@ impl Nodes {
     async fn run_schedules(&self) -> io::Result<Option<Duration>> {
         let waits = &Mutex::new(Vec::new());
         self.on_each_shard(|shard| async move {
-            let node = self.leaders().into_iter().find(|(_, it)| it.id() == shard.id())?.0;
+            let node = self
+                .leaders()
+                .into_iter()
+                .find(|(_, it)| it.id() == shard.id())?
+                .0;
             let service = self.running.lock()[node].as_ref()?.service().clone();
             // The leader's state may not have every committed schedule yet.
             shard.read(|_| ()).await.ok()?;
             let next_ms = service.run_schedules(shard.id()).await.ok()?;
-            waits.lock().extend(next_ms.map(|at| at.saturating_sub(shard.time.now_ms())));
+            waits
+                .lock()
+                .extend(next_ms.map(|at| at.saturating_sub(shard.time.now_ms())));
             Some(())
         })
         .await?;
-        Ok(waits.lock().iter().min().map(|ms| Duration::from_millis(*ms)))
+        Ok(waits
+            .lock()
+            .iter()
+            .min()
+            .map(|ms| Duration::from_millis(*ms)))
     }
 
     async fn skip(&self, by: Duration) -> io::Result<()> {
         let producers = self.producers.endangered(by);
         let mut left = by;
         // Each step is shorter than the longest time to live, which the sessions get until the last.
-        let step_max = if producers.is_empty() { by } else { Duration::from_millis(PRODUCER_TTL_MS_MAX / 2) };
+        let step_max = if producers.is_empty() {
+            by
+        } else {
+            Duration::from_millis(PRODUCER_TTL_MS_MAX / 2)
+        };
         loop {
-            let longest =
-                producers.iter().map(|it| OpenProducer { ttl_ms: PRODUCER_TTL_MS_MAX, ..it.clone() });
-            self.propose_everywhere(&Vec::from_iter(longest.map(Op::from))).await?;
+            let longest = producers.iter().map(|it| OpenProducer {
+                ttl_ms: PRODUCER_TTL_MS_MAX,
+                ..it.clone()
+            });
+            self.propose_everywhere(&Vec::from_iter(longest.map(Op::from)))
+                .await?;
             self.clock.skip(left.min(step_max));
             left = left.saturating_sub(step_max);
             self.propose_everywhere(&[Tick {}.into()]).await?;
             if left.is_zero() {
-                return self.propose_everywhere(&Vec::from_iter(producers.into_iter().map(Op::from))).await;
+                return self
+                    .propose_everywhere(&Vec::from_iter(producers.into_iter().map(Op::from)))
+                    .await;
             }
         }
     }
@@ -234,7 +301,8 @@ impl Nodes {
     /// A shard refuses the commands that are not for it.
     async fn propose_everywhere(&self, ops: &[Op]) -> io::Result<()> {
         self.on_each_shard(|shard| async move {
-            let answers = futures::future::join_all(ops.iter().map(|op| propose(&shard, op.clone()))).await;
+            let answers =
+                futures::future::join_all(ops.iter().map(|op| propose(&shard, op.clone()))).await;
             answers.into_iter().collect()
         })
         .await
@@ -249,19 +317,48 @@ impl Nodes {
         let (mut left, _) = shard.read(|state| leases(state)).await.ok()?;
         // A worker can extend its lease again before the tick.
         while !left.is_empty() {
-            for (consumer, Lease { first_position, count, first_token, .. }) in left.iter().copied() {
+            for (
+                consumer,
+                Lease {
+                    first_position,
+                    count,
+                    first_token,
+                    ..
+                },
+            ) in left.iter().copied()
+            {
                 let outcome = Outcome::Extend.into();
                 let delay_ms = LEASE_MS_MIN;
-                let range = SettleRange { first_position, count, first_token, outcome, delay_ms, reason: 0 };
-                propose(&shard, Settle { consumer, ranges: vec![range], reasons: Vec::new() }.into()).await?;
+                let range = SettleRange {
+                    first_position,
+                    count,
+                    first_token,
+                    outcome,
+                    delay_ms,
+                    reason: 0,
+                };
+                propose(
+                    &shard,
+                    Settle {
+                        consumer,
+                        ranges: vec![range],
+                        reasons: Vec::new(),
+                    }
+                    .into(),
+                )
+                .await?;
             }
             self.clock.skip(Duration::from_millis(LEASE_MS_MIN));
             propose(&shard, Op::Tick(Tick {})).await?;
             let tokens = |it: &Lease| it.first_token..it.first_token + u64::from(it.count);
             let is_old = |(consumer, lease): &(u64, Lease)| {
-                left.iter().any(|(own, old)| own == consumer && tokens(old).contains(&lease.first_token))
+                left.iter()
+                    .any(|(own, old)| own == consumer && tokens(old).contains(&lease.first_token))
             };
-            left = leases(&shard.state().read()).into_iter().filter(is_old).collect();
+            left = leases(&shard.state().read())
+                .into_iter()
+                .filter(is_old)
+                .collect();
         }
         Some(())
     }
@@ -272,11 +369,21 @@ impl Nodes {
         work: impl Fn(Shard) -> F,
     ) -> io::Result<()> {
         let replicas = |node: &Node| node.service().directory().replicas();
-        let all: BTreeSet<_> =
-            self.running.lock().iter().flatten().flat_map(replicas).map(|it| it.id()).collect();
+        let all: BTreeSet<_> = self
+            .running
+            .lock()
+            .iter()
+            .flatten()
+            .flat_map(replicas)
+            .map(|it| it.id())
+            .collect();
         for id in all {
-            let leader =
-                || self.leaders().into_iter().find(|(_, it)| it.id() == id).map(|(_, shard)| work(shard));
+            let leader = || {
+                self.leaders()
+                    .into_iter()
+                    .find(|(_, it)| it.id() == id)
+                    .map(|(_, shard)| work(shard))
+            };
             until_led(|| OptionFuture::from(leader()).map(Option::flatten)).await?;
         }
         Ok(())
@@ -290,16 +397,30 @@ impl Nodes {
     /// Stops the nodes. Dropping this deletes their data.
     pub async fn stop(&self) {
         (0..self.configs.len()).for_each(|node| self.kill(node));
-        let running: Vec<Node> = self.running.lock().iter_mut().filter_map(Option::take).collect();
+        let running: Vec<Node> = self
+            .running
+            .lock()
+            .iter_mut()
+            .filter_map(Option::take)
+            .collect();
         futures::future::join_all(running.into_iter().map(Node::shutdown)).await;
     }
 }
 
 /// Every lease, with its consumer.
 fn leases(state: &impl quorate_machine::store::Read) -> Vec<(u64, Lease)> {
-    let consumers = read::consumers(state).unwrap_or_default().into_iter().map(|it| it.consumer);
+    let consumers = read::consumers(state)
+        .unwrap_or_default()
+        .into_iter()
+        .map(|it| it.consumer);
     let held = |consumer| read::held(state, consumer).unwrap_or_default().leases;
-    consumers.flat_map(|consumer| held(consumer).into_iter().map(move |lease| (consumer, lease))).collect()
+    consumers
+        .flat_map(|consumer| {
+            held(consumer)
+                .into_iter()
+                .map(move |lease| (consumer, lease))
+        })
+        .collect()
 }
 
 /// `None` if the outcome is unknown.

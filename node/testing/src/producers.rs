@@ -24,7 +24,11 @@ impl Producers {
         let mut found = Vec::new();
         for (resume, skipped) in self.0.lock().values_mut() {
             *skipped += by;
-            let ttl_ms = if resume.ttl_ms == 0 { PRODUCER_TTL_MS_DEFAULT } else { resume.ttl_ms };
+            let ttl_ms = if resume.ttl_ms == 0 {
+                PRODUCER_TTL_MS_DEFAULT
+            } else {
+                resume.ttl_ms
+            };
             if *skipped > Duration::from_millis(ttl_ms / 4) {
                 *skipped = Duration::ZERO;
                 found.push(resume.clone());
@@ -37,17 +41,27 @@ impl Producers {
 impl Interceptor for Producers {
     fn command(&self, _: &State, op: &Op) -> Intercepted {
         // Clients draw such names. The expiry of a named session is something that a test can observe.
-        let is_anonymous = |name: &str| name.len() == 32 && name.bytes().all(|byte| byte.is_ascii_hexdigit());
+        let is_anonymous =
+            |name: &str| name.len() == 32 && name.bytes().all(|byte| byte.is_ascii_hexdigit());
         let (open, sessions) = match op {
-            Op::OpenProducer(open) if is_anonymous(&open.session) => (open.clone(), Arc::clone(&self.0)),
+            Op::OpenProducer(open) if is_anonymous(&open.session) => {
+                (open.clone(), Arc::clone(&self.0))
+            }
             _ => return Intercepted::Pass,
         };
         Intercepted::Watch(Box::new(move |answer| {
             if let Ok(Ok(Reply::ProducerOpened(opened))) = &answer {
                 let name = (open.namespace.clone(), open.session.clone());
-                sessions
-                    .lock()
-                    .insert(name, (OpenProducer { resume: opened.producer, ..open }, Duration::ZERO));
+                sessions.lock().insert(
+                    name,
+                    (
+                        OpenProducer {
+                            resume: opened.producer,
+                            ..open
+                        },
+                        Duration::ZERO,
+                    ),
+                );
             }
             answer
         }))

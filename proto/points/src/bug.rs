@@ -356,7 +356,11 @@ impl Bug {
     /// The bug of that name.
     #[allow(deprecated)]
     pub fn from_name(name: &str) -> Option<Bug> {
-        Bug::ALL.iter().copied().chain([Bug::LeaderRestore]).find(|bug| bug.name() == name)
+        Bug::ALL
+            .iter()
+            .copied()
+            .chain([Bug::LeaderRestore])
+            .find(|bug| bug.name() == name)
     }
 }
 
@@ -369,10 +373,19 @@ mod tests {
         assert!(Bug::ALL.len() >= 24);
         for bug in Bug::ALL {
             assert_eq!(Bug::from_name(bug.name()), Some(*bug), "{bug:?}");
-            let promise = bug.promise().strip_prefix('P').and_then(|number| number.parse::<u32>().ok());
-            assert!(promise.is_some_and(|number| (1..=15).contains(&number)), "{bug:?}");
+            let promise = bug
+                .promise()
+                .strip_prefix('P')
+                .and_then(|number| number.parse::<u32>().ok());
+            assert!(
+                promise.is_some_and(|number| (1..=15).contains(&number)),
+                "{bug:?}"
+            );
         }
         assert_eq!(Bug::from_name("none"), None);
-        assert_eq!(Bug::from_name("leader-restore").map(Bug::name), Some("leader-restore"));
+        assert_eq!(
+            Bug::from_name("leader-restore").map(Bug::name),
+            Some("leader-restore")
+        );
     }
 }

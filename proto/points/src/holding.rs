@@ -17,8 +17,13 @@ pub enum Component {
 
 impl Component {
     /// All of them.
-    pub const ALL: &[Component] =
-        &[Component::Admitted, Component::Waiting, Component::Proposed, Component::Outbox, Component::Client];
+    pub const ALL: &[Component] = &[
+        Component::Admitted,
+        Component::Waiting,
+        Component::Proposed,
+        Component::Outbox,
+        Component::Client,
+    ];
 
     /// Its name.
     pub fn name(self) -> &'static str {
@@ -49,7 +54,9 @@ impl Holding {
         {
             let bytes = bytes as u64;
             let host = crate::probe::look(|probe| probe.holds(component, bytes));
-            Self { of: host.map(|host| (component, host, bytes)) }
+            Self {
+                of: host.map(|host| (component, host, bytes)),
+            }
         }
         #[cfg(not(feature = "simulation"))]
         Self {}

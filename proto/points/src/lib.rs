@@ -85,7 +85,9 @@ pub fn local_clock_ms() -> u64 {
 #[inline(always)]
 pub fn entry_rows(production: u64) -> u64 {
     #[cfg(feature = "simulation")]
-    return probe::look(|probe| probe.entry_rows()).flatten().unwrap_or(production);
+    return probe::look(|probe| probe.entry_rows())
+        .flatten()
+        .unwrap_or(production);
     #[cfg(not(feature = "simulation"))]
     production
 }

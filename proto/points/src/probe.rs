@@ -63,7 +63,10 @@ pub fn install(probe: Rc<dyn Probe>) -> Scope {
 
 pub(crate) fn look<T>(question: impl FnOnce(&dyn Probe) -> T) -> Option<T> {
     // What is dropped with the thread asks nobody any more.
-    let probe = PROBE.try_with(|slot| slot.borrow().clone()).ok().flatten()?;
+    let probe = PROBE
+        .try_with(|slot| slot.borrow().clone())
+        .ok()
+        .flatten()?;
     Some(question(&*probe))
 }
 

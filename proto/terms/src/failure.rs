@@ -8,7 +8,11 @@ const SEPARATOR: char = '\0';
 pub fn join(reason: &str, stack: &str) -> String {
     let reason = reason.replace(SEPARATOR, " ");
     let stack = cut(stack, STACK_BYTES_MAX);
-    if stack.is_empty() { reason } else { format!("{reason}{SEPARATOR}{stack}") }
+    if stack.is_empty() {
+        reason
+    } else {
+        format!("{reason}{SEPARATOR}{stack}")
+    }
 }
 
 /// The reason and the stack trace.
@@ -28,7 +32,10 @@ fn cut(text: &str, bytes: usize) -> &str {
 /// What failures of one kind share: the reason, with `…` for each quoted text and each word with a digit,
 /// such as an order number. The error type before the first colon and HTTP status codes stay.
 pub fn kind_of(reason: &str) -> String {
-    let start = reason.find(": ").filter(|end| !reason[..*end].contains(' ')).unwrap_or(0);
+    let start = reason
+        .find(": ")
+        .filter(|end| !reason[..*end].contains(' '))
+        .unwrap_or(0);
     let mut kind = reason[..start].to_owned();
     let mut rest = &reason[start..];
     let is_word = |c: char| c.is_alphanumeric() || "-_@".contains(c);
@@ -38,8 +45,13 @@ pub fn kind_of(reason: &str) -> String {
             Some(inner) => (inner + 2, true),
             None if is_word(first) => {
                 let word = rest.split(|c| !is_word(c)).next().unwrap_or(rest);
-                let is_status = ["HTTP ", "status ", "status code "].iter().any(|it| kind.ends_with(it));
-                (word.len(), !is_status && word.contains(|c: char| c.is_ascii_digit() || c == '@'))
+                let is_status = ["HTTP ", "status ", "status code "]
+                    .iter()
+                    .any(|it| kind.ends_with(it));
+                (
+                    word.len(),
+                    !is_status && word.contains(|c: char| c.is_ascii_digit() || c == '@'),
+                )
             }
             None => (first.len_utf8(), false),
         };
@@ -63,9 +75,18 @@ mod tests {
     #[test]
     fn failure_reasons_are_normalized_by_masking_ids_and_quoted_values() {
         for (reason, kind) in [
-            ("ValueError: order 1042 isn't paid", "ValueError: order … isn't paid"),
-            ("S3Error: no key \"a b\" for ann@example.org", "S3Error: no key … for ….org"),
-            ("HTTP 503 for 6f1c2d7e-0b1a-4c6e-9d3f-5a8b7c6d5e4f: 'Müller'", "HTTP 503 for …: …"),
+            (
+                "ValueError: order 1042 isn't paid",
+                "ValueError: order … isn't paid",
+            ),
+            (
+                "S3Error: no key \"a b\" for ann@example.org",
+                "S3Error: no key … for ….org",
+            ),
+            (
+                "HTTP 503 for 6f1c2d7e-0b1a-4c6e-9d3f-5a8b7c6d5e4f: 'Müller'",
+                "HTTP 503 for …: …",
+            ),
         ] {
             assert_eq!(kind_of(reason), kind);
         }

@@ -29,15 +29,26 @@ impl Histogram {
     /// The values of both. They must have the same classes.
     #[must_use]
     pub fn merged(mut self, other: Self) -> Self {
-        self.classes.iter_mut().zip(other.classes).for_each(|(class, (_, count))| class.1 += count);
-        Self { count: self.count + other.count, sum: self.sum + other.sum, ..self }
+        self.classes
+            .iter_mut()
+            .zip(other.classes)
+            .for_each(|(class, (_, count))| class.1 += count);
+        Self {
+            count: self.count + other.count,
+            sum: self.sum + other.sum,
+            ..self
+        }
     }
 }
 
 impl Meter {
     /// Nothing yet. The first class has what is at most `first`, which is not 0.
     pub const fn new(first: u64) -> Self {
-        Self { first, counts: [const { AtomicU64::new(0) }; CLASSES + 1], sum: AtomicU64::new(0) }
+        Self {
+            first,
+            counts: [const { AtomicU64::new(0) }; CLASSES + 1],
+            sum: AtomicU64::new(0),
+        }
     }
 
     /// A value came.
@@ -47,16 +58,25 @@ impl Meter {
 
     /// It came so many times.
     pub fn note_many(&self, value: u64, times: u64) {
-        let doublings =
-            (value.saturating_sub(1) / self.first).checked_ilog2().map_or(0, |log| log as usize + 1);
+        let doublings = (value.saturating_sub(1) / self.first)
+            .checked_ilog2()
+            .map_or(0, |log| log as usize + 1);
         self.counts[doublings.min(CLASSES)].fetch_add(times, Ordering::Relaxed);
-        self.sum.fetch_add(value.saturating_mul(times), Ordering::Relaxed);
+        self.sum
+            .fetch_add(value.saturating_mul(times), Ordering::Relaxed);
     }
 
     /// What came so far, in a unit that has so many of the values' own.
-    #[expect(clippy::cast_precision_loss, reason = "nobody sees the difference in a graph")]
+    #[expect(
+        clippy::cast_precision_loss,
+        reason = "nobody sees the difference in a graph"
+    )]
     pub fn spread(&self, unit: f64) -> Histogram {
-        let counts: Vec<u64> = self.counts.iter().map(|count| count.load(Ordering::Relaxed)).collect();
+        let counts: Vec<u64> = self
+            .counts
+            .iter()
+            .map(|count| count.load(Ordering::Relaxed))
+            .collect();
         let bound = |class: usize| match class {
             CLASSES => f64::INFINITY,
             class => (self.first << class) as f64 / unit,
@@ -64,7 +84,11 @@ impl Meter {
         Histogram {
             count: counts.iter().sum(),
             sum: self.sum.load(Ordering::Relaxed) as f64 / unit,
-            classes: counts.into_iter().enumerate().map(|(class, count)| (bound(class), count)).collect(),
+            classes: counts
+                .into_iter()
+                .enumerate()
+                .map(|(class, count)| (bound(class), count))
+                .collect(),
         }
     }
 }
@@ -76,13 +100,36 @@ mod tests {
     #[test]
     fn each_value_maps_to_its_bucket() {
         let meter = Meter::new(250);
-        for value in [0, 1, 250, 251, 500, 501, 8_192_000, 8_192_001, u64::MAX >> 8] {
+        for value in [
+            0,
+            1,
+            250,
+            251,
+            500,
+            501,
+            8_192_000,
+            8_192_001,
+            u64::MAX >> 8,
+        ] {
             meter.note(value);
         }
         meter.note_many(1000, 3);
         let spread = meter.spread(1e6);
-        let filled: Vec<(f64, u64)> = spread.classes.into_iter().filter(|(_, count)| *count > 0).collect();
-        assert_eq!(filled, [(0.00025, 3), (0.0005, 2), (0.001, 4), (8.192, 1), (f64::INFINITY, 2)]);
+        let filled: Vec<(f64, u64)> = spread
+            .classes
+            .into_iter()
+            .filter(|(_, count)| *count > 0)
+            .collect();
+        assert_eq!(
+            filled,
+            [
+                (0.00025, 3),
+                (0.0005, 2),
+                (0.001, 4),
+                (8.192, 1),
+                (f64::INFINITY, 2)
+            ]
+        );
         assert_eq!(spread.count, 12);
     }
 }

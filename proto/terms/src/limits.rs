@@ -180,7 +180,9 @@ pub const RATE_MAX: u32 = 1_000_000;
 pub const RATE_PERIOD_MS_MAX: u64 = 31 * 24 * 60 * 60 * 1000;
 /// The default burst of a rate limit: the deliveries of 100 ms, and at least one.
 pub fn burst_default(rate: u32, period_ms: u64) -> u32 {
-    (u64::from(rate) * 100 / period_ms.max(1)).max(1).min(rate.into()) as u32
+    (u64::from(rate) * 100 / period_ms.max(1))
+        .max(1)
+        .min(rate.into()) as u32
 }
 /// Failures of a message that are remembered.
 pub const FAILURES_MAX: usize = 8;
@@ -247,7 +249,8 @@ pub const NODE_NAME_BYTES_MAX: usize = 128;
 pub const FRAME_BYTES_MAX: u32 = 256 * 1024;
 
 const _: () = assert!(PUBLISH_BYTES_MAX < u32::MAX as usize);
-const _: () = assert!(FILTER_HEADERS_MAX * 2 < FILTER_BYTES_MAX && SUBJECT_BYTES_MAX < FILTER_BYTES_MAX);
+const _: () =
+    assert!(FILTER_HEADERS_MAX * 2 < FILTER_BYTES_MAX && SUBJECT_BYTES_MAX < FILTER_BYTES_MAX);
 const _: () = assert!(BODY_BYTES_MAX < PUBLISH_BYTES_MAX);
 const _: () = assert!(DEATHS_IN_COMPANY < DEATHS_MIN && DEATHS_MIN <= DEATHS_DEFAULT);
 const _: () = assert!(LEASE_MS_MIN <= LEASE_MS_DEFAULT && LEASE_MS_DEFAULT <= LEASE_MS_MAX);

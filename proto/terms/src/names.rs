@@ -11,7 +11,9 @@
 /// ```
 pub fn is_name(text: &str) -> bool {
     text.starts_with(|c: char| c.is_ascii_alphanumeric())
-        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
+        && text
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
 }
 
 /// Whether a queue or an exchange can have this name, length aside. `.` and `..` would not survive in a URL.
@@ -23,12 +25,16 @@ pub fn is_queue_name(text: &str) -> bool {
 
 /// Whether a KV key holds a schedule or the AMQP policies. Deleting by prefix leaves those.
 pub fn is_reserved_key(key: &str) -> bool {
-    key.starts_with("$schedule/") || key.starts_with(KAFKA_PREFIX) || key == crate::routing::AMQP_POLICIES_KEY
+    key.starts_with("$schedule/")
+        || key.starts_with(KAFKA_PREFIX)
+        || key == crate::routing::AMQP_POLICIES_KEY
 }
 
 /// The namespace of an AMQP virtual host: `/` is `default`, and a leading slash is optional.
 pub fn namespace_of_vhost(vhost: &str) -> &str {
-    Some(vhost.strip_prefix('/').unwrap_or(vhost)).filter(|name| !name.is_empty()).unwrap_or("default")
+    Some(vhost.strip_prefix('/').unwrap_or(vhost))
+        .filter(|name| !name.is_empty())
+        .unwrap_or("default")
 }
 
 /// The keys under which the Kafka gateway stores groups, offsets and transactions.

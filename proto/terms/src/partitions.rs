@@ -21,20 +21,30 @@ pub fn of_key(key: &[u8], partitions: u32) -> u32 {
 
 /// The partition of a message by its key, or else its id. `None` if it has neither.
 pub fn of_message(key: &[u8], id: &str, partitions: u32) -> Option<u32> {
-    [key, id.as_bytes()].into_iter().find(|it| !it.is_empty()).map(|it| of_key(it, partitions))
+    [key, id.as_bytes()]
+        .into_iter()
+        .find(|it| !it.is_empty())
+        .map(|it| of_key(it, partitions))
 }
 
 /// How a request names a partition of a namespace. An empty name means `default`.
 pub fn bind(namespace: &str, partition: u32) -> String {
     let name = split(namespace).0;
-    format!("{}@{partition}", if name.is_empty() { "default" } else { name })
+    format!(
+        "{}@{partition}",
+        if name.is_empty() { "default" } else { name }
+    )
 }
 
 /// A namespace without its partition, and the partition if it names a valid one.
 pub fn split(namespace: &str) -> (&str, Option<u32>) {
     let parsed = namespace.split_once('@').and_then(|(name, digits)| {
-        let is_canonical = digits == "0" || digits.starts_with(|first| ('1'..='9').contains(&first));
-        let partition = digits.parse().ok().filter(|it| is_canonical && *it < PARTITIONS_MAX)?;
+        let is_canonical =
+            digits == "0" || digits.starts_with(|first| ('1'..='9').contains(&first));
+        let partition = digits
+            .parse()
+            .ok()
+            .filter(|it| is_canonical && *it < PARTITIONS_MAX)?;
         (!name.is_empty()).then_some((name, Some(partition)))
     });
     parsed.unwrap_or((namespace, None))
@@ -58,7 +68,10 @@ fn murmur2(data: &[u8]) -> u32 {
         hash = hash.wrapping_mul(M) ^ (mixed ^ (mixed >> 24)).wrapping_mul(M);
     }
     if !rest.is_empty() {
-        hash ^= rest.iter().rev().fold(0, |tail, byte| tail << 8 | u32::from(*byte));
+        hash ^= rest
+            .iter()
+            .rev()
+            .fold(0, |tail, byte| tail << 8 | u32::from(*byte));
         hash = hash.wrapping_mul(M);
     }
     hash = (hash ^ (hash >> 13)).wrapping_mul(M);
@@ -84,11 +97,25 @@ mod tests {
 
     #[test]
     fn partition_suffix_of_a_namespace_is_parsed_only_in_canonical_form() {
-        assert_eq!((split("shop@12"), split("shop@0")), (("shop", Some(12)), ("shop", Some(0))));
-        for other in ["shop", "shop@", "shop@01", "shop@+1", "shop@1024", "shop@1@2", "@1"] {
+        assert_eq!(
+            (split("shop@12"), split("shop@0")),
+            (("shop", Some(12)), ("shop", Some(0)))
+        );
+        for other in [
+            "shop",
+            "shop@",
+            "shop@01",
+            "shop@+1",
+            "shop@1024",
+            "shop@1@2",
+            "@1",
+        ] {
             assert_eq!(split(other), (other, None));
         }
-        assert_eq!((bind("", 2), bind("shop@1", 3)), ("default@2".into(), "shop@3".into()));
+        assert_eq!(
+            (bind("", 2), bind("shop@1", 3)),
+            ("default@2".into(), "shop@3".into())
+        );
         assert_eq!((stored("shop@0"), stored("shop@1")), ("shop", "shop@1"));
     }
 }

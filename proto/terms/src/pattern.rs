@@ -6,7 +6,10 @@ use crate::limits::SUBJECT_BYTES_MAX;
 /// Whether a pattern means something; an empty one is no condition. What is wrong with it otherwise.
 pub fn check(pattern: &str) -> Result<(), String> {
     if pattern.len() > SUBJECT_BYTES_MAX {
-        return Err(format!("a pattern can have at most {SUBJECT_BYTES_MAX} bytes, got {}", pattern.len()));
+        return Err(format!(
+            "a pattern can have at most {SUBJECT_BYTES_MAX} bytes, got {}",
+            pattern.len()
+        ));
     }
     if pattern.is_empty() {
         return Ok(());
@@ -22,7 +25,9 @@ pub fn check(pattern: &str) -> Result<(), String> {
             ));
         }
         if token == ">" && tokens.peek().is_some() {
-            return Err(format!("invalid pattern {pattern:?}: > must be the last token"));
+            return Err(format!(
+                "invalid pattern {pattern:?}: > must be the last token"
+            ));
         }
     }
     Ok(())
@@ -34,7 +39,9 @@ pub fn check_subject(subject: &str) -> Result<(), String> {
         return Err(format!("{subject:?} has an empty token"));
     }
     match subject.contains(['*', '>']) {
-        true => Err(format!("{subject:?} contains a wildcard, which is allowed only in patterns")),
+        true => Err(format!(
+            "{subject:?} contains a wildcard, which is allowed only in patterns"
+        )),
         false => Ok(()),
     }
 }

@@ -21,11 +21,17 @@ pub const PACKED_HEADERS: [&str; 2] = [AMQP_PROPERTIES_HEADER, MORE_HEADERS_HEAD
 /// Appends a header to the value of [`MORE_HEADERS_HEADER`]: the name's length (1 byte), the name, the
 /// value's length (2 bytes) and the value. Without a value, only rules that accept any value match it.
 pub fn pack_header(packed: &mut Vec<u8>, name: &str, value: Option<&[u8]>) {
-    let Ok(name_length) = u8::try_from(name.len()) else { return };
+    let Ok(name_length) = u8::try_from(name.len()) else {
+        return;
+    };
     let value = value.filter(|value| value.len() < u16::MAX.into());
     packed.push(name_length);
     packed.extend(name.as_bytes());
-    packed.extend(value.map_or(u16::MAX, |value| value.len() as u16).to_be_bytes());
+    packed.extend(
+        value
+            .map_or(u16::MAX, |value| value.len() as u16)
+            .to_be_bytes(),
+    );
     packed.extend(value.unwrap_or_default());
 }
 
@@ -75,9 +81,11 @@ pub const ON_REJECT_LABEL: &str = "x-quorate-on-reject";
 
 /// Whether these labels ask to park rejected messages. A queue's own argument prevails over its policy's.
 pub fn parks_rejects<'a>(labels: impl Iterator<Item = (&'a str, &'a str)>) -> bool {
-    let said =
-        labels.filter(|(name, _)| name.strip_prefix(AMQP_POLICY_PREFIX).unwrap_or(name) == ON_REJECT_LABEL);
-    said.max_by_key(|(name, _)| *name == ON_REJECT_LABEL).is_some_and(|(_, value)| value == "park")
+    let said = labels.filter(|(name, _)| {
+        name.strip_prefix(AMQP_POLICY_PREFIX).unwrap_or(name) == ON_REJECT_LABEL
+    });
+    said.max_by_key(|(name, _)| *name == ON_REJECT_LABEL)
+        .is_some_and(|(_, value)| value == "park")
 }
 
 /// How often a queue dead-lettered a message for one reason. The other fields describe the first time.
@@ -126,8 +134,10 @@ impl<'a> Death<'a> {
 
     /// The `x-first-death-…` and `x-last-death-…` headers of a history, which has the latest death first.
     pub fn summary(history: &[Self]) -> Vec<(&'static str, &'a str)> {
-        let (Some(first), Some(last)) = (history.iter().min_by_key(|death| death.nth), history.first())
-        else {
+        let (Some(first), Some(last)) = (
+            history.iter().min_by_key(|death| death.nth),
+            history.first(),
+        ) else {
             return Vec::new();
         };
         vec![
@@ -142,7 +152,15 @@ impl<'a> Death<'a> {
 
     /// The header's value.
     pub fn encode(&self) -> String {
-        let Self { queue, reason, count, nth, time_ms, exchange, routing_key } = self;
+        let Self {
+            queue,
+            reason,
+            count,
+            nth,
+            time_ms,
+            exchange,
+            routing_key,
+        } = self;
         format!("{queue}\n{reason}\n{count}\n{nth}\n{time_ms}\n{exchange}\n{routing_key}")
     }
 }

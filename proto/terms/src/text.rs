@@ -33,7 +33,9 @@ impl fmt::Display for Error {
         match self {
             Self::Utf16 => f.write_str("it is encoded as UTF-16; save it as UTF-8"),
             Self::NotUtf8 { line } => write!(f, "line {line} is not valid UTF-8; save it as UTF-8"),
-            Self::TooLarge { bytes_max } => write!(f, "it is larger than the limit of {bytes_max} bytes"),
+            Self::TooLarge { bytes_max } => {
+                write!(f, "it is larger than the limit of {bytes_max} bytes")
+            }
             Self::Io(error) => error.fmt(f),
         }
     }
@@ -48,14 +50,17 @@ impl std::error::Error for Error {}
 pub fn without_bom(start: &[u8]) -> Result<&[u8], Error> {
     match start {
         [0xFF, 0xFE, ..] | [0xFE, 0xFF, ..] => Err(Error::Utf16),
-        [b'\t'..=b'~', 0, b'\t'..=b'~', 0, ..] | [0, b'\t'..=b'~', 0, b'\t'..=b'~', ..] => Err(Error::Utf16),
+        [b'\t'..=b'~', 0, b'\t'..=b'~', 0, ..] | [0, b'\t'..=b'~', 0, b'\t'..=b'~', ..] => {
+            Err(Error::Utf16)
+        }
         _ => Ok(start.strip_prefix(UTF8_BOM).unwrap_or(start)),
     }
 }
 
 /// Removes the LF or CRLF at the end of a line.
 pub fn without_line_end(line: &[u8]) -> &[u8] {
-    line.strip_suffix(b"\n").map_or(line, |line| line.strip_suffix(b"\r").unwrap_or(line))
+    line.strip_suffix(b"\n")
+        .map_or(line, |line| line.strip_suffix(b"\r").unwrap_or(line))
 }
 
 /// A whole input as text, without a byte order mark and with LF line ends.
@@ -65,7 +70,10 @@ pub fn without_line_end(line: &[u8]) -> &[u8] {
 pub fn decode(bytes: &[u8]) -> Result<String, Error> {
     let bytes = without_bom(bytes)?;
     let text = std::str::from_utf8(bytes).map_err(|error| Error::NotUtf8 {
-        line: 1 + bytes[..error.valid_up_to()].iter().filter(|byte| **byte == b'\n').count(),
+        line: 1 + bytes[..error.valid_up_to()]
+            .iter()
+            .filter(|byte| **byte == b'\n')
+            .count(),
     })?;
     Ok(text.replace("\r\n", "\n"))
 }
@@ -76,7 +84,10 @@ pub fn decode(bytes: &[u8]) -> Result<String, Error> {
 /// Reading failed, or the input is too large or not UTF-8.
 pub fn read(input: impl Read, bytes_max: u64) -> Result<String, Error> {
     let mut bytes = Vec::new();
-    input.take(bytes_max.saturating_add(1)).read_to_end(&mut bytes).map_err(Error::Io)?;
+    input
+        .take(bytes_max.saturating_add(1))
+        .read_to_end(&mut bytes)
+        .map_err(Error::Io)?;
     if bytes.len() as u64 > bytes_max {
         return Err(Error::TooLarge { bytes_max });
     }
@@ -90,7 +101,10 @@ pub fn first_line(text: &str) -> Option<&str> {
 
 /// Masks the user name and password of a URL. Other text is unchanged.
 pub fn without_password(text: &str) -> String {
-    match text.split_once("://").and_then(|(scheme, rest)| Some((scheme, rest.rsplit_once('@')?))) {
+    match text
+        .split_once("://")
+        .and_then(|(scheme, rest)| Some((scheme, rest.rsplit_once('@')?)))
+    {
         // An S3 key may contain `@`, and has no credentials before it.
         Some((scheme, (_, rest))) if scheme != "s3" => format!("{scheme}://***@{rest}"),
         _ => text.to_owned(),
@@ -103,7 +117,10 @@ mod tests {
 
     #[test]
     fn windows_text_file_reads_like_a_unix_one() {
-        assert_eq!(decode("\u{feff}ä\r\nb\rc\r\n".as_bytes()).unwrap(), "ä\nb\rc\n");
+        assert_eq!(
+            decode("\u{feff}ä\r\nb\rc\r\n".as_bytes()).unwrap(),
+            "ä\nb\rc\n"
+        );
         assert_eq!(without_line_end(b"a\r\n"), b"a");
         assert_eq!(without_line_end(b"a\r"), b"a\r");
         assert_eq!(first_line("\n \nsecret \nmore"), Some("secret "));
@@ -114,12 +131,18 @@ mod tests {
         for utf16 in [&b"\xFF\xFEa\0"[..], b"\xFE\xFF\0a", b"a\0b\0", b"\0a\0b"] {
             assert!(matches!(decode(utf16), Err(Error::Utf16)), "{utf16:?}");
         }
-        assert!(matches!(decode(b"a\nb\xE4\n"), Err(Error::NotUtf8 { line: 2 })));
+        assert!(matches!(
+            decode(b"a\nb\xE4\n"),
+            Err(Error::NotUtf8 { line: 2 })
+        ));
     }
 
     #[test]
     fn an_endless_input_is_rejected_at_the_limit() {
-        assert!(matches!(read(io::repeat(b'x'), 10), Err(Error::TooLarge { bytes_max: 10 })));
+        assert!(matches!(
+            read(io::repeat(b'x'), 10),
+            Err(Error::TooLarge { bytes_max: 10 })
+        ));
         assert_eq!(read(&b"0123456789"[..], 10).unwrap(), "0123456789");
     }
 }

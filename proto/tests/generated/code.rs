@@ -35,7 +35,8 @@ const ENCODED: [(&str, &str); 5] = [
 
 /// What the .proto files say.
 pub fn descriptors() -> FileDescriptorSet {
-    protox::compile(FILES, [concat!(env!("CARGO_MANIFEST_DIR"), "/proto")]).expect("the .proto files compile")
+    protox::compile(FILES, [concat!(env!("CARGO_MANIFEST_DIR"), "/proto")])
+        .expect("the .proto files compile")
 }
 
 /// Writes the files of `generated/` to `out`.
@@ -43,7 +44,9 @@ pub fn generate(out: &Path) -> std::io::Result<()> {
     let mut descriptors = descriptors();
     // Reflection is for clients: what nodes say among each other is not part of it.
     let mut public = descriptors.clone();
-    public.file.retain(|file| file.package() != "quorate.peer.v1");
+    public
+        .file
+        .retain(|file| file.package() != "quorate.peer.v1");
     std::fs::write(out.join("descriptors.bin"), public.encode_to_vec())?;
     for (message, field) in ENCODED {
         keep_encoded(&mut descriptors, message, field);
@@ -55,9 +58,14 @@ pub fn generate(out: &Path) -> std::io::Result<()> {
         .codec_path("crate::codec::Counting")
         .bytes(".") // bodies are slices of the receive buffer
         .compile_fds(descriptors)?;
-    ["quorate.v1.rs", "quorate.peer.v1.rs"].into_iter().try_for_each(|file| {
-        std::fs::write(out.join(file), erase_unary_methods(&std::fs::read_to_string(out.join(file))?))
-    })
+    ["quorate.v1.rs", "quorate.peer.v1.rs"]
+        .into_iter()
+        .try_for_each(|file| {
+            std::fs::write(
+                out.join(file),
+                erase_unary_methods(&std::fs::read_to_string(out.join(file))?),
+            )
+        })
 }
 
 /// Makes the servers use `src/erased.rs`. tonic's generator has no option for that.
@@ -65,9 +73,19 @@ fn erase_unary_methods(code: &str) -> String {
     const TYPED: &str = "let codec = crate::codec::Counting::default();";
     const ERASED: &str = "let (method, codec) = crate::erased::erase(method);";
     let join = |before: String, rest: String| {
-        before + if rest.contains("grpc.unary(method, req)") { ERASED } else { TYPED } + &rest
+        before
+            + if rest.contains("grpc.unary(method, req)") {
+                ERASED
+            } else {
+                TYPED
+            }
+            + &rest
     };
-    let code = code.split(TYPED).map(str::to_owned).reduce(join).unwrap_or_default();
+    let code = code
+        .split(TYPED)
+        .map(str::to_owned)
+        .reduce(join)
+        .unwrap_or_default();
     assert!(code.contains(ERASED), "tonic generates different code now");
     code
 }
@@ -85,14 +103,22 @@ fn parts(descriptors: &FileDescriptorSet) -> String {
                 _ if is_public => "REQUEST_PARTS_MAX",
                 _ => "usize::MAX",
             };
-            most.entry(method.output_type().to_owned()).or_insert("usize::MAX");
+            most.entry(method.output_type().to_owned())
+                .or_insert("usize::MAX");
             most.insert(method.input_type().to_owned(), of_requests);
         }
     }
     let line = |(name, most): (String, &str)| {
         // Its transactions are one level further down.
-        let depth = if name == ".quorate.v1.CommitRequest" { " const DEPTH: usize = 3;" } else { "" };
-        format!("impl Parts for {} {{ const MAX: usize = {most};{depth} }}\n", in_rust(&name))
+        let depth = if name == ".quorate.v1.CommitRequest" {
+            " const DEPTH: usize = 3;"
+        } else {
+            ""
+        };
+        format!(
+            "impl Parts for {} {{ const MAX: usize = {most};{depth} }}\n",
+            in_rust(&name)
+        )
     };
     most.into_iter().map(line).collect()
 }
@@ -101,8 +127,16 @@ fn parts(descriptors: &FileDescriptorSet) -> String {
 fn unary(descriptors: &FileDescriptorSet) -> String {
     let mut code = String::new();
     for file in &descriptors.file {
-        for service in file.service.iter().filter(|service| !is_deprecated(service)) {
-            for method in service.method.iter().filter(|m| !m.client_streaming() && !m.server_streaming()) {
+        for service in file
+            .service
+            .iter()
+            .filter(|service| !is_deprecated(service))
+        {
+            for method in service
+                .method
+                .iter()
+                .filter(|m| !m.client_streaming() && !m.server_streaming())
+            {
                 let path = format!("/{}.{}/{}", file.package(), service.name(), method.name());
                 let request = in_rust(method.input_type());
                 let answer = in_rust(method.output_type());
@@ -116,7 +150,10 @@ fn unary(descriptors: &FileDescriptorSet) -> String {
 }
 
 fn is_deprecated(service: &ServiceDescriptorProto) -> bool {
-    service.options.as_ref().is_some_and(|options| options.deprecated())
+    service
+        .options
+        .as_ref()
+        .is_some_and(|options| options.deprecated())
 }
 
 fn in_rust(message: &str) -> String {
@@ -125,9 +162,16 @@ fn in_rust(message: &str) -> String {
 
 /// A message and bytes are the same on the wire: a length and so many bytes.
 fn keep_encoded(descriptors: &mut FileDescriptorSet, message: &str, field: &str) {
-    let messages = descriptors.file.iter_mut().flat_map(|file| &mut file.message_type);
-    let mut fields = messages.filter(|m| m.name() == message).flat_map(|m| &mut m.field);
-    let field = fields.find(|f| f.name() == field).expect("the field is in the .proto files");
+    let messages = descriptors
+        .file
+        .iter_mut()
+        .flat_map(|file| &mut file.message_type);
+    let mut fields = messages
+        .filter(|m| m.name() == message)
+        .flat_map(|m| &mut m.field);
+    let field = fields
+        .find(|f| f.name() == field)
+        .expect("the field is in the .proto files");
     assert_eq!(field.r#type(), Type::Message);
     field.set_type(Type::Bytes);
     field.type_name = None;

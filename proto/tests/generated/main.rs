@@ -21,12 +21,21 @@ fn writes() -> bool {
 fn wire_schema_matches_the_recorded_descriptors() {
     let wire = wire::text(&code::descriptors());
     let kept = fs::read_to_string(TEXT).expect("the golden file is there");
-    let gone: Vec<&str> = kept.lines().filter(|line| !wire.lines().any(|other| other == *line)).collect();
-    assert!(gone.is_empty(), "released clients and nodes depend on these: {gone:#?}");
+    let gone: Vec<&str> = kept
+        .lines()
+        .filter(|line| !wire.lines().any(|other| other == *line))
+        .collect();
+    assert!(
+        gone.is_empty(),
+        "released clients and nodes depend on these: {gone:#?}"
+    );
     if writes() {
         fs::write(TEXT, &wire).expect("the file can be written");
     }
-    assert!(kept.lines().count() > 300, "calls, fields and values are found");
+    assert!(
+        kept.lines().count() > 300,
+        "calls, fields and values are found"
+    );
 }
 
 #[test]

@@ -22,8 +22,12 @@ pub fn text(descriptors: &FileDescriptorSet) -> String {
                 ));
             }
         }
-        file.message_type.iter().for_each(|message| of_message(package, message, &mut lines));
-        file.enum_type.iter().for_each(|values| of_enum(package, values, &mut lines));
+        file.message_type
+            .iter()
+            .for_each(|message| of_message(package, message, &mut lines));
+        file.enum_type
+            .iter()
+            .for_each(|values| of_enum(package, values, &mut lines));
     }
     lines.sort();
     lines.into_iter().map(|line| line + "\n").collect()
@@ -33,28 +37,62 @@ fn of_message(within: &str, message: &DescriptorProto, lines: &mut Vec<String>) 
     let name = format!("{within}.{}", message.name());
     // A map is a message of its own, whose fields say nothing new.
     for field in &message.field {
-        lines.push(format!("field {name} {:>4} {}", field.number(), of_field(field)));
+        lines.push(format!(
+            "field {name} {:>4} {}",
+            field.number(),
+            of_field(field)
+        ));
     }
     for range in &message.reserved_range {
-        lines.push(format!("reserved {name} {}..{}", range.start(), range.end()));
+        lines.push(format!(
+            "reserved {name} {}..{}",
+            range.start(),
+            range.end()
+        ));
     }
-    message.nested_type.iter().for_each(|nested| of_message(&name, nested, lines));
-    message.enum_type.iter().for_each(|values| of_enum(&name, values, lines));
+    message
+        .nested_type
+        .iter()
+        .for_each(|nested| of_message(&name, nested, lines));
+    message
+        .enum_type
+        .iter()
+        .for_each(|values| of_enum(&name, values, lines));
 }
 
 fn of_field(field: &FieldDescriptorProto) -> String {
     let kind = match field.r#type() {
         Type::Message | Type::Enum => field.type_name().to_owned(),
-        plain => plain.as_str_name().trim_start_matches("TYPE_").to_lowercase(),
+        plain => plain
+            .as_str_name()
+            .trim_start_matches("TYPE_")
+            .to_lowercase(),
     };
-    let label = if field.label() == Label::Repeated { "repeated " } else { "" };
-    let presence = if field.proto3_optional() { "optional " } else { "" };
-    let choice = if field.oneof_index.is_some() && !field.proto3_optional() { "oneof " } else { "" };
+    let label = if field.label() == Label::Repeated {
+        "repeated "
+    } else {
+        ""
+    };
+    let presence = if field.proto3_optional() {
+        "optional "
+    } else {
+        ""
+    };
+    let choice = if field.oneof_index.is_some() && !field.proto3_optional() {
+        "oneof "
+    } else {
+        ""
+    };
     format!("{} {label}{presence}{choice}{kind}", field.name())
 }
 
 fn of_enum(within: &str, values: &EnumDescriptorProto, lines: &mut Vec<String>) {
     for value in &values.value {
-        lines.push(format!("value {within}.{} {:>4} {}", values.name(), value.number(), value.name()));
+        lines.push(format!(
+            "value {within}.{} {:>4} {}",
+            values.name(),
+            value.number(),
+            value.name()
+        ));
     }
 }

@@ -19,10 +19,18 @@ pub struct Accepted<T> {
 impl<T> Accepted<T> {
     /// Looks at the certificate of the other side, which was verified.
     pub(crate) fn new(stream: TlsStream<Ahead<T>>, cluster: &str) -> Self {
-        let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-        let uris = shown.and_then(|certificate| names::uris(certificate).ok()).unwrap_or_default();
+        let shown = stream
+            .get_ref()
+            .1
+            .peer_certificates()
+            .and_then(<[_]>::first);
+        let uris = shown
+            .and_then(|certificate| names::uris(certificate).ok())
+            .unwrap_or_default();
         let mut users = uris.iter().filter_map(|uri| names::user(uri));
-        let user = users.find(|(of, _)| *of == cluster).map(|(_, user)| user.to_owned());
+        let user = users
+            .find(|(of, _)| *of == cluster)
+            .map(|(_, user)| user.to_owned());
         Self { stream, user }
     }
 
@@ -53,7 +61,11 @@ impl<T: AsyncRead + AsyncWrite + Unpin> AsyncRead for Accepted<T> {
 }
 
 impl<T: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Accepted<T> {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &[u8],
+    ) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write(cx, buf)
     }
 

@@ -47,7 +47,13 @@ impl Acceptor {
         cluster: String,
         protocol: &'static [u8],
     ) -> Result<Self, Error> {
-        Self::verifying(identity, client_ca, cluster, protocol, Certificate::Required)
+        Self::verifying(
+            identity,
+            client_ca,
+            cluster,
+            protocol,
+            Certificate::Required,
+        )
     }
 
     /// Like [`Self::for_clients`], but also accepts clients that present no certificate.
@@ -60,7 +66,13 @@ impl Acceptor {
         cluster: String,
         protocol: &'static [u8],
     ) -> Result<Self, Error> {
-        Self::verifying(identity, client_ca, cluster, protocol, Certificate::Optional)
+        Self::verifying(
+            identity,
+            client_ca,
+            cluster,
+            protocol,
+            Certificate::Optional,
+        )
     }
 
     fn verifying(
@@ -70,13 +82,21 @@ impl Acceptor {
         protocol: &'static [u8],
         certificate: Certificate,
     ) -> Result<Self, Error> {
-        let read = [identity.cert.clone(), identity.key.clone()].into_iter().chain(client_ca.clone());
+        let read = [identity.cert.clone(), identity.key.clone()]
+            .into_iter()
+            .chain(client_ca.clone());
         let read: Vec<PathBuf> = read.collect();
         let make = move || {
-            let verifier = client_ca.as_deref().map(|ca| signed_by(ca, certificate)).transpose()?;
+            let verifier = client_ca
+                .as_deref()
+                .map(|ca| signed_by(ca, certificate))
+                .transpose()?;
             config(&identity, verifier, protocol)
         };
-        Ok(Self { config: Live::new("certificates", read.iter().map(PathBuf::as_path), make)?, cluster })
+        Ok(Self {
+            config: Live::new("certificates", read.iter().map(PathBuf::as_path), make)?,
+            cluster,
+        })
     }
 
     /// Accepts members of `cluster` alone.
@@ -87,18 +107,29 @@ impl Acceptor {
         let read = [identity.cert.clone(), identity.key.clone(), ca.clone()];
         let of = cluster.clone();
         let make = move || {
-            let verifier = FromMembers { cluster: of.clone(), chain: signed_by(&ca, Certificate::Required)? };
+            let verifier = FromMembers {
+                cluster: of.clone(),
+                chain: signed_by(&ca, Certificate::Required)?,
+            };
             config(&identity, Some(Arc::new(verifier)), HTTP_2)
         };
-        Ok(Self { config: Live::new("certificates", read.iter().map(PathBuf::as_path), make)?, cluster })
+        Ok(Self {
+            config: Live::new("certificates", read.iter().map(PathBuf::as_path), make)?,
+            cluster,
+        })
     }
 
     /// Shakes hands. The caller sets the deadline.
     ///
     /// # Errors
     /// The other side speaks no TLS, or is not to be let in.
-    pub async fn accept<T: AsyncRead + AsyncWrite + Unpin>(&self, io: T) -> io::Result<Accepted<T>> {
-        let stream = TlsAcceptor::from(Arc::clone(&self.config.get().config)).accept(Ahead::new(io)).await?;
+    pub async fn accept<T: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        io: T,
+    ) -> io::Result<Accepted<T>> {
+        let stream = TlsAcceptor::from(Arc::clone(&self.config.get().config))
+            .accept(Ahead::new(io))
+            .await?;
         Ok(Accepted::new(stream, &self.cluster))
     }
 }
@@ -133,8 +164,12 @@ fn config(
     };
     let chain = files::certificates(&identity.cert)?;
     let key = files::key(&identity.key)?;
-    let expires = names::expiry_of(&chain[0]).map_err(|problem| Error::of(&identity.cert, problem))?;
+    let expires =
+        names::expiry_of(&chain[0]).map_err(|problem| Error::of(&identity.cert, problem))?;
     let mut config = builder.with_single_cert(chain, key).map_err(failed)?;
     config.alpn_protocols = vec![protocol.to_vec()];
-    Ok(Loaded { config: Arc::new(config), expires })
+    Ok(Loaded {
+        config: Arc::new(config),
+        expires,
+    })
 }

@@ -21,7 +21,10 @@ pub struct Ahead<T> {
 
 impl<T> Ahead<T> {
     pub(crate) fn new(io: T) -> Self {
-        Self { io, buffer: BytesMut::new() }
+        Self {
+            io,
+            buffer: BytesMut::new(),
+        }
     }
 }
 
@@ -49,7 +52,11 @@ impl<T: AsyncRead + Unpin> AsyncRead for Ahead<T> {
 }
 
 impl<T: AsyncWrite + Unpin> AsyncWrite for Ahead<T> {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &[u8],
+    ) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.io).poll_write(cx, buf)
     }
 

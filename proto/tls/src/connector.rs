@@ -32,14 +32,21 @@ impl Connector {
     /// # Errors
     /// A file cannot be used.
     pub fn to_servers(ca: Option<PathBuf>, identity: Option<Identity>) -> Result<Self, Error> {
-        let own = identity.clone().map(|identity| [identity.cert, identity.key]);
-        let read: Vec<PathBuf> = ca.clone().into_iter().chain(own.into_iter().flatten()).collect();
+        let own = identity
+            .clone()
+            .map(|identity| [identity.cert, identity.key]);
+        let read: Vec<PathBuf> = ca
+            .clone()
+            .into_iter()
+            .chain(own.into_iter().flatten())
+            .collect();
         let make = move || {
             let (roots, path) = match &ca {
                 Some(ca) => (files::roots(ca)?, ca.as_path()),
                 None => (of_the_system()?, Path::new("")),
             };
-            let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider()).build();
+            let verifier =
+                WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider()).build();
             config(verifier.map_err(|e| Error::of(path, e))?, identity.as_ref())
         };
         Live::new("certificates", read.iter().map(PathBuf::as_path), make).map(Self)
@@ -54,7 +61,11 @@ impl Connector {
         let make = move || {
             let roots = files::roots(&ca)?;
             let algorithms = provider().signature_verification_algorithms;
-            let verifier = ToMembers { cluster: cluster.clone(), roots, algorithms };
+            let verifier = ToMembers {
+                cluster: cluster.clone(),
+                roots,
+                algorithms,
+            };
             config(Arc::new(verifier), Some(&identity))
         };
         Live::new("certificates", read.iter().map(PathBuf::as_path), make).map(Self)
@@ -71,7 +82,9 @@ impl Connector {
     {
         let name = ServerName::try_from(host.to_owned());
         let name = name.map_err(|e| io::Error::new(io::ErrorKind::InvalidInput, e))?;
-        let mut stream = TlsConnector::from(self.0.get()).connect(name, Ahead::new(io)).await?;
+        let mut stream = TlsConnector::from(self.0.get())
+            .connect(name, Ahead::new(io))
+            .await?;
         stream.get_mut().1.set_buffer_limit(Some(WRITTEN_BYTES));
         Ok(stream)
     }
@@ -88,16 +101,21 @@ fn of_the_system() -> Result<RootCertStore, Error> {
     Ok(roots)
 }
 
-fn config(verifier: Arc<dyn ServerCertVerifier>, identity: Option<&Identity>) -> Result<ClientConfig, Error> {
+fn config(
+    verifier: Arc<dyn ServerCertVerifier>,
+    identity: Option<&Identity>,
+) -> Result<ClientConfig, Error> {
     let path = identity.map_or_else(|| Path::new(""), |identity| &identity.cert);
     let failed = |e: rustls::Error| Error::of(path, e);
     let builder = ClientConfig::builder_with_provider(provider()).with_protocol_versions(&VERSIONS);
-    let builder: ConfigBuilder<ClientConfig, WantsClientCert> =
-        builder.map_err(failed)?.dangerous().with_custom_certificate_verifier(verifier);
+    let builder: ConfigBuilder<ClientConfig, WantsClientCert> = builder
+        .map_err(failed)?
+        .dangerous()
+        .with_custom_certificate_verifier(verifier);
     let mut config = match identity {
-        Some(Identity { cert, key }) => {
-            builder.with_client_auth_cert(files::certificates(cert)?, files::key(key)?).map_err(failed)?
-        }
+        Some(Identity { cert, key }) => builder
+            .with_client_auth_cert(files::certificates(cert)?, files::key(key)?)
+            .map_err(failed)?,
         None => builder.with_no_client_auth(),
     };
     config.alpn_protocols = vec![HTTP_2.to_vec()];

@@ -20,14 +20,22 @@ const ALERTS: [(&str, &str); 6] = [
 
 /// Why a connection failed, if TLS is why; seen from the side that connects.
 pub fn explain(error: &(dyn Error + 'static)) -> Option<&'static str> {
-    let inner = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
-    match inner.and_then(|inner| inner.downcast_ref()).or_else(|| error.downcast_ref()) {
+    let inner = error
+        .downcast_ref::<io::Error>()
+        .and_then(io::Error::get_ref);
+    match inner
+        .and_then(|inner| inner.downcast_ref())
+        .or_else(|| error.downcast_ref())
+    {
         Some(rustls::Error::InvalidCertificate(problem)) => of_server(problem),
         Some(rustls::Error::InvalidMessage(_)) => Some("the server does not use TLS: try http://"),
         _ => {
             let said = error.to_string();
             let (_, alert) = said.split_once("received fatal alert: ")?;
-            ALERTS.iter().find(|(name, _)| alert.starts_with(name)).map(|(_, why)| *why)
+            ALERTS
+                .iter()
+                .find(|(name, _)| alert.starts_with(name))
+                .map(|(_, why)| *why)
         }
     }
 }

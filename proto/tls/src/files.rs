@@ -27,7 +27,10 @@ pub struct Error {
 impl Error {
     /// What is wrong with a file.
     pub fn of(path: &Path, problem: impl ToString) -> Self {
-        Self { path: path.into(), problem: problem.to_string() }
+        Self {
+            path: path.into(),
+            problem: problem.to_string(),
+        }
     }
 }
 
@@ -41,7 +44,10 @@ pub struct Identity {
 }
 
 fn read(path: &Path) -> Result<String, text::Error> {
-    text::read(std::fs::File::open(path).map_err(text::Error::Io)?, FILE_BYTES_MAX)
+    text::read(
+        std::fs::File::open(path).map_err(text::Error::Io)?,
+        FILE_BYTES_MAX,
+    )
 }
 
 /// The text of a small file, such as a key set.
@@ -54,12 +60,18 @@ pub fn text_file(path: &Path) -> Result<String, Error> {
 
 /// The text of a PEM file. Comments around its blocks may be in any 8-bit encoding.
 fn pem(path: &Path) -> Result<String, Error> {
-    let Err(text::Error::NotUtf8 { .. }) = read(path) else { return text_file(path) };
+    let Err(text::Error::NotUtf8 { .. }) = read(path) else {
+        return text_file(path);
+    };
     let bytes = std::fs::read(path).map_err(|e| Error::of(path, e))?;
-    let text = text::decode(String::from_utf8_lossy(&bytes).as_bytes()).map_err(|e| Error::of(path, e))?;
+    let text =
+        text::decode(String::from_utf8_lossy(&bytes).as_bytes()).map_err(|e| Error::of(path, e))?;
     match text.contains("-----BEGIN ") {
         true => Ok(text),
-        false => Err(Error::of(path, "the file is binary, probably DER or PKCS#12; convert it to PEM")),
+        false => Err(Error::of(
+            path,
+            "the file is binary, probably DER or PKCS#12; convert it to PEM",
+        )),
     }
 }
 
@@ -76,10 +88,16 @@ pub(crate) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, 
 }
 
 fn check_mode(path: &Path) -> Result<(), Error> {
-    let mode = std::fs::metadata(path).map_err(|e| Error::of(path, e))?.permissions().mode();
+    let mode = std::fs::metadata(path)
+        .map_err(|e| Error::of(path, e))?
+        .permissions()
+        .mode();
     match mode & MODE_OF_OTHERS {
         0 => Ok(()),
-        _ => Err(Error::of(path, "the file is accessible to all users: restrict it with chmod o-rwx")),
+        _ => Err(Error::of(
+            path,
+            "the file is accessible to all users: restrict it with chmod o-rwx",
+        )),
     }
 }
 
@@ -97,7 +115,10 @@ pub(crate) fn key(path: &Path) -> Result<PrivateKeyDer<'static>, Error> {
     check_mode(path)?;
     let text = pem(path)?;
     if text.contains("BEGIN ENCRYPTED PRIVATE KEY") || text.contains("Proc-Type: 4,ENCRYPTED") {
-        return Err(Error::of(path, "the private key is encrypted; decrypt it with `openssl pkey`"));
+        return Err(Error::of(
+            path,
+            "the private key is encrypted; decrypt it with `openssl pkey`",
+        ));
     }
     PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|e| Error::of(path, e))
 }
@@ -126,7 +147,10 @@ mod tests {
         let clean = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
         let saved = format!("\u{feff}{}", clean.replace('\n', "\r\n"));
         let read = |bytes: &[u8]| certificates(file(bytes).path()).unwrap();
-        assert_eq!(read(saved.repeat(2).as_bytes()), read(clean.repeat(2).as_bytes()));
+        assert_eq!(
+            read(saved.repeat(2).as_bytes()),
+            read(clean.repeat(2).as_bytes())
+        );
         assert_eq!(read(&[b"caf\xe9\n", clean.as_bytes()].concat()).len(), 1);
         assert_eq!(secret(file("\u{feff}token\r\n").path()).unwrap(), "token\n");
     }
@@ -134,11 +158,17 @@ mod tests {
     #[test]
     fn error_for_an_unusable_private_key_file_names_the_cause() {
         for (bytes, cause) in [
-            (&b"-----BEGIN ENCRYPTED PRIVATE KEY-----\n"[..], "is encrypted"),
+            (
+                &b"-----BEGIN ENCRYPTED PRIVATE KEY-----\n"[..],
+                "is encrypted",
+            ),
             (b"\x30\x82\x01\xff", "DER"),
             (b"\xff\xfe-\0", "UTF-16"),
         ] {
-            assert!(key(file(bytes).path()).unwrap_err().problem.contains(cause), "{cause}");
+            assert!(
+                key(file(bytes).path()).unwrap_err().problem.contains(cause),
+                "{cause}"
+            );
         }
     }
 }

@@ -39,11 +39,16 @@ pub const HTTP_1: &[u8] = b"http/1.1";
 const VERSIONS: [&SupportedProtocolVersion; 2] = [&version::TLS13, &version::TLS12];
 
 /// ring needs a C compiler and nothing else, and takes seconds to build: docs/adr/010-tls.md.
-#[expect(deprecated, reason = "said of ring for its lack of post-quantum key exchange")]
+#[expect(
+    deprecated,
+    reason = "said of ring for its lack of post-quantum key exchange"
+)]
 fn provider() -> Arc<CryptoProvider> {
     let mut provider = rustls::crypto::ring::default_provider();
     // AES with 128 bits first, as browsers have it: as safe for as long, and a quarter faster.
-    provider.cipher_suites.sort_by_key(|suite| !is_aes_128(suite.suite()));
+    provider
+        .cipher_suites
+        .sort_by_key(|suite| !is_aes_128(suite.suite()));
     Arc::new(provider)
 }
 

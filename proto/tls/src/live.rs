@@ -52,8 +52,18 @@ impl<T> Live<T> {
     ) -> Result<Self, Error> {
         let files: Vec<PathBuf> = files.into_iter().map(Path::to_path_buf).collect();
         let of = files.iter().map(stamp).collect();
-        let made = Made { value: Arc::new(make()?), of, looked_at: Instant::now(), problem: None };
-        Ok(Self { what, files, make: Box::new(make), made: Mutex::new(made) })
+        let made = Made {
+            value: Arc::new(make()?),
+            of,
+            looked_at: Instant::now(),
+            problem: None,
+        };
+        Ok(Self {
+            what,
+            files,
+            make: Box::new(make),
+            made: Mutex::new(made),
+        })
     }
 
     /// What the files say now; what they said before, while they cannot be used.
@@ -73,7 +83,10 @@ impl<T> Live<T> {
                     }
                     Err(e) => {
                         if known.as_ref() != Some(&e) {
-                            tracing::error!("failed to reload {} after a file change: {e}", self.what);
+                            tracing::error!(
+                                "failed to reload {} after a file change: {e}",
+                                self.what
+                            );
                         }
                         made.problem = Some(e);
                     }

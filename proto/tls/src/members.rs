@@ -16,11 +16,15 @@ use crate::names;
 /// same authority.
 fn check(cluster: &str, certificate: &CertificateDer<'_>) -> Result<(), Error> {
     let uris = names::uris(certificate).unwrap_or_default();
-    if uris.iter().any(|uri| names::node(uri).is_some_and(|(of, _)| of == cluster)) {
+    if uris
+        .iter()
+        .any(|uri| names::node(uri).is_some_and(|(of, _)| of == cluster))
+    {
         return Ok(());
     }
-    let problem =
-        format!("the certificate does not identify a member of cluster {cluster:?}: its names are {uris:?}");
+    let problem = format!(
+        "the certificate does not identify a member of cluster {cluster:?}: its names are {uris:?}"
+    );
     Err(Error::General(problem))
 }
 
@@ -44,7 +48,9 @@ impl ClientCertVerifier for FromMembers {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let verified = self.chain.verify_client_cert(end_entity, intermediates, now)?;
+        let verified = self
+            .chain
+            .verify_client_cert(end_entity, intermediates, now)?;
         check(&self.cluster, end_entity).map(|()| verified)
     }
 
@@ -54,7 +60,8 @@ impl ClientCertVerifier for FromMembers {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.chain.verify_tls12_signature(message, certificate, signature)
+        self.chain
+            .verify_tls12_signature(message, certificate, signature)
     }
 
     fn verify_tls13_signature(
@@ -63,7 +70,8 @@ impl ClientCertVerifier for FromMembers {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.chain.verify_tls13_signature(message, certificate, signature)
+        self.chain
+            .verify_tls13_signature(message, certificate, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

@@ -28,7 +28,8 @@ pub fn of_user(cluster: &str, user: &str) -> String {
 
 /// The cluster in the name of an authority.
 pub fn cluster(uri: &str) -> Option<&str> {
-    uri.strip_prefix(SCHEME).filter(|name| !name.is_empty() && !name.contains('/'))
+    uri.strip_prefix(SCHEME)
+        .filter(|name| !name.is_empty() && !name.contains('/'))
 }
 
 /// Cluster and name of a member.
@@ -43,7 +44,8 @@ pub fn user(uri: &str) -> Option<(&str, &str)> {
 
 fn parts<'a>(uri: &'a str, kind: &str) -> Option<(&'a str, &'a str)> {
     let (cluster, name) = uri.strip_prefix(SCHEME)?.split_once(kind)?;
-    let is_whole = !cluster.is_empty() && !name.is_empty() && !cluster.contains('/') && !name.contains('/');
+    let is_whole =
+        !cluster.is_empty() && !name.is_empty() && !cluster.contains('/') && !name.contains('/');
     is_whole.then_some((cluster, name))
 }
 
@@ -71,7 +73,10 @@ pub(crate) fn expiry_of(certificate: &CertificateDer<'_>) -> Result<u64, String>
 }
 
 pub(crate) fn uris(certificate: &CertificateDer<'_>) -> Result<Vec<String>, webpki::Error> {
-    Ok(EndEntityCert::try_from(certificate)?.valid_uri_names().map(str::to_owned).collect())
+    Ok(EndEntityCert::try_from(certificate)?
+        .valid_uri_names()
+        .map(str::to_owned)
+        .collect())
 }
 
 #[cfg(test)]
@@ -82,11 +87,18 @@ mod tests {
     fn certificate_names_round_trip() {
         assert_eq!(node(&of_node("shop", "n1")), Some(("shop", "n1")));
         assert_eq!(user(&of_user("shop", "ada")), Some(("shop", "ada")));
-        assert_eq!((node(&of_user("shop", "ada")), user(&of_node("shop", "n1"))), (None, None));
+        assert_eq!(
+            (node(&of_user("shop", "ada")), user(&of_node("shop", "n1"))),
+            (None, None)
+        );
         assert_eq!(cluster(&of_cluster("shop")), Some("shop"));
-        for other in
-            ["quorate://shop", "quorate:///node/n1", "quorate://a/b/node/n1", "quorate://shop/node/a/b", "x"]
-        {
+        for other in [
+            "quorate://shop",
+            "quorate:///node/n1",
+            "quorate://a/b/node/n1",
+            "quorate://shop/node/a/b",
+            "x",
+        ] {
             assert_eq!(node(other), None, "{other}");
         }
         assert_eq!(cluster(&of_node("shop", "n1")), None);

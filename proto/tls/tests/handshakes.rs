@@ -22,21 +22,31 @@ impl Authority {
         let mut params = CertificateParams::new(Vec::new()).expect("no names");
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         let path = dir.join(format!("{name}.crt"));
-        fs::write(&path, params.self_signed(&key).expect("a certificate").pem()).expect("written");
+        fs::write(
+            &path,
+            params.self_signed(&key).expect("a certificate").pem(),
+        )
+        .expect("written");
         Self(path, Issuer::new(params, key))
     }
 
     /// A certificate for localhost with this URI, if any, valid until this year.
     fn issue(&self, name: &str, uri: Option<String>, until: i32) -> Identity {
         let mut params = CertificateParams::new(vec!["localhost".into()]).expect("a name");
-        params.extended_key_usages =
-            vec![ExtendedKeyUsagePurpose::ClientAuth, ExtendedKeyUsagePurpose::ServerAuth];
+        params.extended_key_usages = vec![
+            ExtendedKeyUsagePurpose::ClientAuth,
+            ExtendedKeyUsagePurpose::ServerAuth,
+        ];
         params.not_after = date_time_ymd(until, 1, 1);
-        params.subject_alt_names.extend(uri.map(|uri| SanType::URI(uri.try_into().expect("ASCII"))));
+        params
+            .subject_alt_names
+            .extend(uri.map(|uri| SanType::URI(uri.try_into().expect("ASCII"))));
         let key = KeyPair::generate().expect("a key");
         let certificate = params.signed_by(&key, &self.1).expect("a certificate");
-        let identity =
-            Identity { cert: self.0.with_extension(name), key: self.0.with_extension(format!("{name}-key")) };
+        let identity = Identity {
+            cert: self.0.with_extension(name),
+            key: self.0.with_extension(format!("{name}-key")),
+        };
         fs::write(&identity.cert, certificate.pem()).expect("written");
         fs::write(&identity.key, key.serialize_pem()).expect("written");
         fs::set_permissions(&identity.key, fs::Permissions::from_mode(0o600)).expect("an own file");
@@ -80,22 +90,44 @@ async fn members_accept_only_peers_from_their_own_cluster() {
     let n1 = member(&own, "n1", SHOP, 2999);
     let ca = || own.0.clone();
     let acceptor = Acceptor::for_members(n1.clone(), ca(), SHOP.into()).expect("files");
-    let as_member =
-        |identity: &Identity| Connector::to_members(identity.clone(), ca(), SHOP.into()).expect("files");
-    assert_eq!(meet(&acceptor, &as_member(&member(&own, "n2", SHOP, 2999))).await, Ok(()));
+    let as_member = |identity: &Identity| {
+        Connector::to_members(identity.clone(), ca(), SHOP.into()).expect("files")
+    };
+    assert_eq!(
+        meet(&acceptor, &as_member(&member(&own, "n2", SHOP, 2999))).await,
+        Ok(())
+    );
     for (who, identity) in [
         ("a client", own.issue("app", None, 2999)),
-        ("a member of another cluster", member(&own, "n3", "bank", 2999)),
-        ("a member by another authority", member(&other, "n4", SHOP, 2999)),
-        ("a member whose certificate has expired", member(&own, "n5", SHOP, 2020)),
+        (
+            "a member of another cluster",
+            member(&own, "n3", "bank", 2999),
+        ),
+        (
+            "a member by another authority",
+            member(&other, "n4", SHOP, 2999),
+        ),
+        (
+            "a member whose certificate has expired",
+            member(&own, "n5", SHOP, 2020),
+        ),
     ] {
-        assert!(meet(&acceptor, &as_member(&identity)).await.is_err(), "{who} is let in");
+        assert!(
+            meet(&acceptor, &as_member(&identity)).await.is_err(),
+            "{who} is let in"
+        );
         // And nobody connects to one either.
         let served = Acceptor::for_clients(identity, None, SHOP.into(), HTTP_2).expect("files");
-        assert!(meet(&served, &as_member(&n1)).await.is_err(), "{who} is taken for a member");
+        assert!(
+            meet(&served, &as_member(&n1)).await.is_err(),
+            "{who} is taken for a member"
+        );
     }
     let nobody = Connector::to_servers(Some(ca()), None).expect("files");
-    assert!(meet(&acceptor, &nobody).await.is_err(), "who has no certificate is let in");
+    assert!(
+        meet(&acceptor, &nobody).await.is_err(),
+        "who has no certificate is let in"
+    );
 }
 
 #[tokio::test]
@@ -105,18 +137,36 @@ async fn client_handshake_fails_unless_every_required_certificate_is_valid() {
     let other = Authority::new(dir.path(), "other");
     let server = own.issue("server", None, 2999);
     let open = Acceptor::for_clients(server.clone(), None, SHOP.into(), HTTP_2).expect("files");
-    let closed = Acceptor::for_clients(server, Some(own.0.clone()), SHOP.into(), HTTP_2).expect("files");
-    let client =
-        |ca: &Authority, identity| Connector::to_servers(Some(ca.0.clone()), identity).expect("files");
+    let closed =
+        Acceptor::for_clients(server, Some(own.0.clone()), SHOP.into(), HTTP_2).expect("files");
+    let client = |ca: &Authority, identity| {
+        Connector::to_servers(Some(ca.0.clone()), identity).expect("files")
+    };
     assert_eq!(meet(&open, &client(&own, None)).await, Ok(()));
-    assert!(meet(&open, &client(&other, None)).await.is_err(), "a server that nobody vouches for");
-    assert!(meet(&closed, &client(&own, None)).await.is_err(), "without a certificate");
-    assert!(meet(&closed, &client(&own, Some(other.issue("app", None, 2999)))).await.is_err(), "by another");
     assert!(
-        meet(&closed, &client(&own, Some(own.issue("old", None, 2020)))).await.is_err(),
+        meet(&open, &client(&other, None)).await.is_err(),
+        "a server that nobody vouches for"
+    );
+    assert!(
+        meet(&closed, &client(&own, None)).await.is_err(),
+        "without a certificate"
+    );
+    assert!(
+        meet(&closed, &client(&own, Some(other.issue("app", None, 2999))))
+            .await
+            .is_err(),
+        "by another"
+    );
+    assert!(
+        meet(&closed, &client(&own, Some(own.issue("old", None, 2020))))
+            .await
+            .is_err(),
         "an expired one"
     );
-    assert_eq!(meet(&closed, &client(&own, Some(own.issue("app", None, 2999)))).await, Ok(()));
+    assert_eq!(
+        meet(&closed, &client(&own, Some(own.issue("app", None, 2999)))).await,
+        Ok(())
+    );
 }
 
 #[tokio::test]
@@ -124,7 +174,8 @@ async fn user_certificate_is_valid_only_for_its_own_cluster() {
     let dir = tempfile::tempdir().expect("a directory");
     let own = Authority::new(dir.path(), "own");
     let server = own.issue("server", None, 2999);
-    let acceptor = Acceptor::for_clients(server, Some(own.0.clone()), SHOP.into(), HTTP_2).expect("files");
+    let acceptor =
+        Acceptor::for_clients(server, Some(own.0.clone()), SHOP.into(), HTTP_2).expect("files");
     for (uri, user) in [
         (Some(names::of_user(SHOP, "ada")), Some("ada")),
         (Some(names::of_user("bank", "ada")), None),
@@ -133,7 +184,11 @@ async fn user_certificate_is_valid_only_for_its_own_cluster() {
     ] {
         let identity = own.issue("app", uri.clone(), 2999);
         let client = Connector::to_servers(Some(own.0.clone()), Some(identity)).expect("files");
-        assert_eq!(user_at(&acceptor, &client).await, Ok(user.map(str::to_owned)), "{uri:?}");
+        assert_eq!(
+            user_at(&acceptor, &client).await,
+            Ok(user.map(str::to_owned)),
+            "{uri:?}"
+        );
     }
 }
 
@@ -142,7 +197,9 @@ fn world_readable_private_key_is_rejected() {
     let dir = tempfile::tempdir().expect("a directory");
     let identity = Authority::new(dir.path(), "own").issue("server", None, 2999);
     fs::set_permissions(&identity.key, fs::Permissions::from_mode(0o644)).expect("an own file");
-    let refused =
-        Acceptor::for_clients(identity, None, SHOP.into(), HTTP_2).err().expect("it is refused").to_string();
+    let refused = Acceptor::for_clients(identity, None, SHOP.into(), HTTP_2)
+        .err()
+        .expect("it is refused")
+        .to_string();
     assert!(refused.contains("chmod o-rwx"), "{refused}");
 }

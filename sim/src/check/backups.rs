@@ -36,15 +36,26 @@ pub(super) fn check(
             let what = format!("a backup has not the rows of entry {index} of shard {shard}");
             report.safety("P14", CHECK, backup.ended, what);
         }
-        let before = log.and_then(|log| log.last_at(backup.began.checked_sub(Duration::from_nanos(1))?));
+        let before =
+            log.and_then(|log| log.last_at(backup.began.checked_sub(Duration::from_nanos(1))?));
         if let Some(before) = before.filter(|before| index < *before) {
-            let what =
-                format!("a backup has shard {shard} at {index}, and {before} was applied before it began");
+            let what = format!(
+                "a backup has shard {shard} at {index}, and {before} was applied before it began"
+            );
             report.safety("P14", CHECK, backup.ended, what);
         }
     }
-    let cut = backup.sections.iter().map(|head| (head.shard, head.last.index)).collect();
+    let cut = backup
+        .sections
+        .iter()
+        .map(|head| (head.shard, head.last.index))
+        .collect();
     if let Some(why) = relays.torn_by(&cut) {
-        report.safety("P14", CHECK, backup.ended, format!("a backup at {cut:?} is inconsistent: {why}"));
+        report.safety(
+            "P14",
+            CHECK,
+            backup.ended,
+            format!("a backup at {cut:?} is inconsistent: {why}"),
+        );
     }
 }

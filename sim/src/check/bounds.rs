@@ -60,8 +60,11 @@ impl Bounds {
     ) {
         let bound = self.of(component, held.single);
         if held.most > bound {
-            let what =
-                format!("{name}: {} holds {} bytes, and may hold {bound}", component.name(), held.most);
+            let what = format!(
+                "{name}: {} holds {} bytes, and may hold {bound}",
+                component.name(),
+                held.most
+            );
             report.safety("P12", MEMORY, at, what);
         }
     }
@@ -70,12 +73,17 @@ impl Bounds {
 /// What nodes hold that is not on disk.
 pub(super) fn nodes(world: &World, replicas: &[Hosted], report: &mut Report) {
     for Hosted { host, shard, .. } in replicas {
-        let quotas =
-            [("log", shard.replica.log().quota(), LOG), ("overlays", shard.state().quota(), OVERLAYS)];
+        let quotas = [
+            ("log", shard.replica.log().quota(), LOG),
+            ("overlays", shard.state().quota(), OVERLAYS),
+        ];
         for (name, quota, bound) in quotas {
             if quota.owed_bytes > bound {
-                let what =
-                    format!("{}: {name} holds {} bytes, and may hold {bound}", host.name(), quota.owed_bytes);
+                let what = format!(
+                    "{}: {name} holds {} bytes, and may hold {bound}",
+                    host.name(),
+                    quota.owed_bytes
+                );
                 report.safety("P12", MEMORY, world.elapsed(), what);
             }
         }
@@ -96,16 +104,41 @@ mod tests {
 
     #[test]
     fn memory_check_allows_exceeding_the_limit_only_by_one_oversized_item() {
-        let bounds = Bounds { admitted: 100 * KIB };
+        let bounds = Bounds {
+            admitted: 100 * KIB,
+        };
         let found = |component, most, single| {
             let mut report = Report::default();
-            bounds.check("n1", component, Held { now: 0, most, single }, Duration::ZERO, &mut report);
-            report.violations().iter().map(|v| v.what.clone()).collect::<Vec<_>>()
+            bounds.check(
+                "n1",
+                component,
+                Held {
+                    now: 0,
+                    most,
+                    single,
+                },
+                Duration::ZERO,
+                &mut report,
+            );
+            report
+                .violations()
+                .iter()
+                .map(|v| v.what.clone())
+                .collect::<Vec<_>>()
         };
-        assert_eq!(found(Component::Admitted, 101 * KIB, 50 * KIB), Vec::<String>::new());
-        assert_eq!(found(Component::Admitted, 900 * KIB, 900 * KIB), Vec::<String>::new());
+        assert_eq!(
+            found(Component::Admitted, 101 * KIB, 50 * KIB),
+            Vec::<String>::new()
+        );
+        assert_eq!(
+            found(Component::Admitted, 900 * KIB, 900 * KIB),
+            Vec::<String>::new()
+        );
         let all = found(Component::Admitted, 203 * KIB, 50 * KIB);
-        assert!(all[0].contains("n1: admitted holds 207872 bytes, and may hold 206848"), "{all:?}");
+        assert!(
+            all[0].contains("n1: admitted holds 207872 bytes, and may hold 206848"),
+            "{all:?}"
+        );
         for component in Component::ALL {
             assert_eq!(found(*component, 1 << 40, 0).len(), 1, "{component:?}");
         }

@@ -59,7 +59,10 @@ struct Life {
 
 impl Invariants {
     pub(crate) fn new(may_shrink: bool) -> Self {
-        Self { may_shrink, ..Self::default() }
+        Self {
+            may_shrink,
+            ..Self::default()
+        }
     }
 
     pub(crate) fn look(&mut self, world: &World) -> Outcome {
@@ -68,12 +71,24 @@ impl Invariants {
             return Ok(());
         }
         self.looked_at = now;
-        for (id, node) in world.nodes.iter().enumerate().filter(|(_, node)| !node.is_gone()) {
-            self.look_at_node(id, node, now).map_err(|why| format!("{} at {now:?}: {why}", node.name()))?;
+        for (id, node) in world
+            .nodes
+            .iter()
+            .enumerate()
+            .filter(|(_, node)| !node.is_gone())
+        {
+            self.look_at_node(id, node, now)
+                .map_err(|why| format!("{} at {now:?}: {why}", node.name()))?;
         }
-        for (_, group, id) in self.deleted.extract_if(.., |(at, ..)| now >= *at + JUDGED_AFTER) {
+        for (_, group, id) in self
+            .deleted
+            .extract_if(.., |(at, ..)| now >= *at + JUDGED_AFTER)
+        {
             // A shard that fails to form is abandoned with its members. It never had data.
-            let mut entries = self.catalogues.values().filter_map(|it| it.layout.shard(group.0));
+            let mut entries = self
+                .catalogues
+                .values()
+                .filter_map(|it| it.layout.shard(group.0));
             let may_have_data = group.0 == 0 || entries.any(ShardEntry::has_served);
             if may_have_data && self.groups[&group].members.1.contains(&id) {
                 return Err(format!(
@@ -86,21 +101,45 @@ impl Invariants {
     }
 
     fn look_at_node(&mut self, id: usize, node: &NodeHost, now: Duration) -> Outcome {
-        let Some(service) = node.service() else { return Ok(()) };
+        let Some(service) = node.service() else {
+            return Ok(());
+        };
         let directory = service.directory();
         let catalogue = service.directory().catalogue();
         let all = directory.replicas();
-        let key = |shard: &Shard| ((shard.id(), shard.replica.me().cluster_id), shard.replica.node_id());
+        let key = |shard: &Shard| {
+            (
+                (shard.id(), shard.replica.me().cluster_id),
+                shard.replica.node_id(),
+            )
+        };
         let replicas: BTreeSet<_> = all.iter().map(key).collect();
         let owed = |of: &(Group, u64)| {
-            Some((*of, self.groups.get(&of.0).filter(|it| it.members.1.contains(&of.1))?.applied))
+            Some((
+                *of,
+                self.groups
+                    .get(&of.0)
+                    .filter(|it| it.members.1.contains(&of.1))?
+                    .applied,
+            ))
         };
-        let life = self.lives.entry((id, node.lives())).or_insert_with(|| Life {
-            replicas: BTreeSet::new(),
-            // Some entries may have been committed since the node started.
-            owed: replicas.iter().filter_map(owed).map(|(of, index)| (of, index.saturating_sub(4))).collect(),
-        });
-        self.deleted.extend(life.replicas.difference(&replicas).map(|(group, id)| (now, *group, *id)));
+        let life = self
+            .lives
+            .entry((id, node.lives()))
+            .or_insert_with(|| Life {
+                replicas: BTreeSet::new(),
+                // Some entries may have been committed since the node started.
+                owed: replicas
+                    .iter()
+                    .filter_map(owed)
+                    .map(|(of, index)| (of, index.saturating_sub(4)))
+                    .collect(),
+            });
+        self.deleted.extend(
+            life.replicas
+                .difference(&replicas)
+                .map(|(group, id)| (now, *group, *id)),
+        );
         life.replicas = replicas;
         if directory.is_caught_up() {
             let owed = std::mem::take(&mut life.owed);
@@ -111,24 +150,37 @@ impl Invariants {
                     .shard(it.id())
                     .is_some_and(|it| it.is_active && it.wants(&name) && it.to != name)
             };
-            let is_behind =
-                |it: &&Shard| owed.get(&key(it)).is_some_and(|index| it.replica.last_index() < *index);
+            let is_behind = |it: &&Shard| {
+                owed.get(&key(it))
+                    .is_some_and(|index| it.replica.last_index() < *index)
+            };
             if let Some(shard) = all.iter().filter(counts).find(is_behind) {
-                return Err(format!("it is ready, but its replica of shard {} is behind", shard.id()));
+                return Err(format!(
+                    "it is ready, but its replica of shard {} is behind",
+                    shard.id()
+                ));
             }
         }
-        all.iter().try_for_each(|shard| self.look_at_copy(shard).and_then(|()| self.look_at_members(shard)))
+        all.iter().try_for_each(|shard| {
+            self.look_at_copy(shard)
+                .and_then(|()| self.look_at_members(shard))
+        })
     }
 
     /// Copies equal the catalogue at their revision and never go back, and no shard is founded twice.
     fn look_at_copy(&mut self, shard: &Shard) -> Outcome {
         let id = shard.id();
         let state = shard.state().read();
-        let seen = self.groups.entry((id, shard.replica.me().cluster_id)).or_default();
+        let seen = self
+            .groups
+            .entry((id, shard.replica.me().cluster_id))
+            .or_default();
         let index = state.applied().last.map_or(0, |it| it.index);
         let progress = read::catalogue_progress(&state);
         // A damaged row is the storage's to report.
-        let Ok(progress) = progress else { return Ok(()) };
+        let Ok(progress) = progress else {
+            return Ok(());
+        };
         seen.applied = seen.applied.max(index);
         let now = (progress.begun, progress.steps);
         let before = seen.copies.range(..=index).next_back().map(|it| *it.1);
@@ -136,22 +188,42 @@ impl Invariants {
             return Ok(());
         }
         if let Some((before, _)) = before.filter(|before| before.0 > now.0) {
-            return Err(format!("the catalogue of shard {id} went back from revision {before} to {}", now.0));
+            return Err(format!(
+                "the catalogue of shard {id} went back from revision {before} to {}",
+                now.0
+            ));
         }
         seen.copies.insert(index, now);
         if !progress.is_whole() || progress.complete == 0 {
             return Ok(());
         }
-        let Ok(copy) = read::catalogue(&state) else { return Ok(()) };
-        for entry in copy.layout.shards.iter().filter(|entry| !entry.cluster_id.is_empty() && !entry.was_lost)
+        let Ok(copy) = read::catalogue(&state) else {
+            return Ok(());
+        };
+        for entry in copy
+            .layout
+            .shards
+            .iter()
+            .filter(|entry| !entry.cluster_id.is_empty() && !entry.was_lost)
         {
-            if *self.founded.entry(entry.id).or_insert_with(|| entry.cluster_id.clone()) != entry.cluster_id {
+            if *self
+                .founded
+                .entry(entry.id)
+                .or_insert_with(|| entry.cluster_id.clone())
+                != entry.cluster_id
+            {
                 return Err(format!("shard {} was founded twice", entry.id));
             }
         }
-        match self.catalogues.entry(copy.revision).or_insert_with(|| copy.clone()) {
+        match self
+            .catalogues
+            .entry(copy.revision)
+            .or_insert_with(|| copy.clone())
+        {
             known if *known == copy => Ok(()),
-            known => Err(format!("shard {id} has {copy:?}, but another has {known:?}")),
+            known => Err(format!(
+                "shard {id} has {copy:?}, but another has {known:?}"
+            )),
         }
     }
 
@@ -159,16 +231,25 @@ impl Invariants {
     fn look_at_members(&mut self, shard: &Shard) -> Outcome {
         let id = shard.id();
         let membership = shard.replica.membership();
-        let seen = self.groups.entry((id, shard.replica.me().cluster_id)).or_default();
+        let seen = self
+            .groups
+            .entry((id, shard.replica.me().cluster_id))
+            .or_default();
         seen.members = std::mem::take(&mut seen.members).max(shard.replica.applied_membership());
         if !membership.committed || membership.is_joint() || membership.index() <= seen.voters.0 {
             return Ok(());
         }
         for member in &membership.members {
-            if *seen.incarnations.entry(member.id).or_insert(member.peer.incarnation)
+            if *seen
+                .incarnations
+                .entry(member.id)
+                .or_insert(member.peer.incarnation)
                 != member.peer.incarnation
             {
-                return Err(format!("member id {} of shard {id} was used twice", member.id));
+                return Err(format!(
+                    "member id {} of shard {id} was used twice",
+                    member.id
+                ));
             }
         }
         let before = seen.voters.1;

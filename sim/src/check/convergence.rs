@@ -31,10 +31,17 @@ pub(super) fn check(
 ) -> u64 {
     let mut arrived = Vec::new();
     let mut rows = 0;
-    for &Hosted { node, ref shard, .. } in replicas {
+    for &Hosted {
+        node, ref shard, ..
+    } in replicas
+    {
         let state = shard.state().read();
         let applied = state.applied().last.map(|id| id.index);
-        arrived.push(Arrived { node, applied, membership: state.applied().membership.to_vec() });
+        arrived.push(Arrived {
+            node,
+            applied,
+            membership: state.applied().membership.to_vec(),
+        });
         if applied.map(|index| index + 1) == Some(replay.next()) && replay.next() == log.end() {
             rows += same_rows(node, &state, replay.store(), at, report);
         }
@@ -44,16 +51,26 @@ pub(super) fn check(
 }
 
 fn together(arrived: &[Arrived], at: Duration, report: &mut Report) {
-    let Some(furthest) = arrived.iter().max_by_key(|node| node.applied) else { return };
+    let Some(furthest) = arrived.iter().max_by_key(|node| node.applied) else {
+        return;
+    };
     for node in arrived {
         let name = node.node + 1;
         let of = furthest.node + 1;
         if node.applied != furthest.applied {
-            let what = format!("n{name} has applied {:?}, n{of} {:?}", node.applied, furthest.applied);
+            let what = format!(
+                "n{name} has applied {:?}, n{of} {:?}",
+                node.applied, furthest.applied
+            );
             report.liveness("P8", CHECK, at, what);
         } else if node.membership != furthest.membership {
             let [mine, its] = [node, furthest].map(|node| hex(&node.membership));
-            report.safety("P10", CHECK, at, format!("n{name} has the membership {mine}, n{of} {its}"));
+            report.safety(
+                "P10",
+                CHECK,
+                at,
+                format!("n{name} has the membership {mine}, n{of} {its}"),
+            );
         }
     }
 }
@@ -77,8 +94,9 @@ fn same_rows(
         let given = row.as_ref().map(|(key, value)| (&key[..], value));
         let wanted = expected.next();
         if given != wanted {
-            let text =
-                |row: Option<(&[u8], _)>| row.map_or_else(|| "nothing".to_owned(), |(key, _)| hex(key));
+            let text = |row: Option<(&[u8], _)>| {
+                row.map_or_else(|| "nothing".to_owned(), |(key, _)| hex(key))
+            };
             let what = format!(
                 "n{} has at row {rows} the key {}, a replay of the log {}; or their values differ",
                 node + 1,
@@ -103,7 +121,9 @@ mod tests {
     use super::*;
 
     fn store(rows: &[(&'static [u8], &'static [u8])]) -> MemoryStore {
-        rows.iter().map(|(key, value)| (key.to_vec(), Bytes::from_static(value))).collect()
+        rows.iter()
+            .map(|(key, value)| (key.to_vec(), Bytes::from_static(value)))
+            .collect()
     }
 
     #[test]
@@ -123,14 +143,31 @@ mod tests {
 
     #[test]
     fn detects_lagging_nodes_and_differing_membership() {
-        let node = |node, applied, member| Arrived { node, applied: Some(applied), membership: vec![member] };
+        let node = |node, applied, member| Arrived {
+            node,
+            applied: Some(applied),
+            membership: vec![member],
+        };
         let found = |nodes: &[Arrived]| {
             let mut report = Report::default();
             together(nodes, Duration::ZERO, &mut report);
-            report.violations().iter().map(|v| v.promise).collect::<Vec<_>>()
+            report
+                .violations()
+                .iter()
+                .map(|v| v.promise)
+                .collect::<Vec<_>>()
         };
-        assert_eq!(found(&[node(0, 7, 1), node(1, 7, 1), node(2, 7, 1)]), Vec::<&str>::new());
-        assert_eq!(found(&[node(0, 7, 1), node(1, 6, 1), node(2, 7, 1)]), ["P8"]);
-        assert_eq!(found(&[node(0, 7, 1), node(1, 7, 2), node(2, 7, 1)]), ["P10"]);
+        assert_eq!(
+            found(&[node(0, 7, 1), node(1, 7, 1), node(2, 7, 1)]),
+            Vec::<&str>::new()
+        );
+        assert_eq!(
+            found(&[node(0, 7, 1), node(1, 6, 1), node(2, 7, 1)]),
+            ["P8"]
+        );
+        assert_eq!(
+            found(&[node(0, 7, 1), node(1, 7, 2), node(2, 7, 1)]),
+            ["P10"]
+        );
     }
 }

@@ -17,16 +17,24 @@ pub(crate) fn is_little(events: &[Event], worked: Duration) -> bool {
     let past = Past::of(events);
     let mut counts = [0, 0, past.deliveries.len() as u64];
     for op in past.ops.values() {
-        let Some((_, _, answer)) = op.returned else { continue };
+        let Some((_, _, answer)) = op.returned else {
+            continue;
+        };
         match (op.call, answer) {
             (Call::Publish { .. }, Answer::Receipt { .. })
             | (Call::Settle { .. }, Answer::Done)
             | (_, Answer::Transacted { .. }) => counts[0] += 1,
-            (_, Answer::Stat(_) | Answer::Peeked(_) | Answer::Kv(_) | Answer::Listed(_)) => counts[1] += 1,
+            (_, Answer::Stat(_) | Answer::Peeked(_) | Answer::Kv(_) | Answer::Listed(_)) => {
+                counts[1] += 1
+            }
             _ => {}
         }
     }
-    worked >= WORKED_MIN && FLOORS.iter().zip(counts).any(|((_, floor), count)| count < 2 * floor)
+    worked >= WORKED_MIN
+        && FLOORS
+            .iter()
+            .zip(counts)
+            .any(|((_, floor), count)| count < 2 * floor)
 }
 
 /// What was judged, by the end of a run.
@@ -73,7 +81,10 @@ impl Judged {
             return Some(format!("no {what}"));
         }
         let counts = [self.writes, self.reads, self.deliveries];
-        let few = FLOORS.iter().zip(counts).find(|((_, floor), count)| count < floor);
+        let few = FLOORS
+            .iter()
+            .zip(counts)
+            .find(|((_, floor), count)| count < floor);
         let ((what, floor), count) = few.filter(|_| worked >= WORKED_MIN)?;
         Some(format!(
             "{count} {what} were judged in {} s of work; at least {floor} are to be",
@@ -86,7 +97,8 @@ impl Judged {
 pub(super) fn by_check(past: &Past<'_>) -> Counts {
     let mut counts = Counts::new();
     for queue in past.queues() {
-        let mut add = |name: &str, count: usize| *counts.entry(name.to_owned()).or_default() += count as u64;
+        let mut add =
+            |name: &str, count: usize| *counts.entry(name.to_owned()).or_default() += count as u64;
         let sends = queue.sends.len();
         let deliveries = queue.deliveries.len();
         add("B1", deliveries);
@@ -119,7 +131,11 @@ mod tests {
             deliveries: 40,
             ..Judged::default()
         };
-        Judged { scans: 3, rows: 500, ..whole }
+        Judged {
+            scans: 3,
+            rows: 500,
+            ..whole
+        }
     }
 
     #[test]
@@ -151,7 +167,12 @@ mod tests {
 
     #[test]
     fn short_simulation_needs_no_minimum_coverage() {
-        let little = Judged { writes: 0, deliveries: 0, reads: 1, ..judged() };
+        let little = Judged {
+            writes: 0,
+            deliveries: 0,
+            reads: 1,
+            ..judged()
+        };
         assert_eq!(little.shortfall(Duration::from_secs(5)), None);
     }
 
@@ -164,7 +185,10 @@ mod tests {
             story.acked(5, n, n);
             story.did(
                 1,
-                Call::OpenProducer { session: "s".into(), ttl_ms: 0 },
+                Call::OpenProducer {
+                    session: "s".into(),
+                    ttl_ms: 0,
+                },
                 Answer::Opened { last_seq: n },
             );
         }
@@ -182,7 +206,12 @@ mod tests {
         story.acked(5, 1, 1);
         let of = |story: &Story| by_check(&Past::of(&story.events));
         let counts = of(&story);
-        assert!(["B1", "B3", "B5", "B7", "B9"].iter().all(|name| counts[*name] == 1), "{counts:?}");
+        assert!(
+            ["B1", "B3", "B5", "B7", "B9"]
+                .iter()
+                .all(|name| counts[*name] == 1),
+            "{counts:?}"
+        );
         assert_eq!((counts["B2"], counts["B11"]), (0, 0));
         story.empty(1);
         assert_eq!((of(&story)["B2"], of(&story)["B11"]), (1, 1));

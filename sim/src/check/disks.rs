@@ -70,29 +70,54 @@ impl Disks {
             return;
         }
         let Some(leader) = leading(replicas) else {
-            *self = Self { ticks: self.ticks, ..Self::default() };
+            *self = Self {
+                ticks: self.ticks,
+                ..Self::default()
+            };
             return;
         };
-        let &Hosted { node, ref host, ref shard } = leader;
-        let lead = Lead { node, term: shard.leadership.borrow().term, life: host.lives() };
+        let &Hosted {
+            node,
+            ref host,
+            ref shard,
+        } = leader;
+        let lead = Lead {
+            node,
+            term: shard.leadership.borrow().term,
+            life: host.lives(),
+        };
         let heartbeat = Duration::from_millis(host.raft().heartbeat_ms);
-        let calm = world.net.lets_nodes_talk(heartbeat) && world.nodes.iter().all(|node| node.is_running());
+        let calm = world.net.lets_nodes_talk(heartbeat)
+            && world.nodes.iter().all(|node| node.is_running());
         let now = world.elapsed();
-        let is_so = calm && in_need(leader) && replicas.iter().any(|other| could_lead(other, leader));
+        let is_so =
+            calm && in_need(leader) && replicas.iter().any(|other| could_lead(other, leader));
         let lasts = self.stays.lasts(is_so, lead, now);
-        let patience =
-            HAND_OVER_MAX + if is_short(leader) { Duration::ZERO } else { host.raft().log_stall_after };
+        let patience = HAND_OVER_MAX
+            + if is_short(leader) {
+                Duration::ZERO
+            } else {
+                host.raft().log_stall_after
+            };
         if lasts > patience {
-            let what = format!("{} leads for {lasts:?} although its disk is full or stalled", host.name());
+            let what = format!(
+                "{} leads for {lasts:?} although its disk is full or stalled",
+                host.name()
+            );
             report.liveness("P8", "leader-in-need", now, what);
         }
-        let full = replicas.iter().filter(|it| is_short(it) && is_voter(it, leader)).count();
+        let full = replicas
+            .iter()
+            .filter(|it| is_short(it) && is_voter(it, leader))
+            .count();
         let voters = shard.replica.membership().target().len();
         let is_so = calm && full > voters / 2 && shard.replica.refusal().borrow().is_none();
         let lasts = self.admits.lasts(is_so && !in_need(leader), lead, now);
         if lasts > REFUSE_MAX {
-            let what =
-                format!("{} takes new bytes though {full} disks have been full for {lasts:?}", host.name());
+            let what = format!(
+                "{} takes new bytes though {full} disks have been full for {lasts:?}",
+                host.name()
+            );
             report.safety("P11", "room-of-a-majority", now, what);
         }
         self.look_at_the_log(leader, lead, calm, now, report);
@@ -115,11 +140,20 @@ impl Disks {
         let stands = std::mem::replace(&mut self.purged, purged) == purged;
         // So far the log could be purged and would still be longer than its bound allows.
         let is_sending = shard.replica.inflight_snapshots().is_some();
-        let bounds = if is_sending { BOUNDS_MAX_BEHIND_SNAPSHOT } else { BOUNDS_MAX };
+        let bounds = if is_sending {
+            BOUNDS_MAX_BEHIND_SNAPSHOT
+        } else {
+            BOUNDS_MAX
+        };
         let over = log.bytes().saturating_sub(bounds * bound);
-        let useless = log.index_leaving(log.bytes() - over).map_or(0, |id| id.index);
-        let needed = state.needed_from().min(state.flushed().map_or(0, |id| id.index));
-        let is_so = calm && host.is_at_ease() && stands && over > 0 && useless > 0 && useless < needed;
+        let useless = log
+            .index_leaving(log.bytes() - over)
+            .map_or(0, |id| id.index);
+        let needed = state
+            .needed_from()
+            .min(state.flushed().map_or(0, |id| id.index));
+        let is_so =
+            calm && host.is_at_ease() && stands && over > 0 && useless > 0 && useless < needed;
         let lasts = self.held.lasts(is_so, lead, now);
         if lasts > HELD_MAX {
             let what = format!(
@@ -134,7 +168,12 @@ impl Disks {
 
 /// Whether a replica has less than its reserve.
 fn is_short(replica: &Hosted) -> bool {
-    let room = replica.shard.replica.log().room().tighter(replica.shard.state().room());
+    let room = replica
+        .shard
+        .replica
+        .log()
+        .room()
+        .tighter(replica.shard.state().room());
     room.waiting || room.free_bytes < room.reserve_bytes
 }
 
@@ -145,12 +184,17 @@ fn in_need(leader: &Hosted) -> bool {
 }
 
 fn is_voter(replica: &Hosted, leader: &Hosted) -> bool {
-    leader.shard.replica.membership().is_voter(replica.shard.replica.node_id())
+    leader
+        .shard
+        .replica
+        .membership()
+        .is_voter(replica.shard.replica.node_id())
 }
 
 /// Whether a replica could take over from that leader. One that is short of room would be in need itself.
 fn could_lead(other: &Hosted, leader: &Hosted) -> bool {
-    let is_close = other.shard.replica.last_index() + LAG_ENTRIES_MAX > leader.shard.replica.last_index();
+    let is_close =
+        other.shard.replica.last_index() + LAG_ENTRIES_MAX > leader.shard.replica.last_index();
     other.host.is_at_ease() && !is_short(other) && is_close && is_voter(other, leader)
 }
 
@@ -161,11 +205,25 @@ mod tests {
     #[test]
     fn deadline_for_reacting_to_a_disk_fault_resets_on_recovery_or_a_new_term() {
         let s = Duration::from_secs;
-        let lead = Lead { node: 0, term: 1, life: 1 };
+        let lead = Lead {
+            node: 0,
+            term: 1,
+            life: 1,
+        };
         let mut since = Since::default();
         let mut look = |is_so, term, at| since.lasts(is_so, Lead { term, ..lead }, s(at));
-        assert_eq!([look(true, 1, 1), look(true, 1, 3), look(true, 1, 4)], [s(0), s(2), s(3)]);
-        assert_eq!([look(true, 2, 5), look(true, 2, 7)], [s(0), s(2)], "another term begins anew");
-        assert_eq!([look(false, 2, 8), look(true, 2, 9), look(true, 2, 10)], [s(0), s(0), s(1)]);
+        assert_eq!(
+            [look(true, 1, 1), look(true, 1, 3), look(true, 1, 4)],
+            [s(0), s(2), s(3)]
+        );
+        assert_eq!(
+            [look(true, 2, 5), look(true, 2, 7)],
+            [s(0), s(2)],
+            "another term begins anew"
+        );
+        assert_eq!(
+            [look(false, 2, 8), look(true, 2, 9), look(true, 2, 10)],
+            [s(0), s(0), s(1)]
+        );
     }
 }

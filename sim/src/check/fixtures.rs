@@ -28,25 +28,40 @@ pub(super) struct Story {
 
 impl Default for Story {
     fn default() -> Self {
-        Story { events: Vec::new(), queue: "q", ops: 0 }
+        Story {
+            events: Vec::new(),
+            queue: "q",
+            ops: 0,
+        }
     }
 }
 
 pub(super) const BYTES: usize = 16;
 
 pub(super) fn who(actor: u32) -> Who {
-    Who { client: 0, life: 1, actor }
+    Who {
+        client: 0,
+        life: 1,
+        actor,
+    }
 }
 
 impl Story {
     /// Of a queue.
     pub(super) fn of(queue: &'static str) -> Self {
-        Story { queue, ..Story::default() }
+        Story {
+            queue,
+            ..Story::default()
+        }
     }
 
     fn push(&mut self, actor: u32, what: What) {
         let at = Duration::from_millis(self.events.len() as u64);
-        self.events.push(Event { at, who: Some(who(actor)), what });
+        self.events.push(Event {
+            at,
+            who: Some(who(actor)),
+            what,
+        });
     }
 
     pub(super) fn invoke(&mut self, actor: u32, call: Call) -> OpId {
@@ -66,24 +81,52 @@ impl Story {
     }
 
     pub(super) fn create(&mut self, total: bool) {
-        let call =
-            Call::CreateQueue { queue: self.queue.into(), total, lease_ms: 300, backoff_ms: (40, 150) };
-        let answer = CreatedQueue { created: true, ..CreatedQueue::default() };
+        let call = Call::CreateQueue {
+            queue: self.queue.into(),
+            total,
+            lease_ms: 300,
+            backoff_ms: (40, 150),
+        };
+        let answer = CreatedQueue {
+            created: true,
+            ..CreatedQueue::default()
+        };
         self.did(0, call, Answer::Created(Box::new(answer)));
     }
 
     pub(super) fn delete(&mut self) {
-        self.did(0, Call::DeleteQueue { queue: self.queue.into() }, Answer::Done);
+        self.did(
+            0,
+            Call::DeleteQueue {
+                queue: self.queue.into(),
+            },
+            Answer::Done,
+        );
     }
 
     pub(super) fn send(&mut self, actor: u32, body: u64) -> OpId {
         let session = format!("s{actor}");
         let queue = self.queue.into();
-        self.invoke(actor, Call::Publish { session, queue, body, bytes: BYTES })
+        self.invoke(
+            actor,
+            Call::Publish {
+                session,
+                queue,
+                body,
+                bytes: BYTES,
+            },
+        )
     }
 
     pub(super) fn receipt(&mut self, actor: u32, id: OpId, position: u64) {
-        self.answer(actor, id, Answer::Receipt { position, duplicate: false });
+        self.answer(
+            actor,
+            id,
+            Answer::Receipt {
+                position,
+                duplicate: false,
+            },
+        );
     }
 
     pub(super) fn published(&mut self, actor: u32, body: u64, position: u64) {
@@ -91,13 +134,46 @@ impl Story {
         self.receipt(actor, id, position);
     }
 
-    pub(super) fn delivered(&mut self, actor: u32, position: u64, token: u64, attempt: u32, body: u64) {
+    pub(super) fn delivered(
+        &mut self,
+        actor: u32,
+        position: u64,
+        token: u64,
+        attempt: u32,
+        body: u64,
+    ) {
         let queue = self.queue.into();
-        self.push(actor, What::Delivered { queue, position, token, attempt, body, bytes: BYTES });
+        self.push(
+            actor,
+            What::Delivered {
+                queue,
+                position,
+                token,
+                attempt,
+                body,
+                bytes: BYTES,
+            },
+        );
     }
 
-    pub(super) fn settled(&mut self, actor: u32, position: u64, token: u64, how: How, answer: Answer) {
-        self.did(actor, Call::Settle { queue: self.queue.into(), position, token, how }, answer);
+    pub(super) fn settled(
+        &mut self,
+        actor: u32,
+        position: u64,
+        token: u64,
+        how: How,
+        answer: Answer,
+    ) {
+        self.did(
+            actor,
+            Call::Settle {
+                queue: self.queue.into(),
+                position,
+                token,
+                how,
+            },
+            answer,
+        );
     }
 
     pub(super) fn acked(&mut self, actor: u32, position: u64, token: u64) {
@@ -120,27 +196,59 @@ impl Story {
             body: Bytes::new(),
             failures: Vec::new(),
         };
-        let call = Call::Peek { queue: self.queue.into(), from: 0, count: 0, state: None };
-        self.did(9, call, Answer::Peeked(Peeked { messages: vec![message], ..Peeked::default() }));
+        let call = Call::Peek {
+            queue: self.queue.into(),
+            from: 0,
+            count: 0,
+            state: None,
+        };
+        self.did(
+            9,
+            call,
+            Answer::Peeked(Peeked {
+                messages: vec![message],
+                ..Peeked::default()
+            }),
+        );
     }
 
     pub(super) fn redriven(&mut self) {
-        self.did(9, Call::Manage { queue: self.queue.into(), verb: "unpark" }, Answer::Done);
+        self.did(
+            9,
+            Call::Manage {
+                queue: self.queue.into(),
+                verb: "unpark",
+            },
+            Answer::Done,
+        );
     }
 
     pub(super) fn stat(&mut self, stat: QueueStat) {
-        self.did(9, Call::Stat { queue: self.queue.into() }, Answer::Stat(stat));
+        self.did(
+            9,
+            Call::Stat {
+                queue: self.queue.into(),
+            },
+            Answer::Stat(stat),
+        );
     }
 
     pub(super) fn empty(&mut self, last_position: u64) {
-        self.stat(QueueStat { last_position, ..Default::default() });
+        self.stat(QueueStat {
+            last_position,
+            ..Default::default()
+        });
     }
 
     /// What a check finds in it.
     pub(super) fn found(&self, check: impl FnOnce(&Past<'_>, &mut Report)) -> Vec<String> {
         let mut report = Report::default();
         check(&Past::of(&self.events), &mut report);
-        report.violations().iter().map(|violation| violation.to_string()).collect()
+        report
+            .violations()
+            .iter()
+            .map(|violation| violation.to_string())
+            .collect()
     }
 }
 
@@ -157,18 +265,39 @@ impl Written {
     pub(super) fn entry(&mut self, at: Duration, verbs: Vec<Op>) -> Vec<Outcome> {
         let time_ms = 1_000_000 + at.as_millis() as u64;
         let bytes = Batch::new(time_ms, verbs.into_iter().map(Command::from).collect()).encode();
-        let answers = apply(&mut self.store, &bytes).expect("memory does not fail").replies;
+        let answers = apply(&mut self.store, &bytes)
+            .expect("memory does not fail")
+            .replies;
         let digest = read::digest(&self.store).expect("memory does not fail");
-        self.apply(at, 1 + self.log.end().saturating_sub(1), Some(&bytes), digest);
+        self.apply(
+            at,
+            1 + self.log.end().saturating_sub(1),
+            Some(&bytes),
+            digest,
+        );
         answers
     }
 
     /// A node tells of an entry.
-    pub(super) fn apply(&mut self, at: Duration, index: u64, entry: Option<&[u8]>, digest: [u8; 16]) {
+    pub(super) fn apply(
+        &mut self,
+        at: Duration,
+        index: u64,
+        entry: Option<&[u8]>,
+        digest: [u8; 16],
+    ) {
         let digest = || Some(digest);
-        let applied =
-            Applied { data_dir: Path::new(""), shard: 0, term: 1, index, rows: 0, entry, digest: &digest };
-        self.log.applied(Node { id: 0, life: 1 }, at, &applied, &mut self.report);
+        let applied = Applied {
+            data_dir: Path::new(""),
+            shard: 0,
+            term: 1,
+            index,
+            rows: 0,
+            entry,
+            digest: &digest,
+        };
+        self.log
+            .applied(Node { id: 0, life: 1 }, at, &applied, &mut self.report);
     }
 }
 
@@ -176,5 +305,8 @@ impl Written {
 pub(super) fn message(body: u64) -> Message {
     let mut bytes = body.to_le_bytes().to_vec();
     bytes.resize(BYTES, 7);
-    Message { body: Bytes::from(bytes), ..Message::default() }
+    Message {
+        body: Bytes::from(bytes),
+        ..Message::default()
+    }
 }

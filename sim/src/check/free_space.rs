@@ -24,7 +24,10 @@ impl Shortages {
     /// Looks at every node that runs.
     pub(super) fn tick(&mut self, world: &World, replicas: &[Hosted]) {
         let is_short = |room: quorate_storage::FreeSpace| room.free_bytes < room.reserve_bytes;
-        let all = !replicas.is_empty() && replicas.iter().all(|it| is_short(it.shard.replica.log().room()));
+        let all = !replicas.is_empty()
+            && replicas
+                .iter()
+                .all(|it| is_short(it.shard.replica.log().room()));
         match (all, self.since) {
             (true, None) => self.since = Some(world.elapsed()),
             (false, Some(since)) => {
@@ -41,10 +44,18 @@ impl Shortages {
         for event in events {
             match &event.what {
                 What::Invoke(op, Call::Publish { .. }) => drop(begun.insert(*op, event.at)),
-                What::Return(op, Answer::Receipt { duplicate: false, position }) => {
+                What::Return(
+                    op,
+                    Answer::Receipt {
+                        duplicate: false,
+                        position,
+                    },
+                ) => {
                     let Some(from) = begun.get(op) else { continue };
-                    if let Some((since, _)) =
-                        self.over.iter().find(|(a, b)| *a + UNDER_WAY < *from && event.at < *b)
+                    if let Some((since, _)) = self
+                        .over
+                        .iter()
+                        .find(|(a, b)| *a + UNDER_WAY < *from && event.at < *b)
                     {
                         let what = format!(
                             "position {position} was stored {} ms after the last node had run short",
@@ -66,19 +77,52 @@ mod tests {
 
     #[test]
     fn detects_a_publish_accepted_while_disk_space_was_low_throughout() {
-        let who = Some(Who { client: 0, life: 1, actor: 0 });
+        let who = Some(Who {
+            client: 0,
+            life: 1,
+            actor: 0,
+        });
         let at = Duration::from_secs;
         let found = |from: u64, to: u64| {
-            let call = Call::Publish { session: "s".into(), queue: "q".into(), body: 1, bytes: 16 };
-            let receipt = Answer::Receipt { position: 1, duplicate: false };
+            let call = Call::Publish {
+                session: "s".into(),
+                queue: "q".into(),
+                body: 1,
+                bytes: 16,
+            };
+            let receipt = Answer::Receipt {
+                position: 1,
+                duplicate: false,
+            };
             let events = [
-                Event { at: at(from), who, what: What::Invoke(OpId(1), call) },
-                Event { at: at(to), who, what: What::Return(OpId(1), receipt) },
+                Event {
+                    at: at(from),
+                    who,
+                    what: What::Invoke(OpId(1), call),
+                },
+                Event {
+                    at: at(to),
+                    who,
+                    what: What::Return(OpId(1), receipt),
+                },
             ];
             let mut report = Report::default();
-            Shortages { since: None, over: vec![(at(5), at(9))] }.check(&events, &mut report);
+            Shortages {
+                since: None,
+                over: vec![(at(5), at(9))],
+            }
+            .check(&events, &mut report);
             report.found()
         };
-        assert_eq!((found(7, 8), found(6, 7), found(4, 6), found(7, 10), found(1, 2)), (1, 0, 0, 0, 0));
+        assert_eq!(
+            (
+                found(7, 8),
+                found(6, 7),
+                found(4, 6),
+                found(7, 10),
+                found(1, 2)
+            ),
+            (1, 0, 0, 0, 0)
+        );
     }
 }

@@ -22,7 +22,10 @@ impl Group {
     pub(super) fn of(replica: &Shard) -> Self {
         match replica.id() {
             0 => Self::default(),
-            shard => Self { shard, cluster_id: replica.replica.me().cluster_id },
+            shard => Self {
+                shard,
+                cluster_id: replica.replica.me().cluster_id,
+            },
         }
     }
 }
@@ -49,13 +52,24 @@ impl Groups {
         }
         let known = self.0.get(&(node.id, applied.shard)).copied();
         let identity = match known {
-            Some(known) if known.life == node.life && known.applied + 1 == applied.index => known.identity,
+            Some(known) if known.life == node.life && known.applied + 1 == applied.index => {
+                known.identity
+            }
             // A fault may have damaged or deleted the file.
             _ => read_identity(applied.data_dir).or_else(|| known.map(|known| known.identity))?,
         };
-        self.0
-            .insert((node.id, applied.shard), Replica { life: node.life, applied: applied.index, identity });
-        let group = Group { shard: applied.shard, cluster_id: *identity.first_chunk()? };
+        self.0.insert(
+            (node.id, applied.shard),
+            Replica {
+                life: node.life,
+                applied: applied.index,
+                identity,
+            },
+        );
+        let group = Group {
+            shard: applied.shard,
+            cluster_id: *identity.first_chunk()?,
+        };
         Some((group, known.is_some_and(|known| known.identity != identity)))
     }
 }

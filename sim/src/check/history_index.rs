@@ -119,12 +119,15 @@ impl QueuePast<'_> {
 
     /// Whether a stat saw it empty after all receipts had been given, and when that stat returned.
     pub(super) fn drained(&self) -> Option<usize> {
-        let last =
-            self.sends.iter().filter(|send| send.position.is_some()).filter_map(|send| send.returned).max();
-        let empty = self
-            .stats
+        let last = self
+            .sends
             .iter()
-            .find(|(op, stat)| stat.length + stat.unseen == 0 && last.is_none_or(|last| last < op.invoked))?;
+            .filter(|send| send.position.is_some())
+            .filter_map(|send| send.returned)
+            .max();
+        let empty = self.stats.iter().find(|(op, stat)| {
+            stat.length + stat.unseen == 0 && last.is_none_or(|last| last < op.invoked)
+        })?;
         empty.0.returned.map(|(place, ..)| place)
     }
 }
@@ -163,7 +166,14 @@ impl<'a> Past<'a> {
                 if let Call::DeleteQueue { queue } = call {
                     self.deleted.insert(queue);
                 }
-                let op = Op { id: *id, who, call, invoked: place, invoked_at: event.at, returned: None };
+                let op = Op {
+                    id: *id,
+                    who,
+                    call,
+                    invoked: place,
+                    invoked_at: event.at,
+                    returned: None,
+                };
                 self.ops.insert(*id, op);
             }
             What::Return(id, answer) => {
@@ -171,7 +181,14 @@ impl<'a> Past<'a> {
                     op.returned = Some((place, event.at, answer));
                 }
             }
-            What::Delivered { queue, position, token, attempt, body, bytes } => {
+            What::Delivered {
+                queue,
+                position,
+                token,
+                attempt,
+                body,
+                bytes,
+            } => {
                 self.deliveries.push(Delivery {
                     event: place,
                     at: event.at,
@@ -193,25 +210,42 @@ impl<'a> Past<'a> {
         let mut queues: BTreeMap<&'a str, QueuePast<'a>> = BTreeMap::new();
         for op in self.ops.values() {
             self.transacted(op, &mut queues);
-            if let Call::Manage { queue, verb: "unpark" } = op.call
+            if let Call::Manage {
+                queue,
+                verb: "unpark",
+            } = op.call
                 && let Some(queue) = queues.get_mut(queue.as_str())
             {
                 queue.redrives.push(op.invoked);
             }
-            let Some(name) = queue_of(op.call) else { continue };
+            let Some(name) = queue_of(op.call) else {
+                continue;
+            };
             let queue = named(&mut queues, name);
             match (op.call, op.returned) {
                 (Call::DeleteQueue { .. }, returned) => {
-                    let absent = matches!(returned, Some((_, _, Answer::Refused(_) | Answer::NotDone(_))));
+                    let absent = matches!(
+                        returned,
+                        Some((_, _, Answer::Refused(_) | Answer::NotDone(_)))
+                    );
                     let end = returned.filter(|(_, _, answer)| **answer == Answer::Done);
                     if !absent {
-                        queue.deletes.push((op.invoked, end.map_or(usize::MAX, |(place, ..)| place)));
+                        queue
+                            .deletes
+                            .push((op.invoked, end.map_or(usize::MAX, |(place, ..)| place)));
                     }
                 }
-                (Call::CreateQueue { total, .. }, Some((_, _, Answer::Created(_)))) => queue.total = *total,
-                (Call::Stat { .. }, Some((_, _, Answer::Stat(stat)))) => queue.stats.push((op.clone(), stat)),
+                (Call::CreateQueue { total, .. }, Some((_, _, Answer::Created(_)))) => {
+                    queue.total = *total
+                }
+                (Call::Stat { .. }, Some((_, _, Answer::Stat(stat)))) => {
+                    queue.stats.push((op.clone(), stat))
+                }
                 (Call::Peek { .. }, Some((place, _, Answer::Peeked(peeked)))) => {
-                    let parked = peeked.messages.iter().filter(|row| row.state == MessageState::Parked);
+                    let parked = peeked
+                        .messages
+                        .iter()
+                        .filter(|row| row.state == MessageState::Parked);
                     queue.parked.extend(parked.map(|row| (place, row.position)));
                 }
                 (Call::Detach { .. }, Some((place, _, Answer::Done))) => {
@@ -223,14 +257,19 @@ impl<'a> Past<'a> {
             queue.settles.extend(settle(op));
         }
         for delivery in &self.deliveries {
-            named(&mut queues, delivery.queue).deliveries.push(*delivery);
+            named(&mut queues, delivery.queue)
+                .deliveries
+                .push(*delivery);
         }
         for (name, position) in &self.parked_at_end {
             if let Some(queue) = queues.get_mut(name.as_str()) {
                 queue.parked.push((self.events.len(), *position));
             }
         }
-        for queue in queues.values_mut().filter(|queue| self.deleted.contains(queue.name)) {
+        for queue in queues
+            .values_mut()
+            .filter(|queue| self.deleted.contains(queue.name))
+        {
             queue.doubt_refusals(self);
         }
         queues.into_values().collect()
@@ -243,15 +282,33 @@ impl<'a> Past<'a> {
 
     /// What is in a transaction, for its queues.
     fn transacted(&self, op: &Op<'a>, queues: &mut BTreeMap<&'a str, QueuePast<'a>>) {
-        let Some(transaction) = transaction(op) else { return };
-        let Transaction { returned, at, fate, .. } = transaction;
+        let Some(transaction) = transaction(op) else {
+            return;
+        };
+        let Transaction {
+            returned, at, fate, ..
+        } = transaction;
         let op_id = op.id;
         let invoked = op.invoked;
-        for Acked { queue, position, token } in transaction.acks {
+        for Acked {
+            queue,
+            position,
+            token,
+        } in transaction.acks
+        {
             let position = *position;
             let token = *token;
             let how = How::Ack;
-            let settle = Settle { op: op_id, position, token, how, invoked, returned, at, fate };
+            let settle = Settle {
+                op: op_id,
+                position,
+                token,
+                how,
+                invoked,
+                returned,
+                at,
+                fate,
+            };
             named(queues, queue).settles.push(settle);
         }
         for (nth, Sent { queue, body, bytes }) in transaction.sends.iter().enumerate() {
@@ -294,13 +351,20 @@ impl QueuePast<'_> {
         for send in self.sends.iter_mut().filter(|send| is_refused(&send.op)) {
             send.fate = Fate::Unknown;
         }
-        for settle in self.settles.iter_mut().filter(|settle| is_refused(&settle.op)) {
+        for settle in self
+            .settles
+            .iter_mut()
+            .filter(|settle| is_refused(&settle.op))
+        {
             settle.fate = Fate::Unknown;
         }
     }
 }
 
-fn named<'q, 'a>(queues: &'q mut BTreeMap<&'a str, QueuePast<'a>>, name: &'a str) -> &'q mut QueuePast<'a> {
+fn named<'q, 'a>(
+    queues: &'q mut BTreeMap<&'a str, QueuePast<'a>>,
+    name: &'a str,
+) -> &'q mut QueuePast<'a> {
     let queue = queues.entry(name).or_default();
     queue.name = name;
     queue.keyed = is_keyed(name);
@@ -308,7 +372,9 @@ fn named<'q, 'a>(queues: &'q mut BTreeMap<&'a str, QueuePast<'a>>, name: &'a str
 }
 
 fn transaction<'a>(op: &Op<'a>) -> Option<Transaction<'a>> {
-    let Call::Transact { acks, sends, .. } = op.call else { return None };
+    let Call::Transact { acks, sends, .. } = op.call else {
+        return None;
+    };
     let answer = op.returned.map(|(_, _, answer)| answer);
     Some(Transaction {
         op: op.id,
@@ -365,7 +431,8 @@ pub(super) fn fate_of_send(answer: Option<&Answer>) -> Fate {
         Some(Answer::Receipt { .. }) => Fate::Happened,
         // The session was lost, and with it the word on what an earlier attempt did.
         Some(Answer::Refused(reason))
-            if ["RECEIPT_FORGOTTEN", "PRODUCER_FENCED", "UNKNOWN_PRODUCER"].contains(&reason.as_str()) =>
+            if ["RECEIPT_FORGOTTEN", "PRODUCER_FENCED", "UNKNOWN_PRODUCER"]
+                .contains(&reason.as_str()) =>
         {
             Fate::Unknown
         }
@@ -386,7 +453,15 @@ pub(super) fn fate_of_settle(answer: Option<&Answer>) -> Fate {
 }
 
 fn send<'a>(op: &Op<'a>) -> Option<Send<'a>> {
-    let Call::Publish { session, body, bytes, .. } = op.call else { return None };
+    let Call::Publish {
+        session,
+        body,
+        bytes,
+        ..
+    } = op.call
+    else {
+        return None;
+    };
     let answer = op.returned.map(|(_, _, answer)| answer);
     let position = match answer {
         Some(Answer::Receipt { position, .. }) => Some(*position),
@@ -407,7 +482,15 @@ fn send<'a>(op: &Op<'a>) -> Option<Send<'a>> {
 }
 
 fn settle(op: &Op<'_>) -> Option<Settle> {
-    let Call::Settle { position, token, how, .. } = op.call else { return None };
+    let Call::Settle {
+        position,
+        token,
+        how,
+        ..
+    } = op.call
+    else {
+        return None;
+    };
     Some(Settle {
         op: op.id,
         position: *position,

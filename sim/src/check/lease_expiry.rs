@@ -18,7 +18,12 @@ const CHECK: &str = "handed-over";
 const SLACK: Duration = Duration::from_millis(300);
 
 /// Looks at each first handing out of a lease. Returns at how many.
-pub(super) fn check(past: &Past<'_>, log: &CommittedLog, facts: &Facts, report: &mut Report) -> u64 {
+pub(super) fn check(
+    past: &Past<'_>,
+    log: &CommittedLog,
+    facts: &Facts,
+    report: &mut Report,
+) -> u64 {
     let mut seen = BTreeSet::new();
     let mut judged = 0;
     for delivery in &past.deliveries {
@@ -26,13 +31,22 @@ pub(super) fn check(past: &Past<'_>, log: &CommittedLog, facts: &Facts, report: 
         if !seen.insert((delivery.queue, delivery.token)) {
             continue;
         }
-        let leases = facts.leases.get(&(delivery.queue.to_owned(), delivery.token));
-        let lease = leases.into_iter().flatten().find(|lease| lease.position == delivery.position);
-        let Some((lease, given)) = lease.and_then(|lease| Some((lease, log.get(lease.index)?))) else {
+        let leases = facts
+            .leases
+            .get(&(delivery.queue.to_owned(), delivery.token));
+        let lease = leases
+            .into_iter()
+            .flatten()
+            .find(|lease| lease.position == delivery.position);
+        let Some((lease, given)) = lease.and_then(|lease| Some((lease, log.get(lease.index)?)))
+        else {
             continue; // the witness says so
         };
         // A new leader may be ahead of what the one before it told this client.
-        let term = log.last_at(delivery.at).and_then(|index| log.get(index)).map(|entry| entry.term);
+        let term = log
+            .last_at(delivery.at)
+            .and_then(|index| log.get(index))
+            .map(|entry| entry.term);
         if term != Some(given.term) {
             continue;
         }
@@ -69,9 +83,16 @@ mod tests {
     fn found(after_ms: u64, times: usize) -> (u64, Vec<String>) {
         let mut written = Written::default();
         let at = Duration::from_millis;
-        let settings = Settings { lease_ms: LEASE_MS, ..Settings::default() };
-        let create =
-            CreateQueue { namespace: DEFAULT.into(), name: "q".into(), settings, ..CreateQueue::default() };
+        let settings = Settings {
+            lease_ms: LEASE_MS,
+            ..Settings::default()
+        };
+        let create = CreateQueue {
+            namespace: DEFAULT.into(),
+            name: "q".into(),
+            settings,
+            ..CreateQueue::default()
+        };
         let open = OpenProducer {
             namespace: DEFAULT.into(),
             session: "s".into(),
@@ -110,8 +131,20 @@ mod tests {
         }
         story.events.last_mut().expect("it was delivered").at = at(3 + after_ms);
         let mut report = Report::default();
-        let judged = check(&Past::of(&story.events), &written.log, &replay.facts["default"], &mut report);
-        (judged, report.violations().iter().map(ToString::to_string).collect())
+        let judged = check(
+            &Past::of(&story.events),
+            &written.log,
+            &replay.facts["default"],
+            &mut report,
+        );
+        (
+            judged,
+            report
+                .violations()
+                .iter()
+                .map(ToString::to_string)
+                .collect(),
+        )
     }
 
     #[test]

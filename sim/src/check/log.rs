@@ -53,13 +53,22 @@ pub(super) struct CommittedLog {
 
 impl CommittedLog {
     /// A node applied an entry.
-    pub(super) fn applied(&mut self, node: Node, at: Duration, applied: &Applied<'_>, report: &mut Report) {
+    pub(super) fn applied(
+        &mut self,
+        node: Node,
+        at: Duration,
+        applied: &Applied<'_>,
+        report: &mut Report,
+    ) {
         self.applied += 1;
         self.follow(node, at, applied.index, report);
         if self.entries.is_empty() {
             self.first = applied.index;
             if applied.index > 1 {
-                let what = format!("{node} applied {} before anybody applied anything", applied.index);
+                let what = format!(
+                    "{node} applied {} before anybody applied anything",
+                    applied.index
+                );
                 report.safety("P2", CHECK, at, what);
             }
         }
@@ -67,18 +76,33 @@ impl CommittedLog {
         let end = self.end();
         match applied.index.checked_sub(self.first) {
             Some(_) if applied.index == end => {
-                if self.entries.last().is_some_and(|last| last.term > applied.term) {
-                    let what = format!("{node}: {} has term {}, after a later term", end, applied.term);
+                if self
+                    .entries
+                    .last()
+                    .is_some_and(|last| last.term > applied.term)
+                {
+                    let what = format!(
+                        "{node}: {} has term {}, after a later term",
+                        end, applied.term
+                    );
                     report.safety("P2", CHECK, at, what);
                 }
                 let bytes = applied.entry.map(Bytes::copy_from_slice);
-                self.entries.push(Entry { term: applied.term, bytes, at, digest });
+                self.entries.push(Entry {
+                    term: applied.term,
+                    bytes,
+                    at,
+                    digest,
+                });
             }
             Some(place) if applied.index < end => {
                 self.compare(place as usize, node, at, applied, digest, report)
             }
             _ => {
-                let what = format!("{node} applied {}, and nobody applied {end} before", applied.index);
+                let what = format!(
+                    "{node} applied {}, and nobody applied {end} before",
+                    applied.index
+                );
                 report.safety("P2", CHECK, at, what);
             }
         }
@@ -97,7 +121,12 @@ impl CommittedLog {
         }
         match slot.1 {
             Some(last) if index <= last => {
-                report.safety("P2", CHECK, at, format!("{node} applied {index} after {last}"));
+                report.safety(
+                    "P2",
+                    CHECK,
+                    at,
+                    format!("{node} applied {index} after {last}"),
+                );
             }
             Some(last) if index > last + 1 => self.jumps += 1,
             _ => {}
@@ -117,7 +146,8 @@ impl CommittedLog {
         let entry = &mut self.entries[place];
         let index = applied.index;
         if (entry.term, entry.bytes.as_deref()) != (applied.term, applied.entry) {
-            let lengths = [entry.bytes.as_deref(), applied.entry].map(|bytes| bytes.map(<[u8]>::len));
+            let lengths =
+                [entry.bytes.as_deref(), applied.entry].map(|bytes| bytes.map(<[u8]>::len));
             let what = format!(
                 "{node} applied another entry at {index}: term {} and {:?} bytes, not term {} and {:?} bytes",
                 applied.term, lengths[1], entry.term, lengths[0]
@@ -129,7 +159,8 @@ impl CommittedLog {
             (Some((expected, by)), Some((given, _))) if given != expected => {
                 let given = hex(&given);
                 let expected = hex(&expected);
-                let what = format!("after {index} {node} has the digest {given}, and {by} had {expected}");
+                let what =
+                    format!("after {index} {node} has the digest {given}, and {by} had {expected}");
                 report.safety("P10", STATE, at, what);
             }
             (None, Some(_)) => entry.digest = digest,
@@ -174,17 +205,36 @@ mod tests {
     }
 
     impl Told {
-        fn apply(&mut self, id: usize, life: u32, index: u64, term: u64, entry: Option<&[u8]>, digest: u8) {
+        fn apply(
+            &mut self,
+            id: usize,
+            life: u32,
+            index: u64,
+            term: u64,
+            entry: Option<&[u8]>,
+            digest: u8,
+        ) {
             let digest = move || Some([digest; 16]);
-            let applied =
-                Applied { data_dir: Path::new("d"), shard: 0, term, index, rows: 0, entry, digest: &digest };
+            let applied = Applied {
+                data_dir: Path::new("d"),
+                shard: 0,
+                term,
+                index,
+                rows: 0,
+                entry,
+                digest: &digest,
+            };
             let at = Duration::from_millis(index);
-            self.log.applied(Node { id, life }, at, &applied, &mut self.report);
+            self.log
+                .applied(Node { id, life }, at, &applied, &mut self.report);
         }
     }
 
     fn told() -> Told {
-        let mut told = Told { log: CommittedLog::default(), report: Report::default() };
+        let mut told = Told {
+            log: CommittedLog::default(),
+            report: Report::default(),
+        };
         told.apply(0, 1, 0, 0, None, 0);
         told.apply(0, 1, 1, 1, None, 0);
         told.apply(0, 1, 2, 1, Some(b"a"), 1);
@@ -200,7 +250,10 @@ mod tests {
         told.apply(0, 2, 2, 1, Some(b"a"), 1);
         told.apply(0, 2, 3, 1, Some(b"b"), 2);
         assert_eq!(told.report.violations(), []);
-        assert_eq!((told.log.applied, told.log.jumps, told.log.end()), (8, 1, 4));
+        assert_eq!(
+            (told.log.applied, told.log.jumps, told.log.end()),
+            (8, 1, 4)
+        );
         assert_eq!(told.log.last_at(Duration::from_millis(2)), Some(2));
     }
 
@@ -208,12 +261,30 @@ mod tests {
     fn detects_replicas_that_diverge_or_apply_entries_out_of_order() {
         type Act = fn(&mut Told);
         let cases: [(Act, &str); 6] = [
-            (|told| told.apply(1, 1, 2, 1, Some(b"x"), 1), "another entry at 2"),
-            (|told| told.apply(1, 1, 2, 2, Some(b"a"), 1), "another entry at 2"),
-            (|told| told.apply(1, 1, 2, 1, Some(b"a"), 7), "after 2 n2 (life 1) has the digest"),
-            (|told| told.apply(1, 1, 5, 1, Some(b"c"), 7), "nobody applied 4"),
-            (|told| told.apply(0, 1, 3, 1, Some(b"b"), 2), "applied 3 after 3"),
-            (|told| told.apply(0, 1, 4, 0, Some(b"c"), 2), "after a later term"),
+            (
+                |told| told.apply(1, 1, 2, 1, Some(b"x"), 1),
+                "another entry at 2",
+            ),
+            (
+                |told| told.apply(1, 1, 2, 2, Some(b"a"), 1),
+                "another entry at 2",
+            ),
+            (
+                |told| told.apply(1, 1, 2, 1, Some(b"a"), 7),
+                "after 2 n2 (life 1) has the digest",
+            ),
+            (
+                |told| told.apply(1, 1, 5, 1, Some(b"c"), 7),
+                "nobody applied 4",
+            ),
+            (
+                |told| told.apply(0, 1, 3, 1, Some(b"b"), 2),
+                "applied 3 after 3",
+            ),
+            (
+                |told| told.apply(0, 1, 4, 0, Some(b"c"), 2),
+                "after a later term",
+            ),
         ];
         for (act, expected) in cases {
             let mut told = told();

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use prost::Message as _;
-use quorate_machine::command::{Batch, Cargo, CreateQueue, Op, Publish, Settings, Settle, Transact};
+use quorate_machine::command::{
+    Batch, Cargo, CreateQueue, Op, Publish, Settings, Settle, Transact,
+};
 use quorate_machine::effect::Effect;
 use quorate_machine::message::Message;
 use quorate_machine::reply::{Outcome, Refusal, Reply};
@@ -122,7 +124,10 @@ pub(super) struct Facts {
 
 impl Facts {
     pub(super) fn of(namespace: &str) -> Self {
-        Self { namespace: namespace.to_owned(), ..Self::default() }
+        Self {
+            namespace: namespace.to_owned(),
+            ..Self::default()
+        }
     }
 
     /// Whether a command may concern this namespace. Sessions name theirs only when they begin.
@@ -151,9 +156,14 @@ impl Facts {
             }
         }
         let namespace = self.namespace.clone();
-        let own = naive.queues.iter().filter(|(path, _)| parts(path).0 == namespace);
+        let own = naive
+            .queues
+            .iter()
+            .filter(|(path, _)| parts(path).0 == namespace);
         for (path, queue) in own.clone() {
-            self.queues.entry(queue.id).or_insert_with(|| parts(path).1.to_owned());
+            self.queues
+                .entry(queue.id)
+                .or_insert_with(|| parts(path).1.to_owned());
         }
         self.leased(index, naive);
         let changes = |op: &Op| match op {
@@ -164,7 +174,11 @@ impl Facts {
         let is_gone = |name: &String| !naive.queues.contains_key(&path(&namespace, name));
         let has_ended = |(_, last): &(u64, Listing)| last.keys().any(is_gone);
         if self.listings.last().is_some_and(has_ended)
-            || entry.commands.iter().filter_map(|command| command.op.as_ref()).any(changes)
+            || entry
+                .commands
+                .iter()
+                .filter_map(|command| command.op.as_ref())
+                .any(changes)
         {
             let row = |(path, queue): (&String, &quorate_model::naive::Queue)| {
                 let settings = queue.subs.get("default").map(|sub| sub.settings);
@@ -175,20 +189,38 @@ impl Facts {
     }
 
     fn command(&mut self, index: u64, op: &Op, outcome: &Outcome, naive: &Naive) {
-        let done = || Done { index, command: (), outcome: outcome.clone() };
+        let done = || Done {
+            index,
+            command: (),
+            outcome: outcome.clone(),
+        };
         match op {
             Op::CreateQueue(command) => {
-                let done = Done { index, command: command.clone(), outcome: outcome.clone() };
-                self.creates.entry(command.name.clone()).or_default().push(done);
+                let done = Done {
+                    index,
+                    command: command.clone(),
+                    outcome: outcome.clone(),
+                };
+                self.creates
+                    .entry(command.name.clone())
+                    .or_default()
+                    .push(done);
             }
             Op::DeleteQueue(command) => {
-                self.deletes.entry(command.name.clone()).or_default().push(done());
+                self.deletes
+                    .entry(command.name.clone())
+                    .or_default()
+                    .push(done());
             }
             Op::OpenProducer(command) => {
                 if let Ok(Reply::ProducerOpened(opened)) = outcome {
-                    self.producers.insert(opened.producer, command.session.clone());
+                    self.producers
+                        .insert(opened.producer, command.session.clone());
                 }
-                self.opens.entry(command.session.clone()).or_default().push(done());
+                self.opens
+                    .entry(command.session.clone())
+                    .or_default()
+                    .push(done());
             }
             Op::CloseProducer(command) => {
                 if let Some(session) = self.producers.get(&command.producer) {
@@ -200,9 +232,13 @@ impl Facts {
             }
             Op::Attach(command) => {
                 if let Ok(Reply::Attached(attached)) = outcome {
-                    self.consumers.insert(attached.consumer, command.queue.clone());
+                    self.consumers
+                        .insert(attached.consumer, command.queue.clone());
                 }
-                self.attaches.entry(command.queue.clone()).or_default().push(done());
+                self.attaches
+                    .entry(command.queue.clone())
+                    .or_default()
+                    .push(done());
             }
             Op::Settle(command) => self.settle(index, command, outcome),
             Op::Transact(command) => self.transact(index, command, outcome),
@@ -247,18 +283,31 @@ impl Facts {
     fn transact(&mut self, index: u64, command: &Transact, outcome: &Outcome) {
         self.scheduled.add(index, command, outcome);
         self.copied.add(command, outcome);
-        let number = |key: &str| key.strip_prefix("t-").and_then(|number| number.parse().ok());
-        let found = command.put.iter().enumerate().find_map(|(at, put)| Some((at, number(&put.key)?)));
+        let number = |key: &str| {
+            key.strip_prefix("t-")
+                .and_then(|number| number.parse().ok())
+        };
+        let found = command
+            .put
+            .iter()
+            .enumerate()
+            .find_map(|(at, put)| Some((at, number(&put.key)?)));
         let Some((at, number)) = found else { return };
         let outcome = match outcome {
             Ok(Reply::Transacted(done)) => {
                 let version = done.versions.get(at).copied().unwrap_or_default();
-                Ok(Happened { version, duplicate: done.duplicate })
+                Ok(Happened {
+                    version,
+                    duplicate: done.duplicate,
+                })
             }
             Ok(_) => Err("NO_TRANSACTION"),
             Err(refusal) => Err(reason(refusal)),
         };
-        self.transacts.entry(number).or_default().push(Transacted { index, outcome });
+        self.transacts
+            .entry(number)
+            .or_default()
+            .push(Transacted { index, outcome });
     }
 
     fn publish(&mut self, index: u64, command: &Publish, outcome: &Outcome, naive: &Naive) {
@@ -267,7 +316,11 @@ impl Facts {
         let mut positions = match outcome {
             Ok(Reply::Published { positions, .. }) => positions
                 .iter()
-                .flat_map(|run| (run.first_position..).take(run.count as usize).map(|at| (at, run.duplicate)))
+                .flat_map(|run| {
+                    (run.first_position..)
+                        .take(run.count as usize)
+                        .map(|at| (at, run.duplicate))
+                })
                 .collect::<Vec<_>>()
                 .into_iter(),
             _ => Vec::new().into_iter(),
@@ -279,37 +332,58 @@ impl Facts {
             offset = end;
             let outcome = match outcome {
                 Ok(Reply::Published { .. }) => {
-                    positions.next().ok_or("NO_POSITION").map(|(position, duplicate)| {
-                        let there = stored.and_then(|queue| queue.find(position));
-                        // A queue that is gone after the same entry has nothing to compare with.
-                        let is_there = there.is_none_or(|row| is_same(row, &bytes, duplicate));
-                        Stored { position, duplicate, is_there }
-                    })
+                    positions
+                        .next()
+                        .ok_or("NO_POSITION")
+                        .map(|(position, duplicate)| {
+                            let there = stored.and_then(|queue| queue.find(position));
+                            // A queue that is gone after the same entry has nothing to compare with.
+                            let is_there = there.is_none_or(|row| is_same(row, &bytes, duplicate));
+                            Stored {
+                                position,
+                                duplicate,
+                                is_there,
+                            }
+                        })
                 }
                 Ok(_) => Err("NOT_A_RECEIPT"),
                 Err(refusal) => Err(reason(refusal)),
             };
-            let Some((number, length)) = body(&bytes) else { continue };
+            let Some((number, length)) = body(&bytes) else {
+                continue;
+            };
             let queue = command.queue.clone();
             let session = session.clone();
-            let published = Published { index, queue, session, bytes: length, outcome };
+            let published = Published {
+                index,
+                queue,
+                session,
+                bytes: length,
+                outcome,
+            };
             self.publishes.entry(number).or_default().push(published);
         }
     }
 
     fn settle(&mut self, index: u64, command: &Settle, outcome: &Outcome) {
-        let Some(queue) = self.consumers.get(&command.consumer).cloned() else { return };
+        let Some(queue) = self.consumers.get(&command.consumer).cloned() else {
+            return;
+        };
         let mut refusals: BTreeMap<u64, (usize, &'static str)> = BTreeMap::new();
         if let Ok(Reply::Settled(settled)) = outcome {
             for part in &settled.refused {
                 for position in (part.first_position..).take(part.count as usize) {
-                    refusals.entry(position).or_insert_with(|| (0, reason(&part.refusal))).0 += 1;
+                    refusals
+                        .entry(position)
+                        .or_insert_with(|| (0, reason(&part.refusal)))
+                        .0 += 1;
                 }
             }
         }
         let named = |position: u64| {
             let names = |range: &&quorate_machine::command::SettleRange| {
-                (range.first_position..range.first_position + u64::from(range.count)).contains(&position)
+                (range.first_position..range.first_position + u64::from(range.count))
+                    .contains(&position)
             };
             command.ranges.iter().filter(names).count()
         };
@@ -320,28 +394,56 @@ impl Facts {
                 let refusal = match (outcome, refusals.get(&position)) {
                     (Err(refusal), _) => Some(Some(reason(refusal))),
                     (Ok(_), None) => Some(None),
-                    (Ok(_), Some((count, reason))) if *count >= named(position) => Some(Some(*reason)),
+                    (Ok(_), Some((count, reason))) if *count >= named(position) => {
+                        Some(Some(*reason))
+                    }
                     (Ok(_), Some(_)) => None,
                 };
-                let settled = Settled { index, outcome: range.outcome, delay_ms: range.delay_ms, refusal };
-                self.settles.entry((queue.clone(), position, token)).or_default().push(settled);
+                let settled = Settled {
+                    index,
+                    outcome: range.outcome,
+                    delay_ms: range.delay_ms,
+                    refusal,
+                };
+                self.settles
+                    .entry((queue.clone(), position, token))
+                    .or_default()
+                    .push(settled);
             }
         }
     }
 
     fn leased(&mut self, index: u64, naive: &Naive) {
         for effect in &naive.effects {
-            let Effect::Assigned { consumer, lease } = effect else { continue };
-            let Some(name) = self.queues.get(&lease.queue) else { continue };
-            let queue =
-                naive.queues.get(&path(&self.namespace, name)).filter(|queue| queue.id == lease.queue);
+            let Effect::Assigned { consumer, lease } = effect else {
+                continue;
+            };
+            let Some(name) = self.queues.get(&lease.queue) else {
+                continue;
+            };
+            let queue = naive
+                .queues
+                .get(&path(&self.namespace, name))
+                .filter(|queue| queue.id == lease.queue);
             let position = lease.first_position;
             let attempt = lease.attempt;
             let message = queue.and_then(|queue| queue.find(position));
-            let body = message.and_then(|message| body(&message.bytes)).map(|(number, _)| number);
+            let body = message
+                .and_then(|message| body(&message.bytes))
+                .map(|(number, _)| number);
             let lasts_ms = lease.deadline_ms.saturating_sub(naive.now_ms);
-            let leased = Leased { index, consumer: *consumer, position, attempt, body, lasts_ms };
-            self.leases.entry((name.clone(), lease.first_token)).or_default().push(leased);
+            let leased = Leased {
+                index,
+                consumer: *consumer,
+                position,
+                attempt,
+                body,
+                lasts_ms,
+            };
+            self.leases
+                .entry((name.clone(), lease.first_token))
+                .or_default()
+                .push(leased);
         }
     }
 
@@ -352,7 +454,11 @@ impl Facts {
             Some(at) => is(&self.listings[at].1),
             None => is(&Listing::new()),
         };
-        before || self.listings[begin..].iter().take_while(|(index, _)| *index <= to).any(|(_, row)| is(row))
+        before
+            || self.listings[begin..]
+                .iter()
+                .take_while(|(index, _)| *index <= to)
+                .any(|(_, row)| is(row))
     }
 }
 
@@ -414,6 +520,11 @@ pub(super) fn reason(refusal: &Refusal) -> &'static str {
 /// Whether the message with these bytes is the one that is stored where its receipt says: itself, or another
 /// that had its id.
 fn is_same(stored: &naive::Message, bytes: &Bytes, duplicate: bool) -> bool {
-    let id = || Message::decode(bytes.clone()).map(|message| message.id).unwrap_or_default();
-    stored.bytes == *bytes || duplicate && !stored.content.id.is_empty() && stored.content.id == id()
+    let id = || {
+        Message::decode(bytes.clone())
+            .map(|message| message.id)
+            .unwrap_or_default()
+    };
+    stored.bytes == *bytes
+        || duplicate && !stored.content.id.is_empty() && stored.content.id == id()
 }

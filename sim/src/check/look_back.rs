@@ -19,19 +19,28 @@ impl Checker {
         let mut sites = history.by_site();
         // An operator who gives up data takes back what clients were told.
         for (site, events) in &mut sites {
-            let lost_at =
-                self.groups.values().find(|group| group.holds(site)).and_then(|group| group.lost_at);
+            let lost_at = self
+                .groups
+                .values()
+                .find(|group| group.holds(site))
+                .and_then(|group| group.lost_at);
             events.retain(|event| lost_at.is_none_or(|lost_at| event.at < lost_at));
         }
-        let mut pasts: BTreeMap<&str, Past<'_>> =
-            sites.iter().map(|(site, events)| (&**site, Past::of(events))).collect();
+        let mut pasts: BTreeMap<&str, Past<'_>> = sites
+            .iter()
+            .map(|(site, events)| (&**site, Past::of(events)))
+            .collect();
         for group in self.groups.values().filter(|group| group.lost_at.is_some()) {
-            pasts.iter_mut().for_each(|(site, past)| past.parked_at_end.extend(group.parked(site)));
+            pasts
+                .iter_mut()
+                .for_each(|(site, past)| past.parked_at_end.extend(group.parked(site)));
         }
         self.witness(&pasts);
         for past in pasts.values() {
             blackbox::check(past, &mut self.report);
-            coverage::by_check(past).into_iter().for_each(|(check, count)| self.count(&check, count));
+            coverage::by_check(past)
+                .into_iter()
+                .for_each(|(check, count)| self.count(&check, count));
         }
         history.look(|events| self.judge_whole(events));
     }
@@ -39,7 +48,11 @@ impl Checker {
     /// Holds every answer against the log of its shard.
     fn witness(&mut self, pasts: &BTreeMap<&str, Past<'_>>) {
         let mut handed = 0;
-        for group in self.groups.values().filter(|group| group.replay.is_complete(&group.log)) {
+        for group in self
+            .groups
+            .values()
+            .filter(|group| group.replay.is_complete(&group.log))
+        {
             let Applying { log, replay, .. } = group;
             let mut reads = Vec::new();
             for (site, past) in pasts.iter().filter(|(site, _)| group.holds(site)) {
@@ -60,11 +73,21 @@ impl Checker {
         // Only the last group of a shard has served.
         let mut groups = Vec::from_iter(&self.groups);
         groups.sort_by_key(|(_, group)| group.log.get(group.log.first()).map(|entry| entry.at));
-        let logs = groups.iter().map(|(id, group)| (id.shard, &group.log)).collect();
-        let lost_at = self.groups.values().filter_map(|group| group.lost_at).min().unwrap_or(Duration::MAX);
+        let logs = groups
+            .iter()
+            .map(|(id, group)| (id.shard, &group.log))
+            .collect();
+        let lost_at = self
+            .groups
+            .values()
+            .filter_map(|group| group.lost_at)
+            .min()
+            .unwrap_or(Duration::MAX);
         let mut taken = self.history.backups();
         taken.retain(|backup| backup.ended < lost_at);
-        taken.iter().for_each(|backup| backups::check(backup, &logs, &self.relays, &mut self.report));
+        taken
+            .iter()
+            .for_each(|backup| backups::check(backup, &logs, &self.relays, &mut self.report));
         self.count("backup", taken.len() as u64);
     }
 }
@@ -75,8 +98,16 @@ impl Applying {
         let mut found = Vec::new();
         for (path, queue) in &self.replay.naive.queues {
             let (namespace, name) = parts(path);
-            let Some(sub) = queue.subs.get("default").filter(|_| namespace == stored(site)) else { continue };
-            let parked = sub.open().filter(|row| row.at == At::Parked { blocks: false });
+            let Some(sub) = queue
+                .subs
+                .get("default")
+                .filter(|_| namespace == stored(site))
+            else {
+                continue;
+            };
+            let parked = sub
+                .open()
+                .filter(|row| row.at == At::Parked { blocks: false });
             found.extend(parked.map(|row| (name.to_owned(), row.position)));
         }
         found

@@ -39,7 +39,11 @@ impl Ids {
     fn see(&mut self, id: u64, directory: Incarnation, at: Duration, report: &mut Report) {
         let known = *self.directories.entry(id).or_insert(directory);
         if known != directory {
-            let what = format!("the id {id} is that of {} and of {}", hex(&known), hex(&directory));
+            let what = format!(
+                "the id {id} is that of {} and of {}",
+                hex(&known),
+                hex(&directory)
+            );
             report.safety("P8", CHECK, at, what);
         }
     }
@@ -54,8 +58,9 @@ mod tests {
         let found = |seen: &[(u64, u8)]| {
             let mut ids = Ids::default();
             let mut report = Report::default();
-            seen.iter()
-                .for_each(|(id, directory)| ids.see(*id, [*directory; 16], Duration::ZERO, &mut report));
+            seen.iter().for_each(|(id, directory)| {
+                ids.see(*id, [*directory; 16], Duration::ZERO, &mut report)
+            });
             report.found()
         };
         assert_eq!(found(&[(1, 1), (2, 2), (1, 1), (2, 2)]), 0);

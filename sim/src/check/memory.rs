@@ -16,7 +16,10 @@ pub(super) fn tick(world: &World, replicas: &[Hosted], proposed_most: u64, repor
     for Hosted { host, shard, .. } in replicas {
         let queued = shard.replica.log().queued_bytes();
         if queued > LOG_QUEUE_BYTES + under_way {
-            let what = format!("{} holds {queued} bytes that its disk has not taken", host.name());
+            let what = format!(
+                "{} holds {queued} bytes that its disk has not taken",
+                host.name()
+            );
             report.safety("P12", CHECK, world.elapsed(), what);
         }
     }

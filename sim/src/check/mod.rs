@@ -107,16 +107,22 @@ pub(crate) struct Checker {
 /// The running replicas of each group.
 fn by_group(replicas: Vec<Hosted>) -> BTreeMap<Group, Vec<Hosted>> {
     let mut groups = BTreeMap::<Group, Vec<Hosted>>::new();
-    replicas
-        .into_iter()
-        .for_each(|replica| groups.entry(Group::of(&replica.shard)).or_default().push(replica));
+    replicas.into_iter().for_each(|replica| {
+        groups
+            .entry(Group::of(&replica.shard))
+            .or_default()
+            .push(replica)
+    });
     groups
 }
 
 impl Checker {
     /// For a run that has not begun.
     pub(crate) fn new(history: Rc<History>) -> Self {
-        Checker { history, ..Self::default() }
+        Checker {
+            history,
+            ..Self::default()
+        }
     }
 
     /// A node, in one of its lives, applied an entry. Called from inside the node: nothing here runs the
@@ -129,7 +135,9 @@ impl Checker {
         if let Some(forked) = self.forked.get_mut(&applied.shard) {
             return forked.applied(node, at, applied, &mut self.report);
         }
-        let Some((group, is_new)) = self.replicas.find(node, applied) else { return };
+        let Some((group, is_new)) = self.replicas.find(node, applied) else {
+            return;
+        };
         let log = &mut self.groups.entry(group).or_default().log;
         if is_new {
             log.forget(node.id);
@@ -142,11 +150,19 @@ impl Checker {
         let at = world.elapsed();
         self.replay(at);
         let replicas = world.replicas();
-        let proposed_most = self.held.get(Component::Proposed.name()).copied().unwrap_or(0);
+        let proposed_most = self
+            .held
+            .get(Component::Proposed.name())
+            .copied()
+            .unwrap_or(0);
         memory::tick(world, &replicas, proposed_most, &mut self.report);
         self.shortages.tick(world, &replicas);
         bounds::nodes(world, &replicas, &mut self.report);
-        if let Some(Err(what)) = self.catalogue.as_mut().map(|catalogue| catalogue.look(world)) {
+        if let Some(Err(what)) = self
+            .catalogue
+            .as_mut()
+            .map(|catalogue| catalogue.look(world))
+        {
             self.report.safety("P10", "catalogue", at, what);
         }
         let running = by_group(replicas);
@@ -155,7 +171,11 @@ impl Checker {
         }
         for (group, monitors) in &mut self.monitors {
             self.report.shard = group.shard;
-            monitors.tick(world, running.get(group).map_or(&[], Vec::as_slice), &mut self.report);
+            monitors.tick(
+                world,
+                running.get(group).map_or(&[], Vec::as_slice),
+                &mut self.report,
+            );
         }
         self.report.shard = 0;
     }
@@ -168,7 +188,11 @@ impl Checker {
             group.replay.shard = shard;
             group.replay.advance(&group.log, &mut self.report);
             movements.extend(
-                group.replay.movements.drain(..).map(|(index, it)| (relays::Place { shard, index }, it)),
+                group
+                    .replay
+                    .movements
+                    .drain(..)
+                    .map(|(index, it)| (relays::Place { shard, index }, it)),
             );
         }
         self.report.shard = 0;
@@ -186,9 +210,17 @@ impl Checker {
         self.replay(at);
         self.forked.entry(shard).or_default();
         self.catalogue = None;
-        for (_, group) in self.groups.iter_mut().filter(|(group, _)| group.shard == shard) {
+        for (_, group) in self
+            .groups
+            .iter_mut()
+            .filter(|(group, _)| group.shard == shard)
+        {
             group.lost_at = Some(at);
-            group.replay.facts.keys().for_each(|namespace| self.relays.lose(namespace));
+            group
+                .replay
+                .facts
+                .keys()
+                .for_each(|namespace| self.relays.lose(namespace));
         }
     }
 
@@ -257,7 +289,10 @@ impl Checker {
             writes: self.witnessed.writes,
             reads: self.witnessed.reads,
             deliveries: self.witnessed.deliveries,
-            scans: groups().map(|group| group.replay.scans).chain(watches().map(|watch| watch.scans)).sum(),
+            scans: groups()
+                .map(|group| group.replay.scans)
+                .chain(watches().map(|watch| watch.scans))
+                .sum(),
             rows: self.rows,
             by_check: self.by_check.clone(),
         };
@@ -307,16 +342,47 @@ mod tests {
         told(&mut checker, 1, 1, [2; 16]);
 
         checker.replay(Duration::ZERO);
-        let who = Who { client: 0, life: 1, actor: 0 };
-        let call = Call::Publish { session: "s".into(), queue: "q".into(), body: 1, bytes: 16 };
+        let who = Who {
+            client: 0,
+            life: 1,
+            actor: 0,
+        };
+        let call = Call::Publish {
+            session: "s".into(),
+            queue: "q".into(),
+            body: 1,
+            bytes: 16,
+        };
         let op = history.invoke(who, call);
-        history.complete(who, op, Answer::Receipt { position: 2, duplicate: false });
+        history.complete(
+            who,
+            op,
+            Answer::Receipt {
+                position: 2,
+                duplicate: false,
+            },
+        );
         checker.look_back();
-        let checks: Vec<&str> = checker.violations().iter().map(|violation| violation.check).collect();
-        assert_eq!(checks, ["same-state", "reference", "witness", "B5-positions"]);
+        let checks: Vec<&str> = checker
+            .violations()
+            .iter()
+            .map(|violation| violation.check)
+            .collect();
+        assert_eq!(
+            checks,
+            ["same-state", "reference", "witness", "B5-positions"]
+        );
         let stats = checker.stats();
-        let Judged { entries, writes, ref left, .. } = stats.judged;
-        assert_eq!((entries, stats.applied, writes, stats.violations), (1, 3, 1, 4));
+        let Judged {
+            entries,
+            writes,
+            ref left,
+            ..
+        } = stats.judged;
+        assert_eq!(
+            (entries, stats.applied, writes, stats.violations),
+            (1, 3, 1, 4)
+        );
         assert_eq!(*left, None);
     }
 }

@@ -29,9 +29,12 @@ pub(super) fn check(log: &CommittedLog, report: &mut Report) -> u64 {
         return 0; // what came before is not known
     }
     for index in log.first()..log.end() {
-        let Some(entry) = log.get(index) else { continue };
+        let Some(entry) = log.get(index) else {
+            continue;
+        };
         let Some(bytes) = &entry.bytes else { continue };
-        let commands = versions::read(NEXT, bytes).map_or_else(|_| Vec::new(), |batch| batch.commands);
+        let commands =
+            versions::read(NEXT, bytes).map_or_else(|_| Vec::new(), |batch| batch.commands);
         for command in commands {
             let Some(op) = command.op else { continue };
             match users.asks(command.caller) {
@@ -67,8 +70,15 @@ impl Users {
             None => Asks::Anybody,
             Some(Caller { user: 0, .. }) if self.all.is_empty() => Asks::Anybody,
             Some(Caller { user, revision }) => {
-                let found = self.all.iter().find(|(_, known)| (known.0, known.1) == (user, revision));
-                let copy = || self.copies.get(&(user, revision)).map(|(name, user)| (name, user));
+                let found = self
+                    .all
+                    .iter()
+                    .find(|(_, known)| (known.0, known.1) == (user, revision));
+                let copy = || {
+                    self.copies
+                        .get(&(user, revision))
+                        .map(|(name, user)| (name, user))
+                };
                 let found = found.map(|(name, (_, _, user))| (name, user)).or_else(copy);
                 found.map_or(Asks::Nobody, |(name, user)| Asks::Somebody(name, user))
             }
@@ -76,13 +86,22 @@ impl Users {
     }
 
     fn copy(&mut self, users: Vec<UserCopy>) {
-        let copies = users.into_iter().filter_map(|it| Some(((it.id, it.revision), (it.name, it.user?))));
+        let copies = users
+            .into_iter()
+            .filter_map(|it| Some(((it.id, it.revision), (it.name, it.user?))));
         self.copies.extend(copies);
     }
 
     fn put(&mut self, command: PutUser) {
-        let PutUser { name, revision, user } = command;
-        let known = self.all.get(&name).map_or((0, 0), |known| (known.0, known.1));
+        let PutUser {
+            name,
+            revision,
+            user,
+        } = command;
+        let known = self
+            .all
+            .get(&name)
+            .map_or((0, 0), |known| (known.0, known.1));
         if known.1 != revision || revision == 0 && user.is_none() {
             return;
         }
@@ -113,23 +132,30 @@ fn may(user: &User, op: &Op) -> bool {
         Op::Attach(one) => (Permission::Consume, &one.namespace, one.queue.as_str()),
         // Sessions of its own.
         Op::OpenProducer(one) => {
-            return user.grants.iter().filter(|grant| is_there(grant, &one.namespace)).any(|grant| {
-                grant.permissions.contains(&Permission::Publish.into())
-                    || grant.permissions.contains(&Permission::Admin.into())
-            });
+            return user
+                .grants
+                .iter()
+                .filter(|grant| is_there(grant, &one.namespace))
+                .any(|grant| {
+                    grant.permissions.contains(&Permission::Publish.into())
+                        || grant.permissions.contains(&Permission::Admin.into())
+                });
         }
         Op::CloseProducer(_) | Op::Credit(_) | Op::Detach(_) | Op::Settle(_) => return true,
         // Of the whole cluster.
         _ => (Permission::Admin, &"*".to_owned(), ""),
     };
-    user.grants.iter().filter(|grant| is_there(grant, namespace)).any(|grant| {
-        let is_named = match grant.pattern.split_once('*') {
-            Some((begin, _)) => queue.starts_with(begin),
-            None => grant.pattern == queue,
-        };
-        let gives = |permission: Permission| grant.permissions.contains(&permission.into());
-        gives(Permission::Admin) || gives(permission) && is_named
-    })
+    user.grants
+        .iter()
+        .filter(|grant| is_there(grant, namespace))
+        .any(|grant| {
+            let is_named = match grant.pattern.split_once('*') {
+                Some((begin, _)) => queue.starts_with(begin),
+                None => grant.pattern == queue,
+            };
+            let gives = |permission: Permission| grant.permissions.contains(&permission.into());
+            gives(Permission::Admin) || gives(permission) && is_named
+        })
 }
 
 fn is_there(grant: &Grant, namespace: &str) -> bool {
@@ -151,13 +177,39 @@ mod tests {
             permissions: vec![permission.into()],
             ..Grant::default()
         };
-        let purge = |name: &str| Op::Purge(Purge { name: name.into(), ..Purge::default() });
-        let user = User { grants: vec![grant("a*", Permission::Manage)], ..User::default() };
+        let purge = |name: &str| {
+            Op::Purge(Purge {
+                name: name.into(),
+                ..Purge::default()
+            })
+        };
+        let user = User {
+            grants: vec![grant("a*", Permission::Manage)],
+            ..User::default()
+        };
         assert!(may(&user, &purge("ab")) && !may(&user, &purge("b")));
-        let other = User { grants: vec![grant("a*", Permission::Peek)], ..User::default() };
+        let other = User {
+            grants: vec![grant("a*", Permission::Peek)],
+            ..User::default()
+        };
         assert!(!may(&other, &purge("ab")));
-        let elsewhere = Grant { namespace: "shop".into(), ..grant("a*", Permission::Manage) };
-        assert!(!may(&User { grants: vec![elsewhere], ..User::default() }, &purge("ab")));
-        assert!(may(&User { grants: vec![grant("*", Permission::Admin)], ..User::default() }, &purge("b")));
+        let elsewhere = Grant {
+            namespace: "shop".into(),
+            ..grant("a*", Permission::Manage)
+        };
+        assert!(!may(
+            &User {
+                grants: vec![elsewhere],
+                ..User::default()
+            },
+            &purge("ab")
+        ));
+        assert!(may(
+            &User {
+                grants: vec![grant("*", Permission::Admin)],
+                ..User::default()
+            },
+            &purge("b")
+        ));
     }
 }

@@ -40,7 +40,9 @@ impl Copied {
     pub(super) fn check(&self, at: Duration, report: &mut Report) -> u64 {
         let pairs = self.copies.iter().enumerate();
         let wrong = pairs.map(|(nth, copy)| (nth, copy, self.originals.get(nth)));
-        if let Some((nth, copy, original)) = wrong.into_iter().find(|(_, copy, is)| *is != Some(*copy)) {
+        if let Some((nth, copy, original)) =
+            wrong.into_iter().find(|(_, copy, is)| *is != Some(*copy))
+        {
             let what = format!("copy {nth} is of {copy:?}, and message {nth} is {original:?}");
             report.safety("P6", CHECK, at, what);
         }
@@ -58,28 +60,52 @@ mod tests {
     use super::*;
 
     fn published(queue: &str, body: &'static str) -> Transact {
-        let message = Message { body: body.into(), ..Message::default() }.encode_to_vec();
+        let message = Message {
+            body: body.into(),
+            ..Message::default()
+        }
+        .encode_to_vec();
         let lengths = vec![message.len() as u32];
-        let publish =
-            PublishTo { queue: queue.into(), lengths, messages: message.into(), ..PublishTo::default() };
-        Transact { publish: vec![publish], ..Transact::default() }
+        let publish = PublishTo {
+            queue: queue.into(),
+            lengths,
+            messages: message.into(),
+            ..PublishTo::default()
+        };
+        Transact {
+            publish: vec![publish],
+            ..Transact::default()
+        }
     }
 
     fn found(copies: &[&'static str]) -> u64 {
         let done = Ok(Reply::Transacted(Transacted::default()));
         let mut report = Report::default();
         let mut copied = Copied::default();
-        ["1", "2", "3"].iter().for_each(|body| copied.add(&published(COPIED, body), &done));
-        copies.iter().for_each(|body| copied.add(&published(COPIES, body), &done));
+        ["1", "2", "3"]
+            .iter()
+            .for_each(|body| copied.add(&published(COPIED, body), &done));
+        copies
+            .iter()
+            .for_each(|body| copied.add(&published(COPIES, body), &done));
         copied.add(&published(COPIES, "1"), &Err(Refusal::StaleLease));
-        assert_eq!(copied.check(Duration::ZERO, &mut report), copies.len() as u64);
+        assert_eq!(
+            copied.check(Duration::ZERO, &mut report),
+            copies.len() as u64
+        );
         report.found()
     }
 
     #[test]
     fn detects_skipped_or_duplicated_messages_in_a_queue_copy() {
-        assert_eq!([found(&[]), found(&["1", "2"]), found(&["1", "2", "3"])], [0; 3]);
-        assert_eq!([found(&["1", "1"]), found(&["2"]), found(&["1", "3"])], [1; 3]);
+        assert_eq!(
+            [found(&[]), found(&["1", "2"]), found(&["1", "2", "3"])],
+            [0; 3]
+        );
+        assert_eq!(
+            [found(&["1", "1"]), found(&["2"]), found(&["1", "3"])],
+            [1; 3]
+        );
         assert_eq!(found(&["1", "2", "3", "3"]), 1);
     }
 }

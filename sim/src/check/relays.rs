@@ -53,15 +53,24 @@ pub(super) struct Relays {
 
 fn trips(number: u64, parcel: &Parcel) -> impl Iterator<Item = (Trip, &Bytes)> {
     let way = &parcel.way;
-    let trip = |number, target| Trip { namespace: way.namespace.clone(), source: way.source, number, target };
-    let each =
-        move |target| (number..).zip(&parcel.messages).map(move |(number, it)| (trip(number, target), it));
+    let trip = |number, target| Trip {
+        namespace: way.namespace.clone(),
+        source: way.source,
+        number,
+        target,
+    };
+    let each = move |target| {
+        (number..)
+            .zip(&parcel.messages)
+            .map(move |(number, it)| (trip(number, target), it))
+    };
     parcel.targets.clone().flat_map(each)
 }
 
 impl Relays {
     pub(super) fn lose(&mut self, namespace: &str) {
-        self.lost.push(format!("{}@{}", plain(namespace), partition(namespace)));
+        self.lost
+            .push(format!("{}@{}", plain(namespace), partition(namespace)));
     }
 
     fn is_lost(&self, namespace: &str, partition: u32) -> bool {
@@ -69,7 +78,12 @@ impl Relays {
     }
 
     /// Takes up what all shards did in one tick.
-    pub(super) fn add(&mut self, mut movements: Vec<(Place, Movement)>, at: Duration, report: &mut Report) {
+    pub(super) fn add(
+        &mut self,
+        mut movements: Vec<(Place, Movement)>,
+        at: Duration,
+        report: &mut Report,
+    ) {
         // The shards are replayed one after the other, not in the order of time.
         movements.sort_by_key(|(_, movement)| match movement {
             Movement::Sent { .. } => 0,
@@ -90,18 +104,41 @@ impl Relays {
                     let message = message.clone();
                     self.trips.insert(
                         trip,
-                        Stops { message, sent: place, taken: None, is_stored: false, trimmed: None },
+                        Stops {
+                            message,
+                            sent: place,
+                            taken: None,
+                            is_stored: false,
+                            trimmed: None,
+                        },
                     );
                 }
             }
             Movement::Taken { target, source, .. } if self.is_lost(plain(&target), source) => {}
-            Movement::Taken { target, source, number, message, is_discarded } => {
-                let trip =
-                    Trip { namespace: plain(&target).into(), source, number, target: partition(&target) };
-                let stops = self.trips.get_mut(&trip).filter(|stops| stops.message == message);
-                let stops = stops.ok_or_else(|| format!("{place:?} takes {trip:?}, which was never sent"))?;
+            Movement::Taken {
+                target,
+                source,
+                number,
+                message,
+                is_discarded,
+            } => {
+                let trip = Trip {
+                    namespace: plain(&target).into(),
+                    source,
+                    number,
+                    target: partition(&target),
+                };
+                let stops = self
+                    .trips
+                    .get_mut(&trip)
+                    .filter(|stops| stops.message == message);
+                let stops = stops
+                    .ok_or_else(|| format!("{place:?} takes {trip:?}, which was never sent"))?;
                 if stops.is_stored && !is_discarded {
-                    return Err(format!("{trip:?} was taken at {:?}, and again at {place:?}", stops.taken));
+                    return Err(format!(
+                        "{trip:?} was taken at {:?}, and again at {place:?}",
+                        stops.taken
+                    ));
                 }
                 stops.taken.get_or_insert(place);
                 stops.is_stored |= !is_discarded;
@@ -110,10 +147,14 @@ impl Relays {
             Movement::Trimmed { number, parcel } => {
                 for (trip, _) in trips(number, &parcel) {
                     let is_lost = self.is_lost(&trip.namespace, trip.target);
-                    let Some(stops) = self.trips.get_mut(&trip).filter(|_| !is_lost) else { continue };
+                    let Some(stops) = self.trips.get_mut(&trip).filter(|_| !is_lost) else {
+                        continue;
+                    };
                     stops.trimmed = Some(place);
                     if stops.taken.is_none() {
-                        return Err(format!("{place:?} deletes {trip:?}, which its target has not taken"));
+                        return Err(format!(
+                            "{place:?} deletes {trip:?}, which its target has not taken"
+                        ));
                     }
                 }
             }
@@ -123,12 +164,17 @@ impl Relays {
 
     /// Describes a message that a backup of the shards at these indexes would lose or repeat.
     pub(super) fn torn_by(&self, cut: &BTreeMap<u32, u64>) -> Option<String> {
-        let is_in = |place: &Place| cut.get(&place.shard).is_some_and(|last| place.index <= *last);
+        let is_in = |place: &Place| {
+            cut.get(&place.shard)
+                .is_some_and(|last| place.index <= *last)
+        };
         self.trips.iter().find_map(|(trip, stops)| {
             let is_taken = stops.taken.as_ref().is_some_and(is_in);
             match stops.trimmed.as_ref().is_some_and(is_in) {
                 true if !is_taken => Some(format!("it has {trip:?} in neither partition")),
-                _ if is_taken && !is_in(&stops.sent) => Some(format!("it has {trip:?} only in its target")),
+                _ if is_taken && !is_in(&stops.sent) => {
+                    Some(format!("it has {trip:?} only in its target"))
+                }
                 _ => None,
             }
         })
@@ -148,20 +194,40 @@ pub(super) fn same_definitions(models: &[&Naive], at: Duration, report: &mut Rep
     let mut compared = 0;
     for (path, queue) in models.iter().flat_map(|model| &model.queues) {
         let (namespace, name) = parts(path);
-        let Some((row, first)) = queue.partitioning.zip(model_of(plain(namespace))) else { continue };
-        let is_defining =
-            |it: &Parcel| it.way.cargo == Cargo::Definitions && it.way.namespace == plain(namespace);
+        let Some((row, first)) = queue.partitioning.zip(model_of(plain(namespace))) else {
+            continue;
+        };
+        let is_defining = |it: &Parcel| {
+            it.way.cargo == Cargo::Definitions && it.way.namespace == plain(namespace)
+        };
         if first.transit.parcels.values().any(is_defining) {
             continue;
         }
-        let wanted = Definition { key_partitions: 0, ..first.definition(plain(namespace), name) };
-        for partition in if row.own == 0 { 1..row.count } else { row.own..row.own + 1 } {
+        let wanted = Definition {
+            key_partitions: 0,
+            ..first.definition(plain(namespace), name)
+        };
+        for partition in if row.own == 0 {
+            1..row.count
+        } else {
+            row.own..row.own + 1
+        } {
             let namespace = format!("{}@{partition}", plain(namespace));
-            let Some(model) = model_of(&namespace) else { continue };
-            let found = Definition { key_partitions: 0, ..model.definition(&namespace, name) };
+            let Some(model) = model_of(&namespace) else {
+                continue;
+            };
+            let found = Definition {
+                key_partitions: 0,
+                ..model.definition(&namespace, name)
+            };
             compared += 1;
             if found != wanted {
-                report.safety("P10", DEFINITIONS, at, format!("{namespace} has {found:?}, not {wanted:?}"));
+                report.safety(
+                    "P10",
+                    DEFINITIONS,
+                    at,
+                    format!("{namespace} has {found:?}, not {wanted:?}"),
+                );
             }
         }
     }
@@ -176,24 +242,65 @@ mod tests {
 
     fn parcel() -> Parcel {
         let namespace = "shop".into();
-        let way =
-            Way { namespace, source: 2, target: 1, cargo: Cargo::Placed, queue: "q".into(), queue_id: 1 };
-        Parcel { way, messages: vec!["a".into()], is_forwarded: false, routed_to: None, targets: 1..2 }
+        let way = Way {
+            namespace,
+            source: 2,
+            target: 1,
+            cargo: Cargo::Placed,
+            queue: "q".into(),
+            queue_id: 1,
+        };
+        Parcel {
+            way,
+            messages: vec!["a".into()],
+            is_forwarded: false,
+            routed_to: None,
+            targets: 1..2,
+        }
     }
 
     fn sent() -> (Place, Movement) {
-        (Place { shard: 2, index: 10 }, Movement::Sent { number: 7, parcel: parcel() })
+        (
+            Place {
+                shard: 2,
+                index: 10,
+            },
+            Movement::Sent {
+                number: 7,
+                parcel: parcel(),
+            },
+        )
     }
 
     fn taken(message: &'static str) -> (Place, Movement) {
         let target = "shop@1".into();
-        let movement =
-            Movement::Taken { target, source: 2, number: 7, message: message.into(), is_discarded: false };
-        (Place { shard: 1, index: 20 }, movement)
+        let movement = Movement::Taken {
+            target,
+            source: 2,
+            number: 7,
+            message: message.into(),
+            is_discarded: false,
+        };
+        (
+            Place {
+                shard: 1,
+                index: 20,
+            },
+            movement,
+        )
     }
 
     fn trimmed() -> (Place, Movement) {
-        (Place { shard: 2, index: 11 }, Movement::Trimmed { number: 7, parcel: parcel() })
+        (
+            Place {
+                shard: 2,
+                index: 11,
+            },
+            Movement::Trimmed {
+                number: 7,
+                parcel: parcel(),
+            },
+        )
     }
 
     fn follow(movements: Vec<(Place, Movement)>) -> (Relays, u64) {
@@ -215,7 +322,15 @@ mod tests {
     fn detects_a_backup_that_cuts_through_a_relay() {
         let (relays, _) = follow(vec![sent(), taken("a"), trimmed()]);
         let is_torn = |source, target| relays.torn_by(&[(2, source), (1, target)].into()).is_some();
-        assert_eq!([is_torn(9, 19), is_torn(10, 19), is_torn(10, 20), is_torn(11, 20)], [false; 4]);
+        assert_eq!(
+            [
+                is_torn(9, 19),
+                is_torn(10, 19),
+                is_torn(10, 20),
+                is_torn(11, 20)
+            ],
+            [false; 4]
+        );
         assert_eq!([is_torn(9, 20), is_torn(11, 19)], [true; 2]);
     }
 }

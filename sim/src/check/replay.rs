@@ -70,7 +70,9 @@ impl Replay {
             {
                 let given = hex(&given);
                 let digest = hex(&digest);
-                let what = format!("after {index} {by} has the digest {given}, a replay of the log {digest}");
+                let what = format!(
+                    "after {index} {by} has the digest {given}, a replay of the log {digest}"
+                );
                 report.safety("P10", REFERENCE, entry.at, what);
             }
             index += 1;
@@ -112,7 +114,12 @@ impl Replay {
             }
         };
         let Ok(batch) = batch else {
-            return report.safety("P2", MODEL, at, format!("the entry at {index} cannot be decoded"));
+            return report.safety(
+                "P2",
+                MODEL,
+                at,
+                format!("the entry at {index} cannot be decoded"),
+            );
         };
         self.versions.insert(batch.format_version);
         let most = rows_max();
@@ -138,7 +145,13 @@ impl Replay {
             self.left = true;
             return report.safety("P10", MODEL, at, format!("entry {index}: {problem}"));
         }
-        self.movements.extend(self.naive.transit.movements.drain(..).map(|movement| (index, movement)));
+        self.movements.extend(
+            self.naive
+                .transit
+                .movements
+                .drain(..)
+                .map(|movement| (index, movement)),
+        );
         if hints != Hints::default() {
             self.hints.insert(index, hints);
         }
@@ -152,7 +165,9 @@ impl Replay {
                 self.facts.insert(name.to_owned(), Facts::of(name));
             }
         }
-        self.facts.values_mut().for_each(|facts| facts.add(index, batch, answers, &self.naive));
+        self.facts
+            .values_mut()
+            .for_each(|facts| facts.add(index, batch, answers, &self.naive));
     }
 
     /// The index after the last that was carried out.
@@ -191,14 +206,21 @@ mod tests {
 
     fn create(name: &str) -> Op {
         let settings = Settings::default();
-        Op::CreateQueue(CreateQueue { name: name.into(), settings, ..CreateQueue::default() })
+        Op::CreateQueue(CreateQueue {
+            name: name.into(),
+            settings,
+            ..CreateQueue::default()
+        })
     }
 
     fn written() -> Written {
         let mut written = Written::default();
         written.apply(Duration::ZERO, 0, None, [0; 16]);
         written.entry(Duration::from_millis(1), vec![create("q"), create("-")]);
-        let delete = Op::DeleteQueue(DeleteQueue { namespace: String::new(), name: "q".into() });
+        let delete = Op::DeleteQueue(DeleteQueue {
+            namespace: String::new(),
+            name: "q".into(),
+        });
         written.entry(Duration::from_millis(2), vec![delete, create("p")]);
         written
     }
@@ -214,7 +236,14 @@ mod tests {
         let mut replay = Replay::default();
         assert_eq!(found(&mut written, &mut replay), Vec::<&str>::new());
         assert!(replay.is_complete(&written.log) && *replay.store() == written.store);
-        assert_eq!((replay.entries, replay.scans, replay.facts["default"].listings.len()), (2, 1, 2));
+        assert_eq!(
+            (
+                replay.entries,
+                replay.scans,
+                replay.facts["default"].listings.len()
+            ),
+            (2, 1, 2)
+        );
     }
 
     #[test]
@@ -235,7 +264,10 @@ mod tests {
         replay.store = MemoryStore::new();
         written.entry(Duration::from_millis(3), vec![create("p")]);
         let found = found(&mut written, &mut replay);
-        assert!(found.contains(&MODEL) && !replay.is_complete(&written.log), "{found:?}");
+        assert!(
+            found.contains(&MODEL) && !replay.is_complete(&written.log),
+            "{found:?}"
+        );
         assert_eq!(replay.left_at(), 3);
     }
 
@@ -244,11 +276,18 @@ mod tests {
         let mut written = written();
         let mut replay = Replay::default();
         found(&mut written, &mut replay);
-        let rows = replay.store.rows().skip(1).map(|(key, value)| (key.to_vec(), value.clone()));
+        let rows = replay
+            .store
+            .rows()
+            .skip(1)
+            .map(|(key, value)| (key.to_vec(), value.clone()));
         replay.store = rows.collect();
         let digest = read::digest(&written.store).expect("memory does not fail");
         written.apply(Duration::from_millis(3), 3, Some(b"\xff"), digest);
         let found = found(&mut written, &mut replay);
-        assert!(found.contains(&INVARIANT) && found.contains(&REFERENCE), "{found:?}");
+        assert!(
+            found.contains(&INVARIANT) && found.contains(&REFERENCE),
+            "{found:?}"
+        );
     }
 }

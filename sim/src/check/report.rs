@@ -42,7 +42,14 @@ impl Report {
         self.add(Sort::Liveness, promise, check, at, what.into());
     }
 
-    fn add(&mut self, sort: Sort, promise: &'static str, check: &'static str, at: Duration, what: String) {
+    fn add(
+        &mut self,
+        sort: Sort,
+        promise: &'static str,
+        check: &'static str,
+        at: Duration,
+        what: String,
+    ) {
         let found = self.found.entry(check).or_default();
         *found += 1;
         if *found <= KEPT_PER_CHECK {
@@ -50,8 +57,18 @@ impl Report {
                 Some((end, _)) => format!("{}…", &what[..end]),
                 None => what,
             };
-            let what = if self.shard == 0 { what } else { format!("shard {}: {what}", self.shard) };
-            self.violations.push(Violation { sort, promise, check, what, at });
+            let what = if self.shard == 0 {
+                what
+            } else {
+                format!("shard {}: {what}", self.shard)
+            };
+            self.violations.push(Violation {
+                sort,
+                promise,
+                check,
+                what,
+                at,
+            });
         }
     }
 
@@ -82,7 +99,10 @@ mod tests {
         for _ in 0..100 {
             report.safety("P2", "flood", Duration::ZERO, "ä".repeat(5000));
         }
-        assert_eq!((report.violations().len() as u64, report.found()), (KEPT_PER_CHECK, 100));
+        assert_eq!(
+            (report.violations().len() as u64, report.found()),
+            (KEPT_PER_CHECK, 100)
+        );
         assert!(report.violations()[0].what.chars().count() <= WHAT_CHARS_MAX + 1);
     }
 }

@@ -24,7 +24,12 @@ impl Scheduled {
         if !matches!(outcome, Ok(Reply::Transacted(done)) if !done.duplicate) {
             return;
         }
-        for time in command.publish.iter().flat_map(messages).filter_map(|message| time(&message)) {
+        for time in command
+            .publish
+            .iter()
+            .flat_map(messages)
+            .filter_map(|message| time(&message))
+        {
             self.0.entry(time).or_default().push(index);
         }
     }
@@ -32,7 +37,8 @@ impl Scheduled {
     /// Returns for how many times something was published.
     pub(super) fn check(&self, at: Duration, report: &mut Report) -> u64 {
         for ((name, due_ms), entries) in self.0.iter().filter(|(_, entries)| entries.len() > 1) {
-            let what = format!("{name} was published for {due_ms} by each of the entries {entries:?}");
+            let what =
+                format!("{name} was published for {due_ms} by each of the entries {entries:?}");
             report.safety("P6", CHECK, at, what);
         }
         self.0.len() as u64
@@ -56,7 +62,10 @@ fn time(message: &Message) -> Option<(String, String)> {
         let found = message.headers.iter().find(|header| header.name == name)?;
         Some(String::from_utf8_lossy(&found.value).into_owned())
     };
-    Some((header("quorate-schedule")?, header("quorate-schedule-due-ms")?))
+    Some((
+        header("quorate-schedule")?,
+        header("quorate-schedule-due-ms")?,
+    ))
 }
 
 #[cfg(test)]
@@ -67,18 +76,28 @@ mod tests {
     use super::*;
 
     fn published(due_ms: u64) -> Transact {
-        let header = |name: &str, value: String| Header { name: name.into(), value: value.into() };
+        let header = |name: &str, value: String| Header {
+            name: name.into(),
+            value: value.into(),
+        };
         let headers = vec![
             header("quorate-schedule", "s".into()),
             header("quorate-schedule-due-ms", due_ms.to_string()),
         ];
-        let messages = Message { headers, ..Message::default() }.encode_to_vec();
+        let messages = Message {
+            headers,
+            ..Message::default()
+        }
+        .encode_to_vec();
         let publish = PublishTo {
             lengths: vec![messages.len() as u32],
             messages: messages.into(),
             ..PublishTo::default()
         };
-        Transact { publish: vec![publish], ..Transact::default() }
+        Transact {
+            publish: vec![publish],
+            ..Transact::default()
+        }
     }
 
     #[test]
@@ -89,8 +108,14 @@ mod tests {
         scheduled.add(1, &published(1000), &done);
         scheduled.add(2, &published(2000), &done);
         scheduled.add(3, &published(1000), &Err(Refusal::StaleLease));
-        assert_eq!((scheduled.check(Duration::ZERO, &mut report), report.found()), (2, 0));
+        assert_eq!(
+            (scheduled.check(Duration::ZERO, &mut report), report.found()),
+            (2, 0)
+        );
         scheduled.add(4, &published(1000), &done);
-        assert_eq!((scheduled.check(Duration::ZERO, &mut report), report.found()), (2, 1));
+        assert_eq!(
+            (scheduled.check(Duration::ZERO, &mut report), report.found()),
+            (2, 1)
+        );
     }
 }

@@ -26,12 +26,25 @@ pub(super) struct Applying {
 pub(super) struct Forked(BTreeMap<u64, (u64, Option<[u8; 16]>)>);
 
 impl Forked {
-    pub(super) fn applied(&mut self, node: Node, at: Duration, applied: &Applied<'_>, report: &mut Report) {
+    pub(super) fn applied(
+        &mut self,
+        node: Node,
+        at: Duration,
+        applied: &Applied<'_>,
+        report: &mut Report,
+    ) {
         let given = (applied.term, (applied.digest)());
         let known = *self.0.entry(applied.index).or_insert(given);
-        if known.0 != given.0 || known.1.zip(given.1).is_some_and(|(known, given)| known != given) {
-            let what =
-                format!("after {} {node} has {given:?}, and another replica had {known:?}", applied.index);
+        if known.0 != given.0
+            || known
+                .1
+                .zip(given.1)
+                .is_some_and(|(known, given)| known != given)
+        {
+            let what = format!(
+                "after {} {node} has {given:?}, and another replica had {known:?}",
+                applied.index
+            );
             report.safety("P10", "same-state", at, what);
         }
     }

@@ -38,15 +38,25 @@ impl StalledLeader {
                 self.0.remove(id);
                 continue;
             }
-            let waits = self.0.entry(*id).or_insert(Waits { durable, since: now, others: None });
+            let waits = self.0.entry(*id).or_insert(Waits {
+                durable,
+                since: now,
+                others: None,
+            });
             if waits.durable != durable {
-                *waits = Waits { durable, since: now, others: None };
+                *waits = Waits {
+                    durable,
+                    since: now,
+                    others: None,
+                };
             }
             if now < waits.since + WAIT_TIMEOUT {
                 continue;
             }
-            let others =
-                logs.iter().filter(|(other, _)| other != id).map(|(_, shard)| shard.replica.log().durable());
+            let others = logs
+                .iter()
+                .filter(|(other, _)| other != id)
+                .map(|(_, shard)| shard.replica.log().durable());
             let others = others.max().flatten();
             let then = *waits.others.get_or_insert(others);
             if others > then && others.map(|id| id.term) == log.last().map(|id| id.term) {

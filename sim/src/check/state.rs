@@ -63,8 +63,14 @@ impl Watch {
         let at = world.elapsed();
         self.ticks += 1;
         // A node can close a replica and open another without a restart.
-        self.lives.retain(|node, _| replicas.iter().any(|it| it.node == *node));
-        for &Hosted { node, ref host, ref shard } in replicas {
+        self.lives
+            .retain(|node, _| replicas.iter().any(|it| it.node == *node));
+        for &Hosted {
+            node,
+            ref host,
+            ref shard,
+        } in replicas
+        {
             self.in_life(node, host.lives());
             self.look(node, seen(shard), at, report);
             if self.ticks.is_multiple_of(MARKS_EVERY)
@@ -72,13 +78,27 @@ impl Watch {
             {
                 let applied = status.applied;
                 let committed = status.committed;
-                ordered(node, Marks { applied, committed, last: status.last }, at, report);
+                ordered(
+                    node,
+                    Marks {
+                        applied,
+                        committed,
+                        last: status.last,
+                    },
+                    at,
+                    report,
+                );
             }
         }
         if at.as_millis() >= self.next_scan && !replicas.is_empty() {
             self.next_scan = at.as_millis() + SCAN_EVERY_MS;
             self.rotation = (self.rotation + 1) % replicas.len();
-            self.scan(replicas[self.rotation].node, &replicas[self.rotation].shard, at, report);
+            self.scan(
+                replicas[self.rotation].node,
+                &replicas[self.rotation].shard,
+                at,
+                report,
+            );
         }
     }
 
@@ -99,13 +119,24 @@ impl Watch {
             && seen.term == before.term
             && now < known
         {
-            let what = format!("n{name}: the leader of term {} went from {known} to {now}", seen.term);
+            let what = format!(
+                "n{name}: the leader of term {} went from {known} to {now}",
+                seen.term
+            );
             report.safety("P2", LEADER, at, what);
         }
         // A replica that has stopped says nothing of terms any more.
         let back = [
-            ("term", (seen.term != 0).then_some(seen.term), Some(before.term).filter(|_| seen.term != 0)),
-            ("vote's term", Some(seen.durable_vote), Some(before.durable_vote)),
+            (
+                "term",
+                (seen.term != 0).then_some(seen.term),
+                Some(before.term).filter(|_| seen.term != 0),
+            ),
+            (
+                "vote's term",
+                Some(seen.durable_vote),
+                Some(before.durable_vote),
+            ),
             ("purged", seen.purged, before.purged),
             ("flushed", seen.flushed, before.flushed),
             ("applied", seen.applied, before.applied),
@@ -151,7 +182,10 @@ impl Watch {
     fn time(&mut self, node: usize, time_ms: u64, at: Duration, report: &mut Report) {
         let before = self.time_ms.insert(node, time_ms).unwrap_or(0);
         if time_ms < before {
-            let what = format!("n{}: replicated time went from {before} to {time_ms}", node + 1);
+            let what = format!(
+                "n{}: replicated time went from {before} to {time_ms}",
+                node + 1
+            );
             report.safety("P10", BACK, at, what);
         }
     }
@@ -173,9 +207,16 @@ fn seen(shard: &Shard) -> Seen {
 }
 
 fn ordered(node: usize, marks: Marks, at: Duration, report: &mut Report) {
-    let Marks { applied, committed, last } = marks;
+    let Marks {
+        applied,
+        committed,
+        last,
+    } = marks;
     if applied > committed || committed > last {
-        let what = format!("n{}: applied {applied}, committed {committed}, last {last}", node + 1);
+        let what = format!(
+            "n{}: applied {applied}, committed {committed}, last {last}",
+            node + 1
+        );
         report.safety("P1", MARKS, at, what);
     }
 }
@@ -190,7 +231,14 @@ mod tests {
         let purged = Some(3);
         let flushed = Some(5);
         let applied = Some(9);
-        Seen { term: 4, leader: Some(2), purged, flushed, applied, durable_vote: 4 }
+        Seen {
+            term: 4,
+            leader: Some(2),
+            purged,
+            flushed,
+            applied,
+            durable_vote: 4,
+        }
     }
 
     fn found(act: impl FnOnce(&mut Watch, &mut Report)) -> Vec<&'static str> {
@@ -205,17 +253,42 @@ mod tests {
     #[test]
     fn accepts_unchanged_or_advancing_node_state() {
         let none: Vec<&str> = Vec::new();
-        assert_eq!(found(|watch, report| watch.look(0, good(), AT, report)), none);
-        let later = Seen { term: 5, leader: None, purged: Some(5), ..good() };
-        assert_eq!(found(|watch, report| watch.look(0, later, AT, report)), none);
-        assert_eq!(found(|watch, report| watch.look(1, good(), AT, report)), none);
-        let stopped = Seen { term: 0, leader: None, ..good() };
-        assert_eq!(found(|watch, report| watch.look(0, stopped, AT, report)), none);
+        assert_eq!(
+            found(|watch, report| watch.look(0, good(), AT, report)),
+            none
+        );
+        let later = Seen {
+            term: 5,
+            leader: None,
+            purged: Some(5),
+            ..good()
+        };
+        assert_eq!(
+            found(|watch, report| watch.look(0, later, AT, report)),
+            none
+        );
+        assert_eq!(
+            found(|watch, report| watch.look(1, good(), AT, report)),
+            none
+        );
+        let stopped = Seen {
+            term: 0,
+            leader: None,
+            ..good()
+        };
+        assert_eq!(
+            found(|watch, report| watch.look(0, stopped, AT, report)),
+            none
+        );
     }
 
     #[test]
     fn applied_and_flushed_indexes_may_decrease_only_after_a_restart() {
-        let less = Seen { flushed: Some(4), applied: Some(4), ..good() };
+        let less = Seen {
+            flushed: Some(4),
+            applied: Some(4),
+            ..good()
+        };
         let less_in = |life| {
             found(|watch, report| {
                 watch.in_life(0, life);
@@ -225,26 +298,64 @@ mod tests {
         assert_eq!(less_in(1), [BACK]);
         assert_eq!(less_in(2), Vec::<&str>::new());
         let lower = Seen { term: 3, ..good() };
-        assert_eq!(found(|watch, report| watch.look(0, lower, AT, report)), [BACK]);
+        assert_eq!(
+            found(|watch, report| watch.look(0, lower, AT, report)),
+            [BACK]
+        );
     }
 
     #[test]
     fn detects_a_lower_node_id_taking_over_leadership_in_the_same_term() {
         let leader = good().leader.expect("there is one");
-        let higher = Seen { leader: Some(leader + 1), ..good() };
-        assert_eq!(found(|watch, report| watch.look(0, higher, AT, report)), Vec::<&str>::new());
-        let lower = Seen { leader: Some(leader - 1), ..good() };
-        assert_eq!(found(|watch, report| watch.look(0, lower, AT, report)), [LEADER]);
+        let higher = Seen {
+            leader: Some(leader + 1),
+            ..good()
+        };
+        assert_eq!(
+            found(|watch, report| watch.look(0, higher, AT, report)),
+            Vec::<&str>::new()
+        );
+        let lower = Seen {
+            leader: Some(leader - 1),
+            ..good()
+        };
+        assert_eq!(
+            found(|watch, report| watch.look(0, lower, AT, report)),
+            [LEADER]
+        );
     }
 
     #[test]
     fn detects_inconsistent_log_indexes() {
-        let purged = Seen { purged: Some(6), ..good() };
-        assert_eq!(found(|watch, report| watch.look(1, purged, AT, report)), [MARKS]);
-        let flushed = Seen { flushed: Some(10), ..good() };
-        assert_eq!(found(|watch, report| watch.look(1, flushed, AT, report)), [MARKS]);
+        let purged = Seen {
+            purged: Some(6),
+            ..good()
+        };
+        assert_eq!(
+            found(|watch, report| watch.look(1, purged, AT, report)),
+            [MARKS]
+        );
+        let flushed = Seen {
+            flushed: Some(10),
+            ..good()
+        };
+        assert_eq!(
+            found(|watch, report| watch.look(1, flushed, AT, report)),
+            [MARKS]
+        );
         let marks = |applied, committed, last| {
-            found(|_, report| ordered(0, Marks { applied, committed, last }, AT, report))
+            found(|_, report| {
+                ordered(
+                    0,
+                    Marks {
+                        applied,
+                        committed,
+                        last,
+                    },
+                    AT,
+                    report,
+                )
+            })
         };
         assert_eq!(marks(3, 3, 4), Vec::<&str>::new());
         assert_eq!(marks(4, 3, 4), [MARKS]);

@@ -14,21 +14,41 @@ const CHECK: &str = "lawful-log";
 /// Looks at every command of the log.
 pub(super) fn check(log: &CommittedLog, report: &mut Report) {
     for index in log.first()..log.end() {
-        let Some(entry) = log.get(index) else { continue };
+        let Some(entry) = log.get(index) else {
+            continue;
+        };
         let Some(bytes) = &entry.bytes else { continue };
         if bytes.len() > ENTRY_BYTES_MAX {
-            report.safety("P8", CHECK, entry.at, format!("entry {index} has {} bytes", bytes.len()));
+            report.safety(
+                "P8",
+                CHECK,
+                entry.at,
+                format!("entry {index} has {} bytes", bytes.len()),
+            );
         }
-        let commands = versions::read(NEXT, bytes).map_or_else(|_| Vec::new(), |batch| batch.commands);
+        let commands =
+            versions::read(NEXT, bytes).map_or_else(|_| Vec::new(), |batch| batch.commands);
         let packed_max = Limits::default().entry_bytes;
         // The proposer counts commands as they are before their messages are grouped.
         let packed: usize = commands.iter().map(prost::Message::encoded_len).sum();
         if commands.len() > 1 && packed > packed_max {
-            let what = format!("entry {index} of {} commands has {} bytes", commands.len(), bytes.len());
+            let what = format!(
+                "entry {index} of {} commands has {} bytes",
+                commands.len(),
+                bytes.len()
+            );
             report.safety("P8", CHECK, entry.at, what);
         }
-        for refusal in commands.iter().filter_map(|command| command.op.as_ref()?.validate().err()) {
-            report.safety("P12", CHECK, entry.at, format!("entry {index} has what is refused: {refusal}"));
+        for refusal in commands
+            .iter()
+            .filter_map(|command| command.op.as_ref()?.validate().err())
+        {
+            report.safety(
+                "P12",
+                CHECK,
+                entry.at,
+                format!("entry {index} has what is refused: {refusal}"),
+            );
         }
     }
 }

@@ -33,14 +33,20 @@ pub(super) struct Args {
 
 /// The drills, and two deprecated names that stand for a run on a layout.
 fn names() -> PossibleValuesParser {
-    let drills = Drill::value_variants().iter().filter_map(Drill::to_possible_value);
+    let drills = Drill::value_variants()
+        .iter()
+        .filter_map(Drill::to_possible_value);
     let aliases = ["shards", "partitions"].map(|name| PossibleValue::new(name).hide(true));
     PossibleValuesParser::new(drills.chain(aliases))
 }
 
 pub(super) fn run(args: &Args) -> ExitCode {
     let Ok(drill) = Drill::from_str(&args.drill, false) else {
-        let layout = if args.drill == "shards" { "data-shards" } else { "partitions" };
+        let layout = if args.drill == "shards" {
+            "data-shards"
+        } else {
+            "partitions"
+        };
         return super::run::on_layout(layout, args.seed, args.plant, args.trace);
     };
     let scratch = match crate::scratch() {
@@ -48,10 +54,18 @@ pub(super) fn run(args: &Args) -> ExitCode {
         Err(e) => return fail(format!("no room for the disks: {e}")),
     };
     let guard = trace::start(args.trace);
-    let ended =
-        interpose::on_a_fresh_thread(|| drills::run(drill, args.seed, args.days, args.plant, scratch.path()));
+    let ended = interpose::on_a_fresh_thread(|| {
+        drills::run(drill, args.seed, args.days, args.plant, scratch.path())
+    });
     drop(guard);
     let (Ok(said) | Err(said)) = &ended;
     println!("{said}");
-    ExitCode::from(if ended.is_ok() { Verdict::Clean } else { Verdict::Safety }.exit_code())
+    ExitCode::from(
+        if ended.is_ok() {
+            Verdict::Clean
+        } else {
+            Verdict::Safety
+        }
+        .exit_code(),
+    )
 }

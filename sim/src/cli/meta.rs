@@ -28,7 +28,11 @@ pub(super) struct Args {
 }
 
 pub(super) fn run(args: Args) -> ExitCode {
-    let seeds = args.seeds.clone().or_else(|| args.seed.map(|seed| seed..seed + 1)).unwrap_or(0..0);
+    let seeds = args
+        .seeds
+        .clone()
+        .or_else(|| args.seed.map(|seed| seed..seed + 1))
+        .unwrap_or(0..0);
     for seed in seeds {
         match twice(seed, args.seconds) {
             Ok(Same { lines, code }) => {
@@ -50,7 +54,11 @@ struct Same {
 }
 
 enum Differs {
-    At { line: usize, one: String, other: String },
+    At {
+        line: usize,
+        one: String,
+        other: String,
+    },
     Failed(std::io::Error),
 }
 
@@ -65,7 +73,12 @@ fn twice(seed: u64, seconds: u64) -> Result<Same, Differs> {
     let scratch = crate::scratch()?;
     // The disks' place is part of what nodes say, so each run has it at the same place, below a root of its
     // own.
-    let task = |name: &str| Task { seed, seconds, scratch: scratch.path().join(name), ..Task::default() };
+    let task = |name: &str| Task {
+        seed,
+        seconds,
+        scratch: scratch.path().join(name),
+        ..Task::default()
+    };
     let mut one = task("a").start_traced()?;
     let mut other = task("b").start_traced()?;
     let places = [scratch.path().join("a"), scratch.path().join("b")];
@@ -78,13 +91,20 @@ fn twice(seed: u64, seconds: u64) -> Result<Same, Differs> {
     let lines = compared?;
     match codes {
         (Some(a), Some(b)) if a == b => Ok(Same { lines, code: a }),
-        (a, b) => Err(Differs::At { line: lines, one: format!("exit {a:?}"), other: format!("exit {b:?}") }),
+        (a, b) => Err(Differs::At {
+            line: lines,
+            one: format!("exit {a:?}"),
+            other: format!("exit {b:?}"),
+        }),
     }
 }
 
 fn compare(one: &mut Child, other: &mut Child, places: &[PathBuf; 2]) -> Result<usize, Differs> {
     let missing = || std::io::Error::other("a child without output");
-    let mut readers = [one.stdout.take().ok_or_else(missing)?, other.stdout.take().ok_or_else(missing)?];
+    let mut readers = [
+        one.stdout.take().ok_or_else(missing)?,
+        other.stdout.take().ok_or_else(missing)?,
+    ];
     let mut rests = [Vec::new(), Vec::new()];
     let mut lines = 0;
     loop {
@@ -94,8 +114,11 @@ fn compare(one: &mut Child, other: &mut Child, places: &[PathBuf; 2]) -> Result<
         }
         let whole = |rest: &[u8]| memchr::memrchr(b'\n', rest).map_or(0, |at| at + 1);
         let is_end = ended == [true; 2];
-        let common =
-            if is_end { rests[0].len().max(rests[1].len()) } else { whole(&rests[0]).min(whole(&rests[1])) };
+        let common = if is_end {
+            rests[0].len().max(rests[1].len())
+        } else {
+            whole(&rests[0]).min(whole(&rests[1]))
+        };
         let parts = [0, 1].map(|i: usize| &rests[i][..common.min(rests[i].len())]);
         if parts[0] != parts[1] {
             return Err(first_difference(lines, parts[0], parts[1]));
@@ -111,7 +134,11 @@ fn compare(one: &mut Child, other: &mut Child, places: &[PathBuf; 2]) -> Result<
 }
 
 /// Reads on; false at the end. The root of the disks is cut out of what was read.
-fn fill(from: &mut impl Read, into: &mut Vec<u8>, place: &std::path::Path) -> std::io::Result<bool> {
+fn fill(
+    from: &mut impl Read,
+    into: &mut Vec<u8>,
+    place: &std::path::Path,
+) -> std::io::Result<bool> {
     let mut chunk = vec![0; CHUNK];
     let read = from.read(&mut chunk)?;
     let place = place.as_os_str().as_encoded_bytes();
@@ -127,12 +154,21 @@ fn fill(from: &mut impl Read, into: &mut Vec<u8>, place: &std::path::Path) -> st
 }
 
 fn first_difference(before: usize, one: &[u8], other: &[u8]) -> Differs {
-    let lines = |bytes: &[u8]| String::from_utf8_lossy(bytes).lines().map(str::to_owned).collect::<Vec<_>>();
+    let lines = |bytes: &[u8]| {
+        String::from_utf8_lossy(bytes)
+            .lines()
+            .map(str::to_owned)
+            .collect::<Vec<_>>()
+    };
     let one = lines(one);
     let other = lines(other);
     let at = one.iter().zip(&other).take_while(|(a, b)| a == b).count();
     let line = |lines: &[String]| lines.get(at).cloned().unwrap_or_else(|| "(the end)".into());
-    Differs::At { line: before + at + 1, one: line(&one), other: line(&other) }
+    Differs::At {
+        line: before + at + 1,
+        one: line(&one),
+        other: line(&other),
+    }
 }
 
 #[cfg(test)]
@@ -148,10 +184,15 @@ mod tests {
             let mut from = text;
             while !from.is_empty() {
                 let (part, rest) = from.split_at(size.min(from.len()));
-                fill(&mut &*part, &mut into, std::path::Path::new("/a/b")).expect("it is in memory");
+                fill(&mut &*part, &mut into, std::path::Path::new("/a/b"))
+                    .expect("it is in memory");
                 from = rest;
             }
-            assert_eq!(String::from_utf8_lossy(&into), "at <disks>/x and <disks>/y, not /a/c", "{size}");
+            assert_eq!(
+                String::from_utf8_lossy(&into),
+                "at <disks>/x and <disks>/y, not /a/c",
+                "{size}"
+            );
         }
     }
 }

@@ -63,14 +63,36 @@ fn smallest(args: &Args) -> std::io::Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     }
     let check = first.summary.check.clone();
-    let mut search = Search { base, verdict: first.summary.verdict, check, runs: 1 };
-    let faults = Plan::new(args.seed, args.seconds, &args.profile).faults.len();
-    let others = |kept: &[usize]| (0..faults).filter(|number| !kept.contains(number)).collect();
+    let mut search = Search {
+        base,
+        verdict: first.summary.verdict,
+        check,
+        runs: 1,
+    };
+    let faults = Plan::new(args.seed, args.seconds, &args.profile)
+        .faults
+        .len();
+    let others = |kept: &[usize]| {
+        (0..faults)
+            .filter(|number| !kept.contains(number))
+            .collect()
+    };
     let kept = shrink((0..faults).collect(), |fewer| {
-        search.fails(&Task { without: others(fewer), ..search.base.clone() }).map(|it| it.is_some())
+        search
+            .fails(&Task {
+                without: others(fewer),
+                ..search.base.clone()
+            })
+            .map(|it| it.is_some())
     })?;
     search.base.without = others(&kept);
-    if search.fails(&Task { calm: true, ..search.base.clone() })?.is_some() {
+    if search
+        .fails(&Task {
+            calm: true,
+            ..search.base.clone()
+        })?
+        .is_some()
+    {
         search.base.calm = true;
     }
     let last = process::one(search.base.clone())?;
@@ -89,7 +111,8 @@ impl Search {
     fn fails(&mut self, task: &Task) -> std::io::Result<Option<Concluded>> {
         self.runs += 1;
         let concluded = process::one(task.clone())?;
-        let same = concluded.summary.verdict == self.verdict && concluded.summary.check == self.check;
+        let same =
+            concluded.summary.verdict == self.verdict && concluded.summary.check == self.check;
         Ok(same.then_some(concluded))
     }
 }

@@ -54,23 +54,39 @@ pub fn main() -> ExitCode {
 
 /// Numbers from and up to, as `5..10` or `5`.
 fn seeds(text: &str) -> Result<std::ops::Range<u64>, String> {
-    let number = |part: &str| part.parse::<u64>().map_err(|_| format!("{part:?} is not a number"));
+    let number = |part: &str| {
+        part.parse::<u64>()
+            .map_err(|_| format!("{part:?} is not a number"))
+    };
     let range = match text.split_once("..") {
         Some((from, to)) => number(from)?..number(to)?,
         None => number(text)?..number(text)? + 1,
     };
-    if range.is_empty() { Err(format!("{text} holds no seed")) } else { Ok(range) }
+    if range.is_empty() {
+        Err(format!("{text} holds no seed"))
+    } else {
+        Ok(range)
+    }
 }
 
 /// A deliberate bug, by its name.
 fn bug(name: &str) -> Result<Bug, String> {
-    Bug::from_name(name)
-        .ok_or_else(|| "there is no such deliberate bug; `quorate-sim mutants --list` names them".into())
+    Bug::from_name(name).ok_or_else(|| {
+        "there is no such deliberate bug; `quorate-sim mutants --list` names them".into()
+    })
 }
 
 /// What was judged, for people.
 fn judged(figures: &Figures) -> String {
-    let Figures { entries, writes, reads, deliveries, scans, rows, .. } = figures;
+    let Figures {
+        entries,
+        writes,
+        reads,
+        deliveries,
+        scans,
+        rows,
+        ..
+    } = figures;
     format!(
         "{entries} entries, {writes} writes, {reads} reads, {deliveries} deliveries, {scans} scans, {rows} rows"
     )
@@ -78,7 +94,11 @@ fn judged(figures: &Figures) -> String {
 
 /// Counts in one line.
 fn each(counts: &Counts) -> String {
-    counts.iter().map(|(name, count)| format!("{name} {count}")).collect::<Vec<_>>().join(", ")
+    counts
+        .iter()
+        .map(|(name, count)| format!("{name} {count}"))
+        .collect::<Vec<_>>()
+        .join(", ")
 }
 
 /// Says what went wrong with the command itself.

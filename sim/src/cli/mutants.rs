@@ -59,18 +59,29 @@ impl Recipe {
             words.next().filter(|name| *name == bug.name())?;
             let checks = words.next()?.split(',').collect();
             let seconds = words.next()?.parse().ok()?;
-            Some(Self { checks, seconds, profile: words.fold("plain".into(), |all, word| all + " " + word) })
+            Some(Self {
+                checks,
+                seconds,
+                profile: words.fold("plain".into(), |all, word| all + " " + word),
+            })
         })
     }
 
     fn of(bug: Bug, args: &Args) -> Self {
-        let random = || Self { checks: Vec::new(), seconds: 30, profile: String::new() };
+        let random = || Self {
+            checks: Vec::new(),
+            seconds: 30,
+            profile: String::new(),
+        };
         let mut recipe = Self::recorded(bug).unwrap_or_else(random);
         if let Some(profile) = &args.profile {
             recipe.checks = Vec::new();
             recipe.profile = profile.text.clone();
         }
-        Self { seconds: args.seconds.unwrap_or(recipe.seconds), ..recipe }
+        Self {
+            seconds: args.seconds.unwrap_or(recipe.seconds),
+            ..recipe
+        }
     }
 
     fn task(&self, seed: u64, bug: Option<Bug>, scratch: &Path) -> Task {
@@ -103,8 +114,15 @@ pub(super) fn run(args: Args) -> ExitCode {
         Bug::ALL.iter().for_each(|bug| println!("{}", bug.name()));
         return ExitCode::SUCCESS;
     }
-    let recorded = Bug::ALL.iter().copied().filter(|bug| Recipe::recorded(*bug).is_some());
-    let bugs = if args.bugs.is_empty() { recorded.collect() } else { args.bugs.clone() };
+    let recorded = Bug::ALL
+        .iter()
+        .copied()
+        .filter(|bug| Recipe::recorded(*bug).is_some());
+    let bugs = if args.bugs.is_empty() {
+        recorded.collect()
+    } else {
+        args.bugs.clone()
+    };
     println!("| bug | seeds | met | caught | first seed | by |\n|---|---|---|---|---|---|");
     let mut escaped = Vec::new();
     for bug in bugs {
@@ -128,10 +146,15 @@ pub(super) fn run(args: Args) -> ExitCode {
 fn hunt(args: &Args, bug: Bug) -> std::io::Result<Row> {
     let scratch = crate::scratch()?;
     let recipe = Recipe::of(bug, args);
-    let jobs = args.jobs.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, Into::into));
+    let jobs = args
+        .jobs
+        .unwrap_or_else(|| std::thread::available_parallelism().map_or(1, Into::into));
     let mut row = Row::default();
     let mut failed = None;
-    let tasks = args.seeds.clone().map(|seed| recipe.task(seed, Some(bug), scratch.path()));
+    let tasks = args
+        .seeds
+        .clone()
+        .map(|seed| recipe.task(seed, Some(bug), scratch.path()));
     process::all(tasks, jobs, |concluded| {
         let summary = concluded.summary;
         row.seeds += 1;
@@ -145,7 +168,10 @@ fn hunt(args: &Args, bug: Bug) -> std::io::Result<Row> {
             match process::one(recipe.task(summary.seed, None, scratch.path())) {
                 Ok(control) if control.summary.verdict == Verdict::Clean => {
                     row.caught += 1;
-                    row.first = Some(row.first.map_or(summary.seed, |first| first.min(summary.seed)));
+                    row.first = Some(
+                        row.first
+                            .map_or(summary.seed, |first| first.min(summary.seed)),
+                    );
                 }
                 Ok(_) => check = format!("seed {} is not clean without the bug", summary.seed),
                 Err(e) => failed = Some(e),
@@ -161,8 +187,14 @@ fn hunt(args: &Args, bug: Bug) -> std::io::Result<Row> {
 
 impl Row {
     fn line(&self, bug: Bug) -> String {
-        let by: Vec<String> = self.by.iter().map(|(check, times)| format!("{check} {times}")).collect();
-        let first = self.first.map_or_else(|| "-".into(), |seed| seed.to_string());
+        let by: Vec<String> = self
+            .by
+            .iter()
+            .map(|(check, times)| format!("{check} {times}"))
+            .collect();
+        let first = self
+            .first
+            .map_or_else(|| "-".into(), |seed| seed.to_string());
         format!(
             "| {} | {} | {} | {} | {first} | {} |",
             bug.name(),

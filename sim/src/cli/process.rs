@@ -62,7 +62,10 @@ impl Task {
 
     fn command(&self) -> io::Result<Command> {
         let mut command = Command::new(std::env::current_exe()?);
-        command.args(self.arguments().split(' ')).args(["--profile", &self.profile, "--dir"]).arg(self.dir());
+        command
+            .args(self.arguments().split(' '))
+            .args(["--profile", &self.profile, "--dir"])
+            .arg(self.dir());
         command.stdin(Stdio::null());
         Ok(command)
     }
@@ -70,13 +73,24 @@ impl Task {
     pub(super) fn start(self) -> io::Result<Running> {
         let output = File::create(&self.output)?;
         let mut command = self.command()?;
-        command.arg("--json").stdout(output.try_clone()?).stderr(output);
-        Ok(Running { child: command.spawn()?, started: real_now(), task: self })
+        command
+            .arg("--json")
+            .stdout(output.try_clone()?)
+            .stderr(output);
+        Ok(Running {
+            child: command.spawn()?,
+            started: real_now(),
+            task: self,
+        })
     }
 
     /// For a reader of its whole trace.
     pub(super) fn start_traced(&self) -> io::Result<Child> {
-        self.command()?.arg("--trace").stdout(Stdio::piped()).stderr(Stdio::null()).spawn()
+        self.command()?
+            .arg("--trace")
+            .stdout(Stdio::piped())
+            .stderr(Stdio::null())
+            .spawn()
     }
 }
 
@@ -101,9 +115,16 @@ impl Running {
         let output = std::fs::read_to_string(&self.task.output).unwrap_or_default();
         let _ = std::fs::remove_file(&self.task.output); // a leftover disturbs nobody
         let _ = std::fs::remove_dir_all(self.task.dir());
-        let said = output.lines().rev().find_map(|line| serde_json::from_str::<Summary>(line).ok());
+        let said = output
+            .lines()
+            .rev()
+            .find_map(|line| serde_json::from_str::<Summary>(line).ok());
         let summary = said.unwrap_or_else(|| crashed(&self.task, status, &output));
-        Concluded { task: self.task, summary, output }
+        Concluded {
+            task: self.task,
+            summary,
+            output,
+        }
     }
 }
 
@@ -116,7 +137,9 @@ pub(super) struct Concluded {
 
 fn crashed(task: &Task, status: ExitStatus, output: &str) -> Summary {
     let panic = output.lines().find(|line| line.contains("panicked at"));
-    let last = panic.or_else(|| output.lines().last()).unwrap_or("it said nothing");
+    let last = panic
+        .or_else(|| output.lines().last())
+        .unwrap_or("it said nothing");
     Summary {
         seed: task.seed,
         verdict: Verdict::from_exit_code(status.code()).max(Verdict::Crash),
@@ -148,7 +171,10 @@ pub(super) fn all(
         if running.is_empty() {
             return Ok(());
         }
-        #[expect(clippy::disallowed_methods, reason = "it waits for a process, outside of every simulation")]
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "it waits for a process, outside of every simulation"
+        )]
         std::thread::sleep(LOOK);
         let mut i = 0;
         while i < running.len() {

@@ -76,7 +76,10 @@ pub(super) fn run(args: Args) -> ExitCode {
     let (dir, _scratch) = match args.dir.clone() {
         Some(dir) => (dir, None),
         None => match crate::scratch() {
-            Ok(scratch) => (scratch.path().join(format!("seed-{}", args.seed)), Some(scratch)),
+            Ok(scratch) => (
+                scratch.path().join(format!("seed-{}", args.seed)),
+                Some(scratch),
+            ),
             Err(e) => return fail(format!("no room for the disks: {e}")),
         },
     };
@@ -90,7 +93,10 @@ pub(super) fn run(args: Args) -> ExitCode {
         dir: dir.clone(),
     };
     if args.plan {
-        println!("{}", Plan::new(args.seed, args.seconds, &args.profile).without(&options.without));
+        println!(
+            "{}",
+            Plan::new(args.seed, args.seconds, &args.profile).without(&options.without)
+        );
         return ExitCode::SUCCESS;
     }
     if let Err(e) = std::fs::create_dir_all(&dir) {
@@ -112,9 +118,22 @@ fn report(args: &Args, finished: &Finished) {
     let summary = &finished.summary;
     if args.history || !finished.violations.is_empty() || summary.reason.is_some() {
         println!("{}", finished.plan);
-        println!("{}", if args.history { "the history:" } else { "the history around it:" });
-        finished.excerpt.iter().for_each(|line| println!("  {line}"));
-        finished.violations.iter().for_each(|violation| println!("{violation}"));
+        println!(
+            "{}",
+            if args.history {
+                "the history:"
+            } else {
+                "the history around it:"
+            }
+        );
+        finished
+            .excerpt
+            .iter()
+            .for_each(|line| println!("  {line}"));
+        finished
+            .violations
+            .iter()
+            .for_each(|violation| println!("{violation}"));
     }
     if args.json {
         match serde_json::to_string(summary) {
@@ -128,12 +147,23 @@ fn report(args: &Args, finished: &Finished) {
         "seed {}: {}{}; {:.1} simulated s; judged: {}; trace {}, data {}",
         summary.seed,
         summary.verdict,
-        summary.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default(),
+        summary
+            .reason
+            .as_ref()
+            .map(|reason| format!(": {reason}"))
+            .unwrap_or_default(),
         figures.simulated_ms as f64 / 1000.0,
         judged(figures),
         summary.trace,
         summary.data,
     );
-    println!("held at most, in bytes: {}; most rows of an entry: {}", each(&figures.held), figures.rows_most);
-    println!("looked at by the checks of what clients saw: {}", each(&figures.by_check));
+    println!(
+        "held at most, in bytes: {}; most rows of an entry: {}",
+        each(&figures.held),
+        figures.rows_most
+    );
+    println!(
+        "looked at by the checks of what clients saw: {}",
+        each(&figures.by_check)
+    );
 }

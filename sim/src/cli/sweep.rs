@@ -76,7 +76,9 @@ pub(super) fn run(args: Args) -> ExitCode {
     if let Some(Err(e)) = args.reports.as_ref().map(std::fs::create_dir_all) {
         return fail(format!("no room for the reports: {e}"));
     }
-    let jobs = args.jobs.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, Into::into));
+    let jobs = args
+        .jobs
+        .unwrap_or_else(|| std::thread::available_parallelism().map_or(1, Into::into));
     let task = |(number, seed): (usize, u64)| Task {
         seed,
         seconds: args.seconds,
@@ -87,7 +89,13 @@ pub(super) fn run(args: Args) -> ExitCode {
         limit: Duration::from_secs(args.limit),
         ..Task::default()
     };
-    let twice = |seed| if seed % TWICE == 0 { vec![seed, seed] } else { vec![seed] };
+    let twice = |seed| {
+        if seed % TWICE == 0 {
+            vec![seed, seed]
+        } else {
+            vec![seed]
+        }
+    };
     let tasks = args.seeds.clone().flat_map(twice).enumerate().map(task);
     let started = real_now();
     let mut totals = Totals::default();
@@ -116,9 +124,17 @@ pub(super) fn run(args: Args) -> ExitCode {
 
 /// The checks that had nothing to look at, in a sweep that is large enough to have something for each.
 fn idle(totals: &Totals) -> Vec<String> {
-    let by_check = totals.figures.by_check.iter().filter(|(_, count)| **count == 0);
+    let by_check = totals
+        .figures
+        .by_check
+        .iter()
+        .filter(|(_, count)| **count == 0);
     let idle = by_check.map(|(name, _)| name.clone());
-    if totals.seeds < LARGE { Vec::new() } else { idle.collect() }
+    if totals.seeds < LARGE {
+        Vec::new()
+    } else {
+        idle.collect()
+    }
 }
 
 /// Takes a run into the totals. A second run of a seed is only compared.
@@ -126,31 +142,45 @@ fn judge(totals: &mut Totals, first_runs: &mut Counts, concluded: &Concluded) ->
     let summary = &concluded.summary;
     let key = format!("{} {} {}", summary.seed, summary.trace, summary.data);
     if summary.seed.is_multiple_of(TWICE) {
-        let seen: Vec<String> =
-            first_runs.keys().filter(|k| k.starts_with(&format!("{} ", summary.seed))).cloned().collect();
+        let seen: Vec<String> = first_runs
+            .keys()
+            .filter(|k| k.starts_with(&format!("{} ", summary.seed)))
+            .cloned()
+            .collect();
         *first_runs.entry(key.clone()).or_default() += 1;
         if !seen.is_empty() {
             totals.compared += 1;
             if seen.contains(&key) {
                 return Verdict::Clean; // the first run was counted
             }
-            totals.failed.push((summary.seed, Verdict::Nondeterminism.to_string()));
+            totals
+                .failed
+                .push((summary.seed, Verdict::Nondeterminism.to_string()));
             return Verdict::Nondeterminism;
         }
     }
     totals.seeds += 1;
     totals.judged += u64::from(summary.verdict.is_judged());
-    *totals.verdicts.entry(summary.verdict.to_string()).or_default() += 1;
+    *totals
+        .verdicts
+        .entry(summary.verdict.to_string())
+        .or_default() += 1;
     totals.figures.add(&summary.figures);
     if summary.verdict != Verdict::Clean {
-        totals.failed.push((summary.seed, summary.verdict.to_string()));
+        totals
+            .failed
+            .push((summary.seed, summary.verdict.to_string()));
     }
     summary.verdict
 }
 
 fn tell(args: &Args, concluded: &Concluded, verdict: Verdict) {
     let summary = &concluded.summary;
-    eprintln!("\nseed {}: {verdict}: {}", summary.seed, summary.reason.as_deref().unwrap_or("it differs"));
+    eprintln!(
+        "\nseed {}: {verdict}: {}",
+        summary.seed,
+        summary.reason.as_deref().unwrap_or("it differs")
+    );
     eprintln!("  see it again: {}", concluded.task.command_line());
     if let Some(reports) = &args.reports {
         let path = reports.join(format!("seed-{}.txt", summary.seed));
@@ -163,7 +193,12 @@ fn tell(args: &Args, concluded: &Concluded, verdict: Verdict) {
 fn progress(args: &Args, totals: &Totals) {
     if std::io::stderr().is_terminal() {
         let all = args.seeds.end - args.seeds.start;
-        eprint!("\r{}/{all} seeds, {} failed, {} s ", totals.seeds, totals.failed.len(), totals.real_s);
+        eprint!(
+            "\r{}/{all} seeds, {} failed, {} s ",
+            totals.seeds,
+            totals.failed.len(),
+            totals.real_s
+        );
     }
 }
 
@@ -187,7 +222,10 @@ fn report(args: &Args, totals: &Totals) {
     );
     for (what, counts) in [
         ("verdicts", &totals.verdicts),
-        ("looked at by the checks of what clients saw", &figures.by_check),
+        (
+            "looked at by the checks of what clients saw",
+            &figures.by_check,
+        ),
         ("calls", &figures.calls),
         ("answers", &figures.answers),
         ("faults", &figures.faults),
@@ -195,7 +233,11 @@ fn report(args: &Args, totals: &Totals) {
     ] {
         println!("{what}: {}", each(counts));
     }
-    println!("held at most, in bytes: {}; most rows of an entry: {}", each(&figures.held), figures.rows_most);
+    println!(
+        "held at most, in bytes: {}; most rows of an entry: {}",
+        each(&figures.held),
+        figures.rows_most
+    );
     for name in &totals.idle {
         println!("{name} had nothing to look at: nothing was judged by it");
     }

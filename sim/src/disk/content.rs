@@ -59,7 +59,11 @@ pub(crate) struct Content {
 impl Content {
     /// All of it is on the medium.
     pub(super) fn settled(durable: Bytes) -> Self {
-        Content { extent: durable.bytes.len() as u64, durable, pending: Vec::new() }
+        Content {
+            extent: durable.bytes.len() as u64,
+            durable,
+            pending: Vec::new(),
+        }
     }
 
     /// A sync reached the medium.
@@ -107,7 +111,9 @@ mod tests {
             let file = content.torn(&mut Rng::new(seed, "torn"));
             let sectors: Vec<u8> = file.bytes.chunks(SECTOR).map(|s| s[0]).collect();
             assert!(
-                file.bytes.chunks(SECTOR).all(|s| s.iter().all(|b| *b == s[0])),
+                file.bytes
+                    .chunks(SECTOR)
+                    .all(|s| s.iter().all(|b| *b == s[0])),
                 "within a sector: {sectors:?}"
             );
             match (sectors.contains(&1), sectors.contains(&2)) {
@@ -127,6 +133,9 @@ mod tests {
         file.put(10, b"abc");
         assert_eq!((file.bytes.len(), file.len), (13, 1 << 40));
         file.resize(11);
-        assert_eq!((file.bytes.as_slice(), file.len), (&b"\0\0\0\0\0\0\0\0\0\0a"[..], 11));
+        assert_eq!(
+            (file.bytes.as_slice(), file.len),
+            (&b"\0\0\0\0\0\0\0\0\0\0a"[..], 11)
+        );
     }
 }

@@ -20,9 +20,20 @@ pub(super) struct Synced<'a> {
 }
 
 /// The contents of the disk at `root` after `loss`.
-pub(super) fn image(root: &Path, medium: Synced<'_>, loss: Loss, rng: &mut Rng) -> io::Result<Image> {
+pub(super) fn image(
+    root: &Path,
+    medium: Synced<'_>,
+    loss: Loss,
+    rng: &mut Rng,
+) -> io::Result<Image> {
     let mut image = Image::default();
-    Walk { medium, loss, rng, image: &mut image }.dir(fs::metadata(root)?.ino(), root, Path::new(""))?;
+    Walk {
+        medium,
+        loss,
+        rng,
+        image: &mut image,
+    }
+    .dir(fs::metadata(root)?.ino(), root, Path::new(""))?;
     Ok(image)
 }
 
@@ -43,7 +54,8 @@ impl Walk<'_> {
             }
             let live = live.join(&name);
             let path = below.join(&name);
-            let is_dir = self.medium.names.contains_key(&inode) || live.is_dir() && ino(&live) == Some(inode);
+            let is_dir = self.medium.names.contains_key(&inode)
+                || live.is_dir() && ino(&live) == Some(inode);
             if is_dir {
                 self.image.dirs.push(path.clone());
                 self.dir(inode, &live, &path)?;
@@ -73,12 +85,18 @@ impl Walk<'_> {
         };
         let durable = match self.loss {
             Loss::Nothing if ino(live) == Some(inode) => {
-                return Ok(Saved { visible: read(live, content.extent)?, content: content.clone() });
+                return Ok(Saved {
+                    visible: read(live, content.extent)?,
+                    content: content.clone(),
+                });
             }
             Loss::Unsynced => content.durable.clone(),
             Loss::Nothing | Loss::Torn => content.torn(self.rng),
         };
-        Ok(Saved { visible: durable.clone(), content: Content::settled(durable) })
+        Ok(Saved {
+            visible: durable.clone(),
+            content: Content::settled(durable),
+        })
     }
 }
 

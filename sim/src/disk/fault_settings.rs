@@ -46,7 +46,10 @@ impl Turn {
         match offset {
             0 if bytes.starts_with(BATCH) => Some(Turn::FirstBatch),
             0 => (*bytes == [0; BLOCK as usize]).then_some(Turn::Erase),
-            _ => bytes.last_chunk::<FOOTER_BYTES>()?.starts_with(SUMMARY).then_some(Turn::Summary),
+            _ => bytes
+                .last_chunk::<FOOTER_BYTES>()?
+                .starts_with(SUMMARY)
+                .then_some(Turn::Summary),
         }
     }
 }
@@ -70,7 +73,10 @@ pub(crate) struct Trouble {
 impl Trouble {
     /// Whether this write is one of `lose_at_turn`, which it then leaves.
     pub(super) fn loses(&mut self, bytes: &[u8], offset: u64) -> bool {
-        let at = self.lose_at_turn.iter().position(|turn| Some(*turn) == Turn::of(bytes, offset));
+        let at = self
+            .lose_at_turn
+            .iter()
+            .position(|turn| Some(*turn) == Turn::of(bytes, offset));
         at.map(|at| self.lose_at_turn.remove(at)).is_some()
     }
 

@@ -61,7 +61,9 @@ impl Image {
 
     /// Changes a file behind everybody's back. False if there is none.
     pub(crate) fn damage(&mut self, path: &Path, how: impl FnOnce(&mut Bytes)) -> bool {
-        let Some(saved) = self.files.get_mut(path) else { return false };
+        let Some(saved) = self.files.get_mut(path) else {
+            return false;
+        };
         how(&mut saved.visible);
         saved.content = Content::settled(saved.visible.clone());
         true
@@ -76,7 +78,9 @@ impl Image {
             hash.write(&saved.visible.len.to_le_bytes());
             let bytes = &saved.visible.bytes;
             if path.extension().is_some_and(|e| e == "mdb") {
-                pages::values(bytes).into_iter().for_each(|value| hash.write(&bytes[value]));
+                pages::values(bytes)
+                    .into_iter()
+                    .for_each(|value| hash.write(&bytes[value]));
             } else {
                 hash.write(bytes);
             }

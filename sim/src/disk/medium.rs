@@ -55,7 +55,9 @@ impl Medium {
             rng: Rng::new(0, "medium"),
         };
         for (path, saved) in image.iter().flat_map(|image| &image.files) {
-            medium.files.insert(fs::metadata(root.join(path))?.ino(), saved.content.clone());
+            medium
+                .files
+                .insert(fs::metadata(root.join(path))?.ino(), saved.content.clone());
         }
         medium.take_in(root)?;
         Ok(medium)
@@ -103,13 +105,21 @@ impl Medium {
         {
             self.lose_power(failure.loss);
         }
-        if self.is_dead() { Err(libc::EIO) } else { Ok(()) }
+        if self.is_dead() {
+            Err(libc::EIO)
+        } else {
+            Ok(())
+        }
     }
 
     /// After an operation, which was counted: the power may fail now. What was written is in the live file
     /// only once this has returned, so that the image is taken later: until then nothing is written any more.
     fn after(&mut self) {
-        if let Some(Failure { op, after: true, loss }) = self.trouble.failure
+        if let Some(Failure {
+            op,
+            after: true,
+            loss,
+        }) = self.trouble.failure
             && self.ops() > op
             && !self.is_dead()
         {
@@ -129,10 +139,17 @@ impl Medium {
 
     fn take(&mut self, loss: Loss) {
         if let Some((inode, Change::Put(offset, bytes))) = self.withheld.take() {
-            self.files.entry(inode).or_default().durable.put(offset, &bytes);
+            self.files
+                .entry(inode)
+                .or_default()
+                .durable
+                .put(offset, &bytes);
         }
         let mut rng = self.rng.fork();
-        let synced = Synced { files: &self.files, names: &self.names };
+        let synced = Synced {
+            files: &self.files,
+            names: &self.names,
+        };
         self.image = crash::image(&self.root, synced, loss, &mut rng).ok();
     }
 
@@ -151,7 +168,11 @@ impl Medium {
 
     fn content(&mut self, fd: c_int, stat: &libc::stat) -> &mut Content {
         // It was cut to nothing when it was opened, or another file has a number that was free again.
-        let is_new = stat.st_size == 0 && self.files.get(&stat.st_ino).is_some_and(|file| file.extent > 0);
+        let is_new = stat.st_size == 0
+            && self
+                .files
+                .get(&stat.st_ino)
+                .is_some_and(|file| file.extent > 0);
         if is_new || self.names.contains_key(&stat.st_ino) {
             self.keep_former(fd, stat.st_ino);
         }
@@ -161,7 +182,12 @@ impl Medium {
     /// What is gone, but not on the medium yet, comes back with the power: no file system gives its number
     /// and its blocks to something else before that. Here it gets another number.
     fn keep_former(&mut self, fd: c_int, inode: Inode) {
-        self.renumber(path_of(fd).and_then(|path| path.file_name().map(OsString::from)).as_ref(), inode);
+        self.renumber(
+            path_of(fd)
+                .and_then(|path| path.file_name().map(OsString::from))
+                .as_ref(),
+            inode,
+        );
     }
 
     /// Whatever had this number, but for what has the name `now`, gets another one.
@@ -170,7 +196,12 @@ impl Medium {
         self.formers += 1;
         let file = self.files.remove(&inode);
         let names = self.names.remove(&inode);
-        for (_, one) in self.names.values_mut().flatten().filter(|(name, _)| Some(*name) != now) {
+        for (_, one) in self
+            .names
+            .values_mut()
+            .flatten()
+            .filter(|(name, _)| Some(*name) != now)
+        {
             if *one == inode {
                 *one = number;
             }
@@ -198,19 +229,30 @@ impl Medium {
         let through = unsafe { libc::fcntl(fd, libc::F_GETFL) } & libc::O_DSYNC != 0;
         let is_batch = through && bytes.starts_with(BATCH);
         // A disk would refuse it with O_DIRECT, and the log would then use the page cache unnoticed.
-        let is_aligned = (bytes.as_ptr().addr() | bytes.len() | offset as usize).is_multiple_of(4096);
-        assert!(!is_batch || is_aligned, "a batch of {} bytes at {offset} is not aligned", bytes.len());
+        let is_aligned =
+            (bytes.as_ptr().addr() | bytes.len() | offset as usize).is_multiple_of(4096);
+        assert!(
+            !is_batch || is_aligned,
+            "a batch of {} bytes at {offset} is not aligned",
+            bytes.len()
+        );
         if through && self.tears_next(is_batch) {
             self.tear(fd, bytes, offset);
         }
         self.before_write(is_batch)?;
         self.work.writes += 1;
-        let Some(stat) = stat(fd) else { return Ok(bytes.len()) };
+        let Some(stat) = stat(fd) else {
+            return Ok(bytes.len());
+        };
         if through && std::mem::take(&mut self.trouble.fail_sync) {
             self.work.failed_syncs += 1;
             return Err(libc::EIO);
         }
-        let held = if self.space.is_thin() { self.content(fd, &stat).extent } else { stat.st_size as u64 };
+        let held = if self.space.is_thin() {
+            self.content(fd, &stat).extent
+        } else {
+            stat.st_size as u64
+        };
         let len = self.space.write(offset, bytes.len() as u64, held) as usize;
         if len == 0 && !bytes.is_empty() {
             return Err(libc::ENOSPC);
@@ -242,7 +284,8 @@ impl Medium {
 
     /// Whether the power fails in the middle of this write.
     fn tears_next(&self, is_batch: bool) -> bool {
-        let fails = |failure: Failure| failure.loss == Loss::Torn && failure.is_at(self.ops(), is_batch);
+        let fails =
+            |failure: Failure| failure.loss == Loss::Torn && failure.is_at(self.ops(), is_batch);
         !self.is_dead() && self.trouble.failure.is_some_and(fails)
     }
 
@@ -251,10 +294,18 @@ impl Medium {
     fn tear(&mut self, fd: c_int, bytes: &[u8], offset: u64) {
         let Some(stat) = stat(fd) else { return };
         let content = self.content(fd, &stat);
-        let whole = content.durable.len.saturating_sub(offset).min(bytes.len() as u64) as usize;
+        let whole = content
+            .durable
+            .len
+            .saturating_sub(offset)
+            .min(bytes.len() as u64) as usize;
         content.extent = content.extent.max(offset + whole as u64);
-        let sectors = bytes[..whole].chunks(SECTOR).zip((offset..).step_by(SECTOR));
-        content.pending.extend(sectors.map(|(sector, at)| Change::Put(at, sector.to_vec())));
+        let sectors = bytes[..whole]
+            .chunks(SECTOR)
+            .zip((offset..).step_by(SECTOR));
+        content
+            .pending
+            .extend(sectors.map(|(sector, at)| Change::Put(at, sector.to_vec())));
     }
 
     /// What the medium makes of a write that it loses or puts elsewhere. Of an LMDB page everything but the
@@ -294,7 +345,10 @@ impl Medium {
         let from = &lost[0];
         let to = elsewhere[self.rng.below(elsewhere.len() as u64) as usize].clone();
         let len = from.len().min(to.len());
-        changes.push(Change::Put(to.start as u64, bytes[from.start..from.start + len].to_vec()));
+        changes.push(Change::Put(
+            to.start as u64,
+            bytes[from.start..from.start + len].to_vec(),
+        ));
         changes
     }
 
@@ -328,7 +382,9 @@ impl Medium {
 
     /// The file is to have all of its room up to there. Where it has that already, nothing happens.
     pub(super) fn allocate(&mut self, fd: c_int, to: u64) -> Result<(), c_int> {
-        let Some(stat) = stat(fd).filter(|stat| to > stat.st_size as u64) else { return Ok(()) };
+        let Some(stat) = stat(fd).filter(|stat| to > stat.st_size as u64) else {
+            return Ok(());
+        };
         self.before()?;
         self.work.writes += 1;
         if !self.space.is_thin() && !self.space.take(to - stat.st_size as u64) {
@@ -360,7 +416,9 @@ impl Medium {
             if fails {
                 // The pages are marked clean and are never written. The length is the journal's and has its
                 // next try.
-                content.pending.retain(|change| matches!(change, Change::Resize(_)));
+                content
+                    .pending
+                    .retain(|change| matches!(change, Change::Resize(_)));
                 return Err(libc::EIO);
             }
             content.settle();

@@ -55,9 +55,15 @@ pub(crate) struct Disks {
 
 impl Disks {
     /// A disk whose files are below `root`, which is empty or holds what `image` put there.
-    pub(crate) fn mount(&self, root: &Path, image: Option<&Image>) -> std::io::Result<Rc<RefCell<Medium>>> {
+    pub(crate) fn mount(
+        &self,
+        root: &Path,
+        image: Option<&Image>,
+    ) -> std::io::Result<Rc<RefCell<Medium>>> {
         let medium = Rc::new(RefCell::new(Medium::mount(root, image)?));
-        self.by_root.borrow_mut().insert(root.to_owned(), Rc::clone(&medium));
+        self.by_root
+            .borrow_mut()
+            .insert(root.to_owned(), Rc::clone(&medium));
         Ok(medium)
     }
 
@@ -75,23 +81,41 @@ impl Disks {
 
 impl Hook for Disks {
     fn write(&self, fd: c_int, bytes: &[u8], offset: u64) -> Result<usize, c_int> {
-        let Some(medium) = self.of(fd) else { return Ok(bytes.len()) };
-        medium.try_borrow_mut().map_or(Ok(bytes.len()), |mut medium| medium.write(fd, bytes, offset))
+        let Some(medium) = self.of(fd) else {
+            return Ok(bytes.len());
+        };
+        medium
+            .try_borrow_mut()
+            .map_or(Ok(bytes.len()), |mut medium| {
+                medium.write(fd, bytes, offset)
+            })
     }
 
     fn allocate(&self, fd: c_int, to: u64) -> Result<bool, c_int> {
-        let Some(medium) = self.of(fd) else { return Ok(false) };
-        medium.try_borrow_mut().map_or(Ok(false), |mut medium| medium.allocate(fd, to).map(|()| true))
+        let Some(medium) = self.of(fd) else {
+            return Ok(false);
+        };
+        medium.try_borrow_mut().map_or(Ok(false), |mut medium| {
+            medium.allocate(fd, to).map(|()| true)
+        })
     }
 
     fn resize(&self, fd: c_int, len: u64) -> Result<(), c_int> {
-        let Some(medium) = self.of(fd) else { return Ok(()) };
-        medium.try_borrow_mut().map_or(Ok(()), |mut medium| medium.resize(fd, len))
+        let Some(medium) = self.of(fd) else {
+            return Ok(());
+        };
+        medium
+            .try_borrow_mut()
+            .map_or(Ok(()), |mut medium| medium.resize(fd, len))
     }
 
     fn sync(&self, fd: c_int) -> Result<bool, c_int> {
-        let Some(medium) = self.of(fd) else { return Ok(false) };
-        medium.try_borrow_mut().map_or(Ok(()), |mut medium| medium.sync(fd))?;
+        let Some(medium) = self.of(fd) else {
+            return Ok(false);
+        };
+        medium
+            .try_borrow_mut()
+            .map_or(Ok(()), |mut medium| medium.sync(fd))?;
         Ok(true)
     }
 }

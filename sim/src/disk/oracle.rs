@@ -17,7 +17,11 @@ const SECTOR: usize = 512;
 
 #[derive(Debug, Clone)]
 enum Step {
-    Put { at: usize, bytes: Vec<u8>, through: bool },
+    Put {
+        at: usize,
+        bytes: Vec<u8>,
+        through: bool,
+    },
     Resize(usize),
     Sync,
 }
@@ -61,11 +65,19 @@ impl Story {
         let mut from = 0;
         for (i, step) in self.steps.iter().enumerate() {
             match step {
-                Step::Put { at, bytes, through: true } => put(&mut file, *at, bytes),
+                Step::Put {
+                    at,
+                    bytes,
+                    through: true,
+                } => put(&mut file, *at, bytes),
                 Step::Sync => {
                     for step in &self.steps[from..i] {
                         match step {
-                            Step::Put { at, bytes, through: false } => put(&mut file, *at, bytes),
+                            Step::Put {
+                                at,
+                                bytes,
+                                through: false,
+                            } => put(&mut file, *at, bytes),
                             Step::Resize(len) => file.resize(*len, 0),
                             Step::Put { .. } | Step::Sync => {}
                         }
@@ -82,8 +94,12 @@ impl Story {
     fn sectors(&self, number: usize) -> Vec<Vec<u8>> {
         let mut had = vec![vec![0; SECTOR]];
         for step in self.steps.iter().chain(&self.torn) {
-            let Step::Put { at, bytes, .. } = step else { continue };
-            let whole = (number * SECTOR).checked_sub(*at).and_then(|from| bytes.get(from..from + SECTOR));
+            let Step::Put { at, bytes, .. } = step else {
+                continue;
+            };
+            let whole = (number * SECTOR)
+                .checked_sub(*at)
+                .and_then(|from| bytes.get(from..from + SECTOR));
             had.extend(whole.map(<[u8]>::to_vec));
         }
         had
@@ -99,7 +115,10 @@ struct Bench {
 impl Bench {
     fn open(&self, story: usize, through: bool) -> io::Result<File> {
         let flags = if through { libc::O_DSYNC } else { 0 };
-        File::options().write(true).custom_flags(flags).open(self.root.join(&self.stories[story].name))
+        File::options()
+            .write(true)
+            .custom_flags(flags)
+            .open(self.root.join(&self.stories[story].name))
     }
 
     /// One operation on a file, and in its story.
@@ -108,7 +127,10 @@ impl Bench {
         if chosen == self.stories.len() {
             let name = format!("file-{chosen}");
             File::create(self.root.join(&name))?;
-            self.stories.push(Story { name, ..Story::default() });
+            self.stories.push(Story {
+                name,
+                ..Story::default()
+            });
             return Ok(());
         }
         match self.rng.below(12) {
@@ -131,13 +153,18 @@ impl Bench {
             }
             9 => {
                 let name = format!("{}'", self.stories[chosen].name);
-                fs::rename(self.root.join(&self.stories[chosen].name), self.root.join(&name))?;
+                fs::rename(
+                    self.root.join(&self.stories[chosen].name),
+                    self.root.join(&name),
+                )?;
                 self.stories[chosen].name = name;
                 Ok(())
             }
             _ => {
                 File::open(&self.root)?.sync_all()?;
-                self.stories.iter_mut().for_each(|story| story.synced_name = Some(story.name.clone()));
+                self.stories
+                    .iter_mut()
+                    .for_each(|story| story.synced_name = Some(story.name.clone()));
                 Ok(())
             }
         }
@@ -151,7 +178,9 @@ impl Bench {
         let through = self.rng.percent(30);
         let mut file = self.open(chosen, through)?;
         let written = match self.rng.below(3) {
-            0 => file.seek(SeekFrom::Start(at as u64)).and_then(|_| file.write_all(&bytes)),
+            0 => file
+                .seek(SeekFrom::Start(at as u64))
+                .and_then(|_| file.write_all(&bytes)),
             _ => file.write_all_at(&bytes, at as u64),
         };
         let story = &mut self.stories[chosen];
@@ -164,8 +193,11 @@ impl Bench {
     }
 
     fn check(&self, image: &Image, loss: Loss) -> Result<(), String> {
-        let files: BTreeMap<&Path, Vec<u8>> =
-            image.files.iter().map(|(p, s)| (p.as_path(), whole(s))).collect();
+        let files: BTreeMap<&Path, Vec<u8>> = image
+            .files
+            .iter()
+            .map(|(p, s)| (p.as_path(), whole(s)))
+            .collect();
         let names = |of: &dyn Fn(&Story) -> Option<String>| -> Vec<String> {
             let mut names: Vec<String> = self.stories.iter().filter_map(of).collect();
             names.sort();
@@ -180,21 +212,26 @@ impl Bench {
             Loss::Torn => found == now || found == synced,
         };
         if !fits {
-            return Err(format!("{loss:?}: names are {found:?}, now {now:?}, synced {synced:?}"));
+            return Err(format!(
+                "{loss:?}: names are {found:?}, now {now:?}, synced {synced:?}"
+            ));
         }
         for story in &self.stories {
             let called = [Some(&story.name), story.synced_name.as_ref()];
-            let Some((name, file)) =
-                called.into_iter().flatten().find_map(|n| Some((n, files.get(Path::new(n))?)))
+            let Some((name, file)) = called
+                .into_iter()
+                .flatten()
+                .find_map(|n| Some((n, files.get(Path::new(n))?)))
             else {
                 continue;
             };
             let fits = match loss {
                 Loss::Nothing => *file == story.visible(),
                 Loss::Unsynced => *file == story.durable(),
-                Loss::Torn => {
-                    file.chunks(SECTOR).enumerate().all(|(i, s)| story.sectors(i).iter().any(|had| had == s))
-                }
+                Loss::Torn => file
+                    .chunks(SECTOR)
+                    .enumerate()
+                    .all(|(i, s)| story.sectors(i).iter().any(|had| had == s)),
             };
             if !fits {
                 return Err(format!(
@@ -241,10 +278,18 @@ pub fn against_naive(seed: u64, dir: &Path) -> Result<u64, String> {
     medium.borrow_mut().reseed(rng.fork());
     let failing = rng.percent(50);
     if failing {
-        let failure = Failure { op: rng.below(60), after: rng.percent(50), loss };
+        let failure = Failure {
+            op: rng.below(60),
+            after: rng.percent(50),
+            loss,
+        };
         medium.borrow_mut().trouble.failure = Some(failure);
     }
-    let mut bench = Bench { root: root.clone(), stories: Vec::new(), rng: rng.fork() };
+    let mut bench = Bench {
+        root: root.clone(),
+        stories: Vec::new(),
+        rng: rng.fork(),
+    };
     for _ in 0..rng.between(1, 120) {
         acts += 1;
         // An operation that fails is not in the story. One after which the power failed is.
@@ -260,8 +305,11 @@ pub fn against_naive(seed: u64, dir: &Path) -> Result<u64, String> {
     medium.borrow_mut().lose_power(loss);
     let image = medium.borrow_mut().take_image().ok_or("no image")?;
     disks.unmount(&root);
-    bench.check(&image, loss).map_err(|e| format!("seed {seed}: {e}"))?;
-    survive(&disks, &image, &dir.join(format!("again-{seed}"))).map_err(|e| format!("seed {seed}: {e}"))?;
+    bench
+        .check(&image, loss)
+        .map_err(|e| format!("seed {seed}: {e}"))?;
+    survive(&disks, &image, &dir.join(format!("again-{seed}")))
+        .map_err(|e| format!("seed {seed}: {e}"))?;
     Ok(acts)
 }
 
@@ -280,7 +328,10 @@ fn survive(disks: &Rc<Disks>, image: &Image, root: &Path) -> Result<(), String> 
     let later = medium.borrow_mut().take_image().ok_or("no image")?;
     disks.unmount(root);
     let durable = image.files.iter().all(|(path, saved)| {
-        later.files.get(path).is_some_and(|later| later.visible == saved.content.durable)
+        later
+            .files
+            .get(path)
+            .is_some_and(|later| later.visible == saved.content.durable)
     });
     if durable {
         Ok(())
@@ -304,35 +355,81 @@ pub fn failures(dir: &Path) -> Result<(), String> {
     let done = Cell::new(0);
     let step = |what: &str, ok: bool| {
         done.set(done.get() + 1);
-        if ok { Ok(()) } else { Err(format!("step {}: {what}", done.get())) }
+        if ok {
+            Ok(())
+        } else {
+            Err(format!("step {}: {what}", done.get()))
+        }
     };
     let file = File::create(root.join("file")).map_err(|e| e.to_string())?;
-    step("written", file.write_all_at(&[1; 4096], 0).is_ok() && file.sync_all().is_ok())?;
-    step("a directory is made", fs::create_dir(root.join("removed")).is_ok())?;
-    step("names are synced", File::open(&root).and_then(|dir| dir.sync_all()).is_ok())?;
-    step("the directory is removed", fs::remove_dir(root.join("removed")).is_ok())?;
+    step(
+        "written",
+        file.write_all_at(&[1; 4096], 0).is_ok() && file.sync_all().is_ok(),
+    )?;
+    step(
+        "a directory is made",
+        fs::create_dir(root.join("removed")).is_ok(),
+    )?;
+    step(
+        "names are synced",
+        File::open(&root).and_then(|dir| dir.sync_all()).is_ok(),
+    )?;
+    step(
+        "the directory is removed",
+        fs::remove_dir(root.join("removed")).is_ok(),
+    )?;
     medium.borrow().space.set_full(true);
-    let refused = file.write_all_at(&[2; 4096], 4096).is_err_and(|e| e.raw_os_error() == Some(libc::ENOSPC));
-    step("a full disk refuses growth", refused && file.set_len(8192).is_err())?;
-    step("a full disk takes what fits", file.write_all_at(&[2; 4096], 0).is_ok() && file.sync_all().is_ok())?;
+    let refused = file
+        .write_all_at(&[2; 4096], 4096)
+        .is_err_and(|e| e.raw_os_error() == Some(libc::ENOSPC));
+    step(
+        "a full disk refuses growth",
+        refused && file.set_len(8192).is_err(),
+    )?;
+    step(
+        "a full disk takes what fits",
+        file.write_all_at(&[2; 4096], 0).is_ok() && file.sync_all().is_ok(),
+    )?;
     medium.borrow().space.set_full(false);
     medium.borrow().space.leave(6000);
-    let cut =
-        (&file).seek(SeekFrom::Start(4096)).is_ok() && (&file).write(&[2; 8192]).is_ok_and(|n| n == 4096);
-    step("a write is cut short where the room ends", cut && file.metadata().is_ok_and(|m| m.len() == 8192))?;
-    let refused = file.write_all_at(&[2; 4096], 8192).is_err_and(|e| e.raw_os_error() == Some(libc::ENOSPC));
-    step("and the next one is refused", refused && file.set_len(4096).is_ok() && file.sync_all().is_ok())?;
+    let cut = (&file).seek(SeekFrom::Start(4096)).is_ok()
+        && (&file).write(&[2; 8192]).is_ok_and(|n| n == 4096);
+    step(
+        "a write is cut short where the room ends",
+        cut && file.metadata().is_ok_and(|m| m.len() == 8192),
+    )?;
+    let refused = file
+        .write_all_at(&[2; 4096], 8192)
+        .is_err_and(|e| e.raw_os_error() == Some(libc::ENOSPC));
+    step(
+        "and the next one is refused",
+        refused && file.set_len(4096).is_ok() && file.sync_all().is_ok(),
+    )?;
     medium.borrow().space.relieve();
     medium.borrow_mut().trouble.fail_sync = true;
     let failed = file.write_all_at(&[3; 4096], 0).is_ok()
-        && file.sync_all().is_err_and(|e| e.raw_os_error() == Some(libc::EIO));
+        && file
+            .sync_all()
+            .is_err_and(|e| e.raw_os_error() == Some(libc::EIO));
     step("a sync fails", failed)?;
     step("the next one does not", file.sync_all().is_ok())?;
-    step("it can be read", fs::read(root.join("file")).is_ok_and(|bytes| bytes == [3; 4096]))?;
+    step(
+        "it can be read",
+        fs::read(root.join("file")).is_ok_and(|bytes| bytes == [3; 4096]),
+    )?;
     medium.borrow_mut().lose_power(Loss::Unsynced);
-    step("nothing is written without power", file.write_all_at(&[4; 4096], 0).is_err())?;
+    step(
+        "nothing is written without power",
+        file.write_all_at(&[4; 4096], 0).is_err(),
+    )?;
     let image = medium.borrow_mut().take_image().ok_or("no image")?;
-    let kept = image.files.get(Path::new("file")).is_some_and(|saved| saved.visible.bytes == [2; 4096]);
+    let kept = image
+        .files
+        .get(Path::new("file"))
+        .is_some_and(|saved| saved.visible.bytes == [2; 4096]);
     step("it was never on the medium", kept)?;
-    step("the directory is back, and is no file", image.dirs.iter().any(|dir| dir == Path::new("removed")))
+    step(
+        "the directory is back, and is no file",
+        image.dirs.iter().any(|dir| dir == Path::new("removed")),
+    )
 }

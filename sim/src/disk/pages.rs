@@ -48,9 +48,21 @@ fn nodes(page: &[u8]) -> impl Iterator<Item = (Node, u64)> + '_ {
         let key_len = u16_at(page, at + 6)? as usize;
         let len = low as usize | (high as usize) << 16;
         let from = at + 8 + key_len;
-        let to = if flags & BIG != 0 { from + 8 } else { from + len };
+        let to = if flags & BIG != 0 {
+            from + 8
+        } else {
+            from + len
+        };
         let child = u64::from(low) | u64::from(high) << 16 | u64::from(flags) << 32;
-        Some((Node { flags, len, data: from..to, key: at + 8..from }, child))
+        Some((
+            Node {
+                flags,
+                len,
+                data: from..to,
+                key: at + 8..from,
+            },
+            child,
+        ))
     })
 }
 
@@ -67,8 +79,18 @@ pub(crate) fn values(file: &[u8]) -> Vec<Range<usize>> {
 }
 
 fn walk(file: &[u8], number: u64, depth: usize, found: &mut Vec<Range<usize>>) {
-    let Some(from) = usize::try_from(number).ok().and_then(|n| n.checked_mul(PAGE)) else { return };
-    let Some(page) = file.get(from..from.saturating_add(PAGE)).filter(|_| depth < DEPTH_MAX) else { return };
+    let Some(from) = usize::try_from(number)
+        .ok()
+        .and_then(|n| n.checked_mul(PAGE))
+    else {
+        return;
+    };
+    let Some(page) = file
+        .get(from..from.saturating_add(PAGE))
+        .filter(|_| depth < DEPTH_MAX)
+    else {
+        return;
+    };
     let flags = u16_at(page, 10).unwrap_or(0);
     if flags & BRANCH != 0 {
         nodes(page).for_each(|(_, child)| walk(file, child & 0xFFFF_FFFF_FFFF, depth + 1, found));
@@ -81,10 +103,17 @@ fn walk(file: &[u8], number: u64, depth: usize, found: &mut Vec<Range<usize>>) {
                     }
                 }
                 BIG => {
-                    let place = u64_at(page, node.data.start).map(|first| first as usize * PAGE + HEADER);
-                    found.extend(place.map(|at| at..at + node.len).filter(|value| value.end <= file.len()));
+                    let place =
+                        u64_at(page, node.data.start).map(|first| first as usize * PAGE + HEADER);
+                    found.extend(
+                        place
+                            .map(|at| at..at + node.len)
+                            .filter(|value| value.end <= file.len()),
+                    );
                 }
-                0 if node.data.end <= PAGE => found.push(from + node.data.start..from + node.data.end),
+                0 if node.data.end <= PAGE => {
+                    found.push(from + node.data.start..from + node.data.end)
+                }
                 _ => {}
             }
         }
@@ -101,14 +130,19 @@ pub(super) fn values_in_write(bytes: &[u8]) -> Vec<Range<usize>> {
     if flags & OVERFLOW != 0 {
         // A list of free pages begins with its small length, a row with a checksum, a record with its magic.
         let is_list = u64_at(bytes, HEADER).is_none_or(|first| first < 1 << 32);
-        return if is_list { Vec::new() } else { std::iter::once(HEADER..bytes.len()).collect() };
+        return if is_list {
+            Vec::new()
+        } else {
+            std::iter::once(HEADER..bytes.len()).collect()
+        };
     }
     if flags & LEAF == 0 || bytes.len() != PAGE {
         return Vec::new();
     }
     let values = nodes(bytes).filter(|(node, _)| {
         let is_list = node.key.len() == 8
-            && u64_at(bytes, node.data.start).is_some_and(|n| (n as usize + 1).saturating_mul(8) == node.len);
+            && u64_at(bytes, node.data.start)
+                .is_some_and(|n| (n as usize + 1).saturating_mul(8) == node.len);
         node.flags & (BIG | TREE) == 0 && !is_list && node.data.end <= PAGE
     });
     values.map(|(node, _)| node.data).collect()

@@ -29,7 +29,11 @@ impl Default for Space {
 
 impl Space {
     pub(crate) fn new(thin: bool) -> Self {
-        Space { full: AtomicBool::new(false), left: AtomicU64::new(PLENTY_BYTES), thin }
+        Space {
+            full: AtomicBool::new(false),
+            left: AtomicU64::new(PLENTY_BYTES),
+            thin,
+        }
     }
 
     pub(crate) fn set_full(&self, full: bool) {
@@ -51,7 +55,11 @@ impl Space {
     }
 
     pub(crate) fn left_bytes(&self) -> u64 {
-        if self.full.load(Ordering::Relaxed) { 0 } else { self.left.load(Ordering::Relaxed) }
+        if self.full.load(Ordering::Relaxed) {
+            0
+        } else {
+            self.left.load(Ordering::Relaxed)
+        }
     }
 
     pub(crate) fn volume(&self) -> Volume {
@@ -97,7 +105,10 @@ mod tests {
         assert_eq!(space.write(0, 1 << 30, 0), 1 << 30);
         space.leave(10_000);
         assert_eq!(space.write(0, 8192, 8192), 8192, "in place");
-        assert_eq!((space.write(4096, 8192, 8192), space.left_bytes()), (8192, 10_000 - 4096));
+        assert_eq!(
+            (space.write(4096, 8192, 8192), space.left_bytes()),
+            (8192, 10_000 - 4096)
+        );
         assert_eq!(space.write(8192, 16_384, 12_288), 8192, "a part of it");
         assert_eq!(space.write(16_384, 4096, 16_384), 0);
         space.relieve();

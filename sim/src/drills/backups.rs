@@ -70,9 +70,16 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
     let folder = Arc::new(Folder::default());
     folder.files.lock().insert(FOREIGN.into(), Vec::new());
     let stored = || folder.counts.lock().0;
-    let schedule = Schedule { store: folder.clone(), every: EVERY, keep: KEEP, bytes_per_second: 0 };
+    let schedule = Schedule {
+        store: folder.clone(),
+        every: EVERY,
+        keep: KEEP,
+        bytes_per_second: 0,
+    };
     for node in NODES {
-        stage.world.nodes[node].scheduled_backups.replace(Some(schedule.clone()));
+        stage.world.nodes[node]
+            .scheduled_backups
+            .replace(Some(schedule.clone()));
         stage.world.crash(node, Loss::Unsynced);
     }
     // Each new leader continues the schedule of the one before.
@@ -85,7 +92,10 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
     stage.heal()?;
     let took = stage.world.elapsed() - began;
     if f64::from(stored()) > took.div_duration_f64(EVERY) + 1.0 {
-        return Err(format!("{} backups in {took:?}, with an interval of {EVERY:?}", stored()));
+        return Err(format!(
+            "{} backups in {took:?}, with an interval of {EVERY:?}",
+            stored()
+        ));
     }
     // A failed backup deletes nothing, and is retried.
     *folder.is_down.lock() = true;
@@ -104,6 +114,16 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
     if files.len() != KEEP + 1 || !files.contains_key(FOREIGN) {
         return Err(format!("the folder holds {:?}", files.keys()));
     }
-    let newest = files.into_iter().rfind(|(name, _)| name != FOREIGN).expect("it was counted");
-    restore::from(stage, &Kept { pieces: newest.1, published, settled })
+    let newest = files
+        .into_iter()
+        .rfind(|(name, _)| name != FOREIGN)
+        .expect("it was counted");
+    restore::from(
+        stage,
+        &Kept {
+            pieces: newest.1,
+            published,
+            settled,
+        },
+    )
 }

@@ -25,12 +25,21 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
         let stamp_ms = right.shard().map_or(0, |shard| shard.time.last_stamp_ms());
         let off_ms = stamp_ms.abs_diff(right.clock.now_ms());
         if off_ms > OFF_MS_MAX {
-            return Err(format!("time is off by {off_ms} ms, with one clock off by {error_days} days"));
+            return Err(format!(
+                "time is off by {off_ms} ms, with one clock off by {error_days} days"
+            ));
         }
         let status = stage.ask("the status", async |client| client.cluster().status().await)?;
         let is_off = |one: &&ReplicaStatus| one.clock_ahead_ms.unsigned_abs() > OFF_MS_MAX;
-        if !status.iter().filter(is_off).map(|one| &one.name).eq([&stage.world.nodes[wrong].name()]) {
-            return Err(format!("the status does not show the wrong clock: {status:?}"));
+        if !status
+            .iter()
+            .filter(is_off)
+            .map(|one| &one.name)
+            .eq([&stage.world.nodes[wrong].name()])
+        {
+            return Err(format!(
+                "the status does not show the wrong clock: {status:?}"
+            ));
         }
     }
     Ok(())

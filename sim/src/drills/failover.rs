@@ -33,14 +33,19 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
 /// A producer's stream notices a silent leader by itself, and finds the next one.
 fn producer_after_silence(stage: &mut Stage) -> Outcome {
     stage.ask("create a queue", async |client| {
-        client.queues().create("stream", QueueSettings::default()).await
+        client
+            .queues()
+            .create("stream", QueueSettings::default())
+            .await
     })?;
     let receipts = Rc::new(Cell::new(0u64));
     let counted = Rc::clone(&receipts);
     stage.assign(OPERATOR, move |client| {
         let counted = Rc::clone(&counted);
         async move {
-            let Ok(producer) = client.raw_queue("stream").producer().open().await else { return };
+            let Ok(producer) = client.raw_queue("stream").producer().open().await else {
+                return;
+            };
             while let Ok(pending) = producer.send(Bytes::new()).await
                 && pending.await.is_ok()
             {
@@ -58,8 +63,14 @@ fn producer_after_silence(stage: &mut Stage) -> Outcome {
         stage.kept_down.insert(old);
         stage.world.crash(old, Loss::Unsynced);
         // One may have been on its way.
-        stage.until("receipts from the next leader", |_| receipts.get() > before + 1)?;
-        within(AFTER_SILENCE, stage.world.elapsed() - began, "a producer's pause after a power failure")?;
+        stage.until("receipts from the next leader", |_| {
+            receipts.get() > before + 1
+        })?;
+        within(
+            AFTER_SILENCE,
+            stage.world.elapsed() - began,
+            "a producer's pause after a power failure",
+        )?;
         stage.kept_down.clear();
     }
     stage.world.kill_client(OPERATOR);
@@ -73,7 +84,9 @@ fn replace(stage: &mut Stage, remove: impl Fn(&mut Stage, usize)) -> Outcome<(Du
     let began = stage.world.elapsed();
     stage.kept_down.insert(old);
     remove(stage, old);
-    stage.until("another leader", |stage| leader(&stage.world).is_some_and(|new| new != old))?;
+    stage.until("another leader", |stage| {
+        leader(&stage.world).is_some_and(|new| new != old)
+    })?;
     let election = stage.world.elapsed() - began;
     let published = stage.books.published.get();
     stage.until("a receipt", |stage| stage.books.published.get() > published)?;
@@ -82,5 +95,9 @@ fn replace(stage: &mut Stage, remove: impl Fn(&mut Stage, usize)) -> Outcome<(Du
 }
 
 fn within(bound: Duration, took: Duration, what: &str) -> Outcome {
-    if took > bound { Err(format!("{what} took {took:?}")) } else { Ok(()) }
+    if took > bound {
+        Err(format!("{what} took {took:?}"))
+    } else {
+        Ok(())
+    }
 }

@@ -19,7 +19,9 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
 fn lose_the_first(stage: &mut Stage) -> Outcome {
     stage.heal()?;
     stage.kept_down = NODES.skip(1).collect();
-    NODES.skip(1).for_each(|node| stage.world.crash(node, Loss::Torn));
+    NODES
+        .skip(1)
+        .for_each(|node| stage.world.crash(node, Loss::Torn));
     stage.lose_disk(0);
     let pause = ms(500 + stage.rng.below(1000));
     stage.wait(pause)?;

@@ -52,7 +52,11 @@ pub(super) struct Shape {
 }
 
 impl Shape {
-    pub const ONE_SHARD: Self = Self { data_nodes: 0, format: Versions::OWN.writes, is_sharded: false };
+    pub const ONE_SHARD: Self = Self {
+        data_nodes: 0,
+        format: Versions::OWN.writes,
+        is_sharded: false,
+    };
 }
 
 /// The cluster, workload and operator client of a drill.
@@ -84,7 +88,9 @@ impl Loads {
         let mut started = 0;
         loop {
             for load in &self.all.borrow()[started..] {
-                tokio::task::spawn_local(load(host.connect_to_all(CALL_TIMEOUT).expect("valid settings")));
+                tokio::task::spawn_local(load(
+                    host.connect_to_all(CALL_TIMEOUT).expect("valid settings"),
+                ));
                 started += 1;
             }
             self.added.notified().await;
@@ -102,7 +108,9 @@ impl Stage {
                 ..Default::default()
             },
             latency: (ms(1), ms(3)),
-            disk: DiskSpeed { latency: (ms(1), ms(3)) },
+            disk: DiskSpeed {
+                latency: (ms(1), ms(3)),
+            },
             // A node that finds damage must not get over it unseen.
             rejoin: false,
             nodes_move: true,
@@ -111,13 +119,28 @@ impl Stage {
             voters_max: shape.is_sharded.then_some(NODES.len()),
             ..plan.world(dir, 2)
         });
-        let first = Versions { reads_to: shape.format, writes: shape.format, ..Versions::OWN };
-        world.nodes[NODES].iter().for_each(|node| node.install(first));
+        let first = Versions {
+            reads_to: shape.format,
+            writes: shape.format,
+            ..Versions::OWN
+        };
+        world.nodes[NODES]
+            .iter()
+            .for_each(|node| node.install(first));
         let (books, power_failures, tenants, loads) = Default::default();
         let kept_down = (NODES.end..world.nodes.len()).collect();
         let rng = Rng::new(seed, "drill");
         let invariants = shape.is_sharded.then(Invariants::default);
-        let mut stage = Self { world, books, rng, kept_down, power_failures, tenants, invariants, loads };
+        let mut stage = Self {
+            world,
+            books,
+            rng,
+            kept_down,
+            power_failures,
+            tenants,
+            invariants,
+            loads,
+        };
         stage.ask("create the queues", orders::open)?;
         let books = Rc::clone(&stage.books);
         let loads = Rc::clone(&stage.loads);
@@ -132,7 +155,10 @@ impl Stage {
 
     /// Starts another client beside the order workload.
     pub fn add_load<F: Future<Output = ()> + 'static>(&self, work: impl Fn(Client) -> F + 'static) {
-        self.loads.all.borrow_mut().push(Box::new(move |client| Box::pin(work(client))));
+        self.loads
+            .all
+            .borrow_mut()
+            .push(Box::new(move |client| Box::pin(work(client))));
         self.loads.added.notify_one();
     }
 
@@ -155,21 +181,42 @@ impl Stage {
                 Phase::Ended(ended) if ended.cause != Cause::Removed || NODES.contains(&node) => {
                     return Err(format!("{} has ended: {}", host.name(), ended.says));
                 }
-                Phase::Down | Phase::Ended(_) if !self.kept_down.contains(&node) && self.rng.percent(1) => {
+                Phase::Down | Phase::Ended(_)
+                    if !self.kept_down.contains(&node) && self.rng.percent(1) =>
+                {
                     self.world.start(node)
                 }
                 _ => {}
             }
         }
-        let armed: Vec<_> =
-            self.world.nodes.iter().filter(|host| host.is_up()).map(|host| host.medium()).collect();
+        let armed: Vec<_> = self
+            .world
+            .nodes
+            .iter()
+            .filter(|host| host.is_up())
+            .map(|host| host.medium())
+            .collect();
         self.world.step()?;
         let has_failed = |loss: &Loss| *loss != Loss::Nothing;
-        self.power_failures +=
-            armed.iter().filter_map(|disk| disk.borrow().lost()).filter(has_failed).count() as u64;
-        self.invariants.iter_mut().try_for_each(|invariants| invariants.look(&self.world))?;
-        let of_tenant = |it: &Tenant| it.books.broken.take().map(|what| format!("in {}: {what}", it.name));
-        self.books.broken.take().or_else(|| self.tenants.iter().find_map(of_tenant)).map_or(Ok(()), Err)
+        self.power_failures += armed
+            .iter()
+            .filter_map(|disk| disk.borrow().lost())
+            .filter(has_failed)
+            .count() as u64;
+        self.invariants
+            .iter_mut()
+            .try_for_each(|invariants| invariants.look(&self.world))?;
+        let of_tenant = |it: &Tenant| {
+            it.books
+                .broken
+                .take()
+                .map(|what| format!("in {}: {what}", it.name))
+        };
+        self.books
+            .broken
+            .take()
+            .or_else(|| self.tenants.iter().find_map(of_tenant))
+            .map_or(Ok(()), Err)
     }
 
     pub fn until(&mut self, what: &str, is_so: impl Fn(&Self) -> bool) -> Outcome {
@@ -192,7 +239,9 @@ impl Stage {
     /// Waits until so many more orders are settled.
     pub fn work(&mut self, orders: u64) -> Outcome {
         let goal = self.books.published.get() + orders;
-        self.until("the work goes on", |stage| stage.books.settled.get() >= goal)
+        self.until("the work goes on", |stage| {
+            stage.books.settled.get() >= goal
+        })
     }
 
     /// The operator does this until it succeeds.
@@ -256,8 +305,11 @@ impl Stage {
     pub fn fail_power_within(&mut self, node: usize, ops: u64) {
         let disk = self.world.nodes[node].medium();
         let op = disk.borrow().ops() + self.rng.below(ops);
-        let (after, loss) = [(false, Loss::Torn), (false, Loss::Unsynced), (true, Loss::Unsynced)]
-            [self.rng.below(3) as usize];
+        let (after, loss) = [
+            (false, Loss::Torn),
+            (false, Loss::Unsynced),
+            (true, Loss::Unsynced),
+        ][self.rng.below(3) as usize];
         disk.borrow_mut().trouble.failure = Some(Failure { op, after, loss });
     }
 
@@ -275,23 +327,39 @@ impl Stage {
 
     /// Whether the nodes run, and know of each other as the only members, with votes.
     pub fn is_whole(&self) -> bool {
-        let shards: Vec<_> = self.world.nodes.iter().filter_map(|node| node.shard()).collect();
+        let shards: Vec<_> = self
+            .world
+            .nodes
+            .iter()
+            .filter_map(|node| node.shard())
+            .collect();
         shards.len() == NODES.len()
             && shards.iter().all(|shard| {
                 let membership = shard.replica.membership();
-                let all_vote = shards.iter().all(|other| membership.is_voter(other.replica.node_id()));
+                let all_vote = shards
+                    .iter()
+                    .all(|other| membership.is_voter(other.replica.node_id()));
                 all_vote && membership.committed && membership.members.len() == NODES.len()
             })
     }
 
     /// Waits until the cluster is whole, works, and no node lags.
     pub fn heal(&mut self) -> Outcome {
-        self.world.nodes.iter().for_each(|node| node.medium().borrow_mut().trouble.failure = None);
+        self.world
+            .nodes
+            .iter()
+            .for_each(|node| node.medium().borrow_mut().trouble.failure = None);
         self.until("three voters", Self::is_whole)?;
         self.work(3)?;
         self.until("all nodes have the same state", |stage| {
-            let digest =
-                |node: usize| stage.world.nodes[node].shard()?.replica.status().ok().map(|s| s.digest);
+            let digest = |node: usize| {
+                stage.world.nodes[node]
+                    .shard()?
+                    .replica
+                    .status()
+                    .ok()
+                    .map(|s| s.digest)
+            };
             digest(0).is_some() && NODES.map(digest).all(|other| other == digest(0))
         })
     }
@@ -308,7 +376,13 @@ impl Stage {
             let books = Rc::clone(&self.books);
             self.ask("balance the books", move |client| {
                 let books = Rc::clone(&books);
-                async move { books.balance(client).await?.then_some(()).ok_or(Error::Closed("orders are open")) }
+                async move {
+                    books
+                        .balance(client)
+                        .await?
+                        .then_some(())
+                        .ok_or(Error::Closed("orders are open"))
+                }
             })?;
         }
         self.books.is_closed.set(false);

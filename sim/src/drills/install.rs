@@ -14,15 +14,20 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
         stage.work(150)?;
         stage.wait(ms(3000))?;
         stage.kept_down.clear();
-        let is_new = |name: &String| !before.contains(name) && (round % 2 == 1 || !name.ends_with(".new"));
-        stage.until("a snapshot arrives", |stage| states(stage, node).iter().any(is_new))?;
+        let is_new =
+            |name: &String| !before.contains(name) && (round % 2 == 1 || !name.ends_with(".new"));
+        stage.until("a snapshot arrives", |stage| {
+            states(stage, node).iter().any(is_new)
+        })?;
         if round % 2 == 1 {
             stage.fail_power_within(node, 16);
             stage.wait(ms(500))?;
         }
         stage.world.crash(node, Loss::Unsynced);
         // The leader may soon send another snapshot, which would hide the loss.
-        stage.until("the node restarts", |stage| stage.world.nodes[node].shard().is_some())?;
+        stage.until("the node restarts", |stage| {
+            stage.world.nodes[node].shard().is_some()
+        })?;
         let shard = stage.world.nodes[node].shard().expect("it was waited for");
         if quorate_machine::read::now_ms(&shard.state().read()).is_ok_and(|now_ms| now_ms == 0)
             && states(stage, node).is_disjoint(&before)
@@ -37,7 +42,10 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
 
 /// The directories of a node's state. That of a snapshot ends in `.new` until the switch.
 fn states(stage: &Stage, node: usize) -> BTreeSet<String> {
-    let entries = std::fs::read_dir(stage.world.nodes[node].root()).into_iter().flatten().flatten();
+    let entries = std::fs::read_dir(stage.world.nodes[node].root())
+        .into_iter()
+        .flatten()
+        .flatten();
     let names = entries.map(|entry| entry.file_name().to_string_lossy().into_owned());
     names.filter(|name| name.starts_with("state-")).collect()
 }

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use futures::future::join4;
 use quorate_client::{
-    Client, Error, Finish, Handled, Job, Message, MessageState, MessageStatus, NewQueue, Outcome as Settle,
-    QueueSettings, SubscriptionOptions, SubscriptionSettings,
+    Client, Error, Finish, Handled, Job, Message, MessageState, MessageStatus, NewQueue,
+    Outcome as Settle, QueueSettings, SubscriptionOptions, SubscriptionSettings,
 };
 use tokio::time::sleep;
 
@@ -44,7 +44,8 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
     let history = Rc::<History>::default();
     let own = Rc::clone(&history);
     stage.assign(OPERATOR, move |client| Rc::clone(&own).work(client));
-    let is_done = || history.are_children_done.get() && history.outcomes.borrow().len() == JOBS as usize;
+    let is_done =
+        || history.are_children_done.get() && history.outcomes.borrow().len() == JOBS as usize;
     for round in 0.. {
         let pause = ms(stage.rng.between(300, 2500));
         stage.wait(pause)?;
@@ -61,10 +62,14 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
         }
     }
     stage.world.kill_client(OPERATOR);
-    let fired =
-        stage.ask("count the continuations", async |client| client.queues().stat("albums", "").await)?;
+    let fired = stage.ask("count the continuations", async |client| {
+        client.queues().stat("albums", "").await
+    })?;
     if fired.last_position != 1 {
-        return Err(format!("the fan-in published {} messages", fired.last_position));
+        return Err(format!(
+            "the fan-in published {} messages",
+            fired.last_position
+        ));
     }
     check_outcomes(stage, &history)?;
     (0..TENANTS).try_for_each(|tenant| check_rate(stage, tenant))
@@ -73,20 +78,57 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
 async fn prepare(client: Client) -> Result<(), Error> {
     let lease = Some(ms(2000));
     let backoff = Some((ms(100), ms(100)));
-    let default_subscription =
-        SubscriptionSettings { lease, backoff, max_deaths: Some(1000), ..Default::default() };
-    let traced = QueueSettings { trace_bytes: Some(1 << 20), ..QueueSettings::default() };
-    client.queues().create("albums", NewQueue::default()).await?;
-    client.queues().create("photos", default_subscription.clone()).await?;
-    client.queues().create("jobs", NewQueue { settings: traced, default_subscription }).await?;
+    let default_subscription = SubscriptionSettings {
+        lease,
+        backoff,
+        max_deaths: Some(1000),
+        ..Default::default()
+    };
+    let traced = QueueSettings {
+        trace_bytes: Some(1 << 20),
+        ..QueueSettings::default()
+    };
+    client
+        .queues()
+        .create("albums", NewQueue::default())
+        .await?;
+    client
+        .queues()
+        .create("photos", default_subscription.clone())
+        .await?;
+    client
+        .queues()
+        .create(
+            "jobs",
+            NewQueue {
+                settings: traced,
+                default_subscription,
+            },
+        )
+        .await?;
     let options = SubscriptionOptions::default().keep_status(Duration::from_secs(3600));
-    let options = options.rate(1, ms(INTERVAL_MS)).burst(BURST).limit_per("tenant");
-    client.subscriptions("jobs").set_options("default", &options).await?;
+    let options = options
+        .rate(1, ms(INTERVAL_MS))
+        .burst(BURST)
+        .limit_per("tenant");
+    client
+        .subscriptions("jobs")
+        .set_options("default", &options)
+        .await?;
     // The ids make a repeat of this harmless.
-    let message = |n: u32| Message::new(n).id(n.to_string()).header("tenant", (n % TENANTS).to_string());
+    let message = |n: u32| {
+        Message::new(n)
+            .id(n.to_string())
+            .header("tenant", (n % TENANTS).to_string())
+    };
     for (queue, count) in [("jobs", JOBS), ("photos", CHILDREN)] {
         let queue = client.queue::<u32>(queue);
-        (0..count).fold(client.transaction(), |all, n| all.publish(&queue, message(n))).commit().await?;
+        (0..count)
+            .fold(client.transaction(), |all, n| {
+                all.publish(&queue, message(n))
+            })
+            .commit()
+            .await?;
     }
     Ok(())
 }
@@ -98,15 +140,26 @@ async fn handle(job: Job<u32>) -> Handled {
         1 if job.attempt == 1 => return Settle::retry().because("timeout").into(),
         _ => sleep(ms(200)).await,
     }
-    job.result(&job.token).put_json(&format!("done/{}", job.value), &job.token).into()
+    job.result(&job.token)
+        .put_json(&format!("done/{}", job.value), &job.token)
+        .into()
 }
 
 impl History {
     async fn work(self: Rc<Self>, client: Client) {
-        let worker = |queue| client.queue::<u32>(queue).worker().concurrency(4).session_timeout(ms(1000));
+        let worker = |queue| {
+            client
+                .queue::<u32>(queue)
+                .worker()
+                .concurrency(4)
+                .session_timeout(ms(1000))
+        };
         let albums = client.queue::<u32>("albums");
         let child = |job: Job<u32>| {
-            std::future::ready(job.transaction().fan_in("a", (job.value, CHILDREN), &albums, 0))
+            std::future::ready(
+                job.transaction()
+                    .fan_in("a", (job.value, CHILDREN), &albums, 0),
+            )
         };
         let job = |job: Job<u32>| {
             self.attempts
@@ -127,7 +180,13 @@ impl History {
 
     /// Cancels some jobs once a handler has them, which races with their commits.
     async fn cancel(&self, client: &Client) -> Result<(), Error> {
-        let begun = Vec::from_iter(self.attempts.borrow().keys().copied().filter(|n| n % 5 == 2));
+        let begun = Vec::from_iter(
+            self.attempts
+                .borrow()
+                .keys()
+                .copied()
+                .filter(|n| n % 5 == 2),
+        );
         for n in begun {
             if self.cancels_sent.borrow_mut().insert(n)
                 && client.queue::<u32>("jobs").cancel(&n.to_string()).await?
@@ -150,15 +209,22 @@ impl History {
                     && earlier.as_ref().is_none_or(|earlier| earlier == status)
             });
             if !is_right {
-                let seen = format!("attempt {attempt:?}, cancelled: {was_cancelled}, earlier: {earlier:?}");
-                self.contradiction.replace(Some(format!("job {n} has the status {status:?}, after {seen}")));
+                let seen = format!(
+                    "attempt {attempt:?}, cancelled: {was_cancelled}, earlier: {earlier:?}"
+                );
+                self.contradiction.replace(Some(format!(
+                    "job {n} has the status {status:?}, after {seen}"
+                )));
             }
-            let ended =
-                status.filter(|status| matches!(status.state, MessageState::Done | MessageState::Parked));
-            self.outcomes.borrow_mut().extend(ended.map(|status| (n, status)));
+            let ended = status
+                .filter(|status| matches!(status.state, MessageState::Done | MessageState::Parked));
+            self.outcomes
+                .borrow_mut()
+                .extend(ended.map(|status| (n, status)));
             sleep(ms(20)).await;
         }
-        self.are_children_done.set(client.queues().stat("photos", "").await?.length == 0);
+        self.are_children_done
+            .set(client.queues().stat("photos", "").await?.length == 0);
         Ok(())
     }
 }
@@ -172,9 +238,14 @@ async fn repeat(step: impl AsyncFn() -> Result<(), Error>) {
 }
 
 fn check_outcomes(stage: &mut Stage, history: &History) -> Outcome {
-    let (keys, _) = stage.ask("read the keys", async |client| client.kv().list("done/", "").await)?;
+    let (keys, _) = stage.ask("read the keys", async |client| {
+        client.kv().list("done/", "").await
+    })?;
     for (n, status) in history.outcomes.take() {
-        let committed = keys.iter().find(|entry| entry.key == format!("done/{n}")).map(|entry| &entry.value);
+        let committed = keys
+            .iter()
+            .find(|entry| entry.key == format!("done/{n}"))
+            .map(|entry| &entry.value);
         let is_right = match (status.outcome, committed) {
             (Some(Finish::Acknowledged), Some(token)) => status.result == token,
             (Some(Finish::Cancelled), None) => history.cancels_sent.borrow().contains(&n),
@@ -196,19 +267,31 @@ fn check_rate(stage: &mut Stage, tenant: u32) -> Outcome {
         let mut times = Vec::new();
         for n in (tenant..JOBS).step_by(TENANTS as usize) {
             let events = client.queues().trace("jobs", u64::from(n) + 1).await?;
-            times.extend(events.iter().filter(|event| event.event == "leased").map(|event| event.time_ms));
+            times.extend(
+                events
+                    .iter()
+                    .filter(|event| event.event == "leased")
+                    .map(|event| event.time_ms),
+            );
         }
         Ok(times)
     })?;
     times.sort_unstable();
     if times.len() < (JOBS / TENANTS) as usize {
-        return Err(format!("the trace has only {} leases of tenant {tenant}", times.len()));
+        return Err(format!(
+            "the trace has only {} leases of tenant {tenant}",
+            times.len()
+        ));
     }
     for (first, from_ms) in times.iter().enumerate() {
-        let is_over =
-            |(count, to_ms): &(u64, &u64)| *count > u64::from(BURST) + (*to_ms - from_ms) / INTERVAL_MS;
+        let is_over = |(count, to_ms): &(u64, &u64)| {
+            *count > u64::from(BURST) + (*to_ms - from_ms) / INTERVAL_MS
+        };
         if let Some((count, to_ms)) = (1..).zip(&times[first..]).find(is_over) {
-            return Err(format!("tenant {tenant} got {count} deliveries in {} ms", to_ms - from_ms));
+            return Err(format!(
+                "tenant {tenant} got {count} deliveries in {} ms",
+                to_ms - from_ms
+            ));
         }
     }
     Ok(())

@@ -93,7 +93,13 @@ pub(crate) enum Drill {
 }
 
 /// Runs one, once in a process. Returns what is to be said of it.
-pub(crate) fn run(drill: Drill, seed: u64, days: u64, bug: Option<Bug>, dir: &Path) -> Outcome<String> {
+pub(crate) fn run(
+    drill: Drill,
+    seed: u64,
+    days: u64,
+    bug: Option<Bug>,
+    dir: &Path,
+) -> Outcome<String> {
     interpose::arm(seed).map_err(|e| e.to_string())?;
     let hooks = (drill == Drill::Kafka).then(kafka::hooks);
     let points = Points::new(seed, hooks.is_some(), bug, || 0, |_, _| {});
@@ -102,7 +108,11 @@ pub(crate) fn run(drill: Drill, seed: u64, days: u64, bug: Option<Bug>, dir: &Pa
         points.insist_on(founder::SLOW_START);
     }
     let _scope = quorate_simpoint::install(points as Rc<dyn quorate_simpoint::Probe>);
-    let rate = if drill == Drill::Snapshot { snapshot::RATE } else { 0 };
+    let rate = if drill == Drill::Snapshot {
+        snapshot::RATE
+    } else {
+        0
+    };
     let shape = match drill {
         Drill::Catalogue => shards::catalogue::SHAPE,
         Drill::ShardLoss | Drill::LostDefinitions | Drill::KafkaRecovery => shards::loss::SHAPE,
@@ -139,8 +149,15 @@ pub(crate) fn run(drill: Drill, seed: u64, days: u64, bug: Option<Bug>, dir: &Pa
         Drill::Year => year::run(stage, days).map(|months| table = months),
     }?;
     stage.audit()?;
-    let of_tenants: u64 = stage.tenants.iter().map(|tenant| tenant.books.published.get()).sum();
+    let of_tenants: u64 = stage
+        .tenants
+        .iter()
+        .map(|tenant| tenant.books.published.get())
+        .sum();
     let orders = stage.books.published.get() + of_tenants;
     let failures = stage.power_failures;
-    Ok(format!("{table}clean: {orders} orders, {failures} power failures, {:?}", stage.world.elapsed()))
+    Ok(format!(
+        "{table}clean: {orders} orders, {failures} power failures, {:?}",
+        stage.world.elapsed()
+    ))
 }

@@ -42,10 +42,18 @@ pub(super) fn body(number: u64) -> Bytes {
 pub(super) async fn open(client: Client) -> Result<(), Error> {
     let lease = Some(Duration::from_secs(1));
     let backoff = Some((PAUSE, PAUSE));
-    let in_turn = SubscriptionSettings { order: DeliveryOrder::Total, lease, backoff, ..Default::default() };
+    let in_turn = SubscriptionSettings {
+        order: DeliveryOrder::Total,
+        lease,
+        backoff,
+        ..Default::default()
+    };
     client.queues().create("orders", in_turn).await?;
-    let last =
-        QueueSettings { max_length: Some(ARCHIVED), on_full: Some(OnFull::DropOldest), ..Default::default() };
+    let last = QueueSettings {
+        max_length: Some(ARCHIVED),
+        on_full: Some(OnFull::DropOldest),
+        ..Default::default()
+    };
     client.queues().create("archive", last).await.map(drop)
 }
 
@@ -85,7 +93,9 @@ impl Books {
         let archive = bodies(&client, "archive").await?;
         let (published, _) = self.count(&client, "published", &self.published).await?;
         let last = (published.saturating_sub(ARCHIVED) + 1..=published).map(body);
-        self.demand(settled < published || last.eq(archive), || "the archive lacks orders".into());
+        self.demand(settled < published || last.eq(archive), || {
+            "the archive lacks orders".into()
+        });
         Ok(settled == published)
     }
 
@@ -96,23 +106,41 @@ impl Books {
             .require_unchanged("published", seen.as_ref())
             .put_json("published", &(last + 1));
         let [orders, archive] = ["orders", "archive"].map(|name| client.raw_queue(name));
-        let done =
-            counted.publish(&orders, body(last + 1)).publish(&archive, body(last + 1)).commit().await?;
+        let done = counted
+            .publish(&orders, body(last + 1))
+            .publish(&archive, body(last + 1))
+            .commit()
+            .await?;
         self.published.set(last + 1);
-        self.grows("position", &self.position, done.published[0].receipts[0].position);
+        self.grows(
+            "position",
+            &self.position,
+            done.published[0].receipts[0].position,
+        );
         self.grows("version", &self.version, done.versions[0]);
         Ok(())
     }
 
     async fn settle(&self, client: &Client) -> Result<(), Error> {
-        let consumer =
-            client.raw_queue("orders").consumer().credit(1).session_timeout(Duration::from_secs(2));
+        let consumer = client
+            .raw_queue("orders")
+            .consumer()
+            .credit(1)
+            .session_timeout(Duration::from_secs(2));
         let mut consumer = consumer.attach().await?;
         while let Some(Ok(order)) = consumer.next().await {
             let (last, seen) = self.count(client, "settled", &self.settled).await?;
-            let counted = client.transaction().require_unchanged("settled", seen.as_ref());
-            counted.put_json("settled", &(last + 1)).ack(&order).commit().await?;
-            self.demand(order.value == body(last + 1), || format!("order {} was not the next", last + 1));
+            let counted = client
+                .transaction()
+                .require_unchanged("settled", seen.as_ref());
+            counted
+                .put_json("settled", &(last + 1))
+                .ack(&order)
+                .commit()
+                .await?;
+            self.demand(order.value == body(last + 1), || {
+                format!("order {} was not the next", last + 1)
+            });
             self.settled.set(last + 1);
             self.grows("token", &self.token, order.token);
         }
@@ -129,7 +157,9 @@ impl Books {
         let seen = client.kv().get(key).await?;
         let count = seen.as_ref().map_or(Ok(0), KvEntry::json)?;
         let least = before.min(known.get());
-        self.demand(count >= least, || format!("{least} orders were {key}, and {count} are left"));
+        self.demand(count >= least, || {
+            format!("{least} orders were {key}, and {count} are left")
+        });
         Ok((count, seen))
     }
 

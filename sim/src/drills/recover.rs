@@ -20,11 +20,27 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
         stage.kept_down.insert(survivor);
         stage.work(5)?;
         stage.kept_down = NODES.filter(|node| *node != survivor).collect();
-        stage.kept_down.clone().into_iter().for_each(|node| stage.lose_disk(node));
-        stage.ask_about(survivor, "diagnose without a leader", async |client, name| {
-            let members = client.cluster().members().await?.members;
-            client.cluster().diagnose(members.iter().find(|one| one.name == name).expect("a member")).await
-        })?;
+        stage
+            .kept_down
+            .clone()
+            .into_iter()
+            .for_each(|node| stage.lose_disk(node));
+        stage.ask_about(
+            survivor,
+            "diagnose without a leader",
+            async |client, name| {
+                let members = client.cluster().members().await?.members;
+                client
+                    .cluster()
+                    .diagnose(
+                        members
+                            .iter()
+                            .find(|one| one.name == name)
+                            .expect("a member"),
+                    )
+                    .await
+            },
+        )?;
         stage.books.published.set(published);
         stage.books.settled.set(settled);
         for ops in [8, 16, 1 << 30] {

@@ -7,7 +7,9 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
     for moving in NODES.map(|node| node..node + 1).chain([NODES]) {
         stage.kept_down.extend(moving.clone());
         moving.clone().try_for_each(|node| stage.stop(node))?;
-        moving.clone().for_each(|node| stage.world.nodes[node].relocate());
+        moving
+            .clone()
+            .for_each(|node| stage.world.nodes[node].relocate());
         moving.for_each(|node| stage.world.start(node));
         stage.kept_down.clear();
         let unlucky = stage.any_node();

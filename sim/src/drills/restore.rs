@@ -34,14 +34,20 @@ pub(super) fn back_up(stage: &mut Stage) -> Outcome<Kept> {
         }
         Ok(pieces)
     })?;
-    Ok(Kept { pieces, published, settled })
+    Ok(Kept {
+        pieces,
+        published,
+        settled,
+    })
 }
 
 pub(super) fn from(stage: &mut Stage, backup: &Kept) -> Outcome {
     for node in NODES {
         stage.lose_disk(node);
         stage.kept_down.insert(node);
-        stage.world.nodes[node].backup.replace(Some(backup.pieces.clone()));
+        stage.world.nodes[node]
+            .backup
+            .replace(Some(backup.pieces.clone()));
     }
     // Answers that were on their way arrive.
     stage.wait(ms(100))?;
@@ -57,6 +63,10 @@ pub(super) fn from(stage: &mut Stage, backup: &Kept) -> Outcome {
     }
     stage.heal()?;
     stage.kept_down.clear();
-    stage.world.nodes.iter().for_each(|node| drop(node.backup.take()));
+    stage
+        .world
+        .nodes
+        .iter()
+        .for_each(|node| drop(node.backup.take()));
     Ok(())
 }

@@ -13,13 +13,23 @@ const PROMISED: Duration = ms(2000);
 
 pub(super) fn run(stage: &mut Stage) -> Outcome {
     stage.ask("create a queue", async |client| {
-        client.queues().create("idle", QueueSettings::default()).await
+        client
+            .queues()
+            .create("idle", QueueSettings::default())
+            .await
     })?;
-    for (name, grant) in
-        [(ROOT, Grant::admin()), (GUEST, Grant::queue("idle", [Permission::Peek, Permission::Consume]))]
-    {
-        let user =
-            NewUser { password: None, token: Some(("known".into(), token_of(name))), grants: vec![grant] };
+    for (name, grant) in [
+        (ROOT, Grant::admin()),
+        (
+            GUEST,
+            Grant::queue("idle", [Permission::Peek, Permission::Consume]),
+        ),
+    ] {
+        let user = NewUser {
+            password: None,
+            token: Some(("known".into(), token_of(name))),
+            grants: vec![grant],
+        };
         stage.ask("create a user", move |client| {
             let user = user.clone();
             async move { client.users().create(name, user).await }
@@ -29,14 +39,21 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
     let host = Rc::clone(&stage.world.clients[OPERATOR]);
     let measured = Rc::clone(&took);
     stage.assign(OPERATOR, move |root| {
-        let guest = host.connect_with(ms(5000), Seeded::new(host.rng()), GUEST).expect("valid settings");
+        let guest = host
+            .connect_with(ms(5000), Seeded::new(host.rng()), GUEST)
+            .expect("valid settings");
         let measured = Rc::clone(&measured);
         async move {
-            let Ok(mut consumer) = guest.raw_queue("idle").consumer().attach().await else { return };
+            let Ok(mut consumer) = guest.raw_queue("idle").consumer().attach().await else {
+                return;
+            };
             let mut reader = guest.queues().read("idle", Start::Earliest, 0, true);
             let revoke = async {
                 tokio::time::sleep(ms(1100)).await;
-                root.users().revoke_token(GUEST, "known").await.map(|()| tokio::time::Instant::now())
+                root.users()
+                    .revoke_token(GUEST, "known")
+                    .await
+                    .map(|()| tokio::time::Instant::now())
             };
             if let (Ok(revoked), Some(Err(_)), Some(Err(_))) =
                 tokio::join!(revoke, consumer.next(), reader.next())
@@ -49,5 +66,7 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
     stage.world.kill_client(OPERATOR);
     took.get()
         .filter(|took| *took > PROMISED)
-        .map_or(Ok(()), |took| Err(format!("the streams went on for {took:?}")))
+        .map_or(Ok(()), |took| {
+            Err(format!("the streams went on for {took:?}"))
+        })
 }

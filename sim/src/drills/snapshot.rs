@@ -11,11 +11,21 @@ pub(super) const RATE: u64 = 1 << 20;
 pub(super) fn run(stage: &mut Stage) -> Outcome {
     stage.work(150)?;
     stage.ask("store 12 MiB", async |client| {
-        client.queues().create("ballast", quorate_client::QueueSettings::default()).await?;
-        client.queues().set_compression("ballast", quorate_client::Compression::None).await?;
+        client
+            .queues()
+            .create("ballast", quorate_client::QueueSettings::default())
+            .await?;
+        client
+            .queues()
+            .set_compression("ballast", quorate_client::Compression::None)
+            .await?;
         let ballast = client.raw_queue("ballast");
         for number in 0..48 {
-            client.transaction().publish(&ballast, Bytes::from(vec![number; 256 << 10])).commit().await?;
+            client
+                .transaction()
+                .publish(&ballast, Bytes::from(vec![number; 256 << 10]))
+                .commit()
+                .await?;
         }
         Ok(())
     })?;
@@ -34,11 +44,17 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
             stage.books.is_closed.set(false);
             return Ok(());
         }
-        let links: Vec<_> =
-            NODES.filter(|node| *node != new).flat_map(|node| [(node, new), (new, node)]).collect();
-        links.iter().for_each(|(from, to)| stage.world.net.cut(&mut stage.world.sim, *from, *to));
+        let links: Vec<_> = NODES
+            .filter(|node| *node != new)
+            .flat_map(|node| [(node, new), (new, node)])
+            .collect();
+        links
+            .iter()
+            .for_each(|(from, to)| stage.world.net.cut(&mut stage.world.sim, *from, *to));
         stage.wait(ms(5000))?;
-        links.iter().for_each(|(from, to)| stage.world.net.mend(&mut stage.world.sim, *from, *to));
+        links
+            .iter()
+            .for_each(|(from, to)| stage.world.net.mend(&mut stage.world.sim, *from, *to));
     }
     Err("the snapshot never arrives".into())
 }

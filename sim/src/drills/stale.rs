@@ -23,7 +23,9 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
     stage.assign(OPERATOR, move |client| {
         let (is_attached, found) = shared.clone();
         async move {
-            let Ok(mut consumer) = client.raw_queue(QUEUE).consumer().attach().await else { return };
+            let Ok(mut consumer) = client.raw_queue(QUEUE).consumer().attach().await else {
+                return;
+            };
             is_attached.set(true);
             sleep(ms(1200)).await;
             found.set(Some(consumer.try_next().is_some()));
@@ -37,13 +39,23 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
     stage.until("the lease expires", |_| found.get().is_some())?;
     NODES.for_each(|node| stage.world.net.release(&mut stage.world.sim, node, host));
     stage.world.kill_client(OPERATOR);
-    if found.get() == Some(true) { Err("a message was handed out after its lease".into()) } else { Ok(()) }
+    if found.get() == Some(true) {
+        Err("a message was handed out after its lease".into())
+    } else {
+        Ok(())
+    }
 }
 
 async fn a_replaced_producer_stays_fenced(client: Client) -> Result<bool, Error> {
     client
         .queues()
-        .create(QUEUE, SubscriptionSettings { lease: Some(ms(1000)), ..Default::default() })
+        .create(
+            QUEUE,
+            SubscriptionSettings {
+                lease: Some(ms(1000)),
+                ..Default::default()
+            },
+        )
         .await?;
     let open = || client.raw_queue(QUEUE).producer().session("shared").open();
     let former = open().await?;
@@ -51,5 +63,8 @@ async fn a_replaced_producer_stays_fenced(client: Client) -> Result<bool, Error>
     drop(open().await?);
     client.cluster().transfer_leader(None).await?;
     sleep(ms(1000)).await;
-    Ok(former.publish(Bytes::new()).await.is_err_and(|error| error.reason() == Some(&Reason::ProducerFenced)))
+    Ok(former
+        .publish(Bytes::new())
+        .await
+        .is_err_and(|error| error.reason() == Some(&Reason::ProducerFenced)))
 }

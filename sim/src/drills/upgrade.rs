@@ -23,17 +23,27 @@ pub(super) fn to(stage: &mut Stage, version: u32) -> Outcome {
         let is_early = node + 1 < NODES.end;
         is_active = stage.ask("finalize", move |client| async move {
             match client.cluster().raise_version(Some(version)).await {
-                Err(error) if is_early && error.reason() == Some(&Reason::VersionNotRead) => Ok(false),
+                Err(error) if is_early && error.reason() == Some(&Reason::VersionNotRead) => {
+                    Ok(false)
+                }
                 raised => raised.map(|active| active == version),
             }
         })?;
         stage.heal()?;
     }
-    if is_active { Ok(()) } else { Err(format!("version {version} is not active")) }
+    if is_active {
+        Ok(())
+    } else {
+        Err(format!("version {version} is not active"))
+    }
 }
 
 fn install(stage: &mut Stage, node: usize, version: u32) -> Outcome {
     stage.stop(node)?;
-    stage.world.nodes[node].install(Versions { reads_to: version, writes: version, ..Versions::OWN });
+    stage.world.nodes[node].install(Versions {
+        reads_to: version,
+        writes: version,
+        ..Versions::OWN
+    });
     stage.heal()
 }

@@ -22,21 +22,40 @@ const ORDERS_A_DAY: u64 = 12;
 const KEPT_DAYS: u64 = 20;
 
 pub(super) fn run(stage: &mut Stage, days: u64) -> Outcome<String> {
-    stage
-        .ask("create", async |client| client.queues().create("reminders", QueueSettings::default()).await)?;
+    stage.ask("create", async |client| {
+        client
+            .queues()
+            .create("reminders", QueueSettings::default())
+            .await
+    })?;
     let mut table = "day   orders  files KiB  heap KiB\n".to_owned();
     let mut months = Vec::new();
     for day in 1..=days {
-        stage.world.nodes.iter().for_each(|node| node.clock.skip(DAY));
+        stage
+            .world
+            .nodes
+            .iter()
+            .for_each(|node| node.clock.skip(DAY));
         stage.work(ORDERS_A_DAY)?;
         stage
             .ask("the day's errands", move |client| errands(client, day))?
             .map_err(|e| format!("day {day}: {e}"))?;
         if day % MONTH_DAYS == 0 {
-            let files = stage.world.nodes.iter().map(|node| bytes_in(&node.root())).max().unwrap_or(0);
+            let files = stage
+                .world
+                .nodes
+                .iter()
+                .map(|node| bytes_in(&node.root()))
+                .max()
+                .unwrap_or(0);
             let month = [files >> 10, heap_bytes() >> 10];
-            let _ =
-                writeln!(table, "{day:3} {:8} {:10} {:9}", stage.books.published.get(), month[0], month[1]);
+            let _ = writeln!(
+                table,
+                "{day:3} {:8} {:10} {:9}",
+                stage.books.published.get(),
+                month[0],
+                month[1]
+            );
             months.push(month);
             upgrade::to(stage, Versions::OWN.writes + (day / MONTH_DAYS) as u32)?;
             stage.audit()?;
@@ -58,7 +77,9 @@ pub(super) fn run(stage: &mut Stage, days: u64) -> Outcome<String> {
         let [early, late] =
             [early, late].map(|half| half.iter().map(|month| month[column]).max().unwrap_or(0));
         if late > early + early / 4 {
-            return Err(format!("{table}{what}: {early} KiB in the first half, {late} in the second"));
+            return Err(format!(
+                "{table}{what}: {early} KiB in the first half, {late} in the second"
+            ));
         }
     }
     Ok(table)
@@ -69,7 +90,9 @@ async fn errands(client: Client, day: u64) -> Result<Outcome, Error> {
     let reminders = client.raw_queue("reminders");
     let note = format!("note/{day}");
     let kept = DAY * KEPT_DAYS as u32 - DAY / 2;
-    let reminder = Message::new(orders::body(day)).id(day.to_string()).delay(kept);
+    let reminder = Message::new(orders::body(day))
+        .id(day.to_string())
+        .delay(kept);
     let mut errand = client
         .transaction()
         .require_absent(&note)
@@ -89,7 +112,11 @@ async fn errands(client: Client, day: u64) -> Result<Outcome, Error> {
     }
     let notes = client.kv().list("note/", "").await?.0.len() as u64;
     let left = [client.queues().stat("reminders", "").await?.length, notes];
-    Ok(if left == [day.min(KEPT_DAYS); 2] { Ok(()) } else { Err(format!("{left:?} reminders and notes")) })
+    Ok(if left == [day.min(KEPT_DAYS); 2] {
+        Ok(())
+    } else {
+        Err(format!("{left:?} reminders and notes"))
+    })
 }
 
 fn bytes_in(path: &Path) -> u64 {

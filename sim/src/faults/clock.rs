@@ -12,7 +12,11 @@ pub(super) struct Clock {
 
 impl Clock {
     pub(super) fn new(node: usize, what: ClockFault) -> Self {
-        Clock { node, what, normal_ms: 0 }
+        Clock {
+            node,
+            what,
+            normal_ms: 0,
+        }
     }
 }
 
@@ -32,7 +36,9 @@ impl Work for Clock {
         if let ClockFault::Strobe { by_ms, every } = self.what {
             let turns = site.elapsed().as_millis() / every.as_millis().max(1);
             let by_ms = if turns.is_multiple_of(2) { by_ms } else { 0 };
-            site.world.nodes[self.node].clock.set_offset(self.normal_ms + by_ms);
+            site.world.nodes[self.node]
+                .clock
+                .set_offset(self.normal_ms + by_ms);
         }
     }
 

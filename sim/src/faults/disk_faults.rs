@@ -60,7 +60,11 @@ impl Ill {
     /// How many messages the queue keeps: where a log is not to grow, so few that what is in it is of no use
     /// soon.
     fn kept(self) -> Option<u64> {
-        matches!(self, Ill::LeaderHangs | Ill::LeaderBlocked | Ill::FollowerHangs).then_some(4)
+        matches!(
+            self,
+            Ill::LeaderHangs | Ill::LeaderBlocked | Ill::FollowerHangs
+        )
+        .then_some(4)
     }
 
     /// Leaves out what the product does about it.
@@ -76,7 +80,13 @@ impl Ill {
 
     /// Why all is not well.
     fn problem(self, world: &World, seen: &Seen) -> Option<String> {
-        let Seen { led, most, left, waits, .. } = *seen;
+        let Seen {
+            led,
+            most,
+            left,
+            waits,
+            ..
+        } = *seen;
         match self {
             Ill::LeaderBlocked if seen.led_for.is_none_or(|led_for| led_for > BLOCKED_MAX) => {
                 Some(format!("it led for {:?}", seen.led_for))
@@ -84,10 +94,13 @@ impl Ill {
             Ill::LeaderHangs if leader(world).is_none_or(|now| now == led) => {
                 Some("nobody else leads".into())
             }
-            Ill::FollowerHangs if most > 24 * LOG_BYTES_MAX => Some(format!("a log of {} MiB", most / MIB)),
-            Ill::FollowerFull | Ill::FollowersFull if waits || left < MIB => {
-                Some(format!("room for {} KiB is left, and the log waits for some: {waits}", left >> 10))
+            Ill::FollowerHangs if most > 24 * LOG_BYTES_MAX => {
+                Some(format!("a log of {} MiB", most / MIB))
             }
+            Ill::FollowerFull | Ill::FollowersFull if waits || left < MIB => Some(format!(
+                "room for {} KiB is left, and the log waits for some: {waits}",
+                left >> 10
+            )),
             _ => None,
         }
     }
@@ -109,14 +122,27 @@ struct Seen {
 
 /// Publishes to a queue that keeps `most` messages.
 pub(super) async fn publish(host: Rc<ClientHost>, most: Option<u64>) {
-    let Ok(client) = host.connect(Duration::from_secs(2)) else { return };
+    let Ok(client) = host.connect(Duration::from_secs(2)) else {
+        return;
+    };
     let on_full = most.map(|_| OnFull::DropOldest);
-    let settings = QueueSettings { max_length: most, on_full, ..QueueSettings::default() };
+    let settings = QueueSettings {
+        max_length: most,
+        on_full,
+        ..QueueSettings::default()
+    };
     while client.queues().create("q", settings.clone()).await.is_err() {}
-    while client.queues().set_compression("q", Compression::None).await.is_err() {}
+    while client
+        .queues()
+        .set_compression("q", Compression::None)
+        .await
+        .is_err()
+    {}
     loop {
         // Leaders come and go; what is sent in vain is sent again.
-        let Ok(producer) = client.queue::<String>("q").producer().open().await else { continue };
+        let Ok(producer) = client.queue::<String>("q").producer().open().await else {
+            continue;
+        };
         while let Ok(pending) = producer.send("x".repeat(BYTES)).await {
             if pending.await.is_err() {
                 break;
@@ -147,7 +173,9 @@ pub fn run(ill: Ill, unseen: bool, dir: &Path) -> Result<String, String> {
     until(&mut world, "a leader", |world| leader(world).is_some())?;
     // A new leader is not asked to leave at once.
     let began = world.elapsed() + STALL + Duration::from_secs(2);
-    until(&mut world, "some work", |world| world.elapsed() >= began && leader(world).is_some())?;
+    until(&mut world, "some work", |world| {
+        world.elapsed() >= began && leader(world).is_some()
+    })?;
     let led = leader(&world).ok_or("no leader")?;
     let follower = (led + 1) % 3;
     match ill {
@@ -155,7 +183,11 @@ pub fn run(ill: Ill, unseen: bool, dir: &Path) -> Result<String, String> {
         Ill::FollowerHangs => world.nodes[follower].stall_disk(true),
         Ill::FollowerFull => world.nodes[follower].space.leave(16 * MIB),
         Ill::FollowersFull => {
-            let followers = world.nodes.iter().enumerate().filter(|(node, _)| *node != led);
+            let followers = world
+                .nodes
+                .iter()
+                .enumerate()
+                .filter(|(node, _)| *node != led);
             followers.for_each(|(_, node)| node.space.leave(24 * MIB));
         }
     }
@@ -171,9 +203,17 @@ pub fn run(ill: Ill, unseen: bool, dir: &Path) -> Result<String, String> {
         }
         world.elapsed() >= ill_from + ILL
     })?;
-    let room = world.nodes[follower].shard().map(|shard| shard.replica.log().room());
+    let room = world.nodes[follower]
+        .shard()
+        .map(|shard| shard.replica.log().room());
     let (left, waits) = room.map_or((0, false), |room| (room.free_bytes, room.waiting));
-    let seen = Seen { led, led_for: led_for.get(), most: most.get(), left, waits };
+    let seen = Seen {
+        led,
+        led_for: led_for.get(),
+        most: most.get(),
+        left,
+        waits,
+    };
     let told = format!(
         "the leader led for {:?}, and its log had {} KiB at most; a follower has room for {} KiB",
         seen.led_for,

@@ -18,11 +18,20 @@ use crate::world::{Cause, ClientHost, Phase, World};
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) async fn publish(host: Rc<ClientHost>) {
-    let Ok(client) = host.connect(Duration::from_secs(2)) else { return };
-    while client.queues().create("q", quorate_client::QueueSettings::default()).await.is_err() {}
+    let Ok(client) = host.connect(Duration::from_secs(2)) else {
+        return;
+    };
+    while client
+        .queues()
+        .create("q", quorate_client::QueueSettings::default())
+        .await
+        .is_err()
+    {}
     loop {
         // Leaders come and go; what is sent in vain is sent again.
-        let Ok(producer) = client.queue::<String>("q").producer().open().await else { continue };
+        let Ok(producer) = client.queue::<String>("q").producer().open().await else {
+            continue;
+        };
         while let Ok(pending) = producer.send("x".to_owned()).await {
             if pending.await.is_err() {
                 break;
@@ -32,7 +41,11 @@ pub(super) async fn publish(host: Rc<ClientHost>) {
     }
 }
 
-pub(super) fn until(world: &mut World, what: &str, is_done: impl Fn(&World) -> bool) -> Result<(), String> {
+pub(super) fn until(
+    world: &mut World,
+    what: &str,
+    is_done: impl Fn(&World) -> bool,
+) -> Result<(), String> {
     let end = world.elapsed() + WAIT_TIMEOUT;
     while !is_done(world) {
         world.step()?;
@@ -61,7 +74,8 @@ pub fn run(leads: bool, unseen: bool, dir: &Path) -> Result<String, String> {
     let who = Rc::clone(&astray);
     let hosts = world.nodes.clone();
     // What is applied depends on this clock, which is the same everywhere but on one node.
-    let clock_ms = move || 1 + u64::from(who.get().is_some_and(|node: usize| hosts[node].is_here()));
+    let clock_ms =
+        move || 1 + u64::from(who.get().is_some_and(|node: usize| hosts[node].is_here()));
     let mut bugs = vec![Bug::NondeterministicApply];
     bugs.extend(unseen.then_some(Bug::DigestsNotCompared));
     let points = Points::with_bugs(1, false, bugs, clock_ms, |_, _| {});
@@ -72,20 +86,36 @@ pub fn run(leads: bool, unseen: bool, dir: &Path) -> Result<String, String> {
     world.start_client(0);
     until(&mut world, "a leader", |world| leader(world).is_some())?;
     let began = world.elapsed() + Duration::from_secs(2);
-    until(&mut world, "some work", |world| world.elapsed() >= began && leader(world).is_some())?;
+    until(&mut world, "some work", |world| {
+        world.elapsed() >= began && leader(world).is_some()
+    })?;
     let first = leader(&world).ok_or("no leader")?;
     let odd = if leads { first } else { (first + 1) % 3 };
     astray.set(Some(odd));
     let since = world.elapsed();
-    until(&mut world, "it is stopped", |world| (0..3).any(|node| !world.nodes[node].is_up()))?;
+    until(&mut world, "it is stopped", |world| {
+        (0..3).any(|node| !world.nodes[node].is_up())
+    })?;
     let took = world.elapsed() - since;
     if !is_stopped(&world, odd) {
-        return Err(format!("another one was stopped: {:?}", world.nodes[odd].phase()));
+        return Err(format!(
+            "another one was stopped: {:?}",
+            world.nodes[odd].phase()
+        ));
     }
     let end = world.elapsed() + Duration::from_secs(5);
-    until(&mut world, "the others go on", |world| world.elapsed() >= end && leader(world).is_some())?;
-    match (0..3).filter(|node| *node != odd).all(|node| world.nodes[node].is_running()) {
-        true => Ok(format!("n{} was stopped after {} ms", odd + 1, took.as_millis())),
+    until(&mut world, "the others go on", |world| {
+        world.elapsed() >= end && leader(world).is_some()
+    })?;
+    match (0..3)
+        .filter(|node| *node != odd)
+        .all(|node| world.nodes[node].is_running())
+    {
+        true => Ok(format!(
+            "n{} was stopped after {} ms",
+            odd + 1,
+            took.as_millis()
+        )),
         false => Err("one of the others was stopped, too".into()),
     }
 }

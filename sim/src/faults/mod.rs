@@ -53,7 +53,11 @@ pub(crate) struct Site<'a> {
 impl Site<'_> {
     /// One of the shards.
     fn any_shard(&mut self) -> u32 {
-        if self.plan.layout.is_sharded() { *self.rng.pick(&self.world.shard_ids()) } else { 0 }
+        if self.plan.layout.is_sharded() {
+            *self.rng.pick(&self.world.shard_ids())
+        } else {
+            0
+        }
     }
 
     /// Who that is right now, in any shard.
@@ -83,7 +87,11 @@ impl Site<'_> {
 
 /// Whether the cluster has its first members in its log.
 fn has_formed(world: &World) -> bool {
-    world.nodes.iter().filter_map(|node| node.shard()).any(|shard| shard.state().applied().last.is_some())
+    world
+        .nodes
+        .iter()
+        .filter_map(|node| node.shard())
+        .any(|shard| shard.state().applied().last.is_some())
 }
 
 /// Which node leads shard 0.
@@ -111,14 +119,24 @@ fn work(fault: &Fault) -> Box<dyn Work> {
         Fault::Partition(shape) => Box::new(network::Partition::new(shape)),
         Fault::Flap { shape, every } => Box::new(network::Flap::new(shape, every)),
         Fault::Hold(whom) => Box::new(network::Hold::new(whom)),
-        Fault::Crash { whom, ops, after, loss } => Box::new(process::Crash::new(whom, ops, after, loss)),
+        Fault::Crash {
+            whom,
+            ops,
+            after,
+            loss,
+        } => Box::new(process::Crash::new(whom, ops, after, loss)),
         Fault::CrashAll { ops_max, loss } => Box::new(process::CrashAll::new(ops_max, loss)),
-        Fault::CrashAtStart { whom, ops_max, loss } => {
-            Box::new(process::CrashAtStart::new(whom, ops_max, loss))
-        }
-        Fault::CrashInstalling { whom, away, ops_max, loss } => {
-            Box::new(process::CrashInstalling::new(whom, away, ops_max, loss))
-        }
+        Fault::CrashAtStart {
+            whom,
+            ops_max,
+            loss,
+        } => Box::new(process::CrashAtStart::new(whom, ops_max, loss)),
+        Fault::CrashInstalling {
+            whom,
+            away,
+            ops_max,
+            loss,
+        } => Box::new(process::CrashInstalling::new(whom, away, ops_max, loss)),
         Fault::Rolling { apart } => Box::new(process::Rolling::new(apart)),
         Fault::Upgrade { apart } => Box::new(process::Rolling::upgrade(apart)),
         Fault::Pause(whom) => Box::new(process::Pause::new(whom)),
@@ -128,11 +146,18 @@ fn work(fault: &Fault) -> Box<dyn Work> {
         Fault::FailSync(whom) => Box::new(disk::FailSync::new(whom)),
         Fault::Full(whom) => Box::new(disk::Full::new(whom)),
         Fault::SlowDisk { whom, latency } => Box::new(disk::SlowDisk::new(whom, latency)),
-        Fault::AtRest { node, victim, damage, loss } => {
-            Box::new(disk::AtRest::new(node, victim, damage, loss))
-        }
+        Fault::AtRest {
+            node,
+            victim,
+            damage,
+            loss,
+        } => Box::new(disk::AtRest::new(node, victim, damage, loss)),
         Fault::Rot { node, victim, bits } => Box::new(disk::Rot::new(node, victim, bits)),
-        Fault::Lies { node, lost, misdirected } => Box::new(disk::Lies::new(node, lost, misdirected)),
+        Fault::Lies {
+            node,
+            lost,
+            misdirected,
+        } => Box::new(disk::Lies::new(node, lost, misdirected)),
         Fault::LogStalls { whom, loss } => Box::new(disk::LogStalls::new(whom, loss)),
         Fault::Remove { whom, dead } => Box::new(process::Remove::new(whom, dead)),
         Fault::Depose { loss } => Box::new(process::Depose::new(loss)),
@@ -194,17 +219,47 @@ impl Faults {
         if !self.healed {
             self.end(world, history, |scheduled| began + scheduled.until <= now);
             self.begin(world, history, now - began);
-            let Faults { active, ledger, requests, plan, .. } = self;
-            for Active { scheduled, rng, work } in active {
-                work.tick(&mut Site { world, ledger, requests, rng, number: scheduled.number, plan });
+            let Faults {
+                active,
+                ledger,
+                requests,
+                plan,
+                ..
+            } = self;
+            for Active {
+                scheduled,
+                rng,
+                work,
+            } in active
+            {
+                work.tick(&mut Site {
+                    world,
+                    ledger,
+                    requests,
+                    rng,
+                    number: scheduled.number,
+                    plan,
+                });
             }
         }
         self.ledger.supervise(world, history);
     }
 
     fn begin(&mut self, world: &mut World, history: &History, now: Duration) {
-        let Faults { plan, ledger, requests, active, counts, next, .. } = self;
-        while let Some(scheduled) = plan.faults.get(*next).filter(|scheduled| scheduled.at <= now) {
+        let Faults {
+            plan,
+            ledger,
+            requests,
+            active,
+            counts,
+            next,
+            ..
+        } = self;
+        while let Some(scheduled) = plan
+            .faults
+            .get(*next)
+            .filter(|scheduled| scheduled.at <= now)
+        {
             *next += 1;
             let name = scheduled.fault.name();
             let number = scheduled.number;
@@ -217,21 +272,50 @@ impl Faults {
             *counts.entry(name).or_default() += 1;
             let mut rng = Rng::new(plan.seed, &format!("fault {}", scheduled.number));
             let mut work = work(&scheduled.fault);
-            let said = work.begin(&mut Site { world, ledger, requests, rng: &mut rng, number, plan });
+            let said = work.begin(&mut Site {
+                world,
+                ledger,
+                requests,
+                rng: &mut rng,
+                number,
+                plan,
+            });
             history.note(format!("fault {number} begins: {name}: {said}"));
-            active.push(Active { scheduled: scheduled.clone(), rng, work });
+            active.push(Active {
+                scheduled: scheduled.clone(),
+                rng,
+                work,
+            });
         }
     }
 
     fn end(&mut self, world: &mut World, history: &History, is_over: impl Fn(&Scheduled) -> bool) {
-        let (over, active) =
-            std::mem::take(&mut self.active).into_iter().partition(|a| is_over(&a.scheduled));
+        let (over, active) = std::mem::take(&mut self.active)
+            .into_iter()
+            .partition(|a| is_over(&a.scheduled));
         self.active = active;
-        for Active { scheduled, mut rng, mut work } in over {
+        for Active {
+            scheduled,
+            mut rng,
+            mut work,
+        } in over
+        {
             let number = scheduled.number;
             history.note(format!("fault {number} ends: {}", scheduled.fault.name()));
-            let Faults { plan, ledger, requests, .. } = self;
-            work.end(&mut Site { world, ledger, requests, rng: &mut rng, number, plan });
+            let Faults {
+                plan,
+                ledger,
+                requests,
+                ..
+            } = self;
+            work.end(&mut Site {
+                world,
+                ledger,
+                requests,
+                rng: &mut rng,
+                number,
+                plan,
+            });
         }
     }
 
@@ -242,13 +326,19 @@ impl Faults {
         let is_stranded = Vec::from_iter(world.nodes.iter().map(|node| node.is_stranded()));
         self.end(world, history, |_| true);
         for node in (0..world.nodes.len()).filter(|node| is_stranded[*node]) {
-            history.note(format!("{} is restarted with the new addresses", world.nodes[node].name()));
+            history.note(format!(
+                "{} is restarted with the new addresses",
+                world.nodes[node].name()
+            ));
             self.ledger.keep_down(node);
             world.crash(node, crate::disk::Loss::Nothing);
             self.ledger.let_up(world, node);
         }
         self.healed = true;
-        assert!(world.net.is_whole(), "a fault left a link as it was not before");
+        assert!(
+            world.net.is_whole(),
+            "a fault left a link as it was not before"
+        );
         for node in &world.nodes {
             node.medium().borrow_mut().trouble = crate::disk::Trouble::default();
             *node.speed.lock() = self.plan.disk;
@@ -302,7 +392,8 @@ impl Faults {
             if phase == Phase::Running {
                 continue;
             }
-            let is_out = matches!(&phase, Phase::Ended(ended) if outages::is_of_the_disk(ended.cause));
+            let is_out =
+                matches!(&phase, Phase::Ended(ended) if outages::is_of_the_disk(ended.cause));
             if !(is_out && self.ledger.is_damaged(id)) {
                 found.push(self.ledger.not_back(world, id, &phase));
             }

@@ -20,12 +20,20 @@ pub(super) struct Operate(pub(super) Action);
 
 impl Work for Operate {
     fn begin(&mut self, site: &mut Site<'_>) -> String {
-        site.requests.push(Request { action: self.0, number: site.number, rng: Some(site.rng.fork()) });
+        site.requests.push(Request {
+            action: self.0,
+            number: site.number,
+            rng: Some(site.rng.fork()),
+        });
         "by the operator".into()
     }
 
     fn end(&mut self, site: &mut Site<'_>) {
-        site.requests.push(Request { action: self.0, number: site.number, rng: None });
+        site.requests.push(Request {
+            action: self.0,
+            number: site.number,
+            rng: None,
+        });
     }
 }
 
@@ -48,7 +56,9 @@ impl Work for StopShard {
     }
 
     fn end(&mut self, site: &mut Site<'_>) {
-        self.nodes.iter().for_each(|node| site.ledger.let_up(site.world, *node));
+        self.nodes
+            .iter()
+            .for_each(|node| site.ledger.let_up(site.world, *node));
     }
 }
 
@@ -57,7 +67,10 @@ pub(crate) fn majority_of(world: &World, shard: u32) -> Vec<usize> {
     let replicas = world.replicas();
     let mut nodes = world.hosts_of(shard);
     nodes.sort_by_key(|node| {
-        (world.nodes[*node].shard().is_some(), replicas.iter().filter(|it| it.node == *node).count())
+        (
+            world.nodes[*node].shard().is_some(),
+            replicas.iter().filter(|it| it.node == *node).count(),
+        )
     });
     nodes.truncate(nodes.len() / 2 + 1);
     nodes

@@ -98,13 +98,17 @@ impl Ledger {
 
     /// Those that have not.
     pub(super) fn stayed<'a>(&'a self, world: &'a World) -> impl Iterator<Item = Violation> + 'a {
-        let stays =
-            |(id, life): &&(usize, u32)| world.nodes[*id].lives() == *life && world.nodes[*id].is_up();
+        let stays = |(id, life): &&(usize, u32)| {
+            world.nodes[*id].lives() == *life && world.nodes[*id].is_up()
+        };
         self.doomed.iter().filter(stays).map(|(id, _)| Violation {
             sort: Sort::Safety,
             promise: "P1",
             check: "faults/gone",
-            what: format!("{} goes on without its data directory", world.nodes[*id].name()),
+            what: format!(
+                "{} goes on without its data directory",
+                world.nodes[*id].name()
+            ),
             at: world.elapsed(),
         })
     }
@@ -148,7 +152,8 @@ impl Ledger {
     pub(super) fn is_out(&self, node: usize) -> bool {
         // One that was set aside can be started again.
         let says_so = |cause| is_of_the_disk(cause) && cause != Cause::SetAside;
-        self.is_damaged(node) && matches!(&self.seen[node], Phase::Ended(ended) if says_so(ended.cause))
+        self.is_damaged(node)
+            && matches!(&self.seen[node], Phase::Ended(ended) if says_so(ended.cause))
     }
 
     /// Notes who came and went, and starts who is down on nobody's account.
@@ -175,7 +180,9 @@ impl Ledger {
                 Phase::Down => format!("{} is down", node.name()),
                 Phase::Starting => format!("{} starts", node.name()),
                 Phase::Running => format!("{} runs", node.name()),
-                Phase::Ended(Ended { says, .. }) => format!("{} has ended itself: {says}", node.name()),
+                Phase::Ended(Ended { says, .. }) => {
+                    format!("{} has ended itself: {says}", node.name())
+                }
             });
             if let Phase::Ended(Ended { cause, says }) = &phase
                 && !self.is_damaged(id)
@@ -197,7 +204,11 @@ impl Ledger {
 
     pub(super) fn not_back(&self, world: &World, id: usize, phase: &Phase) -> Violation {
         let node = &world.nodes[id];
-        let was = if self.is_damaged(id) { "damaged" } else { "not damaged" };
+        let was = if self.is_damaged(id) {
+            "damaged"
+        } else {
+            "not damaged"
+        };
         Violation {
             sort: Sort::Liveness,
             promise: if self.is_damaged(id) { "P11" } else { "P8" },

@@ -13,7 +13,10 @@ pub(super) struct HandOver {
 
 impl HandOver {
     pub(super) fn new(every: Duration) -> Self {
-        HandOver { every, next: Duration::ZERO }
+        HandOver {
+            every,
+            next: Duration::ZERO,
+        }
     }
 }
 
@@ -43,7 +46,10 @@ pub(super) struct Snapshots {
 
 impl Snapshots {
     pub(super) fn new(every: Duration) -> Self {
-        Snapshots { every, next: Duration::ZERO }
+        Snapshots {
+            every,
+            next: Duration::ZERO,
+        }
     }
 }
 
@@ -56,7 +62,11 @@ impl Work for Snapshots {
         if site.elapsed() >= self.next {
             self.next = site.elapsed() + self.every;
             let node = site.rng.pick(&site.world.nodes);
-            node.order(if site.rng.clone().percent(50) { Order::Flush } else { Order::Snapshot });
+            node.order(if site.rng.clone().percent(50) {
+                Order::Flush
+            } else {
+                Order::Snapshot
+            });
         }
     }
 

@@ -55,28 +55,42 @@ pub fn run(lost: Lost, unseen: bool, dir: &Path) -> Result<Start, String> {
     interpose::arm(1).map_err(|e| e.to_string())?;
     let mut plan = Plan::of_kinds(1, 1, &[], Duration::ZERO);
     plan.raft.log_bytes_max = LOG_BYTES_MAX;
-    let mut world = World::new(&WorldOptions { rejoin: false, ..plan.world(dir, 1) });
+    let mut world = World::new(&WorldOptions {
+        rejoin: false,
+        ..plan.world(dir, 1)
+    });
     let points = Points::new(1, false, unseen.then_some(bug), || 0, |_, _| {});
     let _scope = quorate_simpoint::install(points as Rc<dyn quorate_simpoint::Probe>);
     let client = Rc::clone(&world.clients[0]);
     world.clients[0].assign(move || publish(Rc::clone(&client), Some(4)));
     world.start(0);
     world.start_client(0);
-    until(&mut world, "segments are used again", |world| durable(world) >= ENTRIES_BEFORE)?;
+    until(&mut world, "segments are used again", |world| {
+        durable(world) >= ENTRIES_BEFORE
+    })?;
 
     let disk = world.nodes[0].medium();
     disk.borrow_mut().trouble.lose_at_turn = vec![Turn::FirstBatch, besides];
-    until(&mut world, "the writes are lost", |_| disk.borrow().trouble.lose_at_turn.is_empty())?;
+    until(&mut world, "the writes are lost", |_| {
+        disk.borrow().trouble.lose_at_turn.is_empty()
+    })?;
     // A node cannot know of a last batch that is lost.
     let acknowledged = durable(&world) + 2;
-    until(&mut world, "later batches", |world| durable(world) >= acknowledged)?;
+    until(&mut world, "later batches", |world| {
+        durable(world) >= acknowledged
+    })?;
     world.kill_client(0);
     world.crash(0, Loss::Unsynced);
 
     world.start(0);
-    until(&mut world, "a start", |world| world.nodes[0].phase() != Phase::Starting)?;
+    until(&mut world, "a start", |world| {
+        world.nodes[0].phase() != Phase::Starting
+    })?;
     match world.nodes[0].phase() {
-        Phase::Ended(Ended { cause: Cause::Damaged, .. }) => Ok(Start::Refused),
+        Phase::Ended(Ended {
+            cause: Cause::Damaged,
+            ..
+        }) => Ok(Start::Refused),
         Phase::Running if durable(&world) < acknowledged => Ok(Start::Shorter),
         Phase::Running => Ok(Start::Whole),
         other => Err(format!("the node is {other:?}")),
@@ -85,5 +99,8 @@ pub fn run(lost: Lost, unseen: bool, dir: &Path) -> Result<Start, String> {
 
 /// The index of the last record that the node takes to be on its disk.
 fn durable(world: &World) -> u64 {
-    world.nodes[0].shard().and_then(|shard| shard.replica.log().durable()).map_or(0, |id| id.index)
+    world.nodes[0]
+        .shard()
+        .and_then(|shard| shard.replica.log().durable())
+        .map_or(0, |id| id.index)
 }

@@ -34,7 +34,11 @@ impl Spared {
     /// The free pages of a state count as room. Where the other follower is to be nearly full, the reserve is
     /// well above them.
     fn reserve_bytes(self) -> u64 {
-        if self == Spared::Needed { 2 * DISK_RESERVE_BYTES } else { DISK_RESERVE_BYTES }
+        if self == Spared::Needed {
+            2 * DISK_RESERVE_BYTES
+        } else {
+            DISK_RESERVE_BYTES
+        }
     }
 }
 
@@ -54,21 +58,31 @@ pub fn run(spared: Spared, unseen: bool, dir: &Path) -> Result<String, String> {
         plan.raft.election_ms_min = 2000;
         plan.raft.election_ms_max = 3000;
     }
-    let mut world =
-        World::new(&WorldOptions { disk_reserve_bytes: spared.reserve_bytes(), ..plan.world(dir, 1) });
+    let mut world = World::new(&WorldOptions {
+        disk_reserve_bytes: spared.reserve_bytes(),
+        ..plan.world(dir, 1)
+    });
     let bug = match spared {
         Spared::Behind => Bug::FullFollowerHurries,
         Spared::Needed => Bug::FullFollowerPreferred,
         Spared::NewLeader => Bug::FullFollowerForgotten,
     };
-    let points = Points::with_bugs(1, false, unseen.then_some(bug).into_iter().collect(), || 1, |_, _| {});
+    let points = Points::with_bugs(
+        1,
+        false,
+        unseen.then_some(bug).into_iter().collect(),
+        || 1,
+        |_, _| {},
+    );
     let _scope = quorate_simpoint::install(points as Rc<dyn quorate_simpoint::Probe>);
     let client = Rc::clone(&world.clients[0]);
     match spared {
         Spared::Behind | Spared::Needed => {
             world.clients[0].assign(move || disk_faults::publish(Rc::clone(&client), None))
         }
-        Spared::NewLeader => world.clients[0].assign(move || divergence::publish(Rc::clone(&client))),
+        Spared::NewLeader => {
+            world.clients[0].assign(move || divergence::publish(Rc::clone(&client)))
+        }
     }
     (0..3).for_each(|node| world.start(node));
     until(&mut world, "a leader", |world| leader(world).is_some())?;
@@ -85,35 +99,59 @@ fn behind(world: &mut World, led: usize, spared: Spared) -> Result<String, Strin
     let follower = (led + 1) % 3;
     let other = (led + 2) % 3;
     world.crash(follower, Loss::Nothing);
-    until(world, "a backlog", |world| replica(world, led).is_some_and(|led| led.log().bytes() > 64 * MIB))?;
+    until(world, "a backlog", |world| {
+        replica(world, led).is_some_and(|led| led.log().bytes() > 64 * MIB)
+    })?;
     world.kill_client(0);
     pass(world, Duration::from_secs(3))?;
     if spared == Spared::Needed {
         world.nodes[other].space.leave(2 * MIB);
     }
     pass(world, Duration::from_secs(3))?;
-    world.nodes[follower].space.leave(spared.reserve_bytes() + 4 * MIB);
+    world.nodes[follower]
+        .space
+        .leave(spared.reserve_bytes() + 4 * MIB);
     world.start(follower);
     pass(world, Duration::from_secs(12))?;
-    let room = replica(world, follower).ok_or("the follower does not run")?.log().room();
-    let told =
-        format!("the follower has room for {} KiB, and waits: {}", room.free_bytes >> 10, room.waiting);
-    if room.waiting || room.free_bytes < spared.reserve_bytes() / 2 { Err(told) } else { Ok(told) }
+    let room = replica(world, follower)
+        .ok_or("the follower does not run")?
+        .log()
+        .room();
+    let told = format!(
+        "the follower has room for {} KiB, and waits: {}",
+        room.free_bytes >> 10,
+        room.waiting
+    );
+    if room.waiting || room.free_bytes < spared.reserve_bytes() / 2 {
+        Err(told)
+    } else {
+        Ok(told)
+    }
 }
 
 fn new_leader(world: &mut World, led: usize, follower: usize) -> Result<String, String> {
-    let purged = |world: &World| replica(world, follower).and_then(|it| it.log().purged()).map(|id| id.index);
+    let purged = |world: &World| {
+        replica(world, follower)
+            .and_then(|it| it.log().purged())
+            .map(|id| id.index)
+    };
     world.nodes[follower].space.leave(6 * MIB);
-    until(world, "a snapshot of the first leader", |world| purged(world).is_some())?;
+    until(world, "a snapshot of the first leader", |world| {
+        purged(world).is_some()
+    })?;
     // So it answers no search that the new leader begins before it has the follower's report.
     world.nodes[follower].stall_disk(true);
     // The leader hands over, because it is short of room.
     world.nodes[led].space.leave(10 * MIB);
-    until(world, "another leader", |world| leader(world).is_some_and(|now| now != led))?;
+    until(world, "another leader", |world| {
+        leader(world).is_some_and(|now| now != led)
+    })?;
     let mark = replica(world, led).map(|led| led.last_index());
     pass(world, Duration::from_secs(1))?;
     world.nodes[follower].stall_disk(false);
-    until(world, "a snapshot of the new leader", |world| purged(world) >= mark)?;
+    until(world, "a snapshot of the new leader", |world| {
+        purged(world) >= mark
+    })?;
     Ok("the follower has a snapshot of the new leader".into())
 }
 

@@ -23,17 +23,25 @@ struct Desk {
 }
 
 async fn serve(host: Rc<ClientHost>, desk: Rc<RefCell<Desk>>) {
-    let Ok(client) = host.connect(Duration::from_secs(1)) else { return };
+    let Ok(client) = host.connect(Duration::from_secs(1)) else {
+        return;
+    };
     loop {
         let create = desk.borrow_mut().create.take();
         if let Some(name) = create
-            && client.queues().create(&name, quorate_client::QueueSettings::default()).await.is_ok()
+            && client
+                .queues()
+                .create(&name, quorate_client::QueueSettings::default())
+                .await
+                .is_ok()
         {
             desk.borrow_mut().answered.push(name);
         }
         if std::mem::take(&mut desk.borrow_mut().list) {
             let listed = client.queues().list().await;
-            desk.borrow_mut().listed = listed.ok().map(|all| all.into_iter().map(|q| q.name).collect());
+            desk.borrow_mut().listed = listed
+                .ok()
+                .map(|all| all.into_iter().map(|q| q.name).collect());
         }
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
@@ -57,7 +65,10 @@ fn until(world: &mut World, what: &str, is_done: impl Fn(&World) -> bool) -> Res
 /// An answer from a node that was dead, or what else went wrong.
 pub fn run(dir: &Path) -> Result<(u64, u64), String> {
     interpose::arm(1).map_err(|e| e.to_string())?;
-    let plan = (0..).map(|seed| Plan::from_seed(seed, 1)).find(|plan| plan.nodes == 1).ok_or("no plan")?;
+    let plan = (0..)
+        .map(|seed| Plan::from_seed(seed, 1))
+        .find(|plan| plan.nodes == 1)
+        .ok_or("no plan")?;
     let mut world = World::new(&plan.world(dir, 1));
     let desk = Rc::new(RefCell::new(Desk::default()));
     let client = Rc::clone(&world.clients[0]);
@@ -73,11 +84,19 @@ pub fn run(dir: &Path) -> Result<(u64, u64), String> {
         desk.borrow_mut().create = Some(name.clone());
         let medium = world.nodes[0].medium();
         let op = medium.borrow().ops() + ops % 8;
-        medium.borrow_mut().trouble.failure = Some(Failure { op, after: true, loss: Loss::Unsynced });
-        until(&mut world, "the power fails", |world| !world.nodes[0].is_up())?;
+        medium.borrow_mut().trouble.failure = Some(Failure {
+            op,
+            after: true,
+            loss: Loss::Unsynced,
+        });
+        until(&mut world, "the power fails", |world| {
+            !world.nodes[0].is_up()
+        })?;
         let answered = desk.borrow().answered.contains(&name);
         world.start(0);
-        until(&mut world, "a leader again", |world| leader(world).is_some())?;
+        until(&mut world, "a leader again", |world| {
+            leader(world).is_some()
+        })?;
         desk.borrow_mut().create = None;
         desk.borrow_mut().listed = None;
         while desk.borrow().listed.is_none() {
@@ -85,7 +104,11 @@ pub fn run(dir: &Path) -> Result<(u64, u64), String> {
             let end = world.elapsed() + Duration::from_millis(100);
             until(&mut world, "a moment", |world| world.elapsed() >= end)?;
         }
-        let is_there = desk.borrow().listed.as_ref().is_some_and(|all| all.contains(&name));
+        let is_there = desk
+            .borrow()
+            .listed
+            .as_ref()
+            .is_some_and(|all| all.contains(&name));
         match (answered, is_there) {
             (true, false) => return Err(format!("{name} was acknowledged and is lost")),
             (false, true) => there += 1,

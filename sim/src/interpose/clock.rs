@@ -25,7 +25,10 @@ pub(crate) fn elapsed() -> Duration {
 
 /// The system's monotonic clock, for limits on real time.
 pub(crate) fn real_now() -> Duration {
-    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+    let mut time = libc::timespec {
+        tv_sec: 0,
+        tv_nsec: 0,
+    };
     // Safety: the pointer is to a timespec.
     unsafe { raw::clock_gettime(libc::CLOCK_MONOTONIC, (&raw mut time).cast()) };
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)

@@ -43,7 +43,9 @@ fn hook() -> Option<Rc<dyn Hook>> {
     if !armed() || LOOKS_AWAY.try_with(Cell::get).unwrap_or(true) {
         return None;
     }
-    HOOK.try_with(|slot| slot.try_borrow().ok()?.clone()).ok().flatten()
+    HOOK.try_with(|slot| slot.try_borrow().ok()?.clone())
+        .ok()
+        .flatten()
 }
 
 fn place(fd: c_int) -> u64 {
@@ -64,7 +66,11 @@ unsafe fn ask(fd: c_int, bytes: *const c_void, len: usize, offset: u64) -> Optio
 pub unsafe fn write(fd: c_int, bytes: *const c_void, len: usize) -> isize {
     // Safety: the caller's, here and below.
     unsafe {
-        let asked = if fd > 2 && armed() { ask(fd, bytes, len, place(fd)) } else { Some(len) };
+        let asked = if fd > 2 && armed() {
+            ask(fd, bytes, len, place(fd))
+        } else {
+            Some(len)
+        };
         asked.map_or(-1, |len| raw::write(fd, bytes, len))
     }
 }
@@ -73,7 +79,10 @@ pub unsafe fn write(fd: c_int, bytes: *const c_void, len: usize) -> isize {
 /// As pwrite(2).
 pub unsafe fn pwrite64(fd: c_int, bytes: *const c_void, len: usize, offset: i64) -> isize {
     // Safety: the caller's, here and below.
-    unsafe { ask(fd, bytes, len, offset.max(0) as u64).map_or(-1, |len| raw::pwrite(fd, bytes, len, offset)) }
+    unsafe {
+        ask(fd, bytes, len, offset.max(0) as u64)
+            .map_or(-1, |len| raw::pwrite(fd, bytes, len, offset))
+    }
 }
 
 /// # Safety
@@ -93,7 +102,10 @@ pub unsafe fn writev(fd: c_int, parts: *const c_void, count: c_int) -> isize {
                 None if done == 0 => return -1,
                 None => break,
                 Some(len) => {
-                    written.push(libc::iovec { iov_base: part.iov_base, iov_len: len });
+                    written.push(libc::iovec {
+                        iov_base: part.iov_base,
+                        iov_len: len,
+                    });
                     done += len as u64;
                     if len < part.iov_len {
                         break;
@@ -121,7 +133,10 @@ pub unsafe fn ftruncate64(fd: c_int, len: i64) -> c_int {
 /// As fallocate(2).
 pub unsafe fn fallocate64(fd: c_int, mode: c_int, offset: i64, len: i64) -> c_int {
     let to = offset.max(0) as u64 + len.max(0) as u64;
-    match hook().filter(|_| mode == 0).map(|hook| hook.allocate(fd, to)) {
+    match hook()
+        .filter(|_| mode == 0)
+        .map(|hook| hook.allocate(fd, to))
+    {
         None | Some(Ok(false)) => raw::fallocate(fd, mode, offset, len),
         Some(Ok(true)) => lengthen(fd, to),
         Some(Err(errno)) => {
@@ -136,9 +151,17 @@ fn lengthen(fd: c_int, to: u64) -> c_int {
     let mut stat = std::mem::MaybeUninit::<libc::stat>::uninit();
     // Safety: the pointer is to a stat, which is whole if the call succeeded.
     let size = unsafe {
-        if libc::fstat(fd, stat.as_mut_ptr()) == 0 { stat.assume_init().st_size } else { return -1 }
+        if libc::fstat(fd, stat.as_mut_ptr()) == 0 {
+            stat.assume_init().st_size
+        } else {
+            return -1;
+        }
     };
-    if size as u64 >= to { 0 } else { raw::ftruncate(fd, to as i64) }
+    if size as u64 >= to {
+        0
+    } else {
+        raw::ftruncate(fd, to as i64)
+    }
 }
 
 fn sync(fd: c_int, system: fn(c_int) -> c_int) -> c_int {

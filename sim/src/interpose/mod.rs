@@ -96,11 +96,21 @@ macro_rules! interpose {
                 unsafe { $crate::interpose::write(fd, bytes, len) }
             }
             #[unsafe(no_mangle)]
-            unsafe extern "C" fn pwrite(fd: c_int, bytes: *const c_void, len: usize, offset: i64) -> isize {
+            unsafe extern "C" fn pwrite(
+                fd: c_int,
+                bytes: *const c_void,
+                len: usize,
+                offset: i64,
+            ) -> isize {
                 unsafe { $crate::interpose::pwrite64(fd, bytes, len, offset) }
             }
             #[unsafe(no_mangle)]
-            unsafe extern "C" fn pwrite64(fd: c_int, bytes: *const c_void, len: usize, offset: i64) -> isize {
+            unsafe extern "C" fn pwrite64(
+                fd: c_int,
+                bytes: *const c_void,
+                len: usize,
+                offset: i64,
+            ) -> isize {
                 unsafe { $crate::interpose::pwrite64(fd, bytes, len, offset) }
             }
             #[unsafe(no_mangle)]
@@ -120,7 +130,12 @@ macro_rules! interpose {
                 unsafe { $crate::interpose::fallocate64(fd, mode, offset, len) }
             }
             #[unsafe(no_mangle)]
-            unsafe extern "C" fn fallocate64(fd: c_int, mode: c_int, offset: i64, len: i64) -> c_int {
+            unsafe extern "C" fn fallocate64(
+                fd: c_int,
+                mode: c_int,
+                offset: i64,
+                len: i64,
+            ) -> c_int {
                 unsafe { $crate::interpose::fallocate64(fd, mode, offset, len) }
             }
             #[unsafe(no_mangle)]

@@ -50,5 +50,9 @@ pub unsafe fn getrandom(buffer: *mut c_void, len: usize, flags: u32) -> isize {
 /// As getentropy(3).
 pub unsafe fn getentropy(buffer: *mut c_void, len: usize) -> c_int {
     // Safety: the caller's.
-    if unsafe { getrandom(buffer, len, 0) } == len as isize { 0 } else { -1 }
+    if unsafe { getrandom(buffer, len, 0) } == len as isize {
+        0
+    } else {
+        -1
+    }
 }

@@ -20,8 +20,14 @@ pub(crate) enum Action {
 }
 
 impl Action {
-    pub(crate) const ALL: [Self; 6] =
-        [Self::Recreate, Self::Raise, Self::Stall, Self::MoveReplica, Self::StopShard, Self::AddShard];
+    pub(crate) const ALL: [Self; 6] = [
+        Self::Recreate,
+        Self::Raise,
+        Self::Stall,
+        Self::MoveReplica,
+        Self::StopShard,
+        Self::AddShard,
+    ];
 
     pub(crate) fn name(self) -> &'static str {
         match self {

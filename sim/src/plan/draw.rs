@@ -37,23 +37,38 @@ fn part(rng: &mut Rng, nodes: usize) -> Vec<usize> {
 
 fn shape(rng: &mut Rng, nodes: usize, target: Option<Whom>) -> Shape {
     if let Some(whom) = target {
-        return Shape::One { whom, clients: false };
+        return Shape::One {
+            whom,
+            clients: false,
+        };
     }
     match rng.below(9) {
         0 => Shape::Halves(part(rng, nodes)),
-        1 => Shape::One { whom: Whom::Leader, clients: rng.percent(50) },
-        2 => Shape::One { whom: whom(rng, nodes), clients: rng.percent(50) },
+        1 => Shape::One {
+            whom: Whom::Leader,
+            clients: rng.percent(50),
+        },
+        2 => Shape::One {
+            whom: whom(rng, nodes),
+            clients: rng.percent(50),
+        },
         3 => Shape::Ring,
         4 => {
             let half = part(rng, nodes);
             let others: Vec<usize> = (0..nodes).filter(|node| !half.contains(node)).collect();
-            let bridge = if others.is_empty() { half[0] } else { *rng.pick(&others) };
+            let bridge = if others.is_empty() {
+                half[0]
+            } else {
+                *rng.pick(&others)
+            };
             Shape::Bridge { bridge, half }
         }
         5 => Shape::Star(Whom::Follower),
         6 => Shape::Mute(whom(rng, nodes)),
         7 => Shape::Deaf(whom(rng, nodes)),
-        _ => Shape::Clients { percent: rng.between(20, 100) },
+        _ => Shape::Clients {
+            percent: rng.between(20, 100),
+        },
     }
 }
 
@@ -63,19 +78,32 @@ fn clock(rng: &mut Rng) -> ClockFault {
     match rng.below(3) {
         0 => ClockFault::Jump(by_ms),
         1 => ClockFault::Drift(sign * rng.magnitude(50, 200_000) as i64),
-        _ => ClockFault::Strobe { by_ms: by_ms / 4, every: ms(rng, 5, 500) },
+        _ => ClockFault::Strobe {
+            by_ms: by_ms / 4,
+            every: ms(rng, 5, 500),
+        },
     }
 }
 
 fn at_rest(rng: &mut Rng, node: usize) -> Fault {
     let data = [Victim::Log, Victim::Log, Victim::State];
-    let any = [Victim::Log, Victim::State, Victim::OneIdentity, Victim::BothIdentities];
+    let any = [
+        Victim::Log,
+        Victim::State,
+        Victim::OneIdentity,
+        Victim::BothIdentities,
+    ];
     let (victim, damage) = match rng.below(7) {
         0..3 => (*rng.pick(&any), Damage::Flip(rng.magnitude(1, 16) as u32)),
         3..5 => (*rng.pick(&any), Damage::Truncate(rng.below(1000))),
         _ => (*rng.pick(&data), Damage::Stale),
     };
-    Fault::AtRest { node, victim, damage, loss: loss(rng) }
+    Fault::AtRest {
+        node,
+        victim,
+        damage,
+        loss: loss(rng),
+    }
 }
 
 /// A fault of that kind in a cluster of so many nodes, of which these may be damaged.
@@ -88,34 +116,70 @@ pub(super) fn fault(
 ) -> Fault {
     let whom = |rng: &mut Rng, nodes| target.unwrap_or_else(|| whom(rng, nodes));
     match kind {
-        Kind::Loss => Fault::Loss { per_million: rng.magnitude(50, 20_000) as u32 },
+        Kind::Loss => Fault::Loss {
+            per_million: rng.magnitude(50, 20_000) as u32,
+        },
         Kind::Slow => {
             let least = ms(rng, 1, 300);
-            Fault::Slow { whom: whom(rng, nodes), latency: (least, least + ms(rng, 1, 1000)) }
+            Fault::Slow {
+                whom: whom(rng, nodes),
+                latency: (least, least + ms(rng, 1, 1000)),
+            }
         }
-        Kind::UnevenLatency => Fault::Spread { greatest: ms(rng, 5, 500) },
+        Kind::UnevenLatency => Fault::Spread {
+            greatest: ms(rng, 5, 500),
+        },
         Kind::Partition => Fault::Partition(shape(rng, nodes, target)),
-        Kind::Flap => Fault::Flap { shape: shape(rng, nodes, target), every: ms(rng, 20, 2000) },
+        Kind::Flap => Fault::Flap {
+            shape: shape(rng, nodes, target),
+            every: ms(rng, 20, 2000),
+        },
         Kind::Hold => Fault::Hold(rng.percent(70).then(|| whom(rng, nodes))),
         Kind::Crash => {
-            let ops = if rng.percent(30) { 0 } else { rng.magnitude(1, 200) };
-            Fault::Crash { whom: whom(rng, nodes), ops, after: rng.percent(50), loss: loss(rng) }
+            let ops = if rng.percent(30) {
+                0
+            } else {
+                rng.magnitude(1, 200)
+            };
+            Fault::Crash {
+                whom: whom(rng, nodes),
+                ops,
+                after: rng.percent(50),
+                loss: loss(rng),
+            }
         }
-        Kind::CrashAll => Fault::CrashAll { ops_max: rng.magnitude(1, 100), loss: power_loss(rng) },
-        Kind::CrashAtStart => {
-            Fault::CrashAtStart { whom: whom(rng, nodes), ops_max: rng.magnitude(1, 60), loss: loss(rng) }
-        }
-        Kind::Rolling => Fault::Rolling { apart: ms(rng, 50, 3000) },
+        Kind::CrashAll => Fault::CrashAll {
+            ops_max: rng.magnitude(1, 100),
+            loss: power_loss(rng),
+        },
+        Kind::CrashAtStart => Fault::CrashAtStart {
+            whom: whom(rng, nodes),
+            ops_max: rng.magnitude(1, 60),
+            loss: loss(rng),
+        },
+        Kind::Rolling => Fault::Rolling {
+            apart: ms(rng, 50, 3000),
+        },
         Kind::Pause => Fault::Pause(whom(rng, nodes)),
-        Kind::Clock => Fault::Clock { node: rng.below(nodes as u64) as usize, what: clock(rng) },
-        Kind::HandOver => Fault::HandOver { every: ms(rng, 100, 4000) },
-        Kind::Snapshots => Fault::Snapshots { every: ms(rng, 10, 1000) },
+        Kind::Clock => Fault::Clock {
+            node: rng.below(nodes as u64) as usize,
+            what: clock(rng),
+        },
+        Kind::HandOver => Fault::HandOver {
+            every: ms(rng, 100, 4000),
+        },
+        Kind::Snapshots => Fault::Snapshots {
+            every: ms(rng, 10, 1000),
+        },
         Kind::FailSync => Fault::FailSync(whom(rng, nodes)),
         Kind::FullDisk => Fault::Full(whom(rng, nodes)),
         Kind::SlowDisk => {
             let least = ms(rng, 5, 5000);
             // What begins on the slow disk has to be over when the healed nodes are to agree.
-            Fault::SlowDisk { whom: whom(rng, nodes), latency: (least, least + ms(rng, 1, 10_000)) }
+            Fault::SlowDisk {
+                whom: whom(rng, nodes),
+                latency: (least, least + ms(rng, 1, 10_000)),
+            }
         }
         Kind::DamageAtRest => at_rest(rng, *rng.clone().pick(damageable)),
         Kind::BitRot => Fault::Rot {
@@ -124,15 +188,29 @@ pub(super) fn fault(
             bits: rng.magnitude(1, 64) as u32,
         },
         Kind::LostWrites => lost_writes(rng, damageable),
-        Kind::LogStalls => Fault::LogStalls { whom: whom(rng, nodes), loss: power_loss(rng) },
-        Kind::Remove => Fault::Remove { whom: whom(rng, nodes), dead: rng.percent(50).then(|| loss(rng)) },
-        Kind::Upgrade => Fault::Upgrade { apart: ms(rng, 50, 2000) },
+        Kind::LogStalls => Fault::LogStalls {
+            whom: whom(rng, nodes),
+            loss: power_loss(rng),
+        },
+        Kind::Remove => Fault::Remove {
+            whom: whom(rng, nodes),
+            dead: rng.percent(50).then(|| loss(rng)),
+        },
+        Kind::Upgrade => Fault::Upgrade {
+            apart: ms(rng, 50, 2000),
+        },
         Kind::LowDiskSpace => {
             let about = rng.magnitude(1 << 10, 8 << 20);
-            Fault::Scarce { left: (0..nodes).map(|_| about * rng.between(50, 150) / 100).collect() }
+            Fault::Scarce {
+                left: (0..nodes)
+                    .map(|_| about * rng.between(50, 150) / 100)
+                    .collect(),
+            }
         }
         Kind::Hang => Fault::Hang(whom(rng, nodes)),
-        Kind::DeletedDirectory => Fault::Gone { node: *rng.pick(damageable) },
+        Kind::DeletedDirectory => Fault::Gone {
+            node: *rng.pick(damageable),
+        },
         Kind::CrashInstalling => Fault::CrashInstalling {
             whom: whom(rng, nodes),
             away: ms(rng, 200, 5000),
@@ -141,16 +219,23 @@ pub(super) fn fault(
         },
         Kind::Depose => Fault::Depose { loss: loss(rng) },
         Kind::PauseClient => Fault::PauseClient { nth: rng.below(64) },
-        Kind::ChangeAddress => {
-            Fault::Move { whom: rng.percent(50).then(|| whom(rng, nodes)), loss: power_loss(rng) }
-        }
-        Kind::LostDisk => {
-            Fault::LostDisk { node: *rng.pick(damageable), behind: ms(rng, 50, 3000), loss: loss(rng) }
-        }
+        Kind::ChangeAddress => Fault::Move {
+            whom: rng.percent(50).then(|| whom(rng, nodes)),
+            loss: power_loss(rng),
+        },
+        Kind::LostDisk => Fault::LostDisk {
+            node: *rng.pick(damageable),
+            behind: ms(rng, 50, 3000),
+            loss: loss(rng),
+        },
     }
 }
 
 fn lost_writes(rng: &mut Rng, damageable: &[usize]) -> Fault {
     let lost = rng.below(8) as u32;
-    Fault::Lies { node: *rng.pick(damageable), lost, misdirected: rng.below(8) as u32 + u32::from(lost == 0) }
+    Fault::Lies {
+        node: *rng.pick(damageable),
+        lost,
+        misdirected: rng.below(8) as u32 + u32::from(lost == 0),
+    }
 }

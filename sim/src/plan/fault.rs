@@ -90,11 +90,20 @@ pub(crate) enum Fault {
     /// Messages wait until the end and arrive then: of one node, or of everybody.
     Hold(Option<Whom>),
     /// The process dies, or the power fails, at this disk operation from now; back at the end.
-    Crash { whom: Whom, ops: u64, after: bool, loss: Loss },
+    Crash {
+        whom: Whom,
+        ops: u64,
+        after: bool,
+        loss: Loss,
+    },
     /// All at once, each at a disk operation of its own.
     CrashAll { ops_max: u64, loss: Loss },
     /// It dies again and again while it starts.
-    CrashAtStart { whom: Whom, ops_max: u64, loss: Loss },
+    CrashAtStart {
+        whom: Whom,
+        ops_max: u64,
+        loss: Loss,
+    },
     /// One after the other is stopped in good order and started again.
     Rolling { apart: Duration },
     /// It does nothing for a while.
@@ -113,14 +122,31 @@ pub(crate) enum Fault {
     SlowDisk { whom: Whom, latency: Latency },
     /// The node crashes, and its disk is damaged before it comes back. Only done to nodes that are set aside
     /// for it, as all that follows.
-    AtRest { node: usize, victim: Victim, damage: Damage, loss: Loss },
+    AtRest {
+        node: usize,
+        victim: Victim,
+        damage: Damage,
+        loss: Loss,
+    },
     /// Bits of values that are in use flip while the node runs.
-    Rot { node: usize, victim: Victim, bits: u32 },
+    Rot {
+        node: usize,
+        victim: Victim,
+        bits: u32,
+    },
     /// Writes are acknowledged and lost, or land elsewhere; then the power fails.
-    Lies { node: usize, lost: u32, misdirected: u32 },
+    Lies {
+        node: usize,
+        lost: u32,
+        misdirected: u32,
+    },
     /// The disk is replaced by an empty one when the node is one of the few that have the newest entries:
     /// others were cut off for so long, and whoever has them, too, goes down at the same time.
-    LostDisk { node: usize, behind: Duration, loss: Loss },
+    LostDisk {
+        node: usize,
+        behind: Duration,
+        loss: Loss,
+    },
     /// The leader does not see the others, but its clients; the others forget what they granted it, and are
     /// refused where they look for it.
     Depose { loss: Loss },
@@ -139,7 +165,12 @@ pub(crate) enum Fault {
     Gone { node: usize },
     /// It is away for so long, and dies again and again while a snapshot arrives, within so many disk
     /// operations.
-    CrashInstalling { whom: Whom, away: Duration, ops_max: u64, loss: Loss },
+    CrashInstalling {
+        whom: Whom,
+        away: Duration,
+        ops_max: u64,
+        loss: Loss,
+    },
     /// A client's process does nothing for a while: this one, modulo how many there are.
     PauseClient { nth: u64 },
     /// A node, or all of them, come back under other addresses.
@@ -320,7 +351,11 @@ impl Kind {
     pub(crate) fn damages(self) -> bool {
         matches!(
             self,
-            Kind::DamageAtRest | Kind::BitRot | Kind::LostWrites | Kind::LostDisk | Kind::DeletedDirectory
+            Kind::DamageAtRest
+                | Kind::BitRot
+                | Kind::LostWrites
+                | Kind::LostDisk
+                | Kind::DeletedDirectory
         )
     }
 }
@@ -403,6 +438,10 @@ impl fmt::Display for Scheduled {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let at = self.at.as_secs_f64();
         let until = self.until.as_secs_f64();
-        write!(f, "{:>4} {at:>9.3} to {until:>9.3}  {}", self.number, self.fault)
+        write!(
+            f,
+            "{:>4} {at:>9.3} to {until:>9.3}  {}",
+            self.number, self.fault
+        )
     }
 }

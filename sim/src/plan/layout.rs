@@ -86,7 +86,10 @@ impl Layout {
             2 => Spread::DataShards,
             _ => Spread::OneShard,
         };
-        let mut layout = Self::spread(profile.layout.unwrap_or(drawn), &mut Rng::new(seed, "layout"));
+        let mut layout = Self::spread(
+            profile.layout.unwrap_or(drawn),
+            &mut Rng::new(seed, "layout"),
+        );
         // Every third seed is an upgrade, and with one shard it starts from any version.
         let draws = !profile.plain && (layout.is_sharded() || !seed.is_multiple_of(3));
         let rng = &mut Rng::new(seed, "layout/quotas");
@@ -95,7 +98,9 @@ impl Layout {
         layout.tight = is_tight.then(|| tight(rng));
         let rng = &mut Rng::new(seed, "layout/ending");
         let ending = layout.any_ending(rng);
-        layout.ending = profile.ending.unwrap_or(if draws { ending } else { Ending::Calm });
+        layout.ending = profile
+            .ending
+            .unwrap_or(if draws { ending } else { Ending::Calm });
         layout.has_data_nodes |= layout.ending == Ending::Down;
         layout.has_flows = profile.actors.contains(&Actor::Flows)
             || layout.ending != Ending::Calm
@@ -104,15 +109,34 @@ impl Layout {
     }
 
     fn spread(spread: Spread, rng: &mut Rng) -> Self {
-        let sharded = Self { spread, has_data_nodes: rng.percent(70), ..Self::default() };
+        let sharded = Self {
+            spread,
+            has_data_nodes: rng.percent(70),
+            ..Self::default()
+        };
         match spread {
             Spread::OneShard => Self::default(),
-            Spread::DataShards if rng.percent(50) => Self { namespaces: vec!["work", "default"], ..sharded },
-            Spread::DataShards => Self { namespaces: vec!["work", "mail", "default"], ..sharded },
+            Spread::DataShards if rng.percent(50) => Self {
+                namespaces: vec!["work", "default"],
+                ..sharded
+            },
+            Spread::DataShards => Self {
+                namespaces: vec!["work", "mail", "default"],
+                ..sharded
+            },
             Spread::Partitions => {
                 let name = *rng.pick(&["default", "default", "work"]);
-                let shards = if name == "default" { rng.between(2, 3) as u32 } else { 2 };
-                Self { namespaces: vec![name], partitions: rng.between(3, 4) as u32, shards, ..sharded }
+                let shards = if name == "default" {
+                    rng.between(2, 3) as u32
+                } else {
+                    2
+                };
+                Self {
+                    namespaces: vec![name],
+                    partitions: rng.between(3, 4) as u32,
+                    shards,
+                    ..sharded
+                }
             }
         }
     }
@@ -157,7 +181,13 @@ impl Layout {
 
 /// Each limit is there or not.
 fn tight(rng: &mut Rng) -> Tight {
-    let mut limit = |low, high| if rng.percent(50) { rng.magnitude(low, high) } else { 0 };
+    let mut limit = |low, high| {
+        if rng.percent(50) {
+            rng.magnitude(low, high)
+        } else {
+            0
+        }
+    };
     let quotas = Quotas {
         queues: limit(7, 14),
         subscriptions: limit(8, 16),
@@ -166,14 +196,21 @@ fn tight(rng: &mut Rng) -> Tight {
         messages_per_second: limit(20, 500),
         connections: limit(4, 16),
     };
-    Tight { quotas, keys: limit(4, 60) }
+    Tight {
+        quotas,
+        keys: limit(4, 60),
+    }
 }
 
 impl fmt::Display for Layout {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:?} with {}", self.spread, self.namespaces.join(", "))?;
         if self.partitions > 0 {
-            write!(f, " in {} partitions on {} shards", self.partitions, self.shards)?;
+            write!(
+                f,
+                " in {} partitions on {} shards",
+                self.partitions, self.shards
+            )?;
         }
         if let Some(tight) = &self.tight {
             write!(f, ", {tight:?}")?;

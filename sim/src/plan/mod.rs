@@ -82,7 +82,9 @@ impl Plan {
         if profile.plain {
             plan = Plan::of_kinds(
                 seed,
-                profile.nodes.map_or_else(|| layout.nodes_min().max(3), usize::from),
+                profile
+                    .nodes
+                    .map_or_else(|| layout.nodes_min().max(3), usize::from),
                 &profile.faults,
                 plan.duration,
             );
@@ -96,7 +98,9 @@ impl Plan {
         let up_to = |ms| (Duration::ZERO, Duration::from_millis(ms));
         plan.latency = profile.network_ms.map_or(plan.latency, up_to);
         plan.disk.latency = profile.disk_ms.map_or(plan.disk.latency, up_to);
-        plan.unanswered_bytes_max = profile.admit_kib.map_or(plan.unanswered_bytes_max, |kib| kib << 10);
+        plan.unanswered_bytes_max = profile
+            .admit_kib
+            .map_or(plan.unanswered_bytes_max, |kib| kib << 10);
         plan.rejoin = plan.nodes > 1 && profile.rejoin.unwrap_or(plan.rejoin);
         plan
     }
@@ -149,15 +153,29 @@ impl Plan {
 
     /// A drawn upgrade often ends before its last node. This one has most of the run to finish.
     fn draw_faults_around_an_upgrade(&mut self) {
-        self.kinds.retain(|kind| !matches!(kind, Kind::Upgrade | Kind::Remove) && !kind.damages());
+        self.kinds
+            .retain(|kind| !matches!(kind, Kind::Upgrade | Kind::Remove) && !kind.damages());
         self.draw_faults(EVERY_MS_MAX, &Profile::default());
         self.kinds.insert(Kind::Upgrade);
         let at = self.duration / 8;
         let until = self.duration * 31 / 32;
-        let fault = Fault::Upgrade { apart: Duration::from_millis(300) };
+        let fault = Fault::Upgrade {
+            apart: Duration::from_millis(300),
+        };
         let place = self.faults.partition_point(|other| other.at < at);
-        self.faults.insert(place, Scheduled { number: 0, at, until, fault });
-        self.faults.iter_mut().enumerate().for_each(|(number, scheduled)| scheduled.number = number);
+        self.faults.insert(
+            place,
+            Scheduled {
+                number: 0,
+                at,
+                until,
+                fault,
+            },
+        );
+        self.faults
+            .iter_mut()
+            .enumerate()
+            .for_each(|(number, scheduled)| scheduled.number = number);
     }
 
     /// A plan for so many nodes, healthy but for faults of these kinds.
@@ -190,18 +208,34 @@ impl Plan {
         let mut drawn: Vec<(Duration, Duration, Fault)> = Vec::new();
         for kind in self.kinds.iter().copied() {
             let mut rng = Rng::new(self.seed, &format!("plan/faults/{}", kind.name()));
-            let every = profile.every_ms.unwrap_or_else(|| rng.magnitude(1000, every_ms_max));
-            let longest = rng.magnitude(200, if kind == Kind::Hang { LONGEST_HANG_MS } else { 16_000 });
+            let every = profile
+                .every_ms
+                .unwrap_or_else(|| rng.magnitude(1000, every_ms_max));
+            let longest = rng.magnitude(
+                200,
+                if kind == Kind::Hang {
+                    LONGEST_HANG_MS
+                } else {
+                    16_000
+                },
+            );
             // Before that nobody else can lead.
             let shortest = if kind == Kind::Depose { 1000 } else { 20 };
-            let (shortest, longest) = profile.lasts_ms.map_or((shortest, longest), |ms| (ms / 2, ms));
-            let most =
-                if kind.damages() && profile.every_ms.is_none() { rng.between(1, 3) } else { u64::MAX };
+            let (shortest, longest) = profile
+                .lasts_ms
+                .map_or((shortest, longest), |ms| (ms / 2, ms));
+            let most = if kind.damages() && profile.every_ms.is_none() {
+                rng.between(1, 3)
+            } else {
+                u64::MAX
+            };
             let mut at = LEAD_IN;
             for _ in 0..most {
                 at += Duration::from_millis(rng.between(every / 5, every * 9 / 5));
-                let until = at + Duration::from_millis(rng.magnitude(shortest, longest.max(2 * shortest)));
-                let fault = draw::fault(kind, &mut rng, self.nodes, &self.damageable, profile.target);
+                let until =
+                    at + Duration::from_millis(rng.magnitude(shortest, longest.max(2 * shortest)));
+                let fault =
+                    draw::fault(kind, &mut rng, self.nodes, &self.damageable, profile.target);
                 if until >= self.duration {
                     break;
                 }
@@ -213,21 +247,43 @@ impl Plan {
         drawn.extend(self.draw_actions(profile));
         drawn.sort_by_key(|(at, _, fault)| (*at, fault.kind())); // stable, and one kind's times only grow
         let numbered = drawn.into_iter().enumerate();
-        self.faults =
-            numbered.map(|(number, (at, until, fault))| Scheduled { number, at, until, fault }).collect();
+        self.faults = numbered
+            .map(|(number, (at, until, fault))| Scheduled {
+                number,
+                at,
+                until,
+                fault,
+            })
+            .collect();
     }
 
     /// Operators act in quiet times too.
     fn draw_actions(&self, profile: &Profile) -> Vec<(Duration, Duration, Fault)> {
         let mut drawn = Vec::new();
-        for action in Action::ALL.into_iter().filter(|action| action.fits(&self.layout)) {
+        for action in Action::ALL
+            .into_iter()
+            .filter(|action| action.fits(&self.layout))
+        {
             let mut rng = Rng::new(self.seed, &format!("plan/actions/{}", action.name()));
-            let percent = if matches!(action, Action::StopShard | Action::AddShard) { 25 } else { 60 };
-            if !(if profile.plain { profile.actions.contains(&action) } else { rng.percent(percent) }) {
+            let percent = if matches!(action, Action::StopShard | Action::AddShard) {
+                25
+            } else {
+                60
+            };
+            if !(if profile.plain {
+                profile.actions.contains(&action)
+            } else {
+                rng.percent(percent)
+            }) {
                 continue;
             }
-            let every = profile.every_ms.unwrap_or_else(|| rng.between(3000, 10_000));
-            let longest = profile.lasts_ms.unwrap_or(if action == Action::Stall { 8000 } else { 3000 });
+            let every = profile
+                .every_ms
+                .unwrap_or_else(|| rng.between(3000, 10_000));
+            let longest =
+                profile
+                    .lasts_ms
+                    .unwrap_or(if action == Action::Stall { 8000 } else { 3000 });
             let mut at = LEAD_IN;
             loop {
                 at += Duration::from_millis(rng.between(every / 5, every * 9 / 5));
@@ -235,7 +291,11 @@ impl Plan {
                 if at + LEAD_IN >= self.duration {
                     break;
                 }
-                drawn.push((at, until.min(self.duration - LEAD_IN), Fault::Operate(action)));
+                drawn.push((
+                    at,
+                    until.min(self.duration - LEAD_IN),
+                    Fault::Operate(action),
+                ));
             }
         }
         drawn
@@ -244,7 +304,8 @@ impl Plan {
     /// The same without the faults of these numbers; everything else stays as it is.
     pub(crate) fn without(&self, numbers: &BTreeSet<usize>) -> Plan {
         let mut plan = self.clone();
-        plan.faults.retain(|scheduled| !numbers.contains(&scheduled.number));
+        plan.faults
+            .retain(|scheduled| !numbers.contains(&scheduled.number));
         plan
     }
 
@@ -253,10 +314,13 @@ impl Plan {
         WorldOptions {
             seed: self.seed,
             nodes: self.nodes,
-            voters_max: self.layout.is_sharded().then_some(match self.layout.has_data_nodes {
-                true => self.nodes.min(3),
-                false => self.nodes,
-            }),
+            voters_max: self
+                .layout
+                .is_sharded()
+                .then_some(match self.layout.has_data_nodes {
+                    true => self.nodes.min(3),
+                    false => self.nodes,
+                }),
             clients,
             dir: dir.to_owned(),
             latency: self.latency,
@@ -283,10 +347,18 @@ impl Plan {
 
     /// The format version that the cluster starts with. An upgrade may start from any.
     fn first_version(&self) -> u32 {
-        let Versions { reads_from, writes, .. } = Versions::OWN;
-        let oldest = if self.layout.needs_setup() { SHARDS_VERSION } else { reads_from };
+        let Versions {
+            reads_from, writes, ..
+        } = Versions::OWN;
+        let oldest = if self.layout.needs_setup() {
+            SHARDS_VERSION
+        } else {
+            reads_from
+        };
         match self.kinds.contains(&Kind::Upgrade) {
-            true => Rng::new(self.seed, "plan/version").between(oldest.into(), writes.into()) as u32,
+            true => {
+                Rng::new(self.seed, "plan/version").between(oldest.into(), writes.into()) as u32
+            }
             false => writes,
         }
     }
@@ -298,7 +370,13 @@ impl fmt::Display for Plan {
         let raft = &self.raft;
         let latency = self.latency;
         let disk = self.disk.latency;
-        writeln!(f, "seed {}: {} nodes, faults for {} s", self.seed, self.nodes, self.duration.as_secs())?;
+        writeln!(
+            f,
+            "seed {}: {} nodes, faults for {} s",
+            self.seed,
+            self.nodes,
+            self.duration.as_secs()
+        )?;
         writeln!(
             f,
             "  heartbeat {} ms, election {} to {} ms",
@@ -325,11 +403,22 @@ impl fmt::Display for Plan {
         writeln!(f, "  the disks of {:?} are thin", self.thin_disks)?;
         writeln!(f, "  clocks are off by {:?} ms", self.clocks_off_ms)?;
         let mut by_kind = BTreeMap::<&str, usize>::new();
-        self.faults.iter().for_each(|s| *by_kind.entry(s.fault.name()).or_default() += 1);
-        let counts: Vec<String> = by_kind.iter().map(|(name, n)| format!("{n} {name}")).collect();
-        let counts = if counts.is_empty() { "none".into() } else { counts.join(", ") };
+        self.faults
+            .iter()
+            .for_each(|s| *by_kind.entry(s.fault.name()).or_default() += 1);
+        let counts: Vec<String> = by_kind
+            .iter()
+            .map(|(name, n)| format!("{n} {name}"))
+            .collect();
+        let counts = if counts.is_empty() {
+            "none".into()
+        } else {
+            counts.join(", ")
+        };
         writeln!(f, "  faults: {counts}")?;
-        self.faults.iter().try_for_each(|scheduled| writeln!(f, "{scheduled}"))
+        self.faults
+            .iter()
+            .try_for_each(|scheduled| writeln!(f, "{scheduled}"))
     }
 }
 
@@ -370,13 +459,21 @@ fn raft(rng: &mut Rng) -> quorate_raft::Settings {
 
 fn latency(rng: &mut Rng) -> Latency {
     let least = rng.below(3);
-    (Duration::from_millis(least), Duration::from_millis(least + rng.magnitude(1, 40)))
+    (
+        Duration::from_millis(least),
+        Duration::from_millis(least + rng.magnitude(1, 40)),
+    )
 }
 
 fn disk(rng: &mut Rng) -> DiskSpeed {
     let least = rng.below(2000);
     let greatest = least + rng.magnitude(500, 20_000);
-    DiskSpeed { latency: (Duration::from_micros(least), Duration::from_micros(greatest)) }
+    DiskSpeed {
+        latency: (
+            Duration::from_micros(least),
+            Duration::from_micros(greatest),
+        ),
+    }
 }
 
 fn map_bytes_max(rng: &mut Rng) -> u64 {
@@ -402,7 +499,10 @@ fn unanswered_bytes_max(rng: &mut Rng) -> u64 {
 fn kinds(rng: &mut Rng) -> BTreeSet<Kind> {
     let percent = *rng.pick(&[0, 10, 20, 35, 35, 50, 50, 70, 100]);
     // The draw is made for each kind, so that what is possible for one does not change the others.
-    Kind::ALL.into_iter().filter(|_| rng.percent(percent)).collect()
+    Kind::ALL
+        .into_iter()
+        .filter(|_| rng.percent(percent))
+        .collect()
 }
 
 /// Of these kinds those that go together. A minority may be damaged, and while members are removed, that is
@@ -410,7 +510,9 @@ fn kinds(rng: &mut Rng) -> BTreeSet<Kind> {
 /// the version was raised without it.
 fn together(seed: u64, nodes: usize, mut kinds: BTreeSet<Kind>) -> BTreeSet<Kind> {
     if kinds.contains(&Kind::Upgrade) {
-        let has_conflict = kinds.iter().any(|kind| *kind == Kind::Remove || kind.damages());
+        let has_conflict = kinds
+            .iter()
+            .any(|kind| *kind == Kind::Remove || kind.damages());
         let upgrades = !has_conflict || Rng::new(seed, "plan/upgrade-or-come-back").percent(50);
         kinds.retain(|kind| match kind {
             Kind::Upgrade => upgrades,
@@ -439,5 +541,8 @@ fn damageable(rng: &mut Rng, nodes: usize) -> Vec<usize> {
 fn quiet(rng: &mut Rng, duration: Duration) -> Vec<(Duration, Duration)> {
     let windows = rng.below(3);
     let from = |rng: &mut Rng| Duration::from_millis(rng.below(duration.as_millis().max(1) as u64));
-    (0..windows).map(|_| from(rng)).map(|at| (at, at + duration / 8)).collect()
+    (0..windows)
+        .map(|_| from(rng))
+        .map(|at| (at, at + duration / 8))
+        .collect()
 }

@@ -93,10 +93,17 @@ impl FromStr for Profile {
     fn from_str(text: &str) -> Result<Self, String> {
         let problem = |error: clap::Error| {
             let text = error.to_string().replace("--", "");
-            text.trim_start_matches("error: ").split("\n\n").next().unwrap_or_default().to_owned()
+            text.trim_start_matches("error: ")
+                .split("\n\n")
+                .next()
+                .unwrap_or_default()
+                .to_owned()
         };
         let flags = text.split_whitespace().map(|word| format!("--{word}"));
-        let profile = Self { text: text.into(), ..Self::try_parse_from(flags).map_err(problem)? };
+        let profile = Self {
+            text: text.into(),
+            ..Self::try_parse_from(flags).map_err(problem)?
+        };
         match (profile.ending, profile.layout) {
             (Some(Ending::Full | Ending::Down), Some(Spread::OneShard | Spread::DataShards)) => {
                 Err("this ending needs layout=partitions".into())
@@ -123,6 +130,10 @@ fn target(name: &str) -> Result<Whom, &'static str> {
 }
 
 fn hook(text: &str) -> Result<(String, u64), &'static str> {
-    let parsed = text.split_once(':').and_then(|(name, percent)| Some((name.into(), percent.parse().ok()?)));
-    parsed.filter(|(_, percent)| *percent <= 100).ok_or("expected NAME:PERCENT")
+    let parsed = text
+        .split_once(':')
+        .and_then(|(name, percent)| Some((name.into(), percent.parse().ok()?)));
+    parsed
+        .filter(|(_, percent)| *percent <= 100)
+        .ok_or("expected NAME:PERCENT")
 }

@@ -12,7 +12,10 @@ fn same_seed_gives_the_same_fault_plan() {
         assert_eq!(plan, Plan::from_seed(seed, 60));
         assert_eq!(plan.to_string(), Plan::from_seed(seed, 60).to_string());
     }
-    assert_ne!(Plan::from_seed(1, 60).to_string(), Plan::from_seed(2, 60).to_string());
+    assert_ne!(
+        Plan::from_seed(1, 60).to_string(),
+        Plan::from_seed(2, 60).to_string()
+    );
 }
 
 #[test]
@@ -20,9 +23,20 @@ fn fault_plan_damages_the_disks_of_at_most_a_minority_of_nodes() {
     let mut damaged_somewhere = 0;
     for seed in 0..10_000 {
         let plan = Plan::from_seed(seed, 60);
-        let damaged: BTreeSet<usize> = plan.faults.iter().filter_map(|s| s.fault.damaged()).collect();
-        assert!(damaged.len() <= (plan.nodes - 1) / 2, "seed {seed}: {damaged:?} of {}", plan.nodes);
-        assert!(damaged.iter().all(|node| plan.damageable.contains(node)), "seed {seed}");
+        let damaged: BTreeSet<usize> = plan
+            .faults
+            .iter()
+            .filter_map(|s| s.fault.damaged())
+            .collect();
+        assert!(
+            damaged.len() <= (plan.nodes - 1) / 2,
+            "seed {seed}: {damaged:?} of {}",
+            plan.nodes
+        );
+        assert!(
+            damaged.iter().all(|node| plan.damageable.contains(node)),
+            "seed {seed}"
+        );
         assert!(
             plan.faults
                 .iter()
@@ -37,11 +51,27 @@ fn fault_plan_damages_the_disks_of_at_most_a_minority_of_nodes() {
 fn omitting_a_fault_leaves_the_rest_of_the_plan_unchanged() {
     for seed in 0..300 {
         let plan = Plan::from_seed(seed, 60);
-        let odd: BTreeSet<usize> = plan.faults.iter().map(|s| s.number).filter(|n| n % 2 == 1).collect();
+        let odd: BTreeSet<usize> = plan
+            .faults
+            .iter()
+            .map(|s| s.number)
+            .filter(|n| n % 2 == 1)
+            .collect();
         let without = plan.without(&odd);
-        let kept: Vec<_> = plan.faults.iter().filter(|s| s.number % 2 == 0).cloned().collect();
+        let kept: Vec<_> = plan
+            .faults
+            .iter()
+            .filter(|s| s.number % 2 == 0)
+            .cloned()
+            .collect();
         assert_eq!(without.faults, kept);
-        assert_eq!(Plan { faults: plan.faults.clone(), ..without }, plan);
+        assert_eq!(
+            Plan {
+                faults: plan.faults.clone(),
+                ..without
+            },
+            plan
+        );
     }
 }
 
@@ -51,16 +81,23 @@ fn generated_fault_plans_stay_within_their_timing_limits() {
         let plan = Plan::from_seed(seed, 60);
         for (i, scheduled) in plan.faults.iter().enumerate() {
             assert_eq!(scheduled.number, i);
-            assert!(scheduled.at < scheduled.until && scheduled.until < plan.duration, "{scheduled}");
+            assert!(
+                scheduled.at < scheduled.until && scheduled.until < plan.duration,
+                "{scheduled}"
+            );
             if let Fault::Clock {
-                what: ClockFault::Jump(by) | ClockFault::Strobe { by_ms: by, .. }, ..
+                what: ClockFault::Jump(by) | ClockFault::Strobe { by_ms: by, .. },
+                ..
             } = scheduled.fault
             {
                 assert!(by.unsigned_abs() <= CLOCK_OFF_MS_MAX);
             }
         }
         let raft = &plan.raft;
-        assert!(raft.heartbeat_ms * 2 < raft.election_ms_min && raft.election_ms_min < raft.election_ms_max);
+        assert!(
+            raft.heartbeat_ms * 2 < raft.election_ms_min
+                && raft.election_ms_min < raft.election_ms_max
+        );
     }
 }
 
@@ -86,24 +123,38 @@ fn most_seeds_have_several_shards_and_all_actions_and_endings_occur() {
     let sharded = Vec::from_iter(plans.iter().filter(|plan| plan.layout.is_sharded()));
     assert_eq!(sharded.len(), 120);
     assert!(sharded.iter().all(|plan| plan.damageable.len() <= 1));
-    assert!(plans.iter().filter(|plan| plan.layout.tight.is_some()).count() > 30);
-    let actions = plans.iter().flat_map(|plan| &plan.faults).filter_map(|it| it.fault.kind().err());
+    assert!(
+        plans
+            .iter()
+            .filter(|plan| plan.layout.tight.is_some())
+            .count()
+            > 30
+    );
+    let actions = plans
+        .iter()
+        .flat_map(|plan| &plan.faults)
+        .filter_map(|it| it.fault.kind().err());
     assert_eq!(BTreeSet::from_iter(actions), Action::ALL.into());
-    assert_eq!(BTreeSet::from_iter(plans.iter().map(|plan| plan.layout.ending as u8)).len(), 5);
+    assert_eq!(
+        BTreeSet::from_iter(plans.iter().map(|plan| plan.layout.ending as u8)).len(),
+        5
+    );
 }
 
 #[test]
 fn upgrades_start_from_every_format_version() {
-    let plans =
-        (0..200).map(|seed| Plan::from_seed(seed, 30)).filter(|plan| plan.kinds.contains(&Kind::Upgrade));
+    let plans = (0..200)
+        .map(|seed| Plan::from_seed(seed, 30))
+        .filter(|plan| plan.kinds.contains(&Kind::Upgrade));
     let versions: BTreeSet<u32> = plans.map(|plan| plan.first_version()).collect();
     assert_eq!(versions, (1..=quorate_machine::FORMAT_VERSION).collect());
 }
 
 #[test]
 fn profile_overrides_the_randomly_chosen_faults_and_settings() {
-    let profile =
-        "plain nodes=5 faults=pause target=leader lasts-ms=400 log-kib=32".parse().expect("a profile");
+    let profile = "plain nodes=5 faults=pause target=leader lasts-ms=400 log-kib=32"
+        .parse()
+        .expect("a profile");
     for seed in 0..100 {
         let plan = Plan::new(seed, 10, &profile);
         assert_eq!((plan.nodes, plan.raft.log_bytes_max), (5, 32 << 10));

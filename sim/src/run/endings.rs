@@ -31,7 +31,11 @@ struct Placement(Vec<u32>);
 
 impl Placement {
     fn partitions_in(&self, is_affected: impl Fn(u32) -> bool) -> BTreeSet<u32> {
-        (0..).zip(&self.0).filter(|(_, shard)| is_affected(**shard)).map(|(partition, _)| partition).collect()
+        (0..)
+            .zip(&self.0)
+            .filter(|(_, shard)| is_affected(**shard))
+            .map(|(partition, _)| partition)
+            .collect()
     }
 }
 
@@ -62,7 +66,9 @@ impl Run {
             Ending::Recover | Ending::Restore => self.lose_a_shard(&placement, rng)?,
         };
         if !played {
-            self.history.note(format!("the ending {ending:?} is left out: no shard or partition fits"));
+            self.history.note(format!(
+                "the ending {ending:?} is left out: no shard or partition fits"
+            ));
         }
         self.operator.pause_balancing(false);
         self.await_operator()
@@ -72,7 +78,9 @@ impl Run {
     fn finish_the_upgrade(&mut self) -> Result<(), Stop> {
         let is_current = |run: &Self| {
             let replicas = run.world.replicas();
-            replicas.iter().all(|it| it.shard.replica.active_version() >= Versions::OWN.writes)
+            replicas
+                .iter()
+                .all(|it| it.shard.replica.active_version() >= Versions::OWN.writes)
         };
         if is_current(self) {
             return Ok(());
@@ -83,7 +91,12 @@ impl Run {
         self.start_nodes(&nodes)?;
         self.operator.finalize();
         self.await_operator()?;
-        self.until(self.settle_max(), "operator", "every shard has the new format", is_current)?;
+        self.until(
+            self.settle_max(),
+            "operator",
+            "every shard has the new format",
+            is_current,
+        )?;
         self.await_members()
     }
 
@@ -93,7 +106,10 @@ impl Run {
             return Ok(false);
         }
         let partition = rng.between(1, u64::from(partitions) - 1) as u32;
-        self.begin_ending("partition-full", format!("partition {partition} of the ledger"));
+        self.begin_ending(
+            "partition-full",
+            format!("partition {partition} of the ledger"),
+        );
         self.book.open().stalled.insert(STALL, partition);
         self.demand_progress(&BTreeSet::from([partition]), rng)?;
         self.book.open().stalled.remove(&STALL);
@@ -108,7 +124,8 @@ impl Run {
             let is_up = |node: &&usize| world.nodes[**node].is_running() && !stopped.contains(node);
             2 * hosts.iter().filter(is_up).count() <= hosts.len()
         };
-        let mut choices = Vec::from_iter(placement.0.iter().map(|shard| majority_of(world, *shard)));
+        let mut choices =
+            Vec::from_iter(placement.0.iter().map(|shard| majority_of(world, *shard)));
         choices.retain(|stopped| !is_down(0, stopped) && !is_down(placement.0[0], stopped));
         if choices.is_empty() || world.nodes.iter().any(|node| !node.is_running()) {
             return Ok(false);
@@ -127,7 +144,9 @@ impl Run {
         let began = self.world.elapsed();
         self.pass(Duration::from_millis(rng.between(5000, 9000)))?;
         let period = began..self.world.elapsed();
-        self.until_none(PROGRESS_MAX, |run| run.book.open().held_up(&period, impaired))
+        self.until_none(PROGRESS_MAX, |run| {
+            run.book.open().held_up(&period, impaired)
+        })
     }
 
     /// The manual has other steps for partition 0 of a partitioned namespace.
@@ -141,7 +160,9 @@ impl Run {
         let shard = *rng.pick(&shards);
         let mut hosts = Vec::from_iter(self.world.replicas_of(shard).iter().map(|it| it.node));
         rng.shuffle(&mut hosts);
-        self.book.open().lose(placement.partitions_in(|other| other == shard));
+        self.book
+            .open()
+            .lose(placement.partitions_in(|other| other == shard));
         match self.plan.layout.ending {
             Ending::Recover => self.recover(shard, &hosts)?,
             _ => self.restore(shard, &hosts)?,
@@ -177,14 +198,17 @@ impl Run {
         self.pass(LOST)?;
         self.stop_nodes(hosts);
         self.delete_replicas(shard, hosts);
-        self.world.nodes[hosts[0]].shard_backup.replace(Some((shard, backup.take())));
+        self.world.nodes[hosts[0]]
+            .shard_backup
+            .replace(Some((shard, backup.take())));
         self.start_nodes(hosts)?;
         self.operator.refound(shard, founder);
         Ok(())
     }
 
     fn begin_ending(&mut self, name: &'static str, what: String) {
-        self.history.note(format!("the ending begins: {name}: {what}"));
+        self.history
+            .note(format!("the ending begins: {name}: {what}"));
         self.ending = Some(name);
     }
 
@@ -196,7 +220,9 @@ impl Run {
     }
 
     fn start_nodes(&mut self, nodes: &[usize]) -> Result<(), Stop> {
-        nodes.iter().for_each(|node| self.faults.ledger().let_up(&mut self.world, *node));
+        nodes
+            .iter()
+            .for_each(|node| self.faults.ledger().let_up(&mut self.world, *node));
         self.await_nodes()
     }
 

@@ -135,7 +135,8 @@ impl Run {
         let seen = Rc::clone(&checker);
         let traced = Rc::clone(&trace);
         let hosts = world.nodes.clone();
-        let on_applied = move |origin: crate::probe::Origin, applied: &quorate_simpoint::Applied<'_>| {
+        let on_applied = move |origin: crate::probe::Origin,
+                               applied: &quorate_simpoint::Applied<'_>| {
             if hosts[origin.node].is_gone() {
                 return;
             }
@@ -143,33 +144,41 @@ impl Run {
             trace.write(&(origin.node as u64).to_le_bytes());
             trace.write(&applied.index.to_le_bytes());
             trace.write(&(applied.digest)().unwrap_or_default());
-            seen.borrow_mut().applied(origin.node, origin.life, interpose::elapsed(), applied);
+            seen.borrow_mut()
+                .applied(origin.node, origin.life, interpose::elapsed(), applied);
         };
         let clocks = world.nodes.clone();
         let clock_ms = move || {
-            let here = clocks.iter().find(|node| node.is_here()).or_else(|| clocks.first());
+            let here = clocks
+                .iter()
+                .find(|node| node.is_here())
+                .or_else(|| clocks.first());
             here.map_or(0, |node| node.clock.now_ms())
         };
-        let odd =
-            options.odd && (!profile.hooks.is_empty() || Rng::new(options.seed, "odd").percent(ODD_PERCENT));
+        let odd = options.odd
+            && (!profile.hooks.is_empty() || Rng::new(options.seed, "odd").percent(ODD_PERCENT));
         let points = Points::new(options.seed, odd, options.bug, clock_ms, on_applied);
         points.follow(profile);
         let nodes = world.nodes.clone();
         let clients = world.clients.clone();
         points.know_hosts(move || {
             let caller = tokio::runtime::Handle::try_current().ok()?.id();
-            let mut hosts =
-                nodes.iter().map(|host| host.runtime()).chain(clients.iter().map(|host| host.runtime()));
+            let mut hosts = nodes
+                .iter()
+                .map(|host| host.runtime())
+                .chain(clients.iter().map(|host| host.runtime()));
             hosts.position(|runtime| runtime == Some(caller))
         });
-        let scope = quorate_simpoint::install(Rc::clone(&points) as Rc<dyn quorate_simpoint::Probe>);
+        let scope =
+            quorate_simpoint::install(Rc::clone(&points) as Rc<dyn quorate_simpoint::Probe>);
         let faults = Faults::new(&plan);
         for id in 0..world.nodes.len() {
             world.start(id);
         }
         let workload = Workload::new(work, &history);
         let book = workload.book();
-        book.open().local_joins = (!plan.joins_span_partitions()).then_some(plan.layout.partitions.max(1));
+        book.open().local_joins =
+            (!plan.joins_span_partitions()).then_some(plan.layout.partitions.max(1));
         let operator = Operator::start(&plan.layout, &book, &mut world, &history);
         Run {
             seed: options.seed,
@@ -197,7 +206,9 @@ impl Run {
         self.play_the_ending()?;
         self.work_on()?;
         self.workload.quiesce(&mut self.world);
-        self.until(DRAIN_MAX, "drain", "all work is drained", |run| run.workload.is_drained())?;
+        self.until(DRAIN_MAX, "drain", "all work is drained", |run| {
+            run.workload.is_drained()
+        })?;
         self.catch_up()?;
         self.await_arrivals()?;
         let most = self.settle_max();
@@ -206,7 +217,9 @@ impl Run {
         self.until(most, "convergence", same, is_same)?;
         self.await_members()?;
         let compared = "the leader has found that every running member has its digest";
-        self.until(most, "agreement", compared, |run| run.is_whole() && settled::have_compared(&run.world))?;
+        self.until(most, "agreement", compared, |run| {
+            run.is_whole() && settled::have_compared(&run.world)
+        })?;
         // The leader may have written more entries during these waits, and the last checks compare all nodes.
         self.until(most, "convergence", same, is_same)?;
         self.late.append(&mut self.faults.violations(&self.world));
@@ -228,8 +241,11 @@ impl Run {
 
     fn watch_the_catalogue(&self) {
         let may_shrink = self.plan.kinds.contains(&Kind::Remove);
-        self.checker.borrow_mut().catalogue =
-            self.plan.layout.is_sharded().then(|| Invariants::new(may_shrink));
+        self.checker.borrow_mut().catalogue = self
+            .plan
+            .layout
+            .is_sharded()
+            .then(|| Invariants::new(may_shrink));
     }
 
     fn heal(&mut self) -> Result<(), Stop> {
@@ -238,7 +254,8 @@ impl Run {
         self.await_nodes()?;
         self.operator.lift_quotas();
         if self.plan.layout.is_sharded() && self.plan.kinds.contains(&Kind::Remove) {
-            self.operator.keep_nodes(self.world.nodes.iter().map(|node| node.name()).collect());
+            self.operator
+                .keep_nodes(self.world.nodes.iter().map(|node| node.name()).collect());
         }
         self.await_operator()
     }
@@ -247,7 +264,10 @@ impl Run {
     /// there is something to judge.
     fn work_on(&mut self) -> Result<(), Stop> {
         let end = self.world.elapsed() + WORK_ON_MAX;
-        while self.history.look(|events| is_little(events, self.plan.duration)) && self.world.elapsed() < end
+        while self
+            .history
+            .look(|events| is_little(events, self.plan.duration))
+            && self.world.elapsed() < end
         {
             self.pass(WORK_ON_STEP)?;
         }
@@ -277,7 +297,9 @@ impl Run {
     fn step(&mut self) -> Result<(), Stop> {
         self.world.step().map_err(Stop::Crashed)?;
         let mut checker = self.checker.borrow_mut();
-        let bounds = Bounds { admitted: self.plan.unanswered_bytes_max };
+        let bounds = Bounds {
+            admitted: self.plan.unanswered_bytes_max,
+        };
         let at = self.world.elapsed();
         self.points.look_at_held(|host, component, held| {
             if held.most == 0 {
@@ -287,7 +309,11 @@ impl Run {
         });
         checker.tick(&self.world);
         let is_clean = checker.violations().is_empty() && self.book.open().violations().is_empty();
-        if is_clean { Ok(()) } else { Err(Stop::Violated) }
+        if is_clean {
+            Ok(())
+        } else {
+            Err(Stop::Violated)
+        }
     }
 
     /// What only those who called could see.
@@ -299,17 +325,34 @@ impl Run {
         }
         if stats.damaged > 0 {
             let what = format!("{} deliveries were not what was published", stats.damaged);
-            self.late.push(Violation { sort: Sort::Safety, promise: "P2", check: "bodies", what, at });
+            self.late.push(Violation {
+                sort: Sort::Safety,
+                promise: "P2",
+                check: "bodies",
+                what,
+                at,
+            });
         }
         if stats.hung > 0 {
-            let what = format!("{} calls did not end within the client's own bounds", stats.hung);
-            self.late.push(Violation { sort: Sort::Liveness, promise: "P11", check: "hung-calls", what, at });
+            let what = format!(
+                "{} calls did not end within the client's own bounds",
+                stats.hung
+            );
+            self.late.push(Violation {
+                sort: Sort::Liveness,
+                promise: "P11",
+                check: "hung-calls",
+                what,
+                at,
+            });
         }
     }
 
     fn is_whole(&self) -> bool {
         let nodes = self.world.nodes.iter().enumerate();
-        nodes.filter(|(id, _)| !self.faults.is_out(*id)).all(|(_, node)| node.is_running())
+        nodes
+            .filter(|(id, _)| !self.faults.is_out(*id))
+            .all(|(_, node)| node.is_running())
     }
 
     fn finish(mut self, stop: Option<Stop>, whole_history: bool) -> Finished {
@@ -329,18 +372,34 @@ impl Run {
             data: format!("{data:016x}"),
             figures: self.figures(simulated),
         };
-        let shortfall = self.checker.borrow().stats().judged.shortfall(self.plan.duration);
+        let shortfall = self
+            .checker
+            .borrow()
+            .stats()
+            .judged
+            .shortfall(self.plan.duration);
         summary.judge(&violations, shortfall);
         if let Some(Stop::Crashed(why)) = stop {
             summary.verdict = Verdict::Crash;
             summary.reason = Some(why);
         }
-        let around = violations.first().map_or(simulated, |violation| violation.at);
+        let around = violations
+            .first()
+            .map_or(simulated, |violation| violation.at);
         let excerpt = self.history.look(|events| {
-            let shown = if whole_history { events } else { excerpt(events, around) };
+            let shown = if whole_history {
+                events
+            } else {
+                excerpt(events, around)
+            };
             shown.iter().map(ToString::to_string).collect()
         });
-        Finished { summary, plan: self.plan.to_string(), violations, excerpt }
+        Finished {
+            summary,
+            plan: self.plan.to_string(),
+            violations,
+            excerpt,
+        }
     }
 
     fn figures(&self, simulated: Duration) -> Figures {

@@ -8,7 +8,10 @@ use quorate_machine::read::{self, Outbound};
 use crate::world::{Hosted, World, leading};
 
 fn by_shard(world: &World) -> impl Iterator<Item = Vec<Hosted>> {
-    world.shard_ids().into_iter().map(|shard| world.replicas_of(shard))
+    world
+        .shard_ids()
+        .into_iter()
+        .map(|shard| world.replicas_of(shard))
 }
 
 /// The replicas of each shard have applied the same entries.
@@ -25,14 +28,18 @@ pub(super) fn has_members(world: &World) -> bool {
         replicas.iter().all(|replica| {
             let membership = replica.shard.replica.membership();
             let is_voter = |other: &Hosted| {
-                let of_name = Vec::from_iter(membership.named(&other.host.name()).map(|member| member.id));
+                let of_name =
+                    Vec::from_iter(membership.named(&other.host.name()).map(|member| member.id));
                 matches!(of_name[..], [id] if membership.is_voter(id))
             };
             membership.committed && !membership.is_joint() && replicas.iter().all(is_voter)
         })
     };
     let is_placed = |entry: &ShardEntry| {
-        let wanted = world.hosts_of(entry.id).into_iter().filter(|node| world.nodes[*node].is_running());
+        let wanted = world
+            .hosts_of(entry.id)
+            .into_iter()
+            .filter(|node| world.nodes[*node].is_running());
         entry.is_active
             && !entry.is_moving()
             && wanted.eq(world.replicas_of(entry.id).iter().map(|it| it.node))
@@ -43,19 +50,27 @@ pub(super) fn has_members(world: &World) -> bool {
 /// The replicas compare their states by themselves, not only here.
 pub(super) fn have_compared(world: &World) -> bool {
     by_shard(world).all(|replicas| {
-        let Some(leader) = leading(&replicas) else { return false };
+        let Some(leader) = leading(&replicas) else {
+            return false;
+        };
         let membership = leader.shard.replica.membership();
         let agreed = leader.shard.replica.agreed();
         let mut others = replicas.iter().filter(|other| other.node != leader.node);
-        others.all(|other| membership.named(&other.host.name()).all(|member| agreed.contains_key(&member.id)))
+        others.all(|other| {
+            membership
+                .named(&other.host.name())
+                .all(|member| agreed.contains_key(&member.id))
+        })
     })
 }
 
 /// The outboxes that are not empty. A message that was accepted for a missing queue waits for that queue.
 pub(super) fn in_transit(world: &World, lasts: impl Fn(&str) -> bool) -> Vec<Outbound> {
     let leaders = by_shard(world).filter_map(|replicas| Some(leading(&replicas)?.shard.clone()));
-    let all = leaders.flat_map(|shard| read::outboxes(&shard.state().read(), None).unwrap_or_default());
-    all.filter(|outbox| outbox.cargo != Cargo::Unplaced || lasts(&outbox.queue)).collect()
+    let all =
+        leaders.flat_map(|shard| read::outboxes(&shard.state().read(), None).unwrap_or_default());
+    all.filter(|outbox| outbox.cargo != Cargo::Unplaced || lasts(&outbox.queue))
+        .collect()
 }
 
 /// The state of each node and replica, for a report.
@@ -63,7 +78,12 @@ pub(super) fn describe(world: &World) -> String {
     let replicas = world.replicas();
     let each = world.nodes.iter().enumerate().map(|(id, node)| {
         let own = replicas.iter().filter(|it| it.node == id);
-        let applied = own.map(|it| (it.shard.id(), it.shard.state().applied().last.map_or(0, |id| id.index)));
+        let applied = own.map(|it| {
+            (
+                it.shard.id(),
+                it.shard.state().applied().last.map_or(0, |id| id.index),
+            )
+        });
         format!(
             "{} {:?} applied {:?}",
             node.name(),

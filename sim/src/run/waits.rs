@@ -39,19 +39,34 @@ impl Run {
     }
 
     pub(super) fn settle_max(&self) -> Duration {
-        if self.plan.layout.is_sharded() { SHARDS_SETTLE_MAX } else { SETTLE_MAX }
+        if self.plan.layout.is_sharded() {
+            SHARDS_SETTLE_MAX
+        } else {
+            SETTLE_MAX
+        }
     }
 
     pub(super) fn await_nodes(&mut self) -> Result<(), Stop> {
-        self.until(CONVERGE_MAX, "recovery", "every node that may come back serves", Self::is_whole)
+        self.until(
+            CONVERGE_MAX,
+            "recovery",
+            "every node that may come back serves",
+            Self::is_whole,
+        )
     }
 
     pub(super) fn await_operator(&mut self) -> Result<(), Stop> {
-        self.until(OPERATOR_MAX, "operator", "the operator's calls succeed", |run| run.operator.is_idle())
+        self.until(
+            OPERATOR_MAX,
+            "operator",
+            "the operator's calls succeed",
+            |run| run.operator.is_idle(),
+        )
     }
 
     pub(super) fn await_members(&mut self) -> Result<(), Stop> {
-        let whole = "every running replica is a member with a vote, and no change of members is under way";
+        let whole =
+            "every running replica is a member with a vote, and no change of members is under way";
         let has_members = |run: &Self| run.is_whole() && settled::has_members(&run.world);
         self.until(self.settle_max(), "members", whole, has_members)
     }
@@ -63,7 +78,11 @@ impl Run {
             let finished = self.book.open().finished(now);
             self.until_none(FLOW_MAX, |run| {
                 let pages = run.book.open();
-                if pages.finished(now) > finished { Vec::new() } else { pages.unfinished(now) }
+                if pages.finished(now) > finished {
+                    Vec::new()
+                } else {
+                    pages.unfinished(now)
+                }
             })?;
             if self.book.open().unfinished(now).is_empty() {
                 return Ok(());
@@ -73,8 +92,12 @@ impl Run {
 
     pub(super) fn await_arrivals(&mut self) -> Result<(), Stop> {
         self.until_none(SETTLE_MAX, |run| {
-            let stuck = settled::in_transit(&run.world, flows::is_flow).into_iter().take(1);
-            stuck.map(|outbox| run.liveness("in-transit", format!("{outbox:?} is never relayed"))).collect()
+            let stuck = settled::in_transit(&run.world, flows::is_flow)
+                .into_iter()
+                .take(1);
+            stuck
+                .map(|outbox| run.liveness("in-transit", format!("{outbox:?} is never relayed")))
+                .collect()
         })
     }
 
@@ -89,9 +112,10 @@ impl Run {
         let end = self.world.elapsed() + most;
         while !is_true(self) {
             if self.world.elapsed() >= end {
-                return Err(
-                    self.too_late(check, format!("after {} s it is not so that {what}", most.as_secs()))
-                );
+                return Err(self.too_late(
+                    check,
+                    format!("after {} s it is not so that {what}", most.as_secs()),
+                ));
             }
             self.step_all()?;
         }
@@ -126,6 +150,12 @@ impl Run {
 
     fn liveness(&self, check: &'static str, what: String) -> Violation {
         let what = format!("{what}; {}", settled::describe(&self.world));
-        Violation { sort: Sort::Liveness, promise: "P8", check, what, at: self.world.elapsed() }
+        Violation {
+            sort: Sort::Liveness,
+            promise: "P8",
+            check,
+            what,
+            at: self.world.elapsed(),
+        }
     }
 }

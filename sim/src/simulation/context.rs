@@ -37,7 +37,12 @@ pub(super) struct CrashPoints {
 impl CrashPoints {
     /// Each visit has its own randomness, so that leaving out one crash does not change the others.
     fn visit(&self, name: &str) -> Option<Duration> {
-        let nth = *self.visits.borrow_mut().entry(name.into()).and_modify(|nth| *nth += 1).or_insert(1);
+        let nth = *self
+            .visits
+            .borrow_mut()
+            .entry(name.into())
+            .and_modify(|nth| *nth += 1)
+            .or_insert(1);
         let mut rng = Rng::new(self.seed, &format!("crash point/{name}/{nth}"));
         let is_drawn = interpose::elapsed() < self.until && rng.percent(self.percent);
         (is_drawn && self.record.allows("crash-point", name, nth))
@@ -59,7 +64,9 @@ impl Context {
     /// See [`Simulation::crash_percent`](crate::Simulation::crash_percent).
     pub async fn crash_point(&self, name: &str) {
         if self.crash.get().is_none() {
-            let Some(downtime) = self.crash_points.visit(name) else { return };
+            let Some(downtime) = self.crash_points.visit(name) else {
+                return;
+            };
             self.log(format_args!("killed at the crash point {name:?}"));
             self.crash.set(Some(downtime));
         }
@@ -68,7 +75,10 @@ impl Context {
 
     /// Adds a line to the history that is printed after a failure.
     pub fn log(&self, line: impl fmt::Display) {
-        self.crash_points.record.history.note(format!("{}: {line}", self.name));
+        self.crash_points
+            .record
+            .history
+            .note(format!("{}: {line}", self.name));
     }
 
     /// Returns how many times the program has started, including this time. A killed program restarts from

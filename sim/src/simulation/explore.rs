@@ -23,7 +23,10 @@ const LOOK: Duration = Duration::from_millis(2);
 const SHOWN_LINES_MAX: usize = 100;
 
 /// Runs `test` for each seed until one fails, with the defaults of [`Explorer`].
-pub fn explore(seeds: Range<u64>, test: impl FnOnce(u64) -> Result<(), Failure> + Send) -> ExitCode {
+pub fn explore(
+    seeds: Range<u64>,
+    test: impl FnOnce(u64) -> Result<(), Failure> + Send,
+) -> ExitCode {
     Explorer::new(seeds).run(test)
 }
 
@@ -54,7 +57,11 @@ struct Failed {
 impl Explorer {
     /// Gives each seed five minutes, and minimises.
     pub fn new(seeds: Range<u64>) -> Self {
-        Self { seeds, timeout: Duration::from_secs(300), minimises: true }
+        Self {
+            seeds,
+            timeout: Duration::from_secs(300),
+            minimises: true,
+        }
     }
 
     /// Sets the wall-clock time after which a seed is killed and fails. That catches code that blocks or
@@ -89,7 +96,10 @@ impl Explorer {
 
     fn search(&self) -> io::Result<ExitCode> {
         let Some(mut failed) = self.sweep()? else {
-            println!("{} seeds passed", self.seeds.end.saturating_sub(self.seeds.start));
+            println!(
+                "{} seeds passed",
+                self.seeds.end.saturating_sub(self.seeds.start)
+            );
             return Ok(ExitCode::SUCCESS);
         };
         let seed = failed.seed;
@@ -102,7 +112,9 @@ impl Explorer {
                 while !running.has_ended(self.timeout)? {
                     pause();
                 }
-                let same = running.failure(self.timeout)?.filter(|it| it.kind == failed.kind);
+                let same = running
+                    .failure(self.timeout)?
+                    .filter(|it| it.kind == failed.kind);
                 Ok::<_, io::Error>(same.map(|same| failed = same).is_some())
             })?;
             println!("{} of {} faults are needed", kept.len(), all.len());
@@ -126,7 +138,11 @@ impl Explorer {
         let mut running = Vec::new();
         let mut failed = None::<Failed>;
         loop {
-            for seed in seeds.by_ref().take(if failed.is_none() { jobs - running.len() } else { 0 }) {
+            for seed in seeds.by_ref().take(if failed.is_none() {
+                jobs - running.len()
+            } else {
+                0
+            }) {
                 running.push(Running::start(seed, None)?);
             }
             if running.is_empty() {
@@ -136,7 +152,10 @@ impl Explorer {
             for mut one in std::mem::take(&mut running) {
                 match one.has_ended(self.timeout)? {
                     true => {
-                        failed = failed.into_iter().chain(one.failure(self.timeout)?).min_by_key(|it| it.seed)
+                        failed = failed
+                            .into_iter()
+                            .chain(one.failure(self.timeout)?)
+                            .min_by_key(|it| it.seed)
                     }
                     false => running.push(one),
                 }
@@ -146,7 +165,10 @@ impl Explorer {
 }
 
 fn pause() {
-    #[expect(clippy::disallowed_methods, reason = "it waits for processes, outside of every simulation")]
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "it waits for processes, outside of every simulation"
+    )]
     std::thread::sleep(LOOK);
 }
 
@@ -154,11 +176,25 @@ impl Running {
     fn start(seed: u64, only: Option<&[String]>) -> io::Result<Self> {
         let files = tempfile::tempdir()?;
         let mut command = Command::new(std::env::current_exe()?);
-        command.args(std::env::args_os().skip(1)).env(SEED, seed.to_string()).env_remove(FAULTS);
-        command.env(RESULT, files.path().join("result")).envs(only.map(|only| (FAULTS, only.join(","))));
+        command
+            .args(std::env::args_os().skip(1))
+            .env(SEED, seed.to_string())
+            .env_remove(FAULTS);
+        command
+            .env(RESULT, files.path().join("result"))
+            .envs(only.map(|only| (FAULTS, only.join(","))));
         let output = File::create(files.path().join("output"))?;
-        let child = command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output).spawn()?;
-        Ok(Self { seed, child, began: real_now(), files })
+        let child = command
+            .stdin(Stdio::null())
+            .stdout(output.try_clone()?)
+            .stderr(output)
+            .spawn()?;
+        Ok(Self {
+            seed,
+            child,
+            began: real_now(),
+            files,
+        })
     }
 
     /// Also true once it has run out of time.
@@ -171,18 +207,32 @@ impl Running {
         if status.is_some_and(|status| status.success()) {
             return Ok(None);
         }
-        let mut output = String::from_utf8_lossy(&fs::read(self.files.path().join("output"))?).into_owned();
+        let mut output =
+            String::from_utf8_lossy(&fs::read(self.files.path().join("output"))?).into_owned();
         let result = fs::read_to_string(self.files.path().join("result")).unwrap_or_default();
         let (faults, kind) = result.split_once('\n').unzip();
         match status {
             None => {
-                output += &format!("\nit did not end within {timeout:?} of real time; does it block or loop?")
+                output += &format!(
+                    "\nit did not end within {timeout:?} of real time; does it block or loop?"
+                )
             }
-            Some(status) if kind.is_none() => output += &format!("\nits process ended with {status}"),
+            Some(status) if kind.is_none() => {
+                output += &format!("\nits process ended with {status}")
+            }
             Some(_) => {}
         }
-        let faults = faults.unwrap_or_default().split_terminator(',').map(Into::into).collect();
-        Ok(Some(Failed { seed: self.seed, output, kind: kind.map(Into::into), faults }))
+        let faults = faults
+            .unwrap_or_default()
+            .split_terminator(',')
+            .map(Into::into)
+            .collect();
+        Ok(Some(Failed {
+            seed: self.seed,
+            output,
+            kind: kind.map(Into::into),
+            faults,
+        }))
     }
 }
 
@@ -193,27 +243,44 @@ impl Drop for Running {
 }
 
 /// Runs a seed in this process. After a failure it prints the history, and then the failure.
-fn run_one(seed: u64, test: impl FnOnce(u64) -> Result<(), Failure> + Send) -> io::Result<ExitCode> {
+fn run_one(
+    seed: u64,
+    test: impl FnOnce(u64) -> Result<(), Failure> + Send,
+) -> io::Result<ExitCode> {
     let (outcome, faults) = on_a_fresh_thread(|| {
         // An assertion after the simulation is a failure like any other. Its message has been printed.
         let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| test(seed)));
         let outcome = outcome.unwrap_or_else(|panic| {
-            let text =
-                panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref().copied());
-            Err(Failure::Panic(format!("panic: {}", text.unwrap_or_default())))
+            let text = panic
+                .downcast_ref::<String>()
+                .map(String::as_str)
+                .or_else(|| panic.downcast_ref().copied());
+            Err(Failure::Panic(format!(
+                "panic: {}",
+                text.unwrap_or_default()
+            )))
         });
         let record = Record::latest().filter(|_| outcome.is_err());
         record.iter().for_each(|record| {
             record.history.look(|events| {
                 for event in events {
-                    let What::Note(note) = &event.what else { continue };
+                    let What::Note(note) = &event.what else {
+                        continue;
+                    };
                     println!("{:>9.3} s  {note}", event.at.as_secs_f64());
                 }
             });
         });
-        (outcome, record.map(|record| record.injected.take()).unwrap_or_default())
+        (
+            outcome,
+            record
+                .map(|record| record.injected.take())
+                .unwrap_or_default(),
+        )
     });
-    let Err(failure) = outcome else { return Ok(ExitCode::SUCCESS) };
+    let Err(failure) = outcome else {
+        return Ok(ExitCode::SUCCESS);
+    };
     println!("{}", failure.to_string().replace('\n', " "));
     let kind = match &failure {
         Failure::Program { name, .. } => format!("program {name}"),

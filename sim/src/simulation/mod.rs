@@ -94,7 +94,11 @@ impl std::error::Error for Failure {}
 impl Failure {
     /// The guarantee that Quorate itself violated, if that is the failure.
     pub fn violation(&self) -> Option<&Violation> {
-        if let Self::Promise(violation) = self { Some(violation) } else { None }
+        if let Self::Promise(violation) = self {
+            Some(violation)
+        } else {
+            None
+        }
     }
 }
 
@@ -145,8 +149,12 @@ impl Simulation {
 
     /// Adds a check that runs after all programs have finished. If it returns an error, the simulation fails.
     #[must_use]
-    pub fn check<E: fmt::Display>(mut self, check: impl FnOnce() -> Result<(), E> + 'static) -> Self {
-        self.checks.push(Box::new(|| check().map_err(|e| e.to_string())));
+    pub fn check<E: fmt::Display>(
+        mut self,
+        check: impl FnOnce() -> Result<(), E> + 'static,
+    ) -> Self {
+        self.checks
+            .push(Box::new(|| check().map_err(|e| e.to_string())));
         self
     }
 
@@ -159,7 +167,10 @@ impl Simulation {
         E: fmt::Display + 'static,
     {
         self = self.program(name, work);
-        self.programs.last_mut().into_iter().for_each(|program| program.is_worker = true);
+        self.programs
+            .last_mut()
+            .into_iter()
+            .for_each(|program| program.is_worker = true);
         self
     }
 
@@ -189,7 +200,12 @@ impl Simulation {
     /// Like [`program`](Simulation::program), but the program has a `percent` chance of being killed in each
     /// simulated second of the fault period. It restarts from the beginning within three seconds.
     #[must_use]
-    pub fn killable_program<F, Fut, E>(mut self, name: impl Into<String>, percent: u64, work: F) -> Self
+    pub fn killable_program<F, Fut, E>(
+        mut self,
+        name: impl Into<String>,
+        percent: u64,
+        work: F,
+    ) -> Self
     where
         F: Fn(Context) -> Fut + 'static,
         Fut: Future<Output = Result<(), E>> + 'static,
@@ -199,7 +215,12 @@ impl Simulation {
             let running = work(context);
             Box::pin(async move { running.await.map_err(|e| e.to_string()) })
         });
-        self.programs.push(Program { name: name.into(), work, kills_percent: percent, is_worker: false });
+        self.programs.push(Program {
+            name: name.into(),
+            work,
+            kills_percent: percent,
+            is_worker: false,
+        });
         self
     }
 
@@ -213,7 +234,8 @@ impl Simulation {
         let scratch = crate::scratch().map_err(|e| Failure::Setup(e.to_string()))?;
         let mut plan = Plan::of_kinds(self.seed, self.nodes, &self.kinds, self.faults_for);
         let record = Record::begin();
-        plan.faults.retain(|one| record.allows("cluster", one.fault.name(), one.number as u64));
+        plan.faults
+            .retain(|one| record.allows("cluster", one.fault.name(), one.number as u64));
         let checker = Rc::new(RefCell::new(Checker::new(Rc::clone(&record.history))));
         let mut world = World::new(&plan.world(scratch.path(), self.programs.len()));
         let seen = Rc::clone(&checker);
@@ -222,22 +244,46 @@ impl Simulation {
             if hosts[origin.node].is_gone() {
                 return;
             }
-            seen.borrow_mut().applied(origin.node, origin.life, interpose::elapsed(), applied);
+            seen.borrow_mut()
+                .applied(origin.node, origin.life, interpose::elapsed(), applied);
         };
         let points = Points::new(self.seed, false, None, || 0, on_applied);
         let _scope = quorate_simpoint::install(points as Rc<dyn quorate_simpoint::Probe>);
         (0..world.nodes.len()).for_each(|id| world.start(id));
-        let Self { seed, crash_percent: percent, faults_for: until, programs, limit, checks, .. } = self;
-        let crash_points =
-            CrashPoints { seed, percent, until, record: Rc::clone(&record), visits: RefCell::default() };
+        let Self {
+            seed,
+            crash_percent: percent,
+            faults_for: until,
+            programs,
+            limit,
+            checks,
+            ..
+        } = self;
+        let crash_points = CrashPoints {
+            seed,
+            percent,
+            until,
+            record: Rc::clone(&record),
+            visits: RefCell::default(),
+        };
         let crashes = programs.iter().map(|_| Rc::default()).collect();
-        let stage =
-            Stage { programs, limit, plan, record, checker, crash_points: Rc::new(crash_points), crashes };
+        let stage = Stage {
+            programs,
+            limit,
+            plan,
+            record,
+            checker,
+            crash_points: Rc::new(crash_points),
+            crashes,
+        };
         stage.play(&mut world, seed)?;
         checks
             .into_iter()
             .try_for_each(|check| check())
-            .map_err(|error| Failure::Program { name: "check".into(), error })
+            .map_err(|error| Failure::Program {
+                name: "check".into(),
+                error,
+            })
     }
 }
 
@@ -281,8 +327,11 @@ impl Stage {
                 self.kill(world, now, &mut restarts, &ends, &mut kills);
             }
             world.step().map_err(Failure::Panic)?;
-            for (id, downtime) in
-                self.crashes.iter().enumerate().filter_map(|(id, it)| Some((id, it.take()?)))
+            for (id, downtime) in self
+                .crashes
+                .iter()
+                .enumerate()
+                .filter_map(|(id, it)| Some((id, it.take()?)))
             {
                 world.kill_client(id);
                 restarts.push((now + downtime, id));
@@ -302,8 +351,13 @@ impl Stage {
         let rng = Rc::new(RefCell::new(host.rng()));
         let name = self.programs[id].name.as_str().into();
         let crash = Rc::clone(&self.crashes[id]);
-        let context =
-            Context { host: Rc::clone(&host), rng, name, crash_points: Rc::clone(&self.crash_points), crash };
+        let context = Context {
+            host: Rc::clone(&host),
+            rng,
+            name,
+            crash_points: Rc::clone(&self.crash_points),
+            crash,
+        };
         let work = Rc::clone(&self.programs[id].work);
         let end = Rc::clone(end);
         host.assign(move || {
@@ -320,13 +374,23 @@ impl Stage {
         world.start_client(id);
     }
 
-    fn kill(&self, world: &mut World, now: Duration, restarts: &mut Restarts, ends: &Ends, rng: &mut Rng) {
+    fn kill(
+        &self,
+        world: &mut World,
+        now: Duration,
+        restarts: &mut Restarts,
+        ends: &Ends,
+        rng: &mut Rng,
+    ) {
         for (id, program) in self.programs.iter().enumerate() {
-            let is_at_work = ends[id].borrow().is_none() && restarts.iter().all(|(_, down)| *down != id);
+            let is_at_work =
+                ends[id].borrow().is_none() && restarts.iter().all(|(_, down)| *down != id);
             if is_at_work && rng.percent(program.kills_percent) {
                 let downtime = Duration::from_millis(rng.between(1, 3000));
                 if self.record.allows("kill", &program.name, now.as_secs()) {
-                    self.record.history.note(format!("{}: killed", program.name));
+                    self.record
+                        .history
+                        .note(format!("{}: killed", program.name));
                     world.kill_client(id);
                     restarts.push((now + downtime, id));
                 }
@@ -338,7 +402,9 @@ impl Stage {
         let (due, later): (Restarts, Restarts) = restarts.iter().partition(|(at, _)| *at <= now);
         *restarts = later;
         for (_, id) in due {
-            self.record.history.note(format!("{}: restarted", self.programs[id].name));
+            self.record
+                .history
+                .note(format!("{}: restarted", self.programs[id].name));
             self.assign(world, id, &ends[id]);
         }
     }
@@ -346,14 +412,20 @@ impl Stage {
     fn check(&self, world: &World) -> Result<(), Failure> {
         let mut checker = self.checker.borrow_mut();
         checker.tick(world);
-        checker.violations().first().map_or(Ok(()), |violation| Err(Failure::Promise(violation.clone())))
+        checker
+            .violations()
+            .first()
+            .map_or(Ok(()), |violation| Err(Failure::Promise(violation.clone())))
     }
 
     /// Whether every program is done.
     fn is_over(&self, ends: &Ends) -> Result<bool, Failure> {
         for (program, end) in self.programs.iter().zip(ends) {
             if let Some(End::Failed(error)) = &*end.borrow() {
-                return Err(Failure::Program { name: program.name.clone(), error: error.clone() });
+                return Err(Failure::Program {
+                    name: program.name.clone(),
+                    error: error.clone(),
+                });
             }
         }
         Ok(self.unfinished(ends).is_empty())

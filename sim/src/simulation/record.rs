@@ -23,9 +23,14 @@ pub(super) struct Record {
 
 impl Record {
     pub(super) fn begin() -> Rc<Self> {
-        let only =
-            std::env::var(FAULTS).ok().map(|list| list.split(',').map(|it| it.trim().into()).collect());
-        let record = Rc::new(Self { history: Rc::default(), injected: RefCell::default(), only });
+        let only = std::env::var(FAULTS)
+            .ok()
+            .map(|list| list.split(',').map(|it| it.trim().into()).collect());
+        let record = Rc::new(Self {
+            history: Rc::default(),
+            injected: RefCell::default(),
+            only,
+        });
         LATEST.set(Some(Rc::clone(&record)));
         record
     }
@@ -40,7 +45,9 @@ impl Record {
         let name = name.replace(|c: char| !c.is_ascii_alphanumeric() && c != '_', "-");
         let fault = format!("{kind}:{name}:{number}");
         let is_allowed = self.only.as_ref().is_none_or(|only| only.contains(&fault));
-        self.injected.borrow_mut().extend(is_allowed.then_some(fault));
+        self.injected
+            .borrow_mut()
+            .extend(is_allowed.then_some(fault));
         is_allowed
     }
 }

@@ -14,14 +14,21 @@ const HEAD_BYTES: usize = 12;
 
 /// The message of that number for a queue, with a body of that many bytes.
 pub(crate) fn message(queue: &str, number: u64, bytes: usize) -> Message<Bytes> {
-    Message { value: body(number, bytes), meta: meta(queue, number) }
+    Message {
+        value: body(number, bytes),
+        meta: meta(queue, number),
+    }
 }
 
 /// The number in a body, and its length; 0 if a publisher of this run made no such message for that queue.
 pub(crate) fn check(queue: &str, body: &Bytes, meta: &Meta) -> (u64, usize) {
-    let Some((number, rest)) = body.split_first_chunk::<8>() else { return (0, 0) };
+    let Some((number, rest)) = body.split_first_chunk::<8>() else {
+        return (0, 0);
+    };
     let number = u64::from_le_bytes(*number);
-    let stated = rest.first_chunk::<4>().map(|bytes| u32::from_le_bytes(*bytes) as usize);
+    let stated = rest
+        .first_chunk::<4>()
+        .map(|bytes| u32::from_le_bytes(*bytes) as usize);
     let mut meta = meta.clone();
     meta.set_partition(None);
     let right = stated == Some(body.len())
@@ -57,7 +64,9 @@ fn meta(queue: &str, number: u64) -> Meta {
         message = message.id(format!("m{number}")).subject("work.done");
     }
     if number.is_multiple_of(7) {
-        message = message.header("number", number.to_string().into_bytes()).header("empty", Bytes::new());
+        message = message
+            .header("number", number.to_string().into_bytes())
+            .header("empty", Bytes::new());
     }
     message.meta
 }
@@ -70,23 +79,49 @@ mod tests {
     fn generated_message_body_passes_verification() {
         for (number, bytes) in [(1, 16), (2, 17), (105, 40), (9, 65_536), (10, 3)] {
             let made = message("q", number, bytes);
-            assert_eq!(check("q", &made.value, &made.meta), (number, bytes.max(BYTES_MIN)));
+            assert_eq!(
+                check("q", &made.value, &made.meta),
+                (number, bytes.max(BYTES_MIN))
+            );
         }
     }
 
     #[test]
     fn corrupt_body_is_rejected() {
         let made = message("q", 15, 100);
-        assert_eq!(check("q", &made.value.slice(..99), &made.meta), (15, 0), "cut off");
-        assert_eq!(check("q", &made.value, &Meta::default()), (15, 0), "without its key");
+        assert_eq!(
+            check("q", &made.value.slice(..99), &made.meta),
+            (15, 0),
+            "cut off"
+        );
+        assert_eq!(
+            check("q", &made.value, &Meta::default()),
+            (15, 0),
+            "without its key"
+        );
         for at in [8, 20, 99] {
             let mut bytes = made.value.to_vec();
             bytes[at] ^= 1;
-            assert_eq!(check("q", &bytes.into(), &made.meta), (15, 0), "a flipped bit");
+            assert_eq!(
+                check("q", &bytes.into(), &made.meta),
+                (15, 0),
+                "a flipped bit"
+            );
         }
         let other = message("q", 16, 100);
-        assert_eq!(check("q", &other.value, &made.meta), (16, 0), "another's key");
-        assert_eq!(check("keyed-1", &made.value, &made.meta), (15, 0), "of another queue");
-        assert_eq!(check("q", &Bytes::from_static(b"short"), &Meta::default()), (0, 0));
+        assert_eq!(
+            check("q", &other.value, &made.meta),
+            (16, 0),
+            "another's key"
+        );
+        assert_eq!(
+            check("keyed-1", &made.value, &made.meta),
+            (15, 0),
+            "of another queue"
+        );
+        assert_eq!(
+            check("q", &Bytes::from_static(b"short"), &Meta::default()),
+            (0, 0)
+        );
     }
 }

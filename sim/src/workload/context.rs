@@ -91,7 +91,11 @@ impl Shared {
 
     pub(crate) fn set_ended(&self, host: usize, ended: bool) {
         let mut hosts = self.ended.borrow_mut();
-        let _ = if ended { hosts.insert(host) } else { hosts.remove(&host) };
+        let _ = if ended {
+            hosts.insert(host)
+        } else {
+            hosts.remove(&host)
+        };
     }
 
     pub(crate) fn has_ended(&self, host: usize) -> bool {
@@ -119,17 +123,33 @@ pub(crate) struct Cx {
 impl Cx {
     /// The same actor at another site. The history judges each site alone, so it has another identity there.
     pub(crate) fn at(&self, site: Site) -> Self {
-        let namespace = self.shared.plan.layout.namespaces.iter().position(|name| *name == site.namespace);
-        let namespace = namespace.filter(|_| site.namespace != "default").map_or(0, |nth| nth as u32 + 1);
+        let namespace = self
+            .shared
+            .plan
+            .layout
+            .namespaces
+            .iter()
+            .position(|name| *name == site.namespace);
+        let namespace = namespace
+            .filter(|_| site.namespace != "default")
+            .map_or(0, |nth| nth as u32 + 1);
         let number = namespace * 10 + site.partition.unwrap_or(0);
-        let who = Who { actor: self.who.actor % ACTORS_MAX + number * ACTORS_MAX, ..self.who };
+        let who = Who {
+            actor: self.who.actor % ACTORS_MAX + number * ACTORS_MAX,
+            ..self.who
+        };
         self.shared.history.place(who, &site.to_string());
         let client = match site.partition {
             _ if site.namespace != self.site.namespace => site.client(self.root.clone()),
             Some(partition) => self.client.partition(partition),
             None => self.client.unbound(),
         };
-        Self { who, site, client, ..self.clone() }
+        Self {
+            who,
+            site,
+            client,
+            ..self.clone()
+        }
     }
 
     /// The same actor, for reads that must show one state.
@@ -138,8 +158,16 @@ impl Cx {
     }
 
     /// Creates a queue with all the partitions that the layout has, or with fewer. Only the replay judges it.
-    pub(crate) async fn create_spread(&self, name: &str, most: u32, new: NewQueue) -> Result<(), Answer> {
-        let NewQueue { settings, default_subscription } = new;
+    pub(crate) async fn create_spread(
+        &self,
+        name: &str,
+        most: u32,
+        new: NewQueue,
+    ) -> Result<(), Answer> {
+        let NewQueue {
+            settings,
+            default_subscription,
+        } = new;
         let partitions = self.shared.plan.layout.partitions.min(most);
         let queues = self.client.unbound().queues();
         let work = queues.create_partitioned(name, partitions, 0, default_subscription, settings);
@@ -184,16 +212,25 @@ impl Cx {
         verb: &'static str,
         work: impl Future<Output = Result<T, Error>>,
     ) -> Result<(), Answer> {
-        let call = Call::Manage { queue: queue.to_owned(), verb };
+        let call = Call::Manage {
+            queue: queue.to_owned(),
+            verb,
+        };
         self.call(call, work, |_| Answer::Done).await.map(drop)
     }
 
     /// Waits for the client. It keeps its own time; one that does not must not keep the actor for ever.
-    pub(crate) async fn bounded<T>(&self, work: impl Future<Output = Result<T, Error>>) -> Result<T, Answer> {
+    pub(crate) async fn bounded<T>(
+        &self,
+        work: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Answer> {
         match timeout(self.client.timeout() * 4 + Duration::from_secs(10), work).await {
             Ok(result) => result.map_err(|error| answer(&error)),
             Err(_) => {
-                self.shared.history.note(format!("{:?}: a call that the client does not end", self.who));
+                self.shared.history.note(format!(
+                    "{:?}: a call that the client does not end",
+                    self.who
+                ));
                 self.shared.note_hung();
                 Err(Answer::Unknown("the client has not ended the call".into()))
             }
@@ -212,7 +249,8 @@ impl Cx {
 
     /// Sleeps for a time between two bounds in milliseconds, and through the actor's quiet times.
     pub(crate) async fn think(&self, rng: &mut Rng, bounds_ms: (u64, u64)) {
-        self.pause(Duration::from_millis(rng.between(bounds_ms.0, bounds_ms.1))).await;
+        self.pause(Duration::from_millis(rng.between(bounds_ms.0, bounds_ms.1)))
+            .await;
         while self.quiet.is_some_and(is_quiet) && !self.stopping() {
             sleep(LOOK).await;
         }
@@ -229,7 +267,9 @@ pub(crate) fn answer(error: &Error) -> Answer {
         _ if error.reason() == Some(&Reason::InTransit) => Answer::Unknown(error.to_string()),
         Error::Refused(refusal) => Answer::Refused(refusal.reason.as_str().to_owned()),
         Error::StaleLease { .. } => Answer::Refused("STALE_LEASE".to_owned()),
-        Error::NoLeader { .. } | Error::Config(_) | Error::Encode(_) => Answer::NotDone(error.to_string()),
+        Error::NoLeader { .. } | Error::Config(_) | Error::Encode(_) => {
+            Answer::NotDone(error.to_string())
+        }
         _ => Answer::Unknown(error.to_string()),
     }
 }
@@ -244,10 +284,30 @@ mod tests {
         let waited = Duration::from_secs(1);
         for (error, is) in [
             (Error::StaleLease { position: 1 }, "refused"),
-            (Error::NoLeader { waited, answers: vec![] }, "not done"),
-            (Error::OutOfTime { waited, last: String::new() }, "unknown"),
+            (
+                Error::NoLeader {
+                    waited,
+                    answers: vec![],
+                },
+                "not done",
+            ),
+            (
+                Error::OutOfTime {
+                    waited,
+                    last: String::new(),
+                },
+                "unknown",
+            ),
             (Error::SettleUnknown { position: 1 }, "unknown"),
-            (Error::Unknown { cause: Box::new(Error::NoLeader { waited, answers: vec![] }) }, "unknown"),
+            (
+                Error::Unknown {
+                    cause: Box::new(Error::NoLeader {
+                        waited,
+                        answers: vec![],
+                    }),
+                },
+                "unknown",
+            ),
             (closed(), "unknown"),
         ] {
             let sort = match answer(&error) {

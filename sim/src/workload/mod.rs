@@ -83,16 +83,28 @@ impl Workload {
     pub(crate) fn new(plan: WorkloadPlan, history: &Rc<History>) -> Self {
         let mut rng = Rng::new(plan.seed, "client processes");
         let shared = Shared::new(plan, history);
-        let host = |plan: &HostPlan| Host { plan: plan.clone(), rng: rng.fork(), up: false, next: None };
+        let host = |plan: &HostPlan| Host {
+            plan: plan.clone(),
+            rng: rng.fork(),
+            up: false,
+            next: None,
+        };
         let hosts = shared.plan.hosts.iter().map(host).collect();
-        Workload { shared, hosts, phase: Phase::Working }
+        Workload {
+            shared,
+            hosts,
+            phase: Phase::Working,
+        }
     }
 
     /// Starts the clients.
     pub(crate) fn start(&mut self, world: &mut World) {
         for id in 0..self.hosts.len() {
             let host = &mut self.hosts[id];
-            host.next = host.plan.lives_ms.map(|bounds| host.time(world.elapsed(), bounds));
+            host.next = host
+                .plan
+                .lives_ms
+                .map(|bounds| host.time(world.elapsed(), bounds));
             self.launch(world, id);
         }
     }
@@ -150,7 +162,9 @@ impl Workload {
 
     /// What was done so far.
     pub(crate) fn stats(&self) -> WorkloadStats {
-        self.shared.history.look(|events| WorkloadStats::of(events, self.shared.hung()))
+        self.shared
+            .history
+            .look(|events| WorkloadStats::of(events, self.shared.hung()))
     }
 
     fn kill_or_start(&mut self, world: &mut World, id: usize) {
@@ -161,7 +175,9 @@ impl Workload {
         }
         if host.up {
             let back = host.time(now, host.plan.down_ms);
-            self.shared.history.note(format!("{} is killed", world.clients[id].name()));
+            self.shared
+                .history
+                .note(format!("{} is killed", world.clients[id].name()));
             if back > now {
                 host.up = false;
                 host.next = Some(back);
@@ -187,7 +203,10 @@ impl Workload {
         self.phase = Phase::Draining;
         for id in 0..self.hosts.len() {
             if !self.shared.has_ended(id) {
-                self.shared.history.note(format!("{} has not ended: killed", world.clients[id].name()));
+                self.shared.history.note(format!(
+                    "{} has not ended: killed",
+                    world.clients[id].name()
+                ));
                 self.shared.note_hung();
             }
             self.hosts[id].up = false;
@@ -198,7 +217,14 @@ impl Workload {
         let host = Rc::downgrade(&world.clients[id]);
         let shared = Rc::clone(&self.shared);
         world.clients[id].assign(move || {
-            actors::drain::run(some_cx(&alive(&host), Rc::clone(&shared), id, 0, DRAIN_TIMEOUT, None))
+            actors::drain::run(some_cx(
+                &alive(&host),
+                Rc::clone(&shared),
+                id,
+                0,
+                DRAIN_TIMEOUT,
+                None,
+            ))
         });
         world.start_client(id);
     }
@@ -210,20 +236,42 @@ fn alive(host: &Weak<ClientHost>) -> Rc<ClientHost> {
 }
 
 /// One life of a client's process: all its actors.
-fn process(host: &Weak<ClientHost>, shared: Rc<Shared>, id: usize) -> impl Future<Output = ()> + use<> {
+fn process(
+    host: &Weak<ClientHost>,
+    shared: Rc<Shared>,
+    id: usize,
+) -> impl Future<Output = ()> + use<> {
     let host = alive(host);
     let life = host.lives();
     let mut lives = Vec::new();
-    for (n, plan) in shared.plan.actors.iter().enumerate().filter(|(_, plan)| plan.host == id) {
+    for (n, plan) in shared
+        .plan
+        .actors
+        .iter()
+        .enumerate()
+        .filter(|(_, plan)| plan.host == id)
+    {
         let site = shared.plan.site_of_actor(n);
-        let mut cx =
-            some_cx(&host, Rc::clone(&shared), id, lives.len() as u32, plan.timeout, plan.quiet).at(site);
+        let mut cx = some_cx(
+            &host,
+            Rc::clone(&shared),
+            id,
+            lives.len() as u32,
+            plan.timeout,
+            plan.quiet,
+        )
+        .at(site);
         if matches!(plan.role, plan::Role::Users(_)) {
             let guest = host.connect_with(plan.timeout, Seeded::new(host.rng()), GUEST);
             cx.guest = Some(site.client(guest.expect("the addresses of the nodes can be read")));
         }
         let rng = Rng::new(shared.plan.seed, &format!("actor {n}, life {life}"));
-        lives.push(actors::live(cx, plan.role.clone(), Rc::clone(&shared.outboxes[n]), rng));
+        lives.push(actors::live(
+            cx,
+            plan.role.clone(),
+            Rc::clone(&shared.outboxes[n]),
+            rng,
+        ));
     }
     async move {
         join_all(lives).await;
@@ -240,10 +288,15 @@ fn some_cx(
     quiet: Option<plan::Quiet>,
 ) -> Cx {
     let random = Foretold::new(host.rng());
-    let connected =
-        host.connect_with(timeout, random.clone(), ROOT).expect("the addresses of the nodes can be read");
+    let connected = host
+        .connect_with(timeout, random.clone(), ROOT)
+        .expect("the addresses of the nodes can be read");
     Cx {
-        who: Who { client, life: host.lives(), actor },
+        who: Who {
+            client,
+            life: host.lives(),
+            actor,
+        },
         shared,
         site: Site::whole("default"),
         client: connected.clone(),

@@ -34,7 +34,10 @@ pub(crate) struct Outbox {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Told {
     /// The letters that had no answer and are stored, and those that are not and may be sent again.
-    Resolved { stored: Vec<Letter>, again: Vec<Letter> },
+    Resolved {
+        stored: Vec<Letter>,
+        again: Vec<Letter>,
+    },
     /// It was not the session that was left: it was forgotten, or another one used it.
     Foreign,
 }
@@ -44,11 +47,18 @@ impl Outbox {
     pub(crate) fn opened(&mut self, last_seq: u64) -> Told {
         let letters = std::mem::take(&mut self.letters);
         let Some(base) = self.base.replace(last_seq) else {
-            return Told::Resolved { stored: Vec::new(), again: Vec::new() };
+            return Told::Resolved {
+                stored: Vec::new(),
+                again: Vec::new(),
+            };
         };
-        let numbered: Vec<(Letter, Fate)> =
-            letters.into_iter().filter(|(_, fate)| *fate != Fate::Out).collect();
-        let count = last_seq.checked_sub(base).and_then(|count| usize::try_from(count).ok());
+        let numbered: Vec<(Letter, Fate)> = letters
+            .into_iter()
+            .filter(|(_, fate)| *fate != Fate::Out)
+            .collect();
+        let count = last_seq
+            .checked_sub(base)
+            .and_then(|count| usize::try_from(count).ok());
         let Some((stored, again)) = count.and_then(|count| numbered.split_at_checked(count)) else {
             return Told::Foreign;
         };
@@ -56,9 +66,16 @@ impl Outbox {
             return Told::Foreign;
         }
         let open = |letters: &[(Letter, Fate)]| {
-            letters.iter().filter(|(_, fate)| *fate == Fate::Open).map(|(letter, _)| *letter).collect()
+            letters
+                .iter()
+                .filter(|(_, fate)| *fate == Fate::Open)
+                .map(|(letter, _)| *letter)
+                .collect()
         };
-        Told::Resolved { stored: open(stored), again: open(again) }
+        Told::Resolved {
+            stored: open(stored),
+            again: open(again),
+        }
     }
 
     /// The session was ended in good order: the next one of its name is new.
@@ -75,7 +92,11 @@ impl Outbox {
     /// The letter at that place got its answer. Answers that come after the session was opened again are
     /// late: the letter was resolved, or its place is another's.
     pub(crate) fn answered(&mut self, place: usize, body: u64, fate: Fate) {
-        if let Some((_, known)) = self.letters.get_mut(place).filter(|(letter, _)| letter.body == body) {
+        if let Some((_, known)) = self
+            .letters
+            .get_mut(place)
+            .filter(|(letter, _)| letter.body == body)
+        {
             *known = fate;
         }
     }
@@ -109,16 +130,36 @@ mod tests {
         let mut outbox = outbox(&[Fate::Stored, Fate::Out, Fate::Open, Fate::Open]);
         assert!(outbox.has_open());
         let told = outbox.opened(12);
-        assert_eq!(told, Told::Resolved { stored: vec![letter(2)], again: vec![letter(3)] });
+        assert_eq!(
+            told,
+            Told::Resolved {
+                stored: vec![letter(2)],
+                again: vec![letter(3)]
+            }
+        );
         assert!(!outbox.has_open());
         outbox.push(letter(3));
-        assert_eq!(outbox.opened(13), Told::Resolved { stored: vec![letter(3)], again: vec![] });
+        assert_eq!(
+            outbox.opened(13),
+            Told::Resolved {
+                stored: vec![letter(3)],
+                again: vec![]
+            }
+        );
     }
 
     #[test]
     fn inconsistent_last_sequence_number_shows_that_the_producer_session_was_lost() {
-        assert_eq!(outbox(&[Fate::Stored, Fate::Open]).opened(10), Told::Foreign, "a receipt and no message");
-        assert_eq!(outbox(&[Fate::Open]).opened(12), Told::Foreign, "more than was sent");
+        assert_eq!(
+            outbox(&[Fate::Stored, Fate::Open]).opened(10),
+            Told::Foreign,
+            "a receipt and no message"
+        );
+        assert_eq!(
+            outbox(&[Fate::Open]).opened(12),
+            Told::Foreign,
+            "more than was sent"
+        );
         assert_eq!(outbox(&[Fate::Open]).opened(0), Told::Foreign, "begun anew");
     }
 
@@ -126,7 +167,13 @@ mod tests {
     fn closing_a_producer_session_forgets_its_sent_messages() {
         let mut outbox = outbox(&[Fate::Stored]);
         outbox.closed();
-        assert_eq!(outbox.opened(0), Told::Resolved { stored: vec![], again: vec![] });
+        assert_eq!(
+            outbox.opened(0),
+            Told::Resolved {
+                stored: vec![],
+                again: vec![]
+            }
+        );
     }
 
     #[test]

@@ -19,7 +19,10 @@ struct State {
 
 impl Foretold {
     pub(crate) fn new(rng: Rng) -> Self {
-        Foretold(Arc::new(Mutex::new(State { rng, next: Vec::new() })))
+        Foretold(Arc::new(Mutex::new(State {
+            rng,
+            next: Vec::new(),
+        })))
     }
 
     /// The name of the producer session that the client opens next, if it is to choose one.
@@ -59,7 +62,10 @@ mod tests {
         let random = Foretold::new(Rng::new(1, "client"));
         for _ in 0..10 {
             let told = random.session();
-            assert_eq!(told, format!("{:016x}{:016x}", random.next_u64(), random.next_u64()));
+            assert_eq!(
+                told,
+                format!("{:016x}{:016x}", random.next_u64(), random.next_u64())
+            );
             random.next_u64();
         }
     }

@@ -218,14 +218,22 @@ impl WorkloadPlan {
         let hosts = some_hosts(&mut hosts, count(&mut sizes, (1, 3), (2, 4)));
         let mut roles = some_producers(&mut actors, producers, queues.len());
         for n in 0..consumers {
-            roles.push(Role::Consumer(ConsumerPlan::sample(&mut actors, n as usize % queues.len())));
+            roles.push(Role::Consumer(ConsumerPlan::sample(
+                &mut actors,
+                n as usize % queues.len(),
+            )));
         }
         for _ in 0..sizes.below(3) {
-            roles.push(Role::Reader(ReaderPlan { every_ms: spread(&mut actors, 100, 3000) }));
+            roles.push(Role::Reader(ReaderPlan {
+                every_ms: spread(&mut actors, 100, 3000),
+            }));
         }
         if sizes.percent(70) {
             let every_ms = spread(&mut actors, 300, 4000);
-            roles.push(Role::Admin(AdminPlan { every_ms, scratch: actors.between(1, 3) }));
+            roles.push(Role::Admin(AdminPlan {
+                every_ms,
+                scratch: actors.between(1, 3),
+            }));
         }
         for n in 0..sizes.below(3) {
             let queue = format!("model-{}", n + 1);
@@ -246,22 +254,43 @@ impl WorkloadPlan {
         actors.extend(some_scheduling(&mut rng.fork(), hosts.len()));
         actors.extend(some_copying(&mut rng.fork(), hosts.len()));
         let max_deaths = rng.fork().percent(50).then_some(DEATHS_MIN);
-        if !actors.iter().any(|actor| matches!(actor.role, Role::Reader(_))) {
+        if !actors
+            .iter()
+            .any(|actor| matches!(actor.role, Role::Reader(_)))
+        {
             actors.push(some_reader(&mut rng.fork(), hosts.len()));
         }
-        WorkloadPlan { seed, layout: Layout::default(), queues, hosts, actors, max_deaths }
+        WorkloadPlan {
+            seed,
+            layout: Layout::default(),
+            queues,
+            hosts,
+            actors,
+            max_deaths,
+        }
     }
 }
 
 /// A run without reads cannot be judged.
 fn some_reader(rng: &mut Rng, hosts: usize) -> ActorPlan {
-    let role = Role::Reader(ReaderPlan { every_ms: spread(rng, 1000, 3000) });
-    ActorPlan { host: rng.below(hosts as u64) as usize, timeout: Duration::from_secs(5), quiet: None, role }
+    let role = Role::Reader(ReaderPlan {
+        every_ms: spread(rng, 1000, 3000),
+    });
+    ActorPlan {
+        host: rng.below(hosts as u64) as usize,
+        timeout: Duration::from_secs(5),
+        quiet: None,
+        role,
+    }
 }
 
 /// In some runs, a few that delete queues under each other's hands and make them again.
 fn some_again(rng: &mut Rng, hosts: u64) -> Vec<ActorPlan> {
-    let count = if rng.percent(40) { rng.between(2, 3) } else { 0 };
+    let count = if rng.percent(40) {
+        rng.between(2, 3)
+    } else {
+        0
+    };
     let actor = |_| ActorPlan {
         host: rng.below(hosts) as usize,
         timeout: Duration::from_millis(rng.between(2000, 10_000)),
@@ -284,40 +313,68 @@ fn some_crowd(rng: &mut Rng, hosts: usize) -> Option<ActorPlan> {
     };
     let host = rng.below(hosts as u64) as usize;
     let timeout = Duration::from_millis(rng.between(4000, 10_000));
-    rng.percent(50).then_some(ActorPlan { host, timeout, quiet: None, role: Role::Crowd(crowd) })
+    rng.percent(50).then_some(ActorPlan {
+        host,
+        timeout,
+        quiet: None,
+        role: Role::Crowd(crowd),
+    })
 }
 
 /// In some runs everybody has to say who asks, sooner or later.
 fn some_users(rng: &mut Rng, hosts: usize) -> Option<ActorPlan> {
-    let users = UsersPlan { every_ms: spread(rng, 30, 600) };
+    let users = UsersPlan {
+        every_ms: spread(rng, 30, 600),
+    };
     let host = rng.below(hosts as u64) as usize;
     let timeout = Duration::from_millis(rng.between(2000, 10_000));
-    rng.percent(30).then_some(ActorPlan { host, timeout, quiet: None, role: Role::Users(users) })
+    rng.percent(30).then_some(ActorPlan {
+        host,
+        timeout,
+        quiet: None,
+        role: Role::Users(users),
+    })
 }
 
 fn some_scheduling(rng: &mut Rng, hosts: usize) -> Option<ActorPlan> {
-    let scheduling = SchedulingPlan { every_ms: spread(rng, 100, 2000) };
+    let scheduling = SchedulingPlan {
+        every_ms: spread(rng, 100, 2000),
+    };
     let host = rng.below(hosts as u64) as usize;
     let timeout = Duration::from_millis(rng.between(2000, 10_000));
     let role = Role::Scheduling(scheduling);
-    rng.percent(30).then_some(ActorPlan { host, timeout, quiet: None, role })
+    rng.percent(30).then_some(ActorPlan {
+        host,
+        timeout,
+        quiet: None,
+        role,
+    })
 }
 
 /// In some runs, one or two of them.
 fn some_copying(rng: &mut Rng, hosts: usize) -> Vec<ActorPlan> {
-    let count = if rng.percent(25) { rng.between(1, 2) } else { 0 };
+    let count = if rng.percent(25) {
+        rng.between(1, 2)
+    } else {
+        0
+    };
     let actor = |_| ActorPlan {
         host: rng.below(hosts as u64) as usize,
         timeout: Duration::from_millis(rng.between(2000, 10_000)),
         quiet: None,
-        role: Role::Copying(CopyingPlan { every_ms: spread(rng, 50, 1000) }),
+        role: Role::Copying(CopyingPlan {
+            every_ms: spread(rng, 50, 1000),
+        }),
     };
     (0..count).map(actor).collect()
 }
 
 fn some_quiet(rng: &mut Rng) -> Quiet {
     let period_ms = rng.between(5000, 30_000);
-    Quiet { period_ms, quiet_ms: period_ms * rng.between(10, 60) / 100 }
+    Quiet {
+        period_ms,
+        quiet_ms: period_ms * rng.between(10, 60) / 100,
+    }
 }
 
 /// Two bounds around a value of any magnitude.
@@ -334,7 +391,11 @@ pub(super) fn some_queues(rng: &mut Rng, count: u64) -> Vec<QueuePlan> {
         let first = rng.magnitude(10, 2000);
         QueuePlan {
             name: format!("q{}", n + 1),
-            total: if n < 2 && count > 1 && both { n == 0 } else { any },
+            total: if n < 2 && count > 1 && both {
+                n == 0
+            } else {
+                any
+            },
             lease_ms: rng.magnitude(100, 30_000),
             backoff_ms: (first, first * rng.between(1, 5)),
         }
@@ -345,8 +406,15 @@ pub(super) fn some_queues(rng: &mut Rng, count: u64) -> Vec<QueuePlan> {
 fn some_hosts(rng: &mut Rng, count: u64) -> Vec<HostPlan> {
     let host = |_| {
         let lives = rng.percent(60).then(|| spread(rng, 3000, 30_000));
-        let down_ms = if rng.percent(40) { (0, 0) } else { spread(rng, 100, 8000) };
-        HostPlan { lives_ms: lives, down_ms }
+        let down_ms = if rng.percent(40) {
+            (0, 0)
+        } else {
+            spread(rng, 100, 8000)
+        };
+        HostPlan {
+            lives_ms: lives,
+            down_ms,
+        }
     };
     (0..count).map(host).collect()
 }
@@ -358,7 +426,9 @@ fn some_producers(rng: &mut Rng, count: u64, queues: usize) -> Vec<Role> {
     for n in 0..count {
         let queue = n as usize % queues;
         let mut plan = ProducerPlan::sample(rng, n, queue, volume / count);
-        let twin = made.last_mut().filter(|other| other.session.is_some() && !other.shared_session);
+        let twin = made
+            .last_mut()
+            .filter(|other| other.session.is_some() && !other.shared_session);
         if let Some(other) = twin
             && rng.percent(20)
         {
@@ -384,7 +454,11 @@ impl ProducerPlan {
             queue,
             session: rng.percent(70).then(|| format!("producer-{}", n + 1)),
             shared_session: false,
-            ttl_ms: if short_ttl { rng.magnitude(1000, 8000) } else { TTL_LONG_MS },
+            ttl_ms: if short_ttl {
+                rng.magnitude(1000, 8000)
+            } else {
+                TTL_LONG_MS
+            },
             window: *rng.pick(&[1, 2, 16, 1024]),
             batch_messages: *rng.pick(&[1, 3, 16, 256]),
             bytes: if rng.percent(75) {
@@ -407,7 +481,11 @@ impl ConsumerPlan {
             queue,
             credit: rng.magnitude(1, 500),
             session_timeout_ms: rng.magnitude(1000, 12_000),
-            think_ms: if slow { spread(rng, 200, 2000) } else { (0, rng.magnitude(1, 100)) },
+            think_ms: if slow {
+                spread(rng, 200, 2000)
+            } else {
+                (0, rng.magnitude(1, 100))
+            },
             hand: rng.magnitude(1, 20),
             mix: Mix::sample(rng),
             stay: spread(rng, 5, 200),
@@ -421,8 +499,20 @@ impl ConsumerPlan {
 impl Mix {
     /// Each sort is there or not.
     fn sample(rng: &mut Rng) -> Self {
-        let mut share = |most| if rng.percent(60) { rng.between(1, most) } else { 0 };
-        Mix { retry: share(20), release: share(15), extend: share(20), late: share(8), never: share(8) }
+        let mut share = |most| {
+            if rng.percent(60) {
+                rng.between(1, most)
+            } else {
+                0
+            }
+        };
+        Mix {
+            retry: share(20),
+            release: share(15),
+            extend: share(20),
+            late: share(8),
+            never: share(8),
+        }
     }
 }
 
@@ -436,7 +526,12 @@ mod tests {
 
     #[test]
     fn same_seed_generates_the_same_workload() {
-        let made = |seed| format!("{:?}", WorkloadPlan::from_seed(&mut Rng::new(seed, "workload")));
+        let made = |seed| {
+            format!(
+                "{:?}",
+                WorkloadPlan::from_seed(&mut Rng::new(seed, "workload"))
+            )
+        };
         assert_eq!(made(1), made(1));
         assert_ne!(made(1), made(2));
     }
@@ -445,9 +540,21 @@ mod tests {
     fn generated_workloads_use_only_settings_within_server_limits() {
         for plan in plans() {
             assert!((1..=4).contains(&plan.queues.len()) && (1..=4).contains(&plan.hosts.len()));
-            assert!(plan.queues.iter().all(|q| (100..=30_000).contains(&q.lease_ms)));
-            assert!(plan.queues.iter().all(|q| q.backoff_ms.0 <= q.backoff_ms.1 && q.backoff_ms.1 <= 10_000));
-            assert!(plan.actors.iter().any(|actor| matches!(actor.role, Role::Reader(_))));
+            assert!(
+                plan.queues
+                    .iter()
+                    .all(|q| (100..=30_000).contains(&q.lease_ms))
+            );
+            assert!(
+                plan.queues
+                    .iter()
+                    .all(|q| q.backoff_ms.0 <= q.backoff_ms.1 && q.backoff_ms.1 <= 10_000)
+            );
+            assert!(
+                plan.actors
+                    .iter()
+                    .any(|actor| matches!(actor.role, Role::Reader(_)))
+            );
             for actor in &plan.actors {
                 assert!(actor.host < plan.hosts.len());
                 match &actor.role {
@@ -474,18 +581,35 @@ mod tests {
     fn seeds_cover_every_kind_of_generated_workload() {
         let any = |is: &dyn Fn(&WorkloadPlan) -> bool| plans().any(|plan| is(&plan));
         let producer = |is: &dyn Fn(&ProducerPlan) -> bool| {
-            any(&|plan| plan.actors.iter().any(|a| matches!(&a.role, Role::Producer(p) if is(p))))
+            any(&|plan| {
+                plan.actors
+                    .iter()
+                    .any(|a| matches!(&a.role, Role::Producer(p) if is(p)))
+            })
         };
         assert!(producer(&|p| p.shared_session) && producer(&|p| p.session.is_none()));
         assert!(producer(&|p| p.window == 1) && producer(&|p| p.bytes.1 > 30_000));
         assert!(producer(&|p| p.ttl_ms < 5000));
-        assert!(any(&|plan| plan.queues.iter().any(|q| q.total) && plan.queues.iter().any(|q| !q.total)));
-        assert!(any(&|plan| plan.hosts.iter().all(|host| host.lives_ms.is_none())));
-        assert!(any(&|plan| plan.actors.iter().any(|a| matches!(a.role, Role::Admin(_)))));
-        let again = |plan: &WorkloadPlan| plan.actors.iter().any(|a| matches!(a.role, Role::Again(_)));
+        assert!(any(
+            &|plan| plan.queues.iter().any(|q| q.total) && plan.queues.iter().any(|q| !q.total)
+        ));
+        assert!(any(&|plan| plan
+            .hosts
+            .iter()
+            .all(|host| host.lives_ms.is_none())));
+        assert!(any(&|plan| plan
+            .actors
+            .iter()
+            .any(|a| matches!(a.role, Role::Admin(_)))));
+        let again =
+            |plan: &WorkloadPlan| plan.actors.iter().any(|a| matches!(a.role, Role::Again(_)));
         assert!(any(&again) && any(&|plan| !again(plan)));
         let crowd = |is: &dyn Fn(&CrowdPlan) -> bool| {
-            any(&|plan| plan.actors.iter().any(|a| matches!(&a.role, Role::Crowd(c) if is(c))))
+            any(&|plan| {
+                plan.actors
+                    .iter()
+                    .any(|a| matches!(&a.role, Role::Crowd(c) if is(c)))
+            })
         };
         assert!(crowd(&|c| c.messages > CROWD_MAX / 2) && crowd(&|c| c.long_percent == 100));
     }

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use super::flows::Duty;
 use super::plan::{
-    ActorPlan, AdminPlan, AgainPlan, ConsumerPlan, CopyingPlan, CrowdPlan, EverythingPlan, HostPlan, Mix,
-    ProducerPlan, ReaderPlan, Role, SchedulingPlan, TTL_LONG_MS, UsersPlan, WorkloadPlan, some_queues,
+    ActorPlan, AdminPlan, AgainPlan, ConsumerPlan, CopyingPlan, CrowdPlan, EverythingPlan,
+    HostPlan, Mix, ProducerPlan, ReaderPlan, Role, SchedulingPlan, TTL_LONG_MS, UsersPlan,
+    WorkloadPlan, some_queues,
 };
 use crate::plan::{Actor, Layout, Profile};
 use crate::seed::Rng;
@@ -15,9 +16,14 @@ impl WorkloadPlan {
     /// The workload of a seed, with the choices that a profile fixes.
     pub(crate) fn new(seed: u64, profile: &Profile) -> Self {
         let rng = &mut Rng::new(seed, "workload");
-        let mut plan = if profile.plain { Self::plain(rng) } else { Self::from_seed(rng) };
+        let mut plan = if profile.plain {
+            Self::plain(rng)
+        } else {
+            Self::from_seed(rng)
+        };
         let has_exchanges = profile.actors.contains(&Actor::Exchanges);
-        let drawn = (!profile.plain && !has_exchanges && seed.is_multiple_of(2)).then_some(&Actor::Exchanges);
+        let drawn = (!profile.plain && !has_exchanges && seed.is_multiple_of(2))
+            .then_some(&Actor::Exchanges);
         for actor in profile.actors.iter().chain(drawn) {
             plan.add(plan.roles(*actor, rng));
         }
@@ -28,7 +34,10 @@ impl WorkloadPlan {
         // The model cannot tell whether a forwarded copy fits: the quota counts the bytes of stored rows.
         if plan.layout.limits_bytes() {
             let forwards = |role: &Role| {
-                matches!(role, Role::Everything(_) | Role::Crowd(_) | Role::Routing(_) | Role::Users(_))
+                matches!(
+                    role,
+                    Role::Everything(_) | Role::Crowd(_) | Role::Routing(_) | Role::Users(_)
+                )
             };
             plan.actors.retain(|actor| !forwards(&actor.role));
         }
@@ -36,7 +45,10 @@ impl WorkloadPlan {
             queue.lease_ms = profile.lease_ms.unwrap_or(queue.lease_ms);
         }
         if let Some(ms) = profile.client_life_ms {
-            plan.hosts.fill(HostPlan { lives_ms: Some((ms / 2, ms)), down_ms: (0, ms / 4) });
+            plan.hosts.fill(HostPlan {
+                lives_ms: Some((ms / 2, ms)),
+                down_ms: (0, ms / 4),
+            });
         }
         plan
     }
@@ -44,7 +56,13 @@ impl WorkloadPlan {
     /// One ordered and one unordered queue, each with a producer and a consumer, and one reader.
     fn plain(rng: &mut Rng) -> Self {
         let queues = some_queues(rng, 2);
-        let hosts = vec![HostPlan { lives_ms: None, down_ms: (0, 0) }; 2];
+        let hosts = vec![
+            HostPlan {
+                lives_ms: None,
+                down_ms: (0, 0)
+            };
+            2
+        ];
         let mut plan = Self {
             seed: rng.next(),
             layout: Layout::default(),
@@ -59,16 +77,26 @@ impl WorkloadPlan {
             queue.backoff_ms = (100, 300);
         }
         for queue in 0..plan.queues.len() {
-            plan.add(vec![Role::Producer(plan.producer(queue, rng)), Role::Consumer(consumer(queue, rng))]);
+            plan.add(vec![
+                Role::Producer(plan.producer(queue, rng)),
+                Role::Consumer(consumer(queue, rng)),
+            ]);
         }
-        plan.add(vec![Role::Reader(ReaderPlan { every_ms: (100, 500) })]);
+        plan.add(vec![Role::Reader(ReaderPlan {
+            every_ms: (100, 500),
+        })]);
         plan
     }
 
     fn add(&mut self, roles: Vec<Role>) {
         for (nth, role) in roles.into_iter().enumerate() {
             let host = nth % self.hosts.len();
-            self.actors.push(ActorPlan { host, timeout: Duration::from_secs(3), quiet: None, role });
+            self.actors.push(ActorPlan {
+                host,
+                timeout: Duration::from_secs(3),
+                quiet: None,
+                role,
+            });
         }
     }
 
@@ -87,37 +115,85 @@ impl WorkloadPlan {
     fn roles(&self, actor: Actor, rng: &mut Rng) -> Vec<Role> {
         let every_ms = (20, 150);
         let queues = 0..self.queues.len();
-        let busy = ProducerPlan { every_ms, flush_percent: 0, ..self.producer(queues.end - 1, rng) };
-        let bulk = CrowdPlan { every_ms, messages: 200, long_percent: 0, long_max: 8 };
+        let busy = ProducerPlan {
+            every_ms,
+            flush_percent: 0,
+            ..self.producer(queues.end - 1, rng)
+        };
+        let bulk = CrowdPlan {
+            every_ms,
+            messages: 200,
+            long_percent: 0,
+            long_max: 8,
+        };
         match actor {
             Actor::Producer => vec![Role::Producer(busy)],
-            Actor::RivalProducers => vec![Role::Producer(ProducerPlan { shared_session: true, ..busy }); 2],
+            Actor::RivalProducers => vec![
+                Role::Producer(ProducerPlan {
+                    shared_session: true,
+                    ..busy
+                });
+                2
+            ],
             Actor::FailingConsumer => {
-                let mix = Mix { retry: 15, release: 15, extend: 20, late: 8, never: 8 };
-                let failing = |queue| ConsumerPlan { mix, credit_percent: 50, ..consumer(queue, rng) };
+                let mix = Mix {
+                    retry: 15,
+                    release: 15,
+                    extend: 20,
+                    late: 8,
+                    never: 8,
+                };
+                let failing = |queue| ConsumerPlan {
+                    mix,
+                    credit_percent: 50,
+                    ..consumer(queue, rng)
+                };
                 queues.map(failing).map(Role::Consumer).collect()
             }
             Actor::HoardingConsumer => {
-                let mix = Mix { never: 50, ..Mix::default() };
-                let hoarding =
-                    |queue| ConsumerPlan { mix, credit: 500, stay: (10, 30), ..consumer(queue, rng) };
+                let mix = Mix {
+                    never: 50,
+                    ..Mix::default()
+                };
+                let hoarding = |queue| ConsumerPlan {
+                    mix,
+                    credit: 500,
+                    stay: (10, 30),
+                    ..consumer(queue, rng)
+                };
                 queues.map(hoarding).map(Role::Consumer).collect()
             }
             Actor::Reader => vec![Role::Reader(ReaderPlan { every_ms: (5, 60) })],
-            Actor::Admin => vec![Role::Admin(AdminPlan { every_ms, scratch: 1 })],
+            Actor::Admin => vec![Role::Admin(AdminPlan {
+                every_ms,
+                scratch: 1,
+            })],
             Actor::AllFeatures => {
                 vec![Role::Everything(EverythingPlan {
                     queue: format!("model-{}", self.actors.len()),
                     every_ms,
                 })]
             }
-            Actor::Recreate => vec![Role::Again(AgainPlan { every_ms, delete_percent: 8, keep: 4 }); 2],
+            Actor::Recreate => vec![
+                Role::Again(AgainPlan {
+                    every_ms,
+                    delete_percent: 8,
+                    keep: 4
+                });
+                2
+            ],
             Actor::Bulk => vec![Role::Crowd(bulk)],
             Actor::LargeRequests => {
-                vec![Role::Crowd(CrowdPlan { every_ms: (500, 1000), long_percent: 100, ..bulk })]
+                vec![Role::Crowd(CrowdPlan {
+                    every_ms: (500, 1000),
+                    long_percent: 100,
+                    ..bulk
+                })]
             }
             Actor::Users => vec![Role::Users(UsersPlan { every_ms })],
-            Actor::Schedules => vec![Role::Scheduling(SchedulingPlan { every_ms: (100, 500) })],
+            Actor::Schedules => vec![Role::Scheduling(SchedulingPlan {
+                every_ms: (100, 500),
+            })],
             Actor::Copy => vec![Role::Copying(CopyingPlan { every_ms }); 2],
             Actor::Exchanges => vec![Role::Routing(every_ms); 3],
             // The layout has them then.

@@ -18,7 +18,12 @@ pub(crate) async fn settle(
     how: How,
     work: impl Future<Output = Result<(), Error>>,
 ) -> Answer {
-    let call = Call::Settle { queue: queue.to_owned(), position, token, how };
+    let call = Call::Settle {
+        queue: queue.to_owned(),
+        position,
+        token,
+        how,
+    };
     match cx.call(call, work, |()| Answer::Done).await {
         Ok(()) => Answer::Done,
         Err(answer) => answer,
@@ -36,8 +41,17 @@ impl Later {
     pub(crate) fn new(cx: &Cx, queue: &str, delivery: &Delivery, how: How) -> Self {
         let position = delivery.position;
         let token = delivery.token;
-        let op = cx.invoke(Call::Settle { queue: queue.to_owned(), position, token, how });
-        Later { op, position, token }
+        let op = cx.invoke(Call::Settle {
+            queue: queue.to_owned(),
+            position,
+            token,
+            how,
+        });
+        Later {
+            op,
+            position,
+            token,
+        }
     }
 }
 
@@ -46,7 +60,12 @@ impl Later {
 pub(crate) async fn settled(cx: &Cx, consumer: &Consumer, laters: Vec<Later>) -> bool {
     let failures = cx.bounded(consumer.settled()).await;
     let mut certain = true;
-    for Later { op, position, token } in laters {
+    for Later {
+        op,
+        position,
+        token,
+    } in laters
+    {
         let answer = match &failures {
             Ok(failures) => failures
                 .iter()

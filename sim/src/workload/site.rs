@@ -17,16 +17,26 @@ pub(crate) struct Site {
 
 impl Site {
     pub(crate) fn whole(namespace: &'static str) -> Self {
-        Self { namespace, partition: None }
+        Self {
+            namespace,
+            partition: None,
+        }
     }
 
     pub(crate) fn at(self, partition: u32) -> Self {
-        Self { partition: Some(partition), ..self }
+        Self {
+            partition: Some(partition),
+            ..self
+        }
     }
 
     /// A client for this site, from one for `default`.
     pub(crate) fn client(self, client: Client) -> Client {
-        let whole = if self.namespace == "default" { client } else { client.in_namespace(self.namespace) };
+        let whole = if self.namespace == "default" {
+            client
+        } else {
+            client.in_namespace(self.namespace)
+        };
         match self.partition {
             Some(partition) => whole.partition(partition),
             None => whole,
@@ -37,7 +47,8 @@ impl Site {
 impl fmt::Display for Site {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.namespace)?;
-        self.partition.map_or(Ok(()), |partition| write!(f, "@{partition}"))
+        self.partition
+            .map_or(Ok(()), |partition| write!(f, "@{partition}"))
     }
 }
 
@@ -57,7 +68,9 @@ impl WorkloadPlan {
 
     pub(crate) fn site_of_actor(&self, nth: usize) -> Site {
         // Actors of one role share their queues.
-        let any = |role: &str| Site::whole(Rng::new(self.seed, role).pick::<&str>(&self.layout.namespaces));
+        let any = |role: &str| {
+            Site::whole(Rng::new(self.seed, role).pick::<&str>(&self.layout.namespaces))
+        };
         match &self.actors[nth].role {
             Role::Producer(plan) => self.site_of_queue(plan.queue),
             Role::Consumer(plan) => self.site_of_queue(plan.queue),
@@ -76,7 +89,11 @@ impl WorkloadPlan {
 
     /// The same site for reads that must show one state, and not a sum over partitions.
     pub(crate) fn exact(&self, site: Site) -> Site {
-        if self.layout.partitions > 0 { site.at(site.partition.unwrap_or(0)) } else { site }
+        if self.layout.partitions > 0 {
+            site.at(site.partition.unwrap_or(0))
+        } else {
+            site
+        }
     }
 
     /// The sites of all namespaces and of the plan's queues.
@@ -91,6 +108,9 @@ impl WorkloadPlan {
 
     /// The site of the plan's queue with this name.
     pub(crate) fn find_queue(&self, name: &str) -> Option<Site> {
-        self.queues.iter().position(|queue| queue.name == name).map(|nth| self.site_of_queue(nth))
+        self.queues
+            .iter()
+            .position(|queue| queue.name == name)
+            .map(|nth| self.site_of_queue(nth))
     }
 }

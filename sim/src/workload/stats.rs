@@ -20,7 +20,10 @@ pub(crate) struct WorkloadStats {
 
 impl WorkloadStats {
     pub(super) fn of(events: &[Event], hung: u64) -> Self {
-        let mut stats = WorkloadStats { hung, ..WorkloadStats::default() };
+        let mut stats = WorkloadStats {
+            hung,
+            ..WorkloadStats::default()
+        };
         let mut open = BTreeMap::new();
         for event in events {
             match &event.what {
@@ -79,9 +82,17 @@ fn verb(call: &Call) -> &'static str {
         Call::Attach { .. } => "attach",
         Call::Credit { .. } => "credit",
         Call::Settle { how: How::Ack, .. } => "ack",
-        Call::Settle { how: How::Retry(_), .. } => "retry",
-        Call::Settle { how: How::Release(_), .. } => "release",
-        Call::Settle { how: How::Extend(_), .. } => "extend",
+        Call::Settle {
+            how: How::Retry(_), ..
+        } => "retry",
+        Call::Settle {
+            how: How::Release(_),
+            ..
+        } => "release",
+        Call::Settle {
+            how: How::Extend(_),
+            ..
+        } => "extend",
         Call::Detach { .. } => "detach",
         Call::Transact { .. } => "transact",
         Call::PublishVia { .. } => "publish_via",

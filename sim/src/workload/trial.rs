@@ -48,7 +48,11 @@ pub fn run(seed: u64, seconds: u64, crashes: bool, dir: &Path) -> Result<Trial, 
     advance(&mut world, FORMING)?;
     let mut workload = Workload::new(plan, &history);
     workload.start(&mut world);
-    let mut crashing = Crashing { rng: Rng::new(seed, "crashes"), next: FORMING, down: None };
+    let mut crashing = Crashing {
+        rng: Rng::new(seed, "crashes"),
+        next: FORMING,
+        down: None,
+    };
     let end = FORMING + Duration::from_secs(seconds);
     while world.elapsed() < end {
         if crashes {
@@ -65,7 +69,12 @@ pub fn run(seed: u64, seconds: u64, crashes: bool, dir: &Path) -> Result<Trial, 
         workload.step(&mut world);
         world.step()?;
     }
-    let applied = world.nodes.iter().filter_map(|node| applied(node)).max().unwrap_or_default();
+    let applied = world
+        .nodes
+        .iter()
+        .filter_map(|node| applied(node))
+        .max()
+        .unwrap_or_default();
     let took = (interpose::real_now() - began).as_secs_f64();
     let speed = world.elapsed().as_secs_f64() / took;
     eprintln!("seed {seed}: {took:.1} s real, {speed:.1} simulated s a real s");
@@ -81,7 +90,9 @@ fn options(seed: u64, plan: &WorkloadPlan, dir: &Path) -> WorldOptions {
         clients: Workload::clients(plan),
         dir: dir.to_owned(),
         latency: (ms(1), ms(5)),
-        disk: DiskSpeed { latency: (ms(1), ms(4)) },
+        disk: DiskSpeed {
+            latency: (ms(1), ms(4)),
+        },
         raft: quorate_raft::Settings::default(),
         map_bytes_max: 1 << 30,
         disk_reserve_bytes: crate::world::DISK_RESERVE_BYTES,
@@ -102,7 +113,11 @@ fn advance(world: &mut World, to: Duration) -> Result<(), String> {
 }
 
 fn applied(node: &NodeHost) -> Option<u64> {
-    node.shard()?.replica.status().ok().map(|replica| replica.applied)
+    node.shard()?
+        .replica
+        .status()
+        .ok()
+        .map(|replica| replica.applied)
 }
 
 /// Takes one node after the other down.
@@ -149,7 +164,10 @@ fn report(workload: &Workload, history: &History, elapsed: Duration, applied: u6
         problems.push(format!("not drained within {} s", DRAINING.as_secs()));
     }
     if stats.damaged > 0 || stats.hung > 0 {
-        problems.push(format!("{} damaged deliveries, {} calls that hung", stats.damaged, stats.hung));
+        problems.push(format!(
+            "{} damaged deliveries, {} calls that hung",
+            stats.damaged, stats.hung
+        ));
     }
     problems.extend(history.look(lost));
     let mut done: BTreeMap<&'static str, u64> = BTreeMap::new();
@@ -161,7 +179,12 @@ fn report(workload: &Workload, history: &History, elapsed: Duration, applied: u6
         "{:.3} s, {applied} entries, {events} events, history {digest:016x}\n{stats}",
         elapsed.as_secs_f64()
     );
-    Trial { summary, problems, done, history: lines }
+    Trial {
+        summary,
+        problems,
+        done,
+        history: lines,
+    }
 }
 
 /// A name that a call to delete mentions.
@@ -179,7 +202,9 @@ fn lost(events: &[crate::history::Event]) -> Option<String> {
     let mut missing = BTreeMap::new();
     for event in events {
         match &event.what {
-            What::Invoke(op, Call::Publish { queue, body, .. }) if !deleted.contains(queue.as_str()) => {
+            What::Invoke(op, Call::Publish { queue, body, .. })
+                if !deleted.contains(queue.as_str()) =>
+            {
                 open.insert(*op, (queue.clone(), *body));
             }
             What::Return(op, Answer::Receipt { position, .. }) => {
@@ -191,7 +216,12 @@ fn lost(events: &[crate::history::Event]) -> Option<String> {
         }
     }
     for event in events {
-        if let What::Delivered { queue, position, body, .. } = &event.what
+        if let What::Delivered {
+            queue,
+            position,
+            body,
+            ..
+        } = &event.what
             && missing.get(&(queue.clone(), *position)) == Some(body)
         {
             missing.remove(&(queue.clone(), *position));

@@ -49,7 +49,13 @@ pub(crate) struct ClientHost {
 }
 
 impl ClientHost {
-    pub(super) fn new(id: usize, nodes: usize, places: usize, reach: Arc<Reach>, rng: Rng) -> Rc<Self> {
+    pub(super) fn new(
+        id: usize,
+        nodes: usize,
+        places: usize,
+        reach: Arc<Reach>,
+        rng: Rng,
+    ) -> Rc<Self> {
         Rc::new(ClientHost {
             id,
             nodes,
@@ -70,7 +76,8 @@ impl ClientHost {
     /// pauses the host holds what it sends and is sent.
     pub(crate) fn pause(&self, paused: bool) {
         let by = self.paused.get();
-        self.paused.set(if paused { by + 1 } else { by.saturating_sub(1) });
+        self.paused
+            .set(if paused { by + 1 } else { by.saturating_sub(1) });
         if let Some(waker) = self.waker.take() {
             waker.wake();
         }
@@ -137,18 +144,32 @@ impl ClientHost {
     }
 
     /// A client that knows all nodes.
-    pub(crate) fn connect_to_all(&self, timeout: Duration) -> Result<Client, quorate_client::Error> {
-        self.connect_to((0..self.nodes).collect(), timeout, Seeded::new(self.rng()), ROOT)
+    pub(crate) fn connect_to_all(
+        &self,
+        timeout: Duration,
+    ) -> Result<Client, quorate_client::Error> {
+        self.connect_to(
+            (0..self.nodes).collect(),
+            timeout,
+            Seeded::new(self.rng()),
+            ROOT,
+        )
     }
 
     /// How a gateway on this host reaches all nodes.
-    pub(crate) fn builders(&self) -> impl Fn() -> quorate_client::ClientBuilder + Send + Sync + use<> {
+    pub(crate) fn builders(
+        &self,
+    ) -> impl Fn() -> quorate_client::ClientBuilder + Send + Sync + use<> {
         let endpoints: Vec<String> = (0..self.nodes).flat_map(|id| self.endpoints(id)).collect();
         let reach = Arc::clone(&self.reach);
         let host = self.nodes + self.id;
         let rng = parking_lot::Mutex::new(self.rng());
         move || {
-            let links = Links { gate: Gate::default(), reach: Arc::clone(&reach), host };
+            let links = Links {
+                gate: Gate::default(),
+                reach: Arc::clone(&reach),
+                host,
+            };
             Client::builder()
                 .endpoints(endpoints.clone())
                 .connector(links)
@@ -161,9 +182,16 @@ impl ClientHost {
         self.dial_port(node, PORTS[0].0).await
     }
 
-    pub(crate) async fn dial_port(&self, node: usize, port: u16) -> std::io::Result<quorate_client::BoxedIo> {
-        let links =
-            Links { gate: Gate::default(), reach: Arc::clone(&self.reach), host: self.nodes + self.id };
+    pub(crate) async fn dial_port(
+        &self,
+        node: usize,
+        port: u16,
+    ) -> std::io::Result<quorate_client::BoxedIo> {
+        let links = Links {
+            gate: Gate::default(),
+            reach: Arc::clone(&self.reach),
+            host: self.nodes + self.id,
+        };
         quorate_client::Connector::connect(&links, &node_name(node), port).await
     }
 
@@ -189,12 +217,16 @@ impl ClientHost {
 
     /// Where the node may be.
     fn endpoints(&self, node: usize) -> impl Iterator<Item = String> + use<> {
-        PORTS.into_iter().take(self.places).map(move |(port, _)| format!("http://{}:{port}", node_name(node)))
+        PORTS
+            .into_iter()
+            .take(self.places)
+            .map(move |(port, _)| format!("http://{}:{port}", node_name(node)))
     }
 
     pub(super) async fn live(self: Rc<Self>) -> turmoil::Result {
         self.lives.set(self.lives.get() + 1);
-        self.runtime.set(Some(tokio::runtime::Handle::current().id()));
+        self.runtime
+            .set(Some(tokio::runtime::Handle::current().id()));
         let work = self.work.borrow().as_ref().map(|work| work());
         if let Some(work) = work {
             self.work_on(work).await;

@@ -19,18 +19,21 @@ pub(crate) struct HostClock {
 
 impl HostClock {
     pub(super) fn advance(&self, elapsed: Duration) {
-        self.elapsed_ms.store(elapsed.as_millis() as u64, Ordering::Relaxed);
+        self.elapsed_ms
+            .store(elapsed.as_millis() as u64, Ordering::Relaxed);
     }
 
     /// So much time has passed for the wall clock and for replicated time, and none for timers.
     pub(crate) fn skip(&self, time: Duration) {
-        self.skipped_ms.fetch_add(time.as_millis() as u64, Ordering::Relaxed);
+        self.skipped_ms
+            .fetch_add(time.as_millis() as u64, Ordering::Relaxed);
     }
 
     /// Sets it off by this much, from the true time.
     pub(crate) fn set_offset(&self, offset_ms: i64) {
         self.offset_ms.store(offset_ms, Ordering::Relaxed);
-        self.drift_since_ms.store(self.elapsed_ms.load(Ordering::Relaxed), Ordering::Relaxed);
+        self.drift_since_ms
+            .store(self.elapsed_ms.load(Ordering::Relaxed), Ordering::Relaxed);
     }
 
     /// By how much it is off.
@@ -46,13 +49,18 @@ impl HostClock {
 
     fn gained_ms(&self) -> i64 {
         let since = self.drift_since_ms.load(Ordering::Relaxed);
-        let elapsed = self.elapsed_ms.load(Ordering::Relaxed).saturating_sub(since);
-        (i128::from(elapsed) * i128::from(self.drift_ppm.load(Ordering::Relaxed)) / 1_000_000) as i64
+        let elapsed = self
+            .elapsed_ms
+            .load(Ordering::Relaxed)
+            .saturating_sub(since);
+        (i128::from(elapsed) * i128::from(self.drift_ppm.load(Ordering::Relaxed)) / 1_000_000)
+            as i64
     }
 
     /// Milliseconds since 1970, as the host believes.
     pub(crate) fn now_ms(&self) -> u64 {
-        let elapsed = self.elapsed_ms.load(Ordering::Relaxed) + self.skipped_ms.load(Ordering::Relaxed);
+        let elapsed =
+            self.elapsed_ms.load(Ordering::Relaxed) + self.skipped_ms.load(Ordering::Relaxed);
         (EPOCH_S * 1000 + elapsed).saturating_add_signed(self.offset_ms())
     }
 }

@@ -28,8 +28,15 @@ impl Links {
     pub(crate) async fn open(self, addr: String) -> io::Result<Gated> {
         loop {
             match TcpStream::connect(addr.as_str()).await {
-                Ok(stream) => return Ok(Gated { stream, gate: self.gate }),
-                Err(e) if e.kind() == io::ErrorKind::ConnectionRefused && !self.is_refusal(&addr) => {
+                Ok(stream) => {
+                    return Ok(Gated {
+                        stream,
+                        gate: self.gate,
+                    });
+                }
+                Err(e)
+                    if e.kind() == io::ErrorKind::ConnectionRefused && !self.is_refusal(&addr) =>
+                {
                     tokio::time::sleep(RESEND).await;
                 }
                 Err(e) => return Err(e),
@@ -58,13 +65,21 @@ impl Transport for Links {
             let listener = TcpListener::bind(addr).await?;
             let port = listener.local_addr()?.port();
             links.reach.set_listening(links.host, port, true);
-            Ok(Box::new(GatedListener { listener, port, links }) as Box<dyn Listener>)
+            Ok(Box::new(GatedListener {
+                listener,
+                port,
+                links,
+            }) as Box<dyn Listener>)
         })
     }
 }
 
 impl quorate_client::Connector for Links {
-    fn connect(&self, host: &str, port: u16) -> BoxFuture<'static, io::Result<quorate_client::BoxedIo>> {
+    fn connect(
+        &self,
+        host: &str,
+        port: u16,
+    ) -> BoxFuture<'static, io::Result<quorate_client::BoxedIo>> {
         let links = self.clone();
         let addr = format!("{host}:{port}");
         Box::pin(async move { Ok(Box::new(links.open(addr).await?) as quorate_client::BoxedIo) })
@@ -81,7 +96,10 @@ impl Listener for GatedListener {
     fn accept(&mut self) -> BoxFuture<'_, io::Result<BoxedIo>> {
         Box::pin(async move {
             let (stream, _) = self.listener.accept().await?;
-            Ok(Box::new(Gated { stream, gate: self.links.gate.clone() }) as BoxedIo)
+            Ok(Box::new(Gated {
+                stream,
+                gate: self.links.gate.clone(),
+            }) as BoxedIo)
         })
     }
 
@@ -92,7 +110,9 @@ impl Listener for GatedListener {
 
 impl Drop for GatedListener {
     fn drop(&mut self) {
-        self.links.reach.set_listening(self.links.host, self.port, false);
+        self.links
+            .reach
+            .set_listening(self.links.host, self.port, false);
     }
 }
 

@@ -99,8 +99,19 @@ impl World {
         let disks = Rc::new(Disks::default());
         interpose::set_hook(Some(Rc::clone(&disks) as Rc<dyn interpose::Hook>));
         let reach = Arc::<Reach>::default();
-        let net = Net::new(options.nodes, options.clients, options.latency, Arc::clone(&reach));
-        let mut world = World { sim, nodes: Vec::new(), clients: Vec::new(), disks, net };
+        let net = Net::new(
+            options.nodes,
+            options.clients,
+            options.latency,
+            Arc::clone(&reach),
+        );
+        let mut world = World {
+            sim,
+            nodes: Vec::new(),
+            clients: Vec::new(),
+            disks,
+            net,
+        };
         for id in 0..options.nodes {
             let node = NodeHost::new(id, options, &world.disks, Arc::clone(&reach), rng.fork());
             world.nodes.push(Rc::clone(&node));
@@ -110,7 +121,9 @@ impl World {
         for id in 0..options.clients {
             let client = ClientHost::new(id, options.nodes, places, Arc::clone(&reach), rng.fork());
             world.clients.push(Rc::clone(&client));
-            world.sim.host(client.name(), move || Rc::clone(&client).live());
+            world
+                .sim
+                .host(client.name(), move || Rc::clone(&client).live());
         }
         world
     }

@@ -57,11 +57,21 @@ pub(crate) struct Net {
 
 impl Net {
     pub(super) fn new(nodes: usize, clients: usize, latency: Latency, reach: Arc<Reach>) -> Self {
-        let hosts: Vec<String> = (0..nodes).map(node_name).chain((0..clients).map(client_name)).collect();
+        let hosts: Vec<String> = (0..nodes)
+            .map(node_name)
+            .chain((0..clients).map(client_name))
+            .collect();
         let pairs = (0..hosts.len()).flat_map(|a| (a + 1..hosts.len()).map(move |b| (a, b)));
         let links = pairs.map(|pair| (pair, Link::default())).collect();
         let off = vec![false; hosts.len()];
-        Net { hosts, nodes, latency, links, off, reach }
+        Net {
+            hosts,
+            nodes,
+            latency,
+            links,
+            off,
+            reach,
+        }
     }
 
     /// How many hosts there are: first the nodes, then the clients.
@@ -162,7 +172,13 @@ impl Net {
         self.latency.1 * 4 < heartbeat && between_nodes.map(|(_, link)| link).all(Link::is_whole)
     }
 
-    fn change(&mut self, sim: &mut turmoil::Sim<'_>, a: usize, b: usize, how: impl FnOnce(&mut Link)) {
+    fn change(
+        &mut self,
+        sim: &mut turmoil::Sim<'_>,
+        a: usize,
+        b: usize,
+        how: impl FnOnce(&mut Link),
+    ) {
         if let Some(link) = self.links.get_mut(&(a.min(b), a.max(b))) {
             how(link);
             self.apply(sim, a, b);
@@ -172,7 +188,9 @@ impl Net {
     /// Sets the link between two hosts to what is wanted of it.
     fn apply(&self, sim: &mut turmoil::Sim<'_>, a: usize, b: usize) {
         let pair @ (a, b) = (a.min(b), a.max(b));
-        let Some(link) = self.links.get(&pair) else { return };
+        let Some(link) = self.links.get(&pair) else {
+            return;
+        };
         let first = self.hosts[a].as_str();
         let second = self.hosts[b].as_str();
         let off = self.off[a] || self.off[b];
@@ -192,9 +210,20 @@ impl Net {
         }
         // Repairing a random loss would also repair a cut.
         let quiet = there || back || link.held > 0;
-        let rate = link.losses.values().max().filter(|_| !quiet).copied().unwrap_or(0);
+        let rate = link
+            .losses
+            .values()
+            .max()
+            .filter(|_| !quiet)
+            .copied()
+            .unwrap_or(0);
         sim.set_link_fail_rate(first, second, f64::from(rate) / 1e6);
-        let (least, greatest) = link.latencies.values().max().copied().unwrap_or(self.latency);
+        let (least, greatest) = link
+            .latencies
+            .values()
+            .max()
+            .copied()
+            .unwrap_or(self.latency);
         sim.set_link_latency(first, second, least);
         sim.set_link_max_message_latency(first, second, greatest);
         self.reach.set_cut(a, b, there);
@@ -204,6 +233,10 @@ impl Net {
 
 impl Link {
     fn cut(&mut self, from: usize, to: usize) -> &mut u32 {
-        if from < to { &mut self.cut_there } else { &mut self.cut_back }
+        if from < to {
+            &mut self.cut_there
+        } else {
+            &mut self.cut_back
+        }
     }
 }

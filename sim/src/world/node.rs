@@ -87,7 +87,9 @@ impl NodeHost {
     ) -> Rc<Self> {
         let root = options.dir.join(node_name(id)).join("0");
         std::fs::create_dir_all(&root).expect("the simulation's directory can be written");
-        let medium = disks.mount(&root, None).expect("the simulation's directory can be read");
+        let medium = disks
+            .mount(&root, None)
+            .expect("the simulation's directory can be read");
         Rc::new(NodeHost {
             id,
             options: options.clone(),
@@ -127,7 +129,9 @@ impl NodeHost {
 
     /// Whether the caller runs on this host.
     pub(crate) fn is_here(&self) -> bool {
-        let caller = tokio::runtime::Handle::try_current().ok().map(|handle| handle.id());
+        let caller = tokio::runtime::Handle::try_current()
+            .ok()
+            .map(|handle| handle.id());
         caller.is_some() && caller == self.runtime.get()
     }
 
@@ -155,12 +159,18 @@ impl NodeHost {
 
     /// The running node's replica of shard 0.
     pub(crate) fn shard(&self) -> Option<Shard> {
-        self.shard.borrow().as_ref().and_then(|(shard, ..)| shard.clone())
+        self.shard
+            .borrow()
+            .as_ref()
+            .and_then(|(shard, ..)| shard.clone())
     }
 
     /// The running node's service, which knows all its replicas.
     pub(crate) fn service(&self) -> Option<Service> {
-        self.shard.borrow().as_ref().map(|(_, service, _)| service.clone())
+        self.shard
+            .borrow()
+            .as_ref()
+            .map(|(_, service, _)| service.clone())
     }
 
     /// Starts a task in the node's process, if it runs.
@@ -168,12 +178,18 @@ impl NodeHost {
         &self,
         task: impl FnOnce(Service) -> F,
     ) -> Option<tokio::task::JoinHandle<F::Output>> {
-        self.shard.borrow().as_ref().map(|(_, service, runtime)| runtime.spawn(task(service.clone())))
+        self.shard
+            .borrow()
+            .as_ref()
+            .map(|(_, service, runtime)| runtime.spawn(task(service.clone())))
     }
 
     /// Where this life keeps its data.
     pub(crate) fn root(&self) -> PathBuf {
-        self.options.dir.join(self.name()).join(self.lives.get().to_string())
+        self.options
+            .dir
+            .join(self.name())
+            .join(self.lives.get().to_string())
     }
 
     /// The disk of this life.
@@ -211,7 +227,10 @@ impl NodeHost {
         let listed = self.listed.borrow();
         let has_moved = |(id, port): &(usize, u16)| self.reach.ports(*id).1 != *port;
         let is_member = crate::interpose::unseen(|| self.root().join("identity.a").exists());
-        self.phase() == Phase::Starting && !is_member && !listed.is_empty() && listed.iter().all(has_moved)
+        self.phase() == Phase::Starting
+            && !is_member
+            && !listed.is_empty()
+            && listed.iter().all(has_moved)
     }
 
     /// From its next start on it has other addresses.
@@ -273,11 +292,17 @@ impl NodeHost {
 
     /// Prepares the next life. False if one is under way.
     pub(super) fn begin(&self, disks: &Disks) -> bool {
-        let Some(image) = self.image.borrow_mut().take() else { return false };
+        let Some(image) = self.image.borrow_mut().take() else {
+            return false;
+        };
         self.lives.set(self.lives.get() + 1);
         let root = self.root();
-        image.restore(&root).expect("the simulation's directory can be written");
-        let medium = disks.mount(&root, Some(&image)).expect("the simulation's directory can be read");
+        image
+            .restore(&root)
+            .expect("the simulation's directory can be written");
+        let medium = disks
+            .mount(&root, Some(&image))
+            .expect("the simulation's directory can be read");
         medium.borrow_mut().reseed(self.rng.borrow_mut().fork());
         medium.borrow_mut().space = Arc::clone(&self.space);
         let gate = Gate::of_host(Arc::clone(&medium.borrow().dead));
@@ -335,14 +360,18 @@ impl NodeHost {
         // Where the simulation keeps its files is no part of it.
         let root = self.root().display().to_string();
         *phase = reason.map_or(Phase::Down, |Ended { cause, says }| {
-            Phase::Ended(Ended { cause, says: says.replace(&root, &self.name()) })
+            Phase::Ended(Ended {
+                cause,
+                says: says.replace(&root, &self.name()),
+            })
         });
         true
     }
 
     /// The software of the host: one life of the process, then nothing until the next start.
     pub(super) async fn live(self: Rc<Self>) -> turmoil::Result {
-        self.runtime.set(Some(tokio::runtime::Handle::current().id()));
+        self.runtime
+            .set(Some(tokio::runtime::Handle::current().id()));
         if *self.phase.borrow() == Phase::Starting {
             let (config, parts) = self.parts();
             let stop = Rc::clone(&self.stop.borrow());
@@ -360,10 +389,15 @@ impl NodeHost {
             let restoring = Box::pin(offline::restore_shard(&config, &parts, backup, shard));
             restoring.await.map_err(|e| Ended::before_it_ran(&e))?;
         }
-        let node = Node::start(config.clone(), parts.clone()).await.map_err(|e| Ended::before_it_ran(&e))?;
+        let node = Node::start(config.clone(), parts.clone())
+            .await
+            .map_err(|e| Ended::before_it_ran(&e))?;
         let _kafka = quorate_kafka::Gateway::start(&node, Default::default());
-        *self.shard.borrow_mut() =
-            Some((node.replica(0), node.service().clone(), tokio::runtime::Handle::current()));
+        *self.shard.borrow_mut() = Some((
+            node.replica(0),
+            node.service().clone(),
+            tokio::runtime::Handle::current(),
+        ));
         *self.phase.borrow_mut() = Phase::Running;
         #[expect(clippy::disallowed_methods, reason = "the plan bounds the orders")]
         let (give, orders) = mpsc::unbounded_channel();
@@ -379,11 +413,17 @@ impl NodeHost {
             node.drain().await;
         }
         node.shutdown().await;
-        if ended.as_ref().is_err_and(|ended| ended.cause == Cause::Removed) {
+        if ended
+            .as_ref()
+            .is_err_and(|ended| ended.cause == Cause::Removed)
+        {
             // What the disk says to it shows at the next start.
             drop(pod::begin_anew(&config));
         }
-        while ended.as_ref().is_err_and(|ended| ended.cause == Cause::Recovers) {
+        while ended
+            .as_ref()
+            .is_err_and(|ended| ended.cause == Cause::Recovers)
+        {
             match offline::recover(&config, &parts).await {
                 Err(StartError::Storage(quorate_storage::Error::InUse { .. })) => {
                     tokio::time::sleep(TICK).await
@@ -396,12 +436,18 @@ impl NodeHost {
 
     fn remember_list(&self, members: usize) {
         let others = (0..members).filter(|id| *id != self.id);
-        self.listed.replace(others.map(|id| (id, self.reach.ports(id).1)).collect());
+        self.listed
+            .replace(others.map(|id| (id, self.reach.ports(id).1)).collect());
     }
 
     fn parts(&self) -> (Config, Components) {
         let (clients, peers) = self.reach.ports(self.id);
-        let listed = |id| (node_name(id), format!("{}:{}", node_name(id), self.reach.ports(id).1));
+        let listed = |id| {
+            (
+                node_name(id),
+                format!("{}:{}", node_name(id), self.reach.ports(id).1),
+            )
+        };
         let members = self.options.voters_max.unwrap_or(self.options.nodes);
         self.remember_list(members);
         let config = Config {
@@ -419,14 +465,20 @@ impl NodeHost {
                 advertised: Vec::new(),
             },
             bootstrap: (0..members).map(listed).collect(),
-            join: (0..members).filter(|_| self.id >= members).map(|id| listed(id).1).collect(),
+            join: (0..members)
+                .filter(|_| self.id >= members)
+                .map(|id| listed(id).1)
+                .collect(),
             advertise_peer_addr: (self.id >= members).then(|| listed(self.id).1),
-            sharding: self.options.voters_max.map_or_else(Sharding::default, |voters_max| Sharding {
-                zone: format!("z{}", self.id / 2),
-                voters_max,
-                replace_after: Duration::from_secs(10),
-                ..Sharding::default()
-            }),
+            sharding: self
+                .options
+                .voters_max
+                .map_or_else(Sharding::default, |voters_max| Sharding {
+                    zone: format!("z{}", self.id / 2),
+                    voters_max,
+                    replace_after: Duration::from_secs(10),
+                    ..Sharding::default()
+                }),
             raft: self.options.raft.clone(),
             disk_reserve_bytes: self.options.disk_reserve_bytes,
             map_bytes_max: self.options.map_bytes_max,
@@ -444,7 +496,11 @@ impl NodeHost {
             commit: "simulated",
             clock: Arc::new(Shown(Arc::clone(&self.clock))),
             random: Arc::new(Seeded::new(rng())),
-            transport: Arc::new(Links { gate: gate.clone(), reach: Arc::clone(&self.reach), host: self.id }),
+            transport: Arc::new(Links {
+                gate: gate.clone(),
+                reach: Arc::clone(&self.reach),
+                host: self.id,
+            }),
             disk: Arc::new(SlowRunner {
                 speed: Arc::clone(&self.speed),
                 gate,
@@ -457,11 +513,9 @@ impl NodeHost {
             }),
             traces: None,
             interceptor: None,
-            first_backup: self
-                .backup
-                .borrow()
-                .clone()
-                .map(|pieces| Arc::new(move || futures::stream::iter(pieces.clone()).map(Ok).boxed()) as _),
+            first_backup: self.backup.borrow().clone().map(|pieces| {
+                Arc::new(move || futures::stream::iter(pieces.clone()).map(Ok).boxed()) as _
+            }),
             versions: self.program.get(),
             fetch_keys: None,
             http_api: None,

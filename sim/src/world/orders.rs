@@ -24,7 +24,10 @@ pub(super) async fn obey(service: Service, mut orders: mpsc::UnboundedReceiver<O
         match order {
             Order::HandOver(id) => {
                 if let Some(shard) = service.directory().replica(id) {
-                    shard.replica.hand_over(quorate_raft::HAND_OVER_TIMEOUT).await;
+                    shard
+                        .replica
+                        .hand_over(quorate_raft::HAND_OVER_TIMEOUT)
+                        .await;
                 }
             }
             // A store that has stopped says so by itself.

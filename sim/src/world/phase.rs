@@ -50,7 +50,10 @@ impl Ended {
             e if e.is_loss() => Cause::Damaged,
             _ => Cause::Other,
         };
-        Self { cause, says: e.to_string() }
+        Self {
+            cause,
+            says: e.to_string(),
+        }
     }
 
     pub(super) fn before_it_ran(e: &StartError) -> Self {
@@ -62,7 +65,10 @@ impl Ended {
             StartError::SetAside { .. } => Cause::SetAside,
             _ => Cause::Other,
         };
-        Self { cause, says: e.to_string() }
+        Self {
+            cause,
+            says: e.to_string(),
+        }
     }
 
     pub(super) fn while_it_ran(why: &Fatal) -> Self {
@@ -73,6 +79,9 @@ impl Ended {
             Fatal::Recovers { .. } => Cause::Recovers,
             Fatal::Failed(_) | Fatal::TooLarge { .. } | Fatal::Unreadable { .. } => Cause::Other,
         };
-        Self { cause, says: why.to_string() }
+        Self {
+            cause,
+            says: why.to_string(),
+        }
     }
 }

@@ -21,7 +21,10 @@ pub(crate) struct Gate {
 impl Gate {
     /// For a process on the host whose power is off when `dead` says so.
     pub(crate) fn of_host(dead: Arc<AtomicBool>) -> Self {
-        Gate { dead, ..Gate::default() }
+        Gate {
+            dead,
+            ..Gate::default()
+        }
     }
 
     pub(crate) fn abort(&self) {

@@ -56,7 +56,11 @@ impl Reach {
     pub(super) fn set_rejected(&self, from: usize, to: usize, rejected: bool) {
         let mut state = self.0.lock();
         let count = state.rejected.entry((from, to)).or_default();
-        *count = if rejected { *count + 1 } else { count.saturating_sub(1) };
+        *count = if rejected {
+            *count + 1
+        } else {
+            count.saturating_sub(1)
+        };
     }
 
     pub(super) fn set_listening(&self, host: usize, port: u16, listening: bool) {
@@ -71,7 +75,11 @@ impl Reach {
     /// Whether an attempt that was not accepted was really refused.
     pub(super) fn refuses(&self, from: usize, to: usize, port: u16) -> bool {
         let state = self.0.lock();
-        if state.rejected.get(&(from, to)).is_some_and(|count| *count > 0) {
+        if state
+            .rejected
+            .get(&(from, to))
+            .is_some_and(|count| *count > 0)
+        {
             return true;
         }
         let silent = state.cut.contains(&(from, to)) || state.cut.contains(&(to, from));

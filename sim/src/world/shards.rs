@@ -17,7 +17,9 @@ pub(crate) struct Hosted {
 
 /// The replica that claims to lead; the one of the latest term if several do.
 pub(crate) fn leading(replicas: &[Hosted]) -> Option<&Hosted> {
-    let claims = replicas.iter().filter(|it| it.shard.leadership.borrow().mine);
+    let claims = replicas
+        .iter()
+        .filter(|it| it.shard.leadership.borrow().mine);
     claims.max_by_key(|it| it.shard.leadership.borrow().term)
 }
 
@@ -26,15 +28,25 @@ impl World {
     pub(crate) fn replicas(&self) -> Vec<Hosted> {
         let mut all = Vec::new();
         for (node, host) in self.nodes.iter().enumerate() {
-            let shards = host.service().map(|service| service.directory().replicas()).unwrap_or_default();
-            all.extend(shards.into_iter().map(|shard| Hosted { node, host: Rc::clone(host), shard }));
+            let shards = host
+                .service()
+                .map(|service| service.directory().replicas())
+                .unwrap_or_default();
+            all.extend(shards.into_iter().map(|shard| Hosted {
+                node,
+                host: Rc::clone(host),
+                shard,
+            }));
         }
         all
     }
 
     /// The replicas of one shard.
     pub(crate) fn replicas_of(&self, shard: u32) -> Vec<Hosted> {
-        self.replicas().into_iter().filter(|it| it.shard.id() == shard).collect()
+        self.replicas()
+            .into_iter()
+            .filter(|it| it.shard.id() == shard)
+            .collect()
     }
 
     /// The node that leads a shard.
@@ -44,13 +56,20 @@ impl World {
 
     /// The newest catalogue that a running node knows.
     pub(crate) fn catalogue(&self) -> Arc<Catalogue> {
-        let known = self.nodes.iter().filter_map(|node| Some(node.service()?.directory().catalogue()));
-        known.max_by_key(|catalogue| catalogue.revision).unwrap_or_default()
+        let known = self
+            .nodes
+            .iter()
+            .filter_map(|node| Some(node.service()?.directory().catalogue()));
+        known
+            .max_by_key(|catalogue| catalogue.revision)
+            .unwrap_or_default()
     }
 
     /// The ids of all shards, starting with 0.
     pub(crate) fn shard_ids(&self) -> Vec<u32> {
-        [0].into_iter().chain(self.catalogue().layout.shards.iter().map(|entry| entry.id)).collect()
+        [0].into_iter()
+            .chain(self.catalogue().layout.shards.iter().map(|entry| entry.id))
+            .collect()
     }
 
     /// The nodes that are to hold a shard; for shard 0, the running ones that do.
@@ -60,7 +79,10 @@ impl World {
         }
         let catalogue = self.catalogue();
         let is_wanted = |node: &usize| {
-            catalogue.layout.shard(shard).is_some_and(|it| it.wants(&self.nodes[*node].name()))
+            catalogue
+                .layout
+                .shard(shard)
+                .is_some_and(|it| it.wants(&self.nodes[*node].name()))
         };
         (0..self.nodes.len()).filter(is_wanted).collect()
     }

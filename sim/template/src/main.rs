@@ -28,12 +28,16 @@ fn main() -> ExitCode {
         Simulation::new(seed)
             .faults(&[Kind::Crash, Kind::Partition], Duration::from_secs(5))
             .program("shop", shop)
-            .worker("cashier", move |context| cashier(context, Rc::clone(&bank), is_fixed))
+            .worker("cashier", move |context| {
+                cashier(context, Rc::clone(&bank), is_fixed)
+            })
             .check(move || {
                 charges.borrow_mut().sort_unstable();
                 match charges.take() {
                     charged if charged == Vec::from_iter(1..=ORDERS) => Ok(()),
-                    charged => Err(format!("each order must be charged once, but the bank has {charged:?}")),
+                    charged => Err(format!(
+                        "each order must be charged once, but the bank has {charged:?}"
+                    )),
                 }
             })
             .run()
@@ -42,7 +46,10 @@ fn main() -> ExitCode {
 
 async fn connect(context: &Context) -> Result<Client, Error> {
     let client = context.client(TIMEOUT)?;
-    client.queues().create("orders", QueueSettings::default()).await?;
+    client
+        .queues()
+        .create("orders", QueueSettings::default())
+        .await?;
     Ok(client)
 }
 

@@ -19,19 +19,31 @@ pub fn conclude(run: impl FnOnce(&Path) -> Result<String, String>) -> ExitCode {
     let result = run(dir.path());
     let (Ok(text) | Err(text)) = &result;
     println!("{text}");
-    if result.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if result.is_ok() {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    }
 }
 
 /// Runs a scenario in a child process.
 pub fn scenario_output(scenario: &str) -> Output {
     let program = std::env::current_exe().expect("this program has a path");
-    Command::new(program).env(SCENARIO, scenario).output().expect("it runs")
+    Command::new(program)
+        .env(SCENARIO, scenario)
+        .output()
+        .expect("it runs")
 }
 
 /// Runs a scenario that must pass in a child process, and returns its output.
 pub fn run_scenario(scenario: &str) -> String {
     let output = scenario_output(scenario);
-    assert!(output.status.success(), "{SCENARIO}='{scenario}' {}: {}", output.status, text(&output));
+    assert!(
+        output.status.success(),
+        "{SCENARIO}='{scenario}' {}: {}",
+        output.status,
+        text(&output)
+    );
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
@@ -42,8 +54,9 @@ pub fn sim(args: &str) -> Output {
 
 /// The same for any program.
 pub fn run(program: &Path, args: &str) -> Output {
-    let (args, profile) =
-        args.split_once(" --profile ").map_or((args, None), |(args, rest)| (args, Some(rest)));
+    let (args, profile) = args
+        .split_once(" --profile ")
+        .map_or((args, None), |(args, rest)| (args, Some(rest)));
     let mut command = Command::new(program);
     command
         .args(args.split(' '))
@@ -54,12 +67,20 @@ pub fn run(program: &Path, args: &str) -> Output {
 /// The same for a run that must succeed; returns its output.
 pub fn sim_ok(args: &str) -> String {
     let output = sim(args);
-    assert!(output.status.success(), "quorate-sim {args}: {}", text(&output));
+    assert!(
+        output.status.success(),
+        "quorate-sim {args}: {}",
+        text(&output)
+    );
     text(&output)
 }
 
 pub fn text(output: &Output) -> String {
-    format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
+    format!(
+        "{}{}",
+        String::from_utf8_lossy(&output.stdout),
+        String::from_utf8_lossy(&output.stderr)
+    )
 }
 
 /// A test that fails by panicking.

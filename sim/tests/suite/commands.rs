@@ -9,33 +9,56 @@ use crate::child::{listed, run, sim, sim_ok, slow_test, test, text};
 
 pub fn tests() -> Vec<Trial> {
     let mut tests = vec![
-        test("determinism::short", || sim_ok("meta --seeds 100..103 --seconds 5")),
-        slow_test("determinism::same_seed_gives_identical_output_in_long_simulations", || {
-            sim_ok("meta --seeds 0..10")
+        test("determinism::short", || {
+            sim_ok("meta --seeds 100..103 --seconds 5")
         }),
+        slow_test(
+            "determinism::same_seed_gives_identical_output_in_long_simulations",
+            || sim_ok("meta --seeds 0..10"),
+        ),
         // With 20 seeds, a sweep also fails if a check never had any input.
         slow_test("sweep::twenty_seeds_pass_and_exercise_every_check", || {
             sim_ok("sweep --seeds 0..20 --seconds 30")
         }),
-        test("commands::a_wrong_command_line_is_refused", a_wrong_command_line_is_refused),
-        test("commands::plan_can_be_printed_and_faults_omitted", plan_can_be_printed_and_faults_omitted),
-        test("commands::failing_seed_is_minimised", failing_seed_is_minimised),
-        slow_test("commands::the_documented_commands_work", the_documented_commands_work),
+        test(
+            "commands::a_wrong_command_line_is_refused",
+            a_wrong_command_line_is_refused,
+        ),
+        test(
+            "commands::plan_can_be_printed_and_faults_omitted",
+            plan_can_be_printed_and_faults_omitted,
+        ),
+        test(
+            "commands::failing_seed_is_minimised",
+            failing_seed_is_minimised,
+        ),
+        slow_test(
+            "commands::the_documented_commands_work",
+            the_documented_commands_work,
+        ),
     ];
     for line in listed(include_str!("../../regressions.txt")) {
         let name = line[0];
-        let args = format!("--seconds {} --profile plain {}", line[1], line[2..].join(" "));
+        let args = format!(
+            "--seconds {} --profile plain {}",
+            line[1],
+            line[2..].join(" ")
+        );
         let one = format!("run --seed 0 {args}");
         let more = format!("sweep --seeds 1..6 --jobs 1 {args}");
         tests.push(test(format!("regressions::{name}"), move || sim_ok(&one)));
-        tests.push(slow_test(format!("regressions::{name}_scenario_passes_with_more_seeds"), move || {
-            sim_ok(&more)
-        }));
+        tests.push(slow_test(
+            format!("regressions::{name}_scenario_passes_with_more_seeds"),
+            move || sim_ok(&more),
+        ));
     }
     // Six seeds in a row have every combination of exchanges and an upgrade.
     for seed in 0..6 {
         let args = format!("run --seed {seed} --seconds 20");
-        tests.push(test(format!("sweep::random_simulation_passes_with_seed_{seed}"), move || sim_ok(&args)));
+        tests.push(test(
+            format!("sweep::random_simulation_passes_with_seed_{seed}"),
+            move || sim_ok(&args),
+        ));
     }
     tests
 }
@@ -57,33 +80,53 @@ fn a_wrong_command_line_is_refused() {
 }
 
 fn plan_can_be_printed_and_faults_omitted() {
-    let faults =
-        |plan: &str| plan.lines().filter(|line| line.contains(" to ") && line.contains(": ")).count();
+    let faults = |plan: &str| {
+        plan.lines()
+            .filter(|line| line.contains(" to ") && line.contains(": "))
+            .count()
+    };
     let whole = sim_ok("run --seed 3 --plan --profile plain faults=crash");
-    assert_eq!(whole, sim_ok("run --seed 3 --plan --profile plain faults=crash"));
     assert_eq!(
-        faults(&sim_ok("run --seed 3 --plan --without 0,1 --profile plain faults=crash")) + 2,
+        whole,
+        sim_ok("run --seed 3 --plan --profile plain faults=crash")
+    );
+    assert_eq!(
+        faults(&sim_ok(
+            "run --seed 3 --plan --without 0,1 --profile plain faults=crash"
+        )) + 2,
         faults(&whole),
         "{whole}"
     );
 }
 
 fn failing_seed_is_minimised() {
-    let output =
-        sim("minimise --seed 0 --seconds 5 --plant nondeterministic-apply --profile plain faults=clock");
-    assert!(matches!(output.status.code(), Some(10..=12)), "{}", text(&output));
-    assert!(text(&output).contains("faults are needed"), "{}", text(&output));
+    let output = sim(
+        "minimise --seed 0 --seconds 5 --plant nondeterministic-apply --profile plain faults=clock",
+    );
+    assert!(
+        matches!(output.status.code(), Some(10..=12)),
+        "{}",
+        text(&output)
+    );
+    assert!(
+        text(&output).contains("faults are needed"),
+        "{}",
+        text(&output)
+    );
 }
 
 /// The program and arguments of a documented command; `None` for other lines.
 fn documented(line: &str) -> Option<(PathBuf, &str)> {
     let sim = Path::new(env!("CARGO_BIN_EXE_quorate-sim"));
-    if let Some(args) = ["target/debug/quorate-sim ", "cargo sim "].iter().find_map(|p| line.strip_prefix(p))
+    if let Some(args) = ["target/debug/quorate-sim ", "cargo sim "]
+        .iter()
+        .find_map(|p| line.strip_prefix(p))
     {
         return Some((sim.into(), args));
     }
-    let (name, args) =
-        line.strip_prefix("cargo run --manifest-path sim/Cargo.toml --example ")?.split_once(" -- ")?;
+    let (name, args) = line
+        .strip_prefix("cargo run --manifest-path sim/Cargo.toml --example ")?
+        .split_once(" -- ")?;
     Some((sim.with_file_name("examples").join(name), args))
 }
 
@@ -95,6 +138,11 @@ fn the_documented_commands_work() {
     for (program, args) in commands {
         let output = run(&program, args);
         let wanted = i32::from(args.starts_with("broken"));
-        assert_eq!(output.status.code(), Some(wanted), "{args}: {}", text(&output));
+        assert_eq!(
+            output.status.code(),
+            Some(wanted),
+            "{args}: {}",
+            text(&output)
+        );
     }
 }

@@ -7,8 +7,22 @@ use crate::child::{sim, sim_ok, slow_test, test, text};
 
 pub const DRILLS: [(&str, &[&str]); 24] = [
     ("neighbours", &["request-budget-shared"]),
-    ("amqp", &["confirm-before-commit", "commit-in-parts", "dead-letter-stays"]),
-    ("conservation", &["blocked-copy-dropped", "heir-ignored", "stopped-binding-skipped"]),
+    (
+        "amqp",
+        &[
+            "confirm-before-commit",
+            "commit-in-parts",
+            "dead-letter-stays",
+        ],
+    ),
+    (
+        "conservation",
+        &[
+            "blocked-copy-dropped",
+            "heir-ignored",
+            "stopped-binding-skipped",
+        ],
+    ),
     ("jobs", &["burst-refilled-early", "cancelled-shown-as-done"]),
     (
         "catalogue",
@@ -37,14 +51,24 @@ pub const DRILLS: [(&str, &[&str]); 24] = [
     ("kafka-recovery", &["lost-numbers-reused"]),
     ("shard-loss", &["lost-numbers-reused"]),
     ("lost-definitions", &["stale-definition-adopted"]),
-    ("restore", &["backup-of-flushed", "half-restore-starts", "lost-numbers-reused"]),
+    (
+        "restore",
+        &[
+            "backup-of-flushed",
+            "half-restore-starts",
+            "lost-numbers-reused",
+        ],
+    ),
     ("backups", &["last-backup-ignored"]),
     ("recover", &["lost-numbers-reused"]),
     ("founder", &["member-says-new"]),
     ("failover", &["refusal-ignored"]),
     ("forward", &["follower-never-forwards"]),
     ("revoke", &["streams-outlive-access"]),
-    ("compact", &["compaction-forgets-log", "compaction-without-sync"]),
+    (
+        "compact",
+        &["compaction-forgets-log", "compaction-without-sync"],
+    ),
     ("drain", &["drain-ignored"]),
     ("relocate", &["new-address-ignored"]),
     ("upgrade", &["raised-too-early"]),
@@ -55,24 +79,40 @@ pub const DRILLS: [(&str, &[&str]); 24] = [
 ];
 
 pub fn tests() -> Vec<Trial> {
-    let mut tests = vec![slow_test("drills::cluster_survives_60_simulated_days_of_operation", || {
-        sim_ok("drill year --seed 7 --days 60")
-    })];
+    let mut tests = vec![slow_test(
+        "drills::cluster_survives_60_simulated_days_of_operation",
+        || sim_ok("drill year --seed 7 --days 60"),
+    )];
     for (drill, bugs) in DRILLS {
-        tests.push(test(format!("drills::{drill}"), move || sim_ok(&format!("drill {drill} --seed 0"))));
-        tests.push(slow_test(format!("drills::{drill}_scenario_detects_injected_bugs"), move || {
-            catches(drill, bugs)
+        tests.push(test(format!("drills::{drill}"), move || {
+            sim_ok(&format!("drill {drill} --seed 0"))
         }));
+        tests.push(slow_test(
+            format!("drills::{drill}_scenario_detects_injected_bugs"),
+            move || catches(drill, bugs),
+        ));
     }
-    tests.push(test("drills::deprecated_names_run_a_layout", deprecated_names_run_a_layout));
+    tests.push(test(
+        "drills::deprecated_names_run_a_layout",
+        deprecated_names_run_a_layout,
+    ));
     tests
 }
 
 /// The planted bug ends each run early.
 fn deprecated_names_run_a_layout() {
-    for (name, layout) in [("shards", "layout=data-shards"), ("partitions", "layout=partitions")] {
-        let output = sim(&format!("drill {name} --seed 0 --plant nondeterministic-apply"));
-        assert!(matches!(output.status.code(), Some(10..=12)), "{}", text(&output));
+    for (name, layout) in [
+        ("shards", "layout=data-shards"),
+        ("partitions", "layout=partitions"),
+    ] {
+        let output = sim(&format!(
+            "drill {name} --seed 0 --plant nondeterministic-apply"
+        ));
+        assert!(
+            matches!(output.status.code(), Some(10..=12)),
+            "{}",
+            text(&output)
+        );
         assert!(text(&output).contains(layout), "{}", text(&output));
     }
 }
@@ -82,7 +122,12 @@ fn catches(drill: &str, bugs: &[&str]) {
     for seed in 0..4 {
         let args = format!("drill {drill} --seed {seed}");
         sim_ok(&args);
-        uncaught.retain(|bug| matches!(sim(&format!("{args} --plant {bug}")).status.code(), Some(0 | 2)));
+        uncaught.retain(|bug| {
+            matches!(
+                sim(&format!("{args} --plant {bug}")).status.code(),
+                Some(0 | 2)
+            )
+        });
         if uncaught.is_empty() {
             return;
         }

@@ -51,7 +51,8 @@ pub fn tests() -> Vec<Trial> {
     names.extend((0..20).map(|seed| format!("cluster-survives-the-faults-of-seed {seed}")));
     let trial = |name: String| {
         let is_slow = name.ends_with("planted")
-            || name.starts_with("cluster-survives-") && name != "cluster-survives-the-faults-of-seed 0";
+            || name.starts_with("cluster-survives-")
+                && name != "cluster-survives-the-faults-of-seed 0";
         test(format!("faults::{name}"), move || run_scenario(&name)).with_ignored_flag(is_slow)
     };
     names.into_iter().map(trial).collect()
@@ -65,9 +66,12 @@ pub fn run(words: &[&str], dir: &Path) -> Result<String, String> {
         ["disk", how @ ..] => disk_fault(how, dir),
         ["low-follower-disk-is-not-filled", how @ ..] => spared(how, dir),
         ["lost-write-to-reused-segment-is-detected", how @ ..] => reuse(how, dir),
-        ["cluster-survives-the-faults-of-seed", seed] => {
-            quorate_sim::faults::smoke::run(seed.parse().expect("a seed"), 20, &Default::default(), dir)
-        }
+        ["cluster-survives-the-faults-of-seed", seed] => quorate_sim::faults::smoke::run(
+            seed.parse().expect("a seed"),
+            20,
+            &Default::default(),
+            dir,
+        ),
         _ => Err(format!("unknown scenario {words:?}")),
     }
 }
@@ -75,7 +79,9 @@ pub fn run(words: &[&str], dir: &Path) -> Result<String, String> {
 /// The simulated disk against a naive one, on real files.
 fn disks_match_the_oracle(dir: &Path) -> Result<String, String> {
     quorate_sim::interpose::arm(1).expect("this program defines the symbols");
-    let operations = (0..600).map(|seed| oracle::against_naive(seed, dir)).sum::<Result<u64, _>>()?;
+    let operations = (0..600)
+        .map(|seed| oracle::against_naive(seed, dir))
+        .sum::<Result<u64, _>>()?;
     oracle::failures(dir)?;
     Ok(format!("the disks agree after {operations} operations"))
 }
@@ -83,8 +89,12 @@ fn disks_match_the_oracle(dir: &Path) -> Result<String, String> {
 fn unanswered(dir: &Path) -> Result<String, String> {
     let (there, gone) = quorate_sim::faults::unanswered::run(dir)?;
     match there > 0 && gone > 0 {
-        true => Ok(format!("nobody was answered; {there} queues were there afterwards, {gone} were not")),
-        false => Err(format!("{there} queues were committed without an answer, {gone} were not committed")),
+        true => Ok(format!(
+            "nobody was answered; {there} queues were there afterwards, {gone} were not"
+        )),
+        false => Err(format!(
+            "{there} queues were committed without an answer, {gone} were not committed"
+        )),
     }
 }
 
@@ -94,16 +104,23 @@ fn divergence(how: &[&str], dir: &Path) -> Result<String, String> {
     let planted = how.contains(&"planted");
     match quorate_sim::faults::divergence::run(leads, planted, dir) {
         done if !planted => done,
-        Err(why) if why.contains("it is stopped") => Ok("nobody looked, and nobody was stopped".into()),
+        Err(why) if why.contains("it is stopped") => {
+            Ok("nobody looked, and nobody was stopped".into())
+        }
         done => Err(format!("somebody looked: {done:?}")),
     }
 }
 
 /// Which disk is ill; and whether nothing is done about it.
 fn disk_fault(how: &[&str], dir: &Path) -> Result<String, String> {
-    let ill = how.first().and_then(|name| quorate_sim::faults::disk_faults::Ill::named(name));
+    let ill = how
+        .first()
+        .and_then(|name| quorate_sim::faults::disk_faults::Ill::named(name));
     let planted = how.contains(&"planted");
-    fails_if_planted(quorate_sim::faults::disk_faults::run(ill.ok_or("which disk?")?, planted, dir), planted)
+    fails_if_planted(
+        quorate_sim::faults::disk_faults::run(ill.ok_or("which disk?")?, planted, dir),
+        planted,
+    )
 }
 
 /// What happens to the follower; and whether nothing is done about it.
@@ -114,7 +131,10 @@ fn spared(how: &[&str], dir: &Path) -> Result<String, String> {
         _ => Spared::NewLeader,
     };
     let planted = how.contains(&"planted");
-    fails_if_planted(quorate_sim::faults::spared::run(spared, planted, dir), planted)
+    fails_if_planted(
+        quorate_sim::faults::spared::run(spared, planted, dir),
+        planted,
+    )
 }
 
 fn fails_if_planted(result: Result<String, String>, planted: bool) -> Result<String, String> {
@@ -127,9 +147,16 @@ fn fails_if_planted(result: Result<String, String>, planted: bool) -> Result<Str
 
 /// Which write is lost besides the first batch; and whether the log lacks its means against that.
 fn reuse(how: &[&str], dir: &Path) -> Result<String, String> {
-    let lost = if how.contains(&"without-erase") { Lost::Erase } else { Lost::Summary };
+    let lost = if how.contains(&"without-erase") {
+        Lost::Erase
+    } else {
+        Lost::Summary
+    };
     let planted = how.contains(&"planted");
-    match (quorate_sim::faults::reuse::run(lost, planted, dir)?, planted) {
+    match (
+        quorate_sim::faults::reuse::run(lost, planted, dir)?,
+        planted,
+    ) {
         (Start::Refused, false) => Ok("the node has found the damage".into()),
         (Start::Shorter, true) => Ok("the node has started without records that it had".into()),
         (start, _) => Err(format!("its start: {start:?}")),

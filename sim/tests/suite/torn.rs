@@ -24,18 +24,28 @@ type Scenario = fn(&Path) -> bool;
 pub const SCENARIOS: [(Bug, Scenario); 4] = [
     (Bug::CutAtDamage, a_missing_batch_is_corruption),
     (Bug::TornTailBelieved, a_torn_batch_is_discarded),
-    (Bug::TornTailKept, |dir| the_log_goes_on_after_a_torn_batch(dir, 100)),
-    (Bug::TornBatchStays, |dir| the_log_goes_on_after_a_torn_batch(dir, 200_000)),
+    (Bug::TornTailKept, |dir| {
+        the_log_goes_on_after_a_torn_batch(dir, 100)
+    }),
+    (Bug::TornBatchStays, |dir| {
+        the_log_goes_on_after_a_torn_batch(dir, 200_000)
+    }),
 ];
 
 pub fn tests() -> Vec<Trial> {
     let trial = |(bug, scenario): (Bug, Scenario)| {
-        test(format!("torn::log_recovery_is_correct_except_with_injected_bug_{}", bug.name()), move || {
-            let is_right = || scenario(tempfile::tempdir().expect("a directory").path());
-            assert!(is_right(), "without the bug");
-            let _scope = quorate_simpoint::install(Rc::new(Planted(bug)));
-            assert!(!is_right(), "the bug is not caught");
-        })
+        test(
+            format!(
+                "torn::log_recovery_is_correct_except_with_injected_bug_{}",
+                bug.name()
+            ),
+            move || {
+                let is_right = || scenario(tempfile::tempdir().expect("a directory").path());
+                assert!(is_right(), "without the bug");
+                let _scope = quorate_simpoint::install(Rc::new(Planted(bug)));
+                assert!(!is_right(), "the bug is not caught");
+            },
+        )
     };
     SCENARIOS.map(trial).into()
 }
@@ -59,8 +69,11 @@ fn the_log_goes_on_after_a_torn_batch(dir: &Path, next_bytes: usize) -> bool {
     tear_second_batch(dir);
     let went_on = life(dir, &[record(1, next_bytes)]).is_ok();
     // The second crash comes before the first segment's summary is written.
-    damage(dir, |bytes| bytes[SEGMENT_BYTES as usize - BLOCK..SEGMENT_BYTES as usize].fill(0));
-    went_on && life(dir, &[]).is_ok_and(|found| found == [record(0, 100_000), record(1, next_bytes)])
+    damage(dir, |bytes| {
+        bytes[SEGMENT_BYTES as usize - BLOCK..SEGMENT_BYTES as usize].fill(0)
+    });
+    went_on
+        && life(dir, &[]).is_ok_and(|found| found == [record(0, 100_000), record(1, next_bytes)])
 }
 
 fn tear_second_batch(dir: &Path) {
@@ -70,12 +83,23 @@ fn tear_second_batch(dir: &Path) {
 
 fn record(index: u64, bytes: usize) -> Record {
     let payload = vec![index as u8 + 1; bytes].into();
-    Record { id: LogId { term: 1, node: 1, index }, kind: Kind::Commands, payload }
+    Record {
+        id: LogId {
+            term: 1,
+            node: 1,
+            index,
+        },
+        kind: Kind::Commands,
+        payload,
+    }
 }
 
 /// Where the payload of a [`record`] begins.
 fn payload(bytes: &[u8], index: u8) -> usize {
-    bytes.windows(100).position(|here| here == [index + 1; 100]).expect("the record is in the segment")
+    bytes
+        .windows(100)
+        .position(|here| here == [index + 1; 100])
+        .expect("the record is in the segment")
 }
 
 fn damage(dir: &Path, change: impl FnOnce(&mut [u8])) {
@@ -99,11 +123,24 @@ fn life(dir: &Path, appends: &[Record]) -> Result<Vec<Record>, Error> {
             voted: false,
         })?;
     }
-    let segment = SegmentSize { min_bytes: SEGMENT_BYTES, max_bytes: SEGMENT_BYTES };
+    let segment = SegmentSize {
+        min_bytes: SEGMENT_BYTES,
+        max_bytes: SEGMENT_BYTES,
+    };
     let runner: Arc<dyn disk::DiskRunner> = Arc::new(disk::Inline);
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime");
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_time()
+        .build()
+        .expect("a runtime");
     runtime.block_on(async {
-        let log = Log::open(&dir, LogOptions { segment, ..LogOptions::default() }, &runner)?;
+        let log = Log::open(
+            &dir,
+            LogOptions {
+                segment,
+                ..LogOptions::default()
+            },
+            &runner,
+        )?;
         let shard = log.shard(0)?;
         let found = shard.read(0, u64::MAX, u64::MAX)?;
         for record in appends {

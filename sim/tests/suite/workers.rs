@@ -14,11 +14,18 @@ const LEASE: Duration = Duration::from_secs(2);
 
 pub fn tests() -> Vec<Trial> {
     let case = |name| {
-        test(format!("workers::leases_are_extended_for_{name}"), move || {
-            run_scenario(&format!("worker {name}"))
-        })
+        test(
+            format!("workers::leases_are_extended_for_{name}"),
+            move || run_scenario(&format!("worker {name}")),
+        )
     };
-    ["slow-handlers", "prefetched-messages", "prefetched-ordered-messages"].map(case).into()
+    [
+        "slow-handlers",
+        "prefetched-messages",
+        "prefetched-ordered-messages",
+    ]
+    .map(case)
+    .into()
 }
 
 pub fn run(case: &str) -> Result<String, String> {
@@ -28,7 +35,11 @@ pub fn run(case: &str) -> Result<String, String> {
         _ => (DeliveryOrder::Total, 1, LEASE * 3 / 4),
     };
     let program = move |context| each_is_handled_once(context, order, concurrency, handling);
-    Simulation::new(1).program("worker", program).run().map(|()| String::new()).map_err(|e| e.to_string())
+    Simulation::new(1)
+        .program("worker", program)
+        .run()
+        .map(|()| String::new())
+        .map_err(|e| e.to_string())
 }
 
 async fn each_is_handled_once(
@@ -38,7 +49,11 @@ async fn each_is_handled_once(
     handling: Duration,
 ) -> Result<(), Error> {
     let client = context.client(Duration::from_secs(30))?;
-    let settings = SubscriptionSettings { lease: Some(LEASE), order, ..Default::default() };
+    let settings = SubscriptionSettings {
+        lease: Some(LEASE),
+        order,
+        ..Default::default()
+    };
     client.queues().create("q", settings).await?;
     let queue = client.queue::<u64>("q");
     let producer = queue.producer().open().await?;
@@ -47,10 +62,14 @@ async fn each_is_handled_once(
     }
     let handled = Arc::new(Mutex::new(Vec::new()));
     let list = Arc::clone(&handled);
-    let worker = queue.worker().concurrency(concurrency).prefetch(9).start(move |job: Job<u64>| {
-        list.lock().push((job.value, job.attempt));
-        tokio::time::sleep(handling)
-    });
+    let worker = queue
+        .worker()
+        .concurrency(concurrency)
+        .prefetch(9)
+        .start(move |job: Job<u64>| {
+            list.lock().push((job.value, job.attempt));
+            tokio::time::sleep(handling)
+        });
     while client.queues().stat("q", "default").await?.length > 0 {
         tokio::time::sleep(LEASE).await;
     }

@@ -31,15 +31,21 @@ const OPERATIONS: [&str; 17] = [
 pub fn tests() -> Vec<Trial> {
     let output = |seed: u64| run_scenario(&format!("workload {seed}"));
     vec![
-        test("workload::same_seed_gives_the_same_client_results", move || {
-            (0..2).for_each(|seed| assert_eq!(output(seed), output(seed)))
-        }),
-        slow_test("workload::every_basic_operation_succeeds_within_ten_seeds", move || {
-            let all: String = (0..10).map(output).collect();
-            let missing: Vec<_> =
-                OPERATIONS.iter().filter(|op| !all.contains(&format!("done {op} "))).collect();
-            assert!(missing.is_empty(), "no seed completed {missing:?}");
-        }),
+        test(
+            "workload::same_seed_gives_the_same_client_results",
+            move || (0..2).for_each(|seed| assert_eq!(output(seed), output(seed))),
+        ),
+        slow_test(
+            "workload::every_basic_operation_succeeds_within_ten_seeds",
+            move || {
+                let all: String = (0..10).map(output).collect();
+                let missing: Vec<_> = OPERATIONS
+                    .iter()
+                    .filter(|op| !all.contains(&format!("done {op} ")))
+                    .collect();
+                assert!(missing.is_empty(), "no seed completed {missing:?}");
+            },
+        ),
     ]
 }
 
@@ -50,5 +56,7 @@ pub fn run(seed: &str, dir: &Path) -> Result<String, String> {
         return Err(format!("{}\n{}", trial.history, trial.problems.join("; ")));
     }
     let done = trial.done.iter().filter(|(_, count)| **count > 0);
-    Ok(done.fold(trial.summary.clone(), |text, (op, count)| format!("{text}\ndone {op} {count}")))
+    Ok(done.fold(trial.summary.clone(), |text, (op, count)| {
+        format!("{text}\ndone {op} {count}")
+    }))
 }

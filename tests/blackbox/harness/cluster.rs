@@ -60,18 +60,33 @@ impl Cluster {
     /// The nodes `n1`, `n2`, … with their addresses, not started.
     pub fn prepare(count: usize, flags: &[&str]) -> Self {
         let dir = tempfile::tempdir().expect("a temporary directory");
-        let nodes = (1..=count).map(|i| Node::new(&format!("n{i}"), dir.path())).collect();
-        let mut cluster = Self { nodes, dir, namespace: None };
+        let nodes = (1..=count)
+            .map(|i| Node::new(&format!("n{i}"), dir.path()))
+            .collect();
+        let mut cluster = Self {
+            nodes,
+            dir,
+            namespace: None,
+        };
         cluster.set_flags(flags);
         cluster
     }
 
     /// From their next start on the nodes have these flags, and the present addresses of each other.
     pub fn set_flags(&mut self, flags: &[&str]) {
-        let members: Vec<String> = self.nodes.iter().map(|n| format!("{}={}", n.name, n.peer_addr)).collect();
+        let members: Vec<String> = self
+            .nodes
+            .iter()
+            .map(|n| format!("{}={}", n.name, n.peer_addr))
+            .collect();
         for node in &mut self.nodes {
             let bootstrap = ["--bootstrap".to_owned(), members.join(",")];
-            node.set_flags(bootstrap.into_iter().chain(flags.iter().map(|&f| f.to_owned())).collect());
+            node.set_flags(
+                bootstrap
+                    .into_iter()
+                    .chain(flags.iter().map(|&f| f.to_owned()))
+                    .collect(),
+            );
         }
     }
 
@@ -113,20 +128,33 @@ impl Cluster {
 
     /// Every node's client API.
     pub fn endpoints(&self) -> String {
-        let all: Vec<String> = self.nodes.iter().map(|n| format!("http://{}", n.client_addr)).collect();
+        let all: Vec<String> = self
+            .nodes
+            .iter()
+            .map(|n| format!("http://{}", n.client_addr))
+            .collect();
         all.join(",")
     }
 
     /// A client of the cluster whose calls may take so long.
     pub fn client(&self, timeout: Duration) -> Client {
-        let endpoints = self.nodes.iter().map(|n| format!("http://{}", n.client_addr));
-        Client::builder().endpoints(endpoints).timeout(timeout).build().expect("a client")
+        let endpoints = self
+            .nodes
+            .iter()
+            .map(|n| format!("http://{}", n.client_addr));
+        Client::builder()
+            .endpoints(endpoints)
+            .timeout(timeout)
+            .build()
+            .expect("a client")
     }
 
     /// A command that knows every node.
     pub fn command(&self, args: &[&str]) -> Command {
         let command = Command::new(&self.endpoints(), args);
-        self.namespace.iter().fold(command, |command, name| command.env("QUORATE_NAMESPACE", Path::new(name)))
+        self.namespace.iter().fold(command, |command, name| {
+            command.env("QUORATE_NAMESPACE", Path::new(name))
+        })
     }
 
     /// From now on its commands and a new [`Load`](super::Load) use this namespace.
@@ -153,7 +181,9 @@ impl Cluster {
     /// One figure of `stat`.
     #[track_caller]
     pub fn stat(&self, queue: &str, figure: &str) -> u64 {
-        self.json(&["stat", queue])[figure].as_u64().unwrap_or_else(|| panic!("stat has no {figure}"))
+        self.json(&["stat", queue])[figure]
+            .as_u64()
+            .unwrap_or_else(|| panic!("stat has no {figure}"))
     }
 
     /// Every member's account of itself.
@@ -171,23 +201,37 @@ impl Cluster {
             digest: text(line, "digest"),
         };
         // On a busy machine a member may answer too late once, and the quorum seems lost.
-        let ask =
-            || Some(self.quorate(&["cluster", "status", "-o", "json"])).filter(|status| status.code == 0);
-        until("a status with a quorum", s(60), ask).lines().iter().map(replica).collect()
+        let ask = || {
+            Some(self.quorate(&["cluster", "status", "-o", "json"]))
+                .filter(|status| status.code == 0)
+        };
+        until("a status with a quorum", s(60), ask)
+            .lines()
+            .iter()
+            .map(replica)
+            .collect()
     }
 
     /// Up to which index each member that answers has forgotten its log, by name; `cluster status` does not
     /// show it.
     pub fn purged(&self) -> Vec<(String, u64)> {
         let client = self.client(s(10));
-        let status = runtime().block_on(async { client.cluster().status().await.expect("a member answers") });
-        let there = status.into_iter().filter(|replica| replica.role != Role::Unreachable);
-        there.map(|replica| (replica.name, replica.purged)).collect()
+        let status = runtime()
+            .block_on(async { client.cluster().status().await.expect("a member answers") });
+        let there = status
+            .into_iter()
+            .filter(|replica| replica.role != Role::Unreachable);
+        there
+            .map(|replica| (replica.name, replica.purged))
+            .collect()
     }
 
     /// One member's account of itself.
     pub fn replica(&self, index: usize) -> Replica {
-        let found = self.status().into_iter().find(|r| r.name == self.nodes[index].name);
+        let found = self
+            .status()
+            .into_iter()
+            .find(|r| r.name == self.nodes[index].name);
         found.expect("every member is listed")
     }
 
@@ -195,11 +239,19 @@ impl Cluster {
     pub fn leader(&self) -> usize {
         until("one leader", s(30), || {
             let status = self.quorate(&["cluster", "status", "-o", "json", "--timeout", "5s"]);
-            let lines = if status.code == 0 { status.lines() } else { Vec::new() };
-            let terms: Vec<u64> = lines.iter().filter_map(|line| line["term"].as_u64()).collect();
+            let lines = if status.code == 0 {
+                status.lines()
+            } else {
+                Vec::new()
+            };
+            let terms: Vec<u64> = lines
+                .iter()
+                .filter_map(|line| line["term"].as_u64())
+                .collect();
             let newest = terms.into_iter().max()?;
             // A node that was cut off may still believe that it leads an older term.
-            let leads = |line: &&Value| line["role"] == "leader" && line["term"].as_u64() == Some(newest);
+            let leads =
+                |line: &&Value| line["role"] == "leader" && line["term"].as_u64() == Some(newest);
             let name = lines.iter().find(leads)?["name"].as_str()?;
             self.nodes.iter().position(|node| node.name == name)
         })
@@ -208,7 +260,9 @@ impl Cluster {
     /// A node that does not lead.
     pub fn follower(&self) -> usize {
         let leader = self.leader();
-        (0..self.nodes.len()).find(|index| *index != leader).expect("more than one node")
+        (0..self.nodes.len())
+            .find(|index| *index != leader)
+            .expect("more than one node")
     }
 
     /// SIGKILL for one node.
@@ -225,7 +279,9 @@ impl Cluster {
     /// All nodes are lost, with their disks.
     pub fn destroy(&mut self) {
         self.kill_all();
-        self.nodes.iter().for_each(|node| std::fs::remove_dir_all(&node.data_dir).expect("it is removed"));
+        self.nodes
+            .iter()
+            .for_each(|node| std::fs::remove_dir_all(&node.data_dir).expect("it is removed"));
     }
 
     /// Starts all nodes, and waits until each of them votes.
@@ -233,8 +289,10 @@ impl Cluster {
         self.nodes.iter_mut().for_each(Node::start);
         self.nodes.iter_mut().for_each(Node::wait_ready);
         until("a vote for every node", s(60), || {
-            let voters =
-                self.status().into_iter().filter(|one| ["leader", "follower"].contains(&one.role.as_str()));
+            let voters = self
+                .status()
+                .into_iter()
+                .filter(|one| ["leader", "follower"].contains(&one.role.as_str()));
             (voters.count() == self.nodes.len()).then_some(())
         });
     }
@@ -257,9 +315,16 @@ impl Cluster {
         let what = "all members at the same index";
         let status = until(what, s(60), || {
             seen = self.status();
-            let first = |r: &Replica| seen.iter().find(|other| other.shard == r.shard).expect("itself");
+            let first = |r: &Replica| {
+                seen.iter()
+                    .find(|other| other.shard == r.shard)
+                    .expect("itself")
+            };
             let last = |r: &Replica| {
-                seen.iter().filter(|other| other.shard == r.shard).map(|other| other.last).max()
+                seen.iter()
+                    .filter(|other| other.shard == r.shard)
+                    .map(|other| other.last)
+                    .max()
             };
             let index = |r: &Replica| r.digest.split(':').next().map(str::to_owned);
             let there = |r: &Replica| {
@@ -267,18 +332,27 @@ impl Cluster {
             };
             let count = |shard| seen.iter().filter(|r| r.shard == shard).count();
             let is_whole = match seen.iter().any(|r| r.shard != 0) {
-                true => seen.iter().all(|r| count(r.shard) >= self.nodes.len().min(3)),
+                true => seen
+                    .iter()
+                    .all(|r| count(r.shard) >= self.nodes.len().min(3)),
                 false => seen.len() == self.nodes.len(),
             };
             (is_whole && seen.iter().all(there)).then(|| seen.clone())
         });
         for replica in &status {
             assert!(
-                replica.digest.split_once(':').is_some_and(|(_, hex)| !hex.is_empty()),
+                replica
+                    .digest
+                    .split_once(':')
+                    .is_some_and(|(_, hex)| !hex.is_empty()),
                 "a digest: {status:#?}"
             );
-            let is_same = |other: &Replica| other.shard != replica.shard || other.digest == replica.digest;
-            assert!(status.iter().all(is_same), "P10: the same index, other states: {status:#?}");
+            let is_same =
+                |other: &Replica| other.shard != replica.shard || other.digest == replica.digest;
+            assert!(
+                status.iter().all(is_same),
+                "P10: the same index, other states: {status:#?}"
+            );
         }
         status
     }

@@ -56,23 +56,40 @@ impl Command {
         }
         // Contexts of whoever runs the tests are none of theirs.
         process.env("XDG_CONFIG_HOME", "/nonexistent");
-        process.env_remove("RUST_LOG").env("QUORATE_ENDPOINT", endpoints).args(args).stdin(Stdio::null());
+        process
+            .env_remove("RUST_LOG")
+            .env("QUORATE_ENDPOINT", endpoints)
+            .args(args)
+            .stdin(Stdio::null());
         let scratch = || tempfile::tempfile().expect("a file for what the command says");
         let shown = format!("{program} {}", args.join(" "));
-        Self { process, shown, stdout: scratch(), stderr: scratch(), timeout: s(60) }
+        Self {
+            process,
+            shown,
+            stdout: scratch(),
+            stderr: scratch(),
+            timeout: s(60),
+        }
     }
 
     /// Feeds it these bytes.
     pub fn stdin(mut self, bytes: &[u8]) -> Self {
         let mut file = tempfile::tempfile().expect("a file for standard input");
-        file.write_all(bytes).and_then(|()| file.rewind()).expect("standard input is written");
+        file.write_all(bytes)
+            .and_then(|()| file.rewind())
+            .expect("standard input is written");
         self.process.stdin(file);
         self
     }
 
     /// Standard output goes into this file, too.
     pub fn stdout_to(mut self, path: &Path) -> Self {
-        let options = File::options().create(true).truncate(true).read(true).write(true).open(path);
+        let options = File::options()
+            .create(true)
+            .truncate(true)
+            .read(true)
+            .write(true)
+            .open(path);
         self.stdout = options.expect("a file for standard output");
         self
     }
@@ -103,10 +120,25 @@ impl Command {
     /// Starts it.
     pub fn start(mut self) -> Running {
         let share = |file: &File| file.try_clone().expect("a second handle of a file");
-        self.process.stdout(share(&self.stdout)).stderr(share(&self.stderr));
+        self.process
+            .stdout(share(&self.stdout))
+            .stderr(share(&self.stderr));
         let child = self.process.spawn().expect("the command starts");
-        let Self { shown, stdout, stderr, timeout, .. } = self;
-        Running { child, shown, stdout, stderr, started: Instant::now(), timeout }
+        let Self {
+            shown,
+            stdout,
+            stderr,
+            timeout,
+            ..
+        } = self;
+        Running {
+            child,
+            shown,
+            stdout,
+            stderr,
+            started: Instant::now(),
+            timeout,
+        }
     }
 }
 
@@ -115,10 +147,17 @@ impl Running {
     pub fn wait(mut self) -> Output {
         let left = self.timeout.saturating_sub(self.started.elapsed());
         let what = format!("the end of: {}", self.shown);
-        let status = until(&what, left, || self.child.try_wait().expect("a child can be waited for"));
+        let status = until(&what, left, || {
+            self.child.try_wait().expect("a child can be waited for")
+        });
         let stdout = text(&self.stdout);
         let stderr = text(&self.stderr);
-        Output { shown: self.shown.clone(), code: status.code().unwrap_or(-1), stdout, stderr }
+        Output {
+            shown: self.shown.clone(),
+            code: status.code().unwrap_or(-1),
+            stdout,
+            stderr,
+        }
     }
 
     /// Sends it a signal.
@@ -128,12 +167,18 @@ impl Running {
 
     /// SIGKILL, and waits until it is gone.
     pub fn kill(mut self) {
-        self.child.kill().and_then(|()| self.child.wait()).expect("a child can be killed");
+        self.child
+            .kill()
+            .and_then(|()| self.child.wait())
+            .expect("a child can be killed");
     }
 
     /// Whether it has not ended.
     pub fn is_running(&mut self) -> bool {
-        self.child.try_wait().expect("a child can be waited for").is_none()
+        self.child
+            .try_wait()
+            .expect("a child can be waited for")
+            .is_none()
     }
 
     /// What it has written to standard output so far.
@@ -160,13 +205,22 @@ impl Drop for Running {
 impl Output {
     /// What a node left that ended by itself.
     pub(super) fn of_node(name: &str, code: i32, stdout: String, stderr: String) -> Self {
-        Self { shown: format!("serve --name {name}"), code, stdout, stderr }
+        Self {
+            shown: format!("serve --name {name}"),
+            code,
+            stdout,
+            stderr,
+        }
     }
 
     /// Panics unless the command succeeded.
     #[track_caller]
     pub fn ok(self) -> Self {
-        assert_eq!(self.code, 0, "{} failed:\n{}{}", self.shown, self.stdout, self.stderr);
+        assert_eq!(
+            self.code, 0,
+            "{} failed:\n{}{}",
+            self.shown, self.stdout, self.stderr
+        );
         self
     }
 
@@ -178,15 +232,19 @@ impl Output {
         assert_eq!(self.code, code, "the exit code of {all}");
         assert_eq!(self.stdout, "", "an error goes to standard error: {all}");
         for part in told {
-            assert!(self.stderr.contains(part), "{part:?} is missing in what was said by {all}");
+            assert!(
+                self.stderr.contains(part),
+                "{part:?} is missing in what was said by {all}"
+            );
         }
     }
 
     /// Standard output as JSON, one value a line.
     #[track_caller]
     pub fn lines(&self) -> Vec<Value> {
-        let parse =
-            |line: &str| serde_json::from_str(line).unwrap_or_else(|e| panic!("{}: {e}: {line}", self.shown));
+        let parse = |line: &str| {
+            serde_json::from_str(line).unwrap_or_else(|e| panic!("{}: {e}: {line}", self.shown))
+        };
         self.stdout.lines().map(parse).collect()
     }
 
@@ -194,7 +252,13 @@ impl Output {
     #[track_caller]
     pub fn json(&self) -> Value {
         let mut lines = self.lines();
-        assert_eq!(lines.len(), 1, "one line of JSON from {}: {}", self.shown, self.stdout);
+        assert_eq!(
+            lines.len(),
+            1,
+            "one line of JSON from {}: {}",
+            self.shown,
+            self.stdout
+        );
         lines.remove(0)
     }
 }
@@ -203,6 +267,7 @@ impl Output {
 fn text(file: &File) -> String {
     let length = file.metadata().expect("a scratch file has a length").len();
     let mut bytes = vec![0; usize::try_from(length).expect("a length in memory")];
-    file.read_exact_at(&mut bytes, 0).expect("a scratch file can be read");
+    file.read_exact_at(&mut bytes, 0)
+        .expect("a scratch file can be read");
     String::from_utf8_lossy(&bytes).into_owned()
 }

@@ -23,11 +23,17 @@ impl Dev {
         let port_base = ports::free_row(nodes * PORTS_PER_NODE).to_string();
         let nodes = nodes.to_string();
         let own = ["dev", "--nodes", &nodes, "--port-base", &port_base];
-        let command = Command::new("", &[&own[..], flags].concat()).env("TMPDIR", scratch).timeout(s(600));
+        let command = Command::new("", &[&own[..], flags].concat())
+            .env("TMPDIR", scratch)
+            .timeout(s(600));
         let mut running = command.start();
         let line = until("the ready line of dev", s(60), || {
             assert!(running.is_running(), "dev ended before it was ready");
-            running.said().lines().find(|line| line.starts_with("ready ")).map(str::to_owned)
+            running
+                .said()
+                .lines()
+                .find(|line| line.starts_with("ready "))
+                .map(str::to_owned)
         });
         let endpoints = line.trim_start_matches("ready ").to_owned();
         Self { running, endpoints }
@@ -40,8 +46,13 @@ impl Dev {
 
     /// The address of the console, as it prints it.
     pub fn console(&self) -> String {
-        let address = |line: &str| line.strip_prefix("console and HTTP API at ").map(str::to_owned);
-        until("the console's address", s(10), || self.running.complained().lines().find_map(address))
+        let address = |line: &str| {
+            line.strip_prefix("console and HTTP API at ")
+                .map(str::to_owned)
+        };
+        until("the console's address", s(10), || {
+            self.running.complained().lines().find_map(address)
+        })
     }
 
     /// Its standard output so far.

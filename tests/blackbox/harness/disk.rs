@@ -17,7 +17,10 @@ impl SmallVolume {
             .args(["-t", "tmpfs", "-o", &format!("size={mib}m"), "tmpfs"])
             .arg(dir.path())
             .output();
-        assert!(mounted.is_ok_and(|output| output.status.success()), "this test needs root to mount a tmpfs");
+        assert!(
+            mounted.is_ok_and(|output| output.status.success()),
+            "this test needs root to mount a tmpfs"
+        );
         Self(dir)
     }
 
@@ -67,14 +70,20 @@ impl Stall {
             .arg(dir.path().join("stall.so"))
             .arg(&source)
             .output();
-        assert!(built.is_ok_and(|output| output.status.success()), "this test needs a C compiler, as `cc`");
+        assert!(
+            built.is_ok_and(|output| output.status.success()),
+            "this test needs a C compiler, as `cc`"
+        );
         Self { dir }
     }
 
     /// What a node's process needs in its environment.
     pub fn env(&self, node: &str) -> Vec<(String, String)> {
         let text = |path: PathBuf| path.to_str().expect("a path in UTF-8").to_owned();
-        let library = ("LD_PRELOAD".to_owned(), text(self.dir.path().join("stall.so")));
+        let library = (
+            "LD_PRELOAD".to_owned(),
+            text(self.dir.path().join("stall.so")),
+        );
         vec![library, ("STALL_FILE".to_owned(), text(self.file(node)))]
     }
 

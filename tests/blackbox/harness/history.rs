@@ -52,24 +52,40 @@ macro_rules! demand {
 impl History {
     /// The publishes that have a receipt, with their positions.
     pub fn receipts(&self) -> impl DoubleEndedIterator<Item = (&Range<Duration>, u64)> {
-        self.publishes.iter().filter_map(|(time, _, outcome)| match outcome {
-            Outcome::At(position) => Some((time, *position)),
-            Outcome::Refused | Outcome::Unknown => None,
-        })
+        self.publishes
+            .iter()
+            .filter_map(|(time, _, outcome)| match outcome {
+                Outcome::At(position) => Some((time, *position)),
+                Outcome::Refused | Outcome::Unknown => None,
+            })
     }
 
     /// The first promise that was broken.
     pub fn check(&self) -> Result<(), String> {
         let is_settled = self.leases.iter().any(|lease| lease.is_settled);
-        demand!(self.receipts().count() > 0 && !self.reads.is_empty() && is_settled, "nothing to judge");
+        demand!(
+            self.receipts().count() > 0 && !self.reads.is_empty() && is_settled,
+            "nothing to judge"
+        );
         self.stored_once()?;
         self.in_real_time()?;
         self.one_holder()?;
-        let mut by_key = [self.stored.iter().map(|(_, order)| *order).collect(), self.done.clone()];
-        by_key.iter_mut().for_each(|orders| orders.sort_by_key(|(key, _)| *key));
+        let mut by_key = [
+            self.stored.iter().map(|(_, order)| *order).collect(),
+            self.done.clone(),
+        ];
+        by_key
+            .iter_mut()
+            .for_each(|orders| orders.sort_by_key(|(key, _)| *key));
         let [stored, done] = by_key;
-        let first = stored.iter().zip(&done).find(|(stored, done)| stored != done);
-        demand!(stored == done, "not done once and in the order of its key: {first:?}");
+        let first = stored
+            .iter()
+            .zip(&done)
+            .find(|(stored, done)| stored != done);
+        demand!(
+            stored == done,
+            "not done once and in the order of its key: {first:?}"
+        );
         Ok(())
     }
 
@@ -77,10 +93,15 @@ impl History {
         let mut positions = BTreeMap::new();
         for ((position, order), expected) in self.stored.iter().zip(1..) {
             demand!(*position == expected, "a gap at {expected}");
-            demand!(positions.insert(order, *position).is_none(), "stored twice: {order:?}");
+            demand!(
+                positions.insert(order, *position).is_none(),
+                "stored twice: {order:?}"
+            );
         }
         for (_, order, outcome) in &self.publishes {
-            let found = positions.remove(order).map_or(Outcome::Refused, Outcome::At);
+            let found = positions
+                .remove(order)
+                .map_or(Outcome::Refused, Outcome::At);
             demand!(
                 [found, Outcome::Unknown].contains(outcome),
                 "answered {outcome:?}, but {found:?}: {order:?}"
@@ -93,8 +114,15 @@ impl History {
     /// Positions order all calls: a read comes after the publish that it saw last. The history is
     /// linearizable if no call has ended before an earlier one of that order began.
     fn in_real_time(&self) -> Result<(), String> {
-        let reads = self.reads.iter().map(|(time, position)| ((*position, true), time));
-        let mut calls: Vec<_> = self.receipts().map(|(time, at)| ((at, false), time)).chain(reads).collect();
+        let reads = self
+            .reads
+            .iter()
+            .map(|(time, position)| ((*position, true), time));
+        let mut calls: Vec<_> = self
+            .receipts()
+            .map(|(time, at)| ((at, false), time))
+            .chain(reads)
+            .collect();
         calls.sort_by_key(|(place, time)| (*place, time.start));
         let mut begun = Duration::ZERO;
         for ((position, _), time) in calls {
@@ -111,15 +139,36 @@ impl History {
         let mut latest = BTreeMap::new();
         let mut positions = BTreeMap::new();
         let mut settled = BTreeSet::new();
-        for Lease { order, position, token, .. } in self.leases.iter().copied() {
+        for Lease {
+            order,
+            position,
+            token,
+            ..
+        } in self.leases.iter().copied()
+        {
             let stored = self.stored.get(position as usize - 1);
-            demand!(stored == Some(&(position, order)), "delivered, but not stored: {order:?}");
-            demand!(*positions.entry(token).or_insert(position) == position, "token {token} given twice");
-            latest.entry(position).and_modify(|latest| *latest = token.max(*latest)).or_insert(token);
+            demand!(
+                stored == Some(&(position, order)),
+                "delivered, but not stored: {order:?}"
+            );
+            demand!(
+                *positions.entry(token).or_insert(position) == position,
+                "token {token} given twice"
+            );
+            latest
+                .entry(position)
+                .and_modify(|latest| *latest = token.max(*latest))
+                .or_insert(token);
         }
-        for Lease { position, token, .. } in self.leases.iter().filter(|lease| lease.is_settled) {
+        for Lease {
+            position, token, ..
+        } in self.leases.iter().filter(|lease| lease.is_settled)
+        {
             demand!(settled.insert(position), "settled twice: {position}");
-            demand!(latest[position] == *token, "settled by a former holder: {position}");
+            demand!(
+                latest[position] == *token,
+                "settled by a former holder: {position}"
+            );
         }
         Ok(())
     }
@@ -129,9 +178,18 @@ impl History {
 fn history_checker_detects_each_kind_of_guarantee_violation() {
     let at = |second| Duration::from_secs(second)..Duration::from_millis(second * 1000 + 1);
     let good = History {
-        publishes: (1..=2).map(|n| (at(2 * n), (0, n), Outcome::At(n))).collect(),
+        publishes: (1..=2)
+            .map(|n| (at(2 * n), (0, n), Outcome::At(n)))
+            .collect(),
         reads: vec![(at(3), 1)],
-        leases: (1..=2).map(|n| Lease { order: (0, n), position: n, token: n, is_settled: true }).collect(),
+        leases: (1..=2)
+            .map(|n| Lease {
+                order: (0, n),
+                position: n,
+                token: n,
+                is_settled: true,
+            })
+            .collect(),
         stored: vec![(1, (0, 1)), (2, (0, 2))],
         done: vec![(0, 1), (0, 2)],
     };
@@ -139,20 +197,32 @@ fn history_checker_detects_each_kind_of_guarantee_violation() {
     let finds = |what: &str, change: fn(&mut History)| {
         let mut bad = good.clone();
         change(&mut bad);
-        assert!(bad.check().is_err_and(|found| found.contains(what)), "{what}: {:?}", bad.check());
+        assert!(
+            bad.check().is_err_and(|found| found.contains(what)),
+            "{what}: {:?}",
+            bad.check()
+        );
     };
     finds("nothing", |bad| bad.leases.clear());
     finds("a gap", |bad| bad.stored[1].0 = 3);
     finds("stored twice", |bad| bad.stored.push((3, (0, 2))));
     finds("answered At", |bad| bad.stored.truncate(1));
-    finds("answered Refused", |bad| bad.publishes[1].2 = Outcome::Refused);
+    finds("answered Refused", |bad| {
+        bad.publishes[1].2 = Outcome::Refused
+    });
     finds("never sent", |bad| bad.stored.push((3, (0, 3))));
     finds("real time", |bad| bad.reads[0].1 = 0);
     finds("real time", |bad| bad.reads[0].1 = 2);
     finds("not stored", |bad| bad.leases[0].order = (1, 1));
     finds("given twice", |bad| bad.leases[1].token = 1);
     finds("settled twice", |bad| bad.leases.push(bad.leases[0]));
-    finds("former holder", |bad| bad.leases.push(Lease { token: 9, is_settled: false, ..bad.leases[0] }));
+    finds("former holder", |bad| {
+        bad.leases.push(Lease {
+            token: 9,
+            is_settled: false,
+            ..bad.leases[0]
+        })
+    });
     finds("not done once", |bad| bad.done.reverse());
     finds("not done once", |bad| bad.done.truncate(1));
 }

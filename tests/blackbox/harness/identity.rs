@@ -46,13 +46,21 @@ fn xxh3_64(input: &[u8]) -> u64 {
     assert!((65..=96).contains(&length), "{length} bytes");
     let word = |at: usize| u64::from_le_bytes(input[at..at + 8].try_into().expect("8 bytes"));
     let mix = |at: usize, secret: usize| {
-        let product = u128::from(word(at) ^ SECRET[secret]) * u128::from(word(at + 8) ^ SECRET[secret + 1]);
+        let product =
+            u128::from(word(at) ^ SECRET[secret]) * u128::from(word(at + 8) ^ SECRET[secret + 1]);
         let bytes = product.to_le_bytes();
-        let half = |from: usize| u64::from_le_bytes(bytes[from..from + 8].try_into().expect("8 bytes"));
+        let half =
+            |from: usize| u64::from_le_bytes(bytes[from..from + 8].try_into().expect("8 bytes"));
         half(0) ^ half(8)
     };
-    let parts =
-        [mix(32, 8), mix(length - 48, 10), mix(16, 4), mix(length - 32, 6), mix(0, 0), mix(length - 16, 2)];
+    let parts = [
+        mix(32, 8),
+        mix(length - 48, 10),
+        mix(16, 4),
+        mix(length - 32, 6),
+        mix(0, 0),
+        mix(length - 16, 2),
+    ];
     let seed = (length as u64).wrapping_mul(0x9e37_79b1_85eb_ca87);
     let mut hash = parts.into_iter().fold(seed, u64::wrapping_add);
     hash ^= hash >> 37;

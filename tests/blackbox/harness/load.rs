@@ -38,9 +38,12 @@ struct Shared {
 impl Load {
     /// Clients that know these endpoints, which have commas between them.
     pub fn start(cluster: &Cluster, endpoints: &str) -> Self {
-        let create = "queue create orders --order key --lease 2s --backoff 10ms..100ms --max-attempts 1000";
+        let create =
+            "queue create orders --order key --lease 2s --backoff 10ms..100ms --max-attempts 1000";
         for command in [create, "sub create orders kept", "queue create done"] {
-            cluster.quorate(&command.split(' ').collect::<Vec<_>>()).ok();
+            cluster
+                .quorate(&command.split(' ').collect::<Vec<_>>())
+                .ok();
         }
         let (is_over, history) = Default::default();
         let shared = Arc::new(Shared {
@@ -51,10 +54,16 @@ impl Load {
             history,
         });
         let runtime = runtime();
-        let publishers = (0..KEYS).map(|key| runtime.spawn(shared.clone().publish(key))).collect();
+        let publishers = (0..KEYS)
+            .map(|key| runtime.spawn(shared.clone().publish(key)))
+            .collect();
         (0..KEYS).for_each(|_| drop(runtime.spawn(shared.clone().work())));
         runtime.spawn(shared.clone().read());
-        let load = Self { shared, publishers, runtime };
+        let load = Self {
+            shared,
+            publishers,
+            runtime,
+        };
         load.gap(|| ());
         load
     }
@@ -71,29 +80,56 @@ impl Load {
         };
         until("the work to go on", WAIT_TIMEOUT, || {
             let history = history.lock();
-            let stored = history.publishes[publishes..].iter().filter(|one| matches!(one.2, Outcome::At(_)));
-            let is_back = |key| stored.clone().filter(|(_, order, _)| order.0 == key).count() >= 5;
-            let is_settled = history.leases[leases..].iter().any(|lease| lease.is_settled);
+            let stored = history.publishes[publishes..]
+                .iter()
+                .filter(|one| matches!(one.2, Outcome::At(_)));
+            let is_back = |key| {
+                stored
+                    .clone()
+                    .filter(|(_, order, _)| order.0 == key)
+                    .count()
+                    >= 5
+            };
+            let is_settled = history.leases[leases..]
+                .iter()
+                .any(|lease| lease.is_settled);
             ((0..KEYS).all(is_back) && is_settled).then_some(())
         });
         let history = history.lock();
-        let ends = history.receipts().rev().map(|(time, _)| time.end).take_while(|end| *end > from);
+        let ends = history
+            .receipts()
+            .rev()
+            .map(|(time, _)| time.end)
+            .take_while(|end| *end > from);
         let ends: Vec<Duration> = ends.chain([from]).collect();
-        ends.windows(2).map(|pair| pair[0] - pair[1]).max().unwrap_or_default()
+        ends.windows(2)
+            .map(|pair| pair[0] - pair[1])
+            .max()
+            .unwrap_or_default()
     }
 
     /// Lets the work come to its end, and checks the history and the replicas.
     pub fn judge(self, cluster: &Cluster) {
-        let Self { shared, publishers, runtime } = self;
+        let Self {
+            shared,
+            publishers,
+            runtime,
+        } = self;
         shared.is_over.store(true, Ordering::SeqCst);
-        publishers.into_iter().for_each(|publisher| runtime.block_on(publisher).expect("no panic"));
+        publishers
+            .into_iter()
+            .for_each(|publisher| runtime.block_on(publisher).expect("no panic"));
         until("all orders to be done", WAIT_TIMEOUT, || {
             (cluster.stat("orders", "length") == 0).then_some(())
         });
         let [stored, done] = ["orders", "done"].map(|queue| runtime.block_on(shared.all_of(queue)));
         drop(runtime);
         let done = done.into_iter().map(|(_, order)| order).collect();
-        let history = History { stored, done, ..std::mem::take(&mut *shared.history.lock()) };
+        let history = History {
+            stored,
+            done,
+            ..std::mem::take(&mut *shared.history.lock())
+        };
         assert_eq!(history.check(), Ok(()));
         cluster.converge();
         let stored = history.stored.len();
@@ -133,7 +169,11 @@ impl Shared {
                 Err(_) => Outcome::Unknown,
             };
             producer.take_if(|_| !matches!(outcome, Outcome::At(_)));
-            self.history.lock().publishes.push((began..self.began.elapsed(), (key, number), outcome));
+            self.history.lock().publishes.push((
+                began..self.began.elapsed(),
+                (key, number),
+                outcome,
+            ));
         }
     }
 
@@ -142,14 +182,26 @@ impl Shared {
         let [orders, done] = ["orders", "done"].map(|name| client.queue::<Order>(name));
         loop {
             sleep(PAUSE).await;
-            let Ok(mut consumer) = orders.consumer().credit(1).attach().await else { continue };
+            let Ok(mut consumer) = orders.consumer().credit(1).attach().await else {
+                continue;
+            };
             while let Some(Ok(delivery)) = consumer.next().await {
                 let order = delivery.value;
                 let position = delivery.position;
                 let token = delivery.token;
-                let is_settled =
-                    client.transaction().ack(&delivery).publish(&done, order).commit().await.is_ok();
-                self.history.lock().leases.push(Lease { order, position, token, is_settled });
+                let is_settled = client
+                    .transaction()
+                    .ack(&delivery)
+                    .publish(&done, order)
+                    .commit()
+                    .await
+                    .is_ok();
+                self.history.lock().leases.push(Lease {
+                    order,
+                    position,
+                    token,
+                    is_settled,
+                });
                 if !is_settled {
                     sleep(PAUSE).await;
                 }
@@ -163,13 +215,19 @@ impl Shared {
             sleep(PAUSE).await;
             let began = self.began.elapsed();
             if let Ok(stat) = queues.stat("orders", "kept").await {
-                self.history.lock().reads.push((began..self.began.elapsed(), stat.last_position));
+                self.history
+                    .lock()
+                    .reads
+                    .push((began..self.began.elapsed(), stat.last_position));
             }
         }
     }
 
     async fn all_of(&self, queue: &str) -> Vec<(u64, Order)> {
-        let mut reader = self.client().queues().read(queue, Start::Earliest, 0, false);
+        let mut reader = self
+            .client()
+            .queues()
+            .read(queue, Start::Earliest, 0, false);
         let mut all = Vec::new();
         while let Some(message) = reader.next().await {
             let message = message.expect("a cluster without faults answers");

@@ -46,7 +46,10 @@ const POLL_MAX: Duration = Duration::from_millis(200);
 
 /// The root of the repository.
 pub fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("the member is node/cli")
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .ancestors()
+        .nth(2)
+        .expect("the member is node/cli")
 }
 
 /// Polls until `check` returns something. After `timeout` it panics, and names `what` it waited for.
@@ -58,7 +61,10 @@ pub fn until<T>(what: &str, timeout: Duration, mut check: impl FnMut() -> Option
         if let Some(found) = check() {
             return found;
         }
-        assert!(waited < timeout, "timed out after {timeout:?} waiting for: {what}");
+        assert!(
+            waited < timeout,
+            "timed out after {timeout:?} waiting for: {what}"
+        );
         // Many checks start a process, which takes CPU time from the cluster that is waited for.
         thread::sleep((waited / 8).clamp(POLL_MIN, POLL_MAX));
     }
@@ -67,7 +73,11 @@ pub fn until<T>(what: &str, timeout: Duration, mut check: impl FnMut() -> Option
 /// A runtime whose tasks go on while the test itself waits for processes.
 pub fn runtime() -> Runtime {
     let mut builder = tokio::runtime::Builder::new_multi_thread();
-    builder.worker_threads(2).enable_all().build().expect("a runtime for the test")
+    builder
+        .worker_threads(2)
+        .enable_all()
+        .build()
+        .expect("a runtime for the test")
 }
 
 /// Seconds, to keep call sites short.

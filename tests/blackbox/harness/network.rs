@@ -58,7 +58,10 @@ impl Network {
             // The thread ends up in the last namespace, and so does all that it starts.
             let hosts: Result<_, _> = (0..HOSTS).map(Host::enter_new).collect();
             let hosts = hosts.expect("this test needs root and iproute2 for network namespaces");
-            let network = Arc::new(Network { hosts, links: Mutex::default() });
+            let network = Arc::new(Network {
+                hosts,
+                links: Mutex::default(),
+            });
             let router = runtime();
             (0..HOSTS).for_each(|from| drop(router.spawn(network.clone().route(from))));
             test(&network);
@@ -67,12 +70,22 @@ impl Network {
 
     /// The option with which `nsenter` runs a program on a host.
     pub fn option(&self, host: usize) -> String {
-        format!("--net=/proc/{}/fd/{}", std::process::id(), self.hosts[host].namespace.as_raw_fd())
+        format!(
+            "--net=/proc/{}/fd/{}",
+            std::process::id(),
+            self.hosts[host].namespace.as_raw_fd()
+        )
     }
 
     /// The links that are chosen, by sender and receiver, become like this. All others become perfect.
     pub fn set(&self, link: Link, is_chosen: impl Fn(usize, usize) -> bool) {
-        let of = |from, to| if is_chosen(from, to) { link } else { Link::default() };
+        let of = |from, to| {
+            if is_chosen(from, to) {
+                link
+            } else {
+                Link::default()
+            }
+        };
         *self.links.lock() = std::array::from_fn(|from| std::array::from_fn(|to| of(from, to)));
     }
 
@@ -82,12 +95,16 @@ impl Network {
         let device = unsafe { AsyncFd::register(device) }.expect("a device");
         let mut buffer = [0; 2048];
         let mut rng = SmallRng::seed_from_u64(from as u64);
-        while let Ok(bytes) = device.async_io(Interest::READABLE, |mut device| device.read(&mut buffer)).await
+        while let Ok(bytes) = device
+            .async_io(Interest::READABLE, |mut device| device.read(&mut buffer))
+            .await
         {
             // An IPv4 header ends with the address of the receiver.
             let is_v4 = buffer[0] >> 4 == 4;
             let to = usize::from(buffer[19].wrapping_sub(1));
-            let Some(link) = self.links.lock()[from].get(to).copied().filter(|_| is_v4) else { continue };
+            let Some(link) = self.links.lock()[from].get(to).copied().filter(|_| is_v4) else {
+                continue;
+            };
             if rng.random_ratio(link.loss_percent, 100) {
                 continue;
             }
@@ -109,21 +126,34 @@ impl Host {
     fn enter_new(host: usize) -> io::Result<Self> {
         // Safety: the thread goes on sharing its descriptors.
         unsafe { unshare_unsafe(UnshareFlags::NEWNET) }?;
-        let device = File::options().read(true).write(true).open("/dev/net/tun")?;
+        let device = File::options()
+            .read(true)
+            .write(true)
+            .open("/dev/net/tun")?;
         rustix::io::ioctl_fionbio(&device, true)?;
         // An `ifreq`: an empty name of 16 bytes, which gets `tun0`, then the flags.
         let mut request = [0_u16; 20];
         request[8] = IFF_TUN | IFF_NO_PI;
         // Safety: the call reads and writes an `ifreq`, which has 40 bytes.
         unsafe { ioctl(&device, Updater::<TUNSETIFF, _>::new(&mut request)) }?;
-        for line in ["link set lo up", &format!("addr add {}/24 dev tun0", address(host)), "link set tun0 up"]
-        {
-            assert!(Command::new("ip").args(line.split(' ')).status()?.success(), "ip {line}");
+        for line in [
+            "link set lo up",
+            &format!("addr add {}/24 dev tun0", address(host)),
+            "link set tun0 up",
+        ] {
+            assert!(
+                Command::new("ip").args(line.split(' ')).status()?.success(),
+                "ip {line}"
+            );
         }
-        Ok(Self { namespace: File::open("/proc/thread-self/ns/net")?, device })
+        Ok(Self {
+            namespace: File::open("/proc/thread-self/ns/net")?,
+            device,
+        })
     }
 }
 
 fn on_a_thread(work: impl FnOnce() + Send) {
-    thread::scope(|scope| scope.spawn(work).join()).unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+    thread::scope(|scope| scope.spawn(work).join())
+        .unwrap_or_else(|panic| std::panic::resume_unwind(panic));
 }

@@ -24,12 +24,35 @@ struct Args {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let Args { name, data_dir, client_addr, peer_addr, http_addr, .. } = Args::parse();
-    let config = Config { client_addr, peer_addr, http_addr, ..Config::new(name, data_dir) };
+    let Args {
+        name,
+        data_dir,
+        client_addr,
+        peer_addr,
+        http_addr,
+        ..
+    } = Args::parse();
+    let config = Config {
+        client_addr,
+        peer_addr,
+        http_addr,
+        ..Config::new(name, data_dir)
+    };
     let next = Versions::OWN.writes + 1;
-    let versions = Versions { reads_to: next, writes: next, ..Versions::OWN };
+    let versions = Versions {
+        reads_to: next,
+        writes: next,
+        ..Versions::OWN
+    };
     let mut terminate = signal(SignalKind::terminate())?;
-    let node = Node::start(config, Components { versions, ..Components::system() }).await?;
+    let node = Node::start(
+        config,
+        Components {
+            versions,
+            ..Components::system()
+        },
+    )
+    .await?;
     println!("ready on {}", node.client_addr());
     terminate.recv().await;
     node.drain().await;

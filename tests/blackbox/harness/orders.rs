@@ -17,17 +17,23 @@ pub fn order(number: u64) -> String {
         let comma = if item == 0 { "" } else { "," };
         let sku = draw.below(1_000_000);
         let quantity = 1 + draw.below(9);
-        write!(text, r#"{comma}{{"sku":"S{sku:06}","quantity":{quantity}}}"#)
-            .expect("a string takes anything");
+        write!(
+            text,
+            r#"{comma}{{"sku":"S{sku:06}","quantity":{quantity}}}"#
+        )
+        .expect("a string takes anything");
     }
-    let note = "für Zoë — leave it at the door ".repeat(usize::try_from(draw.below(6)).expect("less than 6"));
+    let note = "für Zoë — leave it at the door "
+        .repeat(usize::try_from(draw.below(6)).expect("less than 6"));
     write!(text, r#"],"note":"{}"}}"#, note.trim_end()).expect("a string takes anything");
     text
 }
 
 /// Orders 1 to `count`, one a line.
 pub fn file(count: usize) -> String {
-    (1..=count as u64).map(|number| order(number) + "\n").collect()
+    (1..=count as u64)
+        .map(|number| order(number) + "\n")
+        .collect()
 }
 
 /// SplitMix64: numbers that follow from a seed.
@@ -49,5 +55,9 @@ fn generated_sample_orders_are_unique_and_vary_in_length() {
     let lengths: std::collections::BTreeSet<usize> = orders.iter().map(String::len).collect();
     assert_eq!(orders.len(), 1000);
     assert!(lengths.len() > 50, "{} lengths", lengths.len());
-    assert!(orders.iter().all(|order| serde_json::from_str::<serde_json::Value>(order).is_ok()));
+    assert!(
+        orders
+            .iter()
+            .all(|order| serde_json::from_str::<serde_json::Value>(order).is_ok())
+    );
 }

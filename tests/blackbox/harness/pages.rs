@@ -33,11 +33,19 @@ pub fn fenced(page: &str) -> Vec<Fenced> {
     for (number, line) in page.lines().enumerate() {
         match (inside, line.trim_end().strip_prefix("```")) {
             (false, Some(language)) => {
-                found.push(Fenced { line: number + 1, language: language.to_owned(), lines: Vec::new() });
+                found.push(Fenced {
+                    line: number + 1,
+                    language: language.to_owned(),
+                    lines: Vec::new(),
+                });
                 inside = true;
             }
             (true, Some(_)) => inside = false,
-            (true, None) => found.last_mut().expect("the block was begun").lines.push(line.to_owned()),
+            (true, None) => found
+                .last_mut()
+                .expect("the block was begun")
+                .lines
+                .push(line.to_owned()),
             (false, None) => {}
         }
     }
@@ -47,10 +55,23 @@ pub fn fenced(page: &str) -> Vec<Fenced> {
 /// The `sh` blocks with the `text` blocks that follow them.
 pub fn blocks(page: &str) -> Vec<Block> {
     let mut found: Vec<Block> = Vec::new();
-    for Fenced { line, language, lines } in fenced(page) {
+    for Fenced {
+        line,
+        language,
+        lines,
+    } in fenced(page)
+    {
         match language.as_str() {
-            "sh" => found.push(Block { line, commands: lines.join("\n"), prints: Vec::new() }),
-            "text" => found.last_mut().expect("commands come first").prints.extend(lines),
+            "sh" => found.push(Block {
+                line,
+                commands: lines.join("\n"),
+                prints: Vec::new(),
+            }),
+            "text" => found
+                .last_mut()
+                .expect("commands come first")
+                .prints
+                .extend(lines),
             _ => {}
         }
     }
@@ -68,7 +89,11 @@ pub fn bin(scratch: &Path) -> PathBuf {
 impl Block {
     /// Runs it; returns what is not as the page says.
     pub fn run(&self, page: &str, endpoints: &str, bin: &Path) -> Option<String> {
-        let path = format!("{}:{}", bin.display(), std::env::var("PATH").unwrap_or_default());
+        let path = format!(
+            "{}:{}",
+            bin.display(),
+            std::env::var("PATH").unwrap_or_default()
+        );
         let ran = Command::of("sh", endpoints, &["-e", "-c", &self.commands])
             .env("PATH", Path::new(&path))
             .timeout(s(120))
@@ -76,7 +101,10 @@ impl Block {
             .ok();
         let printed: Vec<&str> = ran.stdout.lines().collect();
         let same = printed.len() == self.prints.len()
-            && printed.iter().zip(&self.prints).all(|(line, written)| is_like(line, written));
+            && printed
+                .iter()
+                .zip(&self.prints)
+                .all(|(line, written)| is_like(line, written));
         (!same).then(|| {
             format!(
                 "{page}, the commands from line {} on print\n{}\nand not\n{}",
@@ -93,10 +121,14 @@ fn is_like(line: &str, written: &str) -> bool {
     let mut rest = line.trim_end();
     let mut parts = written.trim_end().split('…');
     let first = parts.next().unwrap_or_default().trim_end_matches(' ');
-    let Some(after) = rest.strip_prefix(first) else { return false };
+    let Some(after) = rest.strip_prefix(first) else {
+        return false;
+    };
     rest = after;
     let mut parts: Vec<&str> = parts.map(str::trim).collect();
-    let Some(last) = parts.pop() else { return rest.trim().is_empty() };
+    let Some(last) = parts.pop() else {
+        return rest.trim().is_empty();
+    };
     for part in parts {
         match rest.find(part) {
             Some(at) => rest = &rest[at + part.len()..],

@@ -17,7 +17,10 @@ struct Blocks {
     unused: std::ops::Range<u16>,
 }
 
-static OWN: Mutex<Blocks> = Mutex::new(Blocks { locks: Vec::new(), unused: 0..0 });
+static OWN: Mutex<Blocks> = Mutex::new(Blocks {
+    locks: Vec::new(),
+    unused: 0..0,
+});
 
 /// A free port.
 pub fn free() -> u16 {
@@ -38,15 +41,19 @@ impl Blocks {
             }
             let first = self.unused.start;
             self.unused.start += count;
-            if (first..first + count).all(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok()) {
+            if (first..first + count)
+                .all(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok())
+            {
                 return first;
             }
         }
     }
 
     fn reserve(&mut self) {
-        let dir =
-            std::env::temp_dir().join(format!("quorate-test-ports-{}", rustix::process::getuid().as_raw()));
+        let dir = std::env::temp_dir().join(format!(
+            "quorate-test-ports-{}",
+            rustix::process::getuid().as_raw()
+        ));
         fs::create_dir_all(&dir).expect("a directory for the locks");
         // Starting at the process id avoids the block that the previous test has just left.
         let start = (std::process::id() % u32::from(BLOCKS)) as u16;
@@ -64,10 +71,16 @@ impl Blocks {
 
 #[test]
 fn two_port_allocators_never_return_the_same_port() {
-    let mut owners = [0, 1].map(|_| Blocks { locks: Vec::new(), unused: 0..0 });
+    let mut owners = [0, 1].map(|_| Blocks {
+        locks: Vec::new(),
+        unused: 0..0,
+    });
     let mut seen = std::collections::BTreeSet::new();
     for (turn, count) in [1, 30, 1, 40, 3].into_iter().cycle().take(20).enumerate() {
         let first = owners[turn % 2].take(count);
-        assert!((first..first + count).all(|port| seen.insert(port)), "the row at {first} overlaps another");
+        assert!(
+            (first..first + count).all(|port| seen.insert(port)),
+            "the row at {first} overlaps another"
+        );
     }
 }

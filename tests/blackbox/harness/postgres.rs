@@ -27,23 +27,46 @@ impl Postgres {
         // It refuses to run as root; the package has made a user for it.
         let user = if getuid().is_root() {
             Command::of("chown", "", &["postgres", own]).run().ok();
-            vec!["setpriv", "--reuid=postgres", "--regid=postgres", "--clear-groups"]
+            vec![
+                "setpriv",
+                "--reuid=postgres",
+                "--regid=postgres",
+                "--clear-groups",
+            ]
         } else {
             vec!["env"]
         };
         let command = |program: &str, args: &[&str]| {
             let program = bin.join(program);
-            let words = [&user[1..], &[program.to_str().expect("a path in UTF-8")], args].concat();
+            let words = [
+                &user[1..],
+                &[program.to_str().expect("a path in UTF-8")],
+                args,
+            ]
+            .concat();
             Command::of(user[0], "", &words).current_dir(dir.path())
         };
-        let args = ["-D", &data, "-U", "postgres", "-A", "trust", "-E", "UTF8", "--locale=C", "--no-sync"];
+        let args = [
+            "-D",
+            &data,
+            "-U",
+            "postgres",
+            "-A",
+            "trust",
+            "-E",
+            "UTF8",
+            "--locale=C",
+            "--no-sync",
+        ];
         command("initdb", &args).run().ok();
         // Processes are killed here, and no machine: nothing needs to be synced.
         let server = command("postgres", &["-D", &data, "-k", own, "-h", "", "-F"]);
         // The timeout counts from the start, and a test may compile an example meanwhile.
         let server = server.timeout(s(1800)).start();
         let database = Self { bin, server, dir };
-        until("PostgreSQL to answer", s(60), || (database.psql("SELECT 1").run().code == 0).then_some(()));
+        until("PostgreSQL to answer", s(60), || {
+            (database.psql("SELECT 1").run().code == 0).then_some(())
+        });
         database
     }
 
@@ -55,13 +78,27 @@ impl Postgres {
     /// A command that runs these statements.
     pub fn psql(&self, statements: &str) -> Command {
         let psql = self.bin.join("psql");
-        let args = ["-X", "-A", "-t", "-q", "-d", &self.address(), "-c", statements];
+        let args = [
+            "-X",
+            "-A",
+            "-t",
+            "-q",
+            "-d",
+            &self.address(),
+            "-c",
+            statements,
+        ];
         Command::of(psql.to_str().expect("a path in UTF-8"), "", &args)
     }
 
     /// What these statements return, a line for each row.
     pub fn sql(&self, statements: &str) -> String {
-        self.psql(statements).run().ok().stdout.trim_end().to_owned()
+        self.psql(statements)
+            .run()
+            .ok()
+            .stdout
+            .trim_end()
+            .to_owned()
     }
 
     /// Ends it at once; killed, it would leave a piece of shared memory.
@@ -73,8 +110,13 @@ impl Postgres {
 
 /// The programs of the newest version.
 fn installed() -> Option<PathBuf> {
-    let versions = Path::new(INSTALLED).read_dir().ok()?.filter_map(|entry| Some(entry.ok()?.path()));
+    let versions = Path::new(INSTALLED)
+        .read_dir()
+        .ok()?
+        .filter_map(|entry| Some(entry.ok()?.path()));
     let number = |path: &PathBuf| path.file_name()?.to_str()?.parse::<u32>().ok();
-    let newest = versions.filter(|path| path.join("bin/postgres").exists()).max_by_key(number)?;
+    let newest = versions
+        .filter(|path| path.join("bin/postgres").exists())
+        .max_by_key(number)?;
     Some(newest.join("bin"))
 }

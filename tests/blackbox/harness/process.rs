@@ -66,7 +66,12 @@ impl Node {
 
     /// From its next start on the process gets no more memory of its own than this (RLIMIT_DATA).
     pub fn limit_data(&mut self, bytes: u64) {
-        self.set_program(&["sh", "-c", &format!("ulimit -d {}; exec \"$0\" \"$@\"", bytes / 1024), QUORATE]);
+        self.set_program(&[
+            "sh",
+            "-c",
+            &format!("ulimit -d {}; exec \"$0\" \"$@\"", bytes / 1024),
+            QUORATE,
+        ]);
     }
 
     /// From its next start on, these words come before `serve`.
@@ -88,16 +93,30 @@ impl Node {
     pub fn start(&mut self) {
         assert!(self.child.is_none(), "{} runs already", self.name);
         let stdout = File::create(&self.stdout).expect("a file for standard output");
-        let stderr =
-            File::options().create(true).append(true).open(&self.stderr).expect("a file for the log");
+        let stderr = File::options()
+            .create(true)
+            .append(true)
+            .open(&self.stderr)
+            .expect("a file for the log");
         let mut command = Command::new(&self.program[0]);
         command.args(&self.program[1..]);
         for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("QUORATE_")) {
             command.env_remove(name);
         }
-        command.args(["serve", "--name", &self.name, "--client-addr", &self.client_addr]);
+        command.args([
+            "serve",
+            "--name",
+            &self.name,
+            "--client-addr",
+            &self.client_addr,
+        ]);
         command
-            .args(["--peer-addr", &self.peer_addr, "--http-addr", &self.http_addr])
+            .args([
+                "--peer-addr",
+                &self.peer_addr,
+                "--http-addr",
+                &self.http_addr,
+            ])
             .arg("--data-dir")
             .arg(&self.data_dir)
             .args(&self.flags);
@@ -115,7 +134,11 @@ impl Node {
             self.has_said("ready").then_some(Ok(()))
         });
         if let Err(status) = started {
-            panic!("{} ended while it started ({status}):\n{}", self.name, self.log_tail());
+            panic!(
+                "{} ended while it started ({status}):\n{}",
+                self.name,
+                self.log_tail()
+            );
         }
     }
 
@@ -140,12 +163,19 @@ impl Node {
     /// What it said since its log had so many bytes, and how it ended.
     fn end_since(&mut self, before: u64, within: Duration) -> Output {
         let what = format!("the end of {}", self.name);
-        let status = until(&what, within, || self.child().try_wait().expect("a child can be waited for"));
+        let status = until(&what, within, || {
+            self.child().try_wait().expect("a child can be waited for")
+        });
         self.child = None;
         let log = fs::read(&self.stderr).unwrap_or_default();
-        let since = log.get(usize::try_from(before).expect("a length in memory")..).unwrap_or_default();
+        let since = log
+            .get(usize::try_from(before).expect("a length in memory")..)
+            .unwrap_or_default();
         let stdout = fs::read_to_string(&self.stdout).unwrap_or_default();
-        let stdout = stdout.lines().filter(|line| !line.starts_with("ready ")).collect();
+        let stdout = stdout
+            .lines()
+            .filter(|line| !line.starts_with("ready "))
+            .collect();
         Output::of_node(
             &self.name,
             status.code().unwrap_or(-1),
@@ -169,7 +199,9 @@ impl Node {
     pub fn stop(&mut self) -> i32 {
         self.signal(Signal::TERM);
         let what = format!("the orderly end of {}", self.name);
-        let status = until(&what, s(20), || self.child().try_wait().expect("a child can be waited for"));
+        let status = until(&what, s(20), || {
+            self.child().try_wait().expect("a child can be waited for")
+        });
         self.child = None;
         status.code().unwrap_or(-1)
     }
@@ -201,15 +233,23 @@ impl Node {
 
     /// The same, with further headers.
     pub fn get_with(&self, route: &str, headers: &[(&str, &str)]) -> (u16, String) {
-        let headers: String = headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();
+        let headers: String = headers
+            .iter()
+            .map(|(name, value)| format!("{name}: {value}\r\n"))
+            .collect();
         let mut connection = TcpStream::connect(&self.http_addr).expect("it listens");
         connection.set_read_timeout(Some(s(10))).expect("a socket");
-        let request = format!("GET {route} HTTP/1.1\r\nhost: node\r\n{headers}connection: close\r\n\r\n");
+        let request =
+            format!("GET {route} HTTP/1.1\r\nhost: node\r\n{headers}connection: close\r\n\r\n");
         connection.write_all(request.as_bytes()).expect("it reads");
         let mut answer = String::new();
         connection.read_to_string(&mut answer).expect("an answer");
         let (head, body) = answer.split_once("\r\n\r\n").expect("a head");
-        let status = head.split(' ').nth(1).and_then(|status| status.parse().ok()).expect("a status");
+        let status = head
+            .split(' ')
+            .nth(1)
+            .and_then(|status| status.parse().ok())
+            .expect("a status");
         (status, body.to_owned())
     }
 
@@ -220,7 +260,9 @@ impl Node {
 
     /// Whether the process is there.
     pub fn is_running(&mut self) -> bool {
-        self.child.as_mut().is_some_and(|child| matches!(child.try_wait(), Ok(None)))
+        self.child
+            .as_mut()
+            .is_some_and(|child| matches!(child.try_wait(), Ok(None)))
     }
 
     /// Its process, which must run.

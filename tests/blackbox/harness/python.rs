@@ -12,10 +12,15 @@ const NEEDED: &str = "this test needs Python 3.9 or newer with venv and pip, fou
 /// The Python of an environment with these requirements. It is made if it is not there yet or is another.
 pub fn installed(requirements: &str, name: &str) -> PathBuf {
     let wanted = fs::read_to_string(root().join(requirements)).expect("the requirements");
-    let check = "import sys, venv, ensurepip; assert sys.version_info >= (3, 9); print(sys.version)";
-    let found = std::process::Command::new("python3").args(["-c", check]).output();
+    let check =
+        "import sys, venv, ensurepip; assert sys.version_info >= (3, 9); print(sys.version)";
+    let found = std::process::Command::new("python3")
+        .args(["-c", check])
+        .output();
     let version = match found {
-        Ok(output) if output.status.success() => String::from_utf8_lossy(&output.stdout).into_owned(),
+        Ok(output) if output.status.success() => {
+            String::from_utf8_lossy(&output.stdout).into_owned()
+        }
         Ok(output) => panic!("{NEEDED}\n{}", String::from_utf8_lossy(&output.stderr)),
         Err(error) => panic!("{NEEDED}\n{error}"),
     };
@@ -35,7 +40,19 @@ pub fn installed(requirements: &str, name: &str) -> PathBuf {
         Command::of(program, "", args).timeout(s(300)).run().ok();
     };
     run("python3", &["-m", "venv", "--clear", &text(&dir)]);
-    run(&text(&python), &["-m", "pip", "install", "--quiet", "--only-binary", ":all:", "-r", &list]);
+    run(
+        &text(&python),
+        &[
+            "-m",
+            "pip",
+            "install",
+            "--quiet",
+            "--only-binary",
+            ":all:",
+            "-r",
+            &list,
+        ],
+    );
     fs::write(&marker, content).expect("a note of what is installed");
     python
 }

@@ -15,16 +15,30 @@ pub struct S3 {
 fn run(args: &[&str]) -> Command {
     static PYTHON: LazyLock<PathBuf> =
         LazyLock::new(|| python::installed("tests/blackbox/harness/s3.txt", "s3-python"));
-    Command::of(PYTHON.to_str().expect("a path in UTF-8"), "", args).env("no_proxy", Path::new("127.0.0.1"))
+    Command::of(PYTHON.to_str().expect("a path in UTF-8"), "", args)
+        .env("no_proxy", Path::new("127.0.0.1"))
 }
 
 impl S3 {
     /// Starts it and waits until it answers.
     pub fn start() -> Self {
         let port = ports::free();
-        let server = run(&["-m", "moto.server", "-H", "127.0.0.1", "-p", &port.to_string()]).start();
-        until("moto listens", s(120), || TcpStream::connect(("127.0.0.1", port)).ok());
-        let s3 = Self { _server: server, endpoint: format!("http://127.0.0.1:{port}") };
+        let server = run(&[
+            "-m",
+            "moto.server",
+            "-H",
+            "127.0.0.1",
+            "-p",
+            &port.to_string(),
+        ])
+        .start();
+        until("moto listens", s(120), || {
+            TcpStream::connect(("127.0.0.1", port)).ok()
+        });
+        let s3 = Self {
+            _server: server,
+            endpoint: format!("http://127.0.0.1:{port}"),
+        };
         s3.ask("PUT");
         s3
     }
@@ -43,7 +57,8 @@ impl S3 {
             ("AWS_SECRET_ACCESS_KEY", "secret"),
             ("NO_PROXY", "127.0.0.1"),
         ];
-        all.map(|(name, value)| (name.to_owned(), value.to_owned())).into()
+        all.map(|(name, value)| (name.to_owned(), value.to_owned()))
+            .into()
     }
 
     /// The keys in the bucket, in their order.
@@ -57,6 +72,9 @@ impl S3 {
 
     fn ask(&self, method: &str) -> String {
         let program = "import sys, urllib.request as u; print(u.urlopen(u.Request(sys.argv[1], method=sys.argv[2])).read())";
-        run(&["-c", program, &format!("{}/backups", self.endpoint), method]).run().ok().stdout
+        run(&["-c", program, &format!("{}/backups", self.endpoint), method])
+            .run()
+            .ok()
+            .stdout
     }
 }

@@ -24,8 +24,15 @@ impl Terminal {
     /// Starts `quorate` with these arguments on a terminal of so many rows, with these variables.
     pub fn start(endpoints: &str, args: &[&str], rows: u16, env: &[(&str, &str)]) -> Self {
         let master = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).expect("a terminal");
-        grantpt(&master).and_then(|()| unlockpt(&master)).expect("a terminal to open");
-        let size = Winsize { ws_row: rows, ws_col: 200, ws_xpixel: 0, ws_ypixel: 0 };
+        grantpt(&master)
+            .and_then(|()| unlockpt(&master))
+            .expect("a terminal to open");
+        let size = Winsize {
+            ws_row: rows,
+            ws_col: 200,
+            ws_xpixel: 0,
+            ws_ypixel: 0,
+        };
         tcsetwinsize(&master, size).expect("a terminal has a size");
         fcntl_setfl(&master, OFlags::RDWR | OFlags::NONBLOCK).expect("reads that do not wait");
         let name = ptsname(&master, Vec::new()).expect("a terminal has a name");
@@ -42,9 +49,22 @@ impl Terminal {
         for name in ["NO_COLOR", "CLICOLOR_FORCE", "CLICOLOR", "RUST_LOG"] {
             process.env_remove(name);
         }
-        process.env("QUORATE_ENDPOINT", endpoints).env("TERM", "xterm").envs(env.iter().copied()).args(args);
-        let child = process.stdin(open()).stdout(open()).stderr(open()).spawn().expect("the command starts");
-        Self { child, master: master.into(), said: Vec::new() }
+        process
+            .env("QUORATE_ENDPOINT", endpoints)
+            .env("TERM", "xterm")
+            .envs(env.iter().copied())
+            .args(args);
+        let child = process
+            .stdin(open())
+            .stdout(open())
+            .stderr(open())
+            .spawn()
+            .expect("the command starts");
+        Self {
+            child,
+            master: master.into(),
+            said: Vec::new(),
+        }
     }
 
     /// What it has written so far.
@@ -66,12 +86,14 @@ impl Terminal {
 
     /// Types a line.
     pub fn type_line(&mut self, line: &str) {
-        std::io::Write::write_all(&mut self.master, format!("{line}\n").as_bytes()).expect("it is typed");
+        std::io::Write::write_all(&mut self.master, format!("{line}\n").as_bytes())
+            .expect("it is typed");
     }
 
     /// Ctrl-C.
     pub fn interrupt(&self) {
-        kill_process(Pid::from_child(&self.child), Signal::INT).expect("a signal reaches the command");
+        kill_process(Pid::from_child(&self.child), Signal::INT)
+            .expect("a signal reaches the command");
     }
 
     /// Waits for its end; its exit code, and all that it wrote.

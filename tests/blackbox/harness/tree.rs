@@ -13,7 +13,10 @@ pub struct Page {
 impl Page {
     /// `quorate` and the verb.
     pub fn name(&self) -> String {
-        std::iter::once("quorate").chain(self.verb.iter().map(String::as_str)).collect::<Vec<_>>().join(" ")
+        std::iter::once("quorate")
+            .chain(self.verb.iter().map(String::as_str))
+            .collect::<Vec<_>>()
+            .join(" ")
     }
 
     /// The lines below `Examples:`.
@@ -26,7 +29,10 @@ impl Page {
     /// one of more goes on from the one before.
     pub fn examples(&self) -> Vec<String> {
         let mut commands: Vec<String> = Vec::new();
-        for line in self.lines_of_examples().filter_map(|line| line.strip_prefix("    ")) {
+        for line in self
+            .lines_of_examples()
+            .filter_map(|line| line.strip_prefix("    "))
+        {
             match (commands.last_mut(), line.strip_prefix("  ")) {
                 (Some(command), Some(more)) => *command = format!("{command}\n{more}"),
                 _ => commands.push(line.to_owned()),
@@ -52,14 +58,21 @@ pub fn pages() -> Vec<Page> {
 
 /// Those of the pages that have this option.
 pub fn pages_with(option: &str) -> Vec<Page> {
-    let has = |page: &Page| page.text.lines().any(|line| line.contains(&format!("--{option} ")));
+    let has = |page: &Page| {
+        page.text
+            .lines()
+            .any(|line| line.contains(&format!("--{option} ")))
+    };
     pages().into_iter().filter(has).collect()
 }
 
 fn walk(verb: &[String], found: &mut Vec<Page>) {
     let text = help(verb).stdout;
     let below = below(&text);
-    found.push(Page { verb: verb.to_vec(), text });
+    found.push(Page {
+        verb: verb.to_vec(),
+        text,
+    });
     for name in below {
         walk(&[verb, &[name]].concat(), found);
     }
@@ -67,11 +80,22 @@ fn walk(verb: &[String], found: &mut Vec<Page>) {
 
 /// The verbs that a page lists: its sections before `Options:`, if its usage wants a command.
 fn below(text: &str) -> Vec<String> {
-    if !text.lines().any(|line| line.starts_with("Usage: ") && line.ends_with(" <COMMAND>")) {
+    if !text
+        .lines()
+        .any(|line| line.starts_with("Usage: ") && line.ends_with(" <COMMAND>"))
+    {
         return Vec::new();
     }
-    let listed = text.lines().skip_while(|line| !line.starts_with("Usage: ")).skip(1);
-    let listed = listed.take_while(|line| *line != "Options:").filter(|line| line.starts_with("  "));
+    let listed = text
+        .lines()
+        .skip_while(|line| !line.starts_with("Usage: "))
+        .skip(1);
+    let listed = listed
+        .take_while(|line| *line != "Options:")
+        .filter(|line| line.starts_with("  "));
     let names = listed.filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
-    names.filter(|name| !name.is_empty() && *name != "help").map(str::to_owned).collect()
+    names
+        .filter(|name| !name.is_empty() && *name != "help")
+        .map(str::to_owned)
+        .collect()
 }

@@ -31,24 +31,38 @@ include-operation-id = ["receive", "receive_from", "get_key"]
 phases.coverage.enabled = false
 "#;
 
-const CHECKS: &str =
-    "not_a_server_error,status_code_conformance,content_type_conformance,response_schema_conformance";
+const CHECKS: &str = "not_a_server_error,status_code_conformance,content_type_conformance,response_schema_conformance";
 
 /// Returns how many cases it tried.
 fn fuzz(dir: &Path, api: &Curl, options: &[&str]) -> u64 {
-    let program =
-        python::installed("tests/blackbox/http_api/schemathesis.txt", "schemathesis").with_file_name("st");
+    let program = python::installed("tests/blackbox/http_api/schemathesis.txt", "schemathesis")
+        .with_file_name("st");
     std::fs::write(dir.join("schemathesis.toml"), CONFIG).expect("a file");
     let url = api.url("/v1/openapi.json");
-    let args = [&["run", &url, "--checks", CHECKS, "--no-color", "--suppress-health-check", "all"], options]
-        .concat();
+    let args = [
+        &[
+            "run",
+            &url,
+            "--checks",
+            CHECKS,
+            "--no-color",
+            "--suppress-health-check",
+            "all",
+        ],
+        options,
+    ]
+    .concat();
     let ran = Command::of(program.to_str().expect("a path in UTF-8"), "", &args)
         .current_dir(dir)
         .timeout(s(1200))
         .run()
         .ok();
     let count = |line: &str| line.trim().split_once(" generated")?.0.parse().ok();
-    let cases = ran.stdout.lines().find_map(count).unwrap_or_else(|| panic!("no summary: {}", ran.stdout));
+    let cases = ran
+        .stdout
+        .lines()
+        .find_map(count)
+        .unwrap_or_else(|| panic!("no summary: {}", ran.stdout));
     println!("{cases} cases");
     cases
 }
@@ -61,9 +75,10 @@ fn fuzzed_requests_get_only_responses_that_the_openapi_spec_documents() {
     let api = api_of(&cluster, cluster.follower());
     let token = admin_token(&api);
     let admin = with_token(&api, &token);
-    for (queue, settings) in
-        [("q", r#"{"trace_bytes":65536,"routes":[">"]}"#), ("keyed", r#"{"order":"key"}"#)]
-    {
+    for (queue, settings) in [
+        ("q", r#"{"trace_bytes":65536,"routes":[">"]}"#),
+        ("keyed", r#"{"order":"key"}"#),
+    ] {
         admin.ok(&format!("PUT /v1/queues/{queue}"), settings);
         admin.ok(&format!("POST /v1/queues/{queue}/messages"), "x");
     }
@@ -99,6 +114,9 @@ fn fuzzed_requests_get_only_responses_that_the_openapi_spec_documents() {
 fn the_console_works_in_a_browser() {
     for args in [&["ci", "--no-audit", "--no-fund"][..], &["run", "e2e"]] {
         let npm = Command::of("npm", "", args).current_dir(&root().join("node/console"));
-        npm.env("QUORATE_BIN", Path::new(QUORATE)).timeout(s(1200)).run().ok();
+        npm.env("QUORATE_BIN", Path::new(QUORATE))
+            .timeout(s(1200))
+            .run()
+            .ok();
     }
 }

@@ -29,8 +29,13 @@ impl Run {
     fn insist(&self, mut node: usize, headers: &[&str], request: &str, body: &str) -> Reply {
         until(request, s(120), || {
             node += 1;
-            let api = headers.iter().fold(self.nodes[node % 3].clone(), |api, header| api.header(header));
-            Some(api.call(request, body)).filter(|reply| !matches!(reply.status, 0 | 429 | 503 | 504))
+            let api = headers
+                .iter()
+                .fold(self.nodes[node % 3].clone(), |api, header| {
+                    api.header(header)
+                });
+            Some(api.call(request, body))
+                .filter(|reply| !matches!(reply.status, 0 | 429 | 503 | 504))
         })
     }
 
@@ -51,8 +56,12 @@ impl Run {
 
     fn consume(&self, me: usize) {
         while !self.stop_consuming.load(Relaxed) {
-            let received =
-                self.insist(me, &[], "POST /v1/queues/in/receive", r#"{"count":2,"wait_ms":1000}"#);
+            let received = self.insist(
+                me,
+                &[],
+                "POST /v1/queues/in/receive",
+                r#"{"count":2,"wait_ms":1000}"#,
+            );
             for message in received.json()["messages"].as_array().expect("messages") {
                 let step = json!({
                     "settle": [{ "lease": message["lease"] }],
@@ -74,11 +83,20 @@ impl Run {
         let mut count = 0;
         loop {
             let page = self
-                .insist(0, &[], &format!("GET /v1/queues/{queue}/messages?count=1000&from={from}"), "")
+                .insist(
+                    0,
+                    &[],
+                    &format!("GET /v1/queues/{queue}/messages?count=1000&from={from}"),
+                    "",
+                )
                 .json();
             for message in page["messages"].as_array().expect("messages") {
                 let expected = next.entry(text(&message["key"]).into()).or_default();
-                assert_eq!(text(&message["body"]), expected.to_string(), "{queue}: {message}");
+                assert_eq!(
+                    text(&message["body"]),
+                    expected.to_string(),
+                    "{queue}: {message}"
+                );
                 *expected = *expected + 1;
                 count = count + 1;
             }
@@ -102,7 +120,10 @@ impl Drop for Stop<'_> {
 
 fn run(kills: usize) {
     let mut cluster = Cluster::start(3, &[]);
-    let run = &Run { nodes: (0..3).map(|node| api_of(&cluster, node)).collect(), ..Run::default() };
+    let run = &Run {
+        nodes: (0..3).map(|node| api_of(&cluster, node)).collect(),
+        ..Run::default()
+    };
     let follower = &run.nodes[cluster.follower()];
     follower.ok(
         "PUT /v1/queues/in",
@@ -111,23 +132,36 @@ fn run(kills: usize) {
     follower.ok("PUT /v1/queues/out", "");
     thread::scope(|threads| {
         let _stop = Stop(run);
-        let publishers: Vec<_> = (0..PUBLISHERS).map(|me| threads.spawn(move || run.publish(me))).collect();
+        let publishers: Vec<_> = (0..PUBLISHERS)
+            .map(|me| threads.spawn(move || run.publish(me)))
+            .collect();
         (0..CONSUMERS).for_each(|me| _ = threads.spawn(move || run.consume(me)));
         for _ in 0..kills {
             let before = run.processed.load(Relaxed);
-            until("progress", s(60), || (run.processed.load(Relaxed) >= before + 10).then_some(()));
+            until("progress", s(60), || {
+                (run.processed.load(Relaxed) >= before + 10).then_some(())
+            });
             let leader = cluster.leader();
             cluster.kill(leader);
             cluster.restart(leader);
         }
         run.stop_publishing.store(true, Relaxed);
-        publishers.into_iter().for_each(|publisher| publisher.join().expect("the publisher"));
+        publishers
+            .into_iter()
+            .for_each(|publisher| publisher.join().expect("the publisher"));
         until("the backlog", s(120), || {
             (run.processed.load(Relaxed) >= run.published.load(Relaxed)).then_some(())
         });
     });
     let published = run.published.load(Relaxed);
-    assert_eq!([run.check("in"), run.check("out"), run.processed.load(Relaxed)], [published; 3]);
+    assert_eq!(
+        [
+            run.check("in"),
+            run.check("out"),
+            run.processed.load(Relaxed)
+        ],
+        [published; 3]
+    );
 }
 
 #[test]

@@ -17,27 +17,52 @@ fn idempotent_retry_replays_the_original_response_even_when_the_queue_is_full() 
     assert_eq!((again.status, &again.body), (201, &first.body));
     assert!(again.head.contains("idempotency-replayed: true") && !first.head.contains("replayed"));
     a.call(PUBLISH, "y").fails(422, "different request");
-    a.header("Quorate-Key: k").call(PUBLISH, "x").fails(422, "different request");
+    a.header("Quorate-Key: k")
+        .call(PUBLISH, "x")
+        .fails(422, "different request");
 
     b.call(PUBLISH, "z").fails(409, "QUEUE_FULL");
     api.ok("POST /v1/queues/q/purge", "");
-    assert_eq!(b.ok(PUBLISH, "z")["position"], 2, "a rejected request leaves its key unused");
+    assert_eq!(
+        b.ok(PUBLISH, "z")["position"],
+        2,
+        "a rejected request leaves its key unused"
+    );
 
     let create = api.header("Idempotency-Key: c").header("If-None-Match: *");
-    assert_eq!(create.ok("PUT /v1/kv/k", "v"), create.ok("PUT /v1/kv/k", "v"));
-    api.header("If-None-Match: *").call("PUT /v1/kv/k", "v").fails(412, "PRECONDITION_FAILED");
-    assert_eq!(cluster.quorate(&["kv", "list", "-o", "json"]).ok().lines().len(), 1, "records are hidden");
-    api.call("PUT /v1/kv/%F4%8F%BF%BFonce/0", "v").fails(400, "reserved");
-    a.call("POST /v1/queues/q/receive", "").fails(422, "not supported");
+    assert_eq!(
+        create.ok("PUT /v1/kv/k", "v"),
+        create.ok("PUT /v1/kv/k", "v")
+    );
+    api.header("If-None-Match: *")
+        .call("PUT /v1/kv/k", "v")
+        .fails(412, "PRECONDITION_FAILED");
+    assert_eq!(
+        cluster
+            .quorate(&["kv", "list", "-o", "json"])
+            .ok()
+            .lines()
+            .len(),
+        1,
+        "records are hidden"
+    );
+    api.call("PUT /v1/kv/%F4%8F%BF%BFonce/0", "v")
+        .fails(400, "reserved");
+    a.call("POST /v1/queues/q/receive", "")
+        .fails(422, "not supported");
 }
 
 #[test]
 fn idempotency_keys_are_scoped_per_user_and_do_not_bypass_permissions() {
     let (_cluster, api) = single(&[], "");
     let admin = with_token(&api, &admin_token(&api));
-    let may_publish = json!([{ "namespace": "default", "pattern": "q", "permissions": ["publish"] }]);
+    let may_publish =
+        json!([{ "namespace": "default", "pattern": "q", "permissions": ["publish"] }]);
     let ada = user(&api, &admin, "ada", &may_publish).header("Idempotency-Key: same");
-    assert_eq!(admin.header("Idempotency-Key: same").ok(PUBLISH, "x")["position"], 1);
+    assert_eq!(
+        admin.header("Idempotency-Key: same").ok(PUBLISH, "x")["position"],
+        1
+    );
     assert_eq!(ada.ok(PUBLISH, "x")["position"], 2);
     for part in [
         r#"{"put":[{"key":"k","value":"v"}]}"#,
@@ -48,7 +73,8 @@ fn idempotency_keys_are_scoped_per_user_and_do_not_bypass_permissions() {
         r#"{"publish":[{"queue":"other","message":{"body":""}}]}"#,
         r#"{"publish":[{"message":{"subject":"a.b","body":""}}]}"#,
     ] {
-        ada.call("POST /v1/transact", part).fails(403, "PERMISSION_DENIED");
+        ada.call("POST /v1/transact", part)
+            .fails(403, "PERMISSION_DENIED");
     }
 }
 
@@ -67,9 +93,21 @@ fn idempotency_key_expires_after_its_window() {
 #[test]
 fn idempotency_key_deduplicates_concurrent_retries_across_thousands_of_requests() {
     let (_cluster, api) = single(&[], "");
-    let requests = (0..4200).map(|nth| (vec![format!("Idempotency-Key: {}", nth / 2)], "x".to_owned()));
+    let requests = (0..4200).map(|nth| {
+        (
+            vec![format!("Idempotency-Key: {}", nth / 2)],
+            "x".to_owned(),
+        )
+    });
     let receipts = api.post_all("/v1/queues/q/messages", requests);
-    assert!(receipts.chunks(2).all(|pair| pair[0]["position"].is_u64() && pair[0] == pair[1]));
+    assert!(
+        receipts
+            .chunks(2)
+            .all(|pair| pair[0]["position"].is_u64() && pair[0] == pair[1])
+    );
     assert_eq!(stats(&api)["published"], 2100);
-    assert_eq!(api.header("Idempotency-Key: 0").ok(PUBLISH, "x"), receipts[0]);
+    assert_eq!(
+        api.header("Idempotency-Key: 0").ok(PUBLISH, "x"),
+        receipts[0]
+    );
 }

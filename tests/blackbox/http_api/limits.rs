@@ -24,16 +24,22 @@ fn head(request: &str, length: usize) -> String {
 
 fn status_line(mut connection: &TcpStream) -> String {
     let mut line = [0; 12];
-    connection
-        .read_exact(&mut line)
-        .map_or_else(|error| error.kind().to_string(), |()| String::from_utf8_lossy(&line).into())
+    connection.read_exact(&mut line).map_or_else(
+        |error| error.kind().to_string(),
+        |()| String::from_utf8_lossy(&line).into(),
+    )
 }
 
 fn peak_mib(node: &Node) -> u64 {
-    let status = std::fs::read_to_string(format!("/proc/{}/status", node.pid())).expect("the process");
-    let kib = status
-        .lines()
-        .find_map(|line| line.strip_prefix("VmHWM:")?.trim().strip_suffix(" kB")?.parse::<u64>().ok());
+    let status =
+        std::fs::read_to_string(format!("/proc/{}/status", node.pid())).expect("the process");
+    let kib = status.lines().find_map(|line| {
+        line.strip_prefix("VmHWM:")?
+            .trim()
+            .strip_suffix(" kB")?
+            .parse::<u64>()
+            .ok()
+    });
     kib.expect("its peak memory") / 1024
 }
 
@@ -42,28 +48,49 @@ fn oversized_or_deeply_nested_request_bodies_are_rejected_using_bounded_memory()
     let (cluster, api) = single(&[], "");
     let node = &cluster.nodes()[0];
     let before = peak_mib(node);
-    assert_eq!(status_line(&open(node, &head(PUBLISH, 1 << 40))), "HTTP/1.1 413", "before the body is sent");
+    assert_eq!(
+        status_line(&open(node, &head(PUBLISH, 1 << 40))),
+        "HTTP/1.1 413",
+        "before the body is sent"
+    );
     api.header("Transfer-Encoding: chunked")
         .call("PUT /v1/kv/k", vec![b'x'; 70_000])
         .fails(413, "65536 bytes");
     let nested = format!("{}{}", "[".repeat(200_000), "]".repeat(200_000));
-    api.call("PUT /v1/queues/deep", &nested).fails(400, "INVALID");
-    api.header(BATCH).call(PUBLISH, format!(r#"{{"messages":[{{"json":{nested}}}]}}"#)).fails(400, "nested");
+    api.call("PUT /v1/queues/deep", &nested)
+        .fails(400, "INVALID");
+    api.header(BATCH)
+        .call(PUBLISH, format!(r#"{{"messages":[{{"json":{nested}}}]}}"#))
+        .fails(400, "nested");
     let many = |item: &str| format!("{item},").repeat((20 << 20) / (item.len() + 1));
     api.header(BATCH)
         .call(PUBLISH, format!(r#"{{"messages":[{}]}}"#, many("{}")))
         .fails(400, "more than 1024");
-    api.call("POST /v1/transact", format!(r#"{{"require":[{}]}}"#, many("{}"))).fails(400, "more than 256");
-    let headers = format!(r#"{{"messages":[{{"headers":{{"a":[{}]}}}}]}}"#, many(r#""""#));
-    api.header(BATCH).call(PUBLISH, headers).fails(400, "more than 96");
-    assert!(peak_mib(node) < before + 100, "from {before} to {} MiB", peak_mib(node));
+    api.call(
+        "POST /v1/transact",
+        format!(r#"{{"require":[{}]}}"#, many("{}")),
+    )
+    .fails(400, "more than 256");
+    let headers = format!(
+        r#"{{"messages":[{{"headers":{{"a":[{}]}}}}]}}"#,
+        many(r#""""#)
+    );
+    api.header(BATCH)
+        .call(PUBLISH, headers)
+        .fails(400, "more than 96");
+    assert!(
+        peak_mib(node) < before + 100,
+        "from {before} to {} MiB",
+        peak_mib(node)
+    );
     assert_eq!(stats(&api)["published"], 0);
 }
 
 #[test]
 fn unfinished_chunked_uploads_leave_enough_memory_for_a_large_publish() {
     let (cluster, api) = single(&[], "");
-    let head = format!("{PUBLISH} HTTP/1.1\r\nhost: localhost\r\ntransfer-encoding: chunked\r\n\r\n");
+    let head =
+        format!("{PUBLISH} HTTP/1.1\r\nhost: localhost\r\ntransfer-encoding: chunked\r\n\r\n");
     let begun = format!("{head}{:x}\r\n{}\r\n", 90_000, "x".repeat(90_000));
     let uploads: Vec<TcpStream> = (0..12).map(|_| open(&cluster.nodes()[0], &begun)).collect();
     api.ok(PUBLISH, vec![b'x'; 9 << 20]);
@@ -95,7 +122,10 @@ fn stalled_requests_time_out_without_blocking_others() {
     let bodies = stall(&(head(PUBLISH, 20 << 20) + "x"));
     api.ok(PUBLISH, "meanwhile");
     assert_eq!(bodies.each_ref().map(status_line), ["HTTP/1.1 408"; 2]);
-    assert_eq!(heads.each_ref().map(status_line), ["unexpected end of file"; 2]);
+    assert_eq!(
+        heads.each_ref().map(status_line),
+        ["unexpected end of file"; 2]
+    );
     assert_eq!(stats(&api)["published"], 1);
 }
 
@@ -112,7 +142,9 @@ fn long_polls_count_as_client_connections_and_do_not_block_health_probes() {
     assert!(polls.len() >= 80);
     assert_eq!(node.get("/readyz").0, 200);
     drop(polls);
-    until("free slots", s(30), || (api.call("GET /v1/queues", "").status == 200).then_some(()));
+    until("free slots", s(30), || {
+        (api.call("GET /v1/queues", "").status == 200).then_some(())
+    });
 }
 
 #[test]
@@ -120,19 +152,33 @@ fn quotas_and_audit_logging_apply_to_requests_sent_to_a_follower() {
     let cluster = Cluster::start(3, &[]);
     let api = api_of(&cluster, cluster.follower());
     let admin = with_token(&api, &admin_token(&api));
-    admin.ok("PUT /v1/namespaces/shop", r#"{"connections":1,"messages_per_second":1}"#);
+    admin.ok(
+        "PUT /v1/namespaces/shop",
+        r#"{"connections":1,"messages_per_second":1}"#,
+    );
     admin.ok("PUT /v1/queues/q?namespace=shop", "");
     let records = admin.get("/v1/audit?user=root")["records"].take();
-    assert_eq!(records.as_array().unwrap().last().unwrap()["action"], "create-queue");
+    assert_eq!(
+        records.as_array().unwrap().last().unwrap()["action"],
+        "create-queue"
+    );
 
     let waiting = admin.clone();
     let receive = "POST /v1/queues/q/receive?namespace=shop";
     let poll = std::thread::spawn(move || waiting.ok(receive, r#"{"wait_ms":60000}"#));
-    until("the poll", s(30), || admin.get("/v1/consumers?namespace=shop")["consumers"].get(0).cloned());
+    until("the poll", s(30), || {
+        admin.get("/v1/consumers?namespace=shop")["consumers"]
+            .get(0)
+            .cloned()
+    });
     admin.call(receive, "").fails(409, "QUOTA_REACHED");
     let batch = format!(r#"{{"messages":[{}]}}"#, [r#"{"body":""}"#; 100].join(","));
-    admin.header(BATCH).ok("POST /v1/queues/q/messages?namespace=shop", batch);
-    admin.call("POST /v1/queues/q/messages?namespace=shop", "x").fails(429, "rate limit");
+    admin
+        .header(BATCH)
+        .ok("POST /v1/queues/q/messages?namespace=shop", batch);
+    admin
+        .call("POST /v1/queues/q/messages?namespace=shop", "x")
+        .fails(429, "rate limit");
     poll.join().unwrap();
 }
 
@@ -140,23 +186,38 @@ fn quotas_and_audit_logging_apply_to_requests_sent_to_a_follower() {
 #[test]
 fn thousands_of_idle_streaming_readers_do_not_block_deliveries() {
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile);
-    let raised = rustix::process::Rlimit { current: limit.maximum, ..limit };
+    let raised = rustix::process::Rlimit {
+        current: limit.maximum,
+        ..limit
+    };
     rustix::process::setrlimit(rustix::process::Resource::Nofile, raised).unwrap();
     let (cluster, api) = single(&[], "");
     api.ok("PUT /v1/queues/news", "");
     let follow = |_| {
-        let stream = open(&cluster.nodes()[0], &head("GET /v1/queues/news/messages?follow=true", 0));
+        let stream = open(
+            &cluster.nodes()[0],
+            &head("GET /v1/queues/news/messages?follow=true", 0),
+        );
         assert_eq!(status_line(&stream), "HTTP/1.1 200");
         BufReader::new(stream)
     };
     let mut streams: Vec<_> = (0..2100).map(follow).collect();
     api.ok(PUBLISH, "order");
-    assert_eq!(api.ok("POST /v1/queues/q/receive", "")["messages"][0]["body"], "order");
+    assert_eq!(
+        api.ok("POST /v1/queues/q/receive", "")["messages"][0]["body"],
+        "order"
+    );
 
     let mut all_get = |text: &str| {
         for stream in &mut streams {
             // Keep-alive comments would go on for ever.
-            assert!(stream.lines().take(48).any(|line| line.unwrap().contains(text)), "{text}");
+            assert!(
+                stream
+                    .lines()
+                    .take(48)
+                    .any(|line| line.unwrap().contains(text)),
+                "{text}"
+            );
         }
     };
     api.ok("POST /v1/queues/news/messages", "headline");
@@ -188,12 +249,20 @@ fn auto_ack_receive_delays_the_ack_until_memory_for_the_response_is_available() 
 /// Each request reads the state several times, and waits in between.
 #[test]
 fn simultaneous_reads_of_large_messages_stay_within_the_send_budget() {
-    for path in ["messages", "messages/1?max_body_bytes=1", "subscriptions/default/messages"] {
+    for path in [
+        "messages",
+        "messages/1?max_body_bytes=1",
+        "subscriptions/default/messages",
+    ] {
         let (cluster, api) = single(&[], "");
         for bytes in [(4 << 20) - 1024, 2048] {
             api.ok(PUBLISH, vec![b'x'; bytes]);
         }
-        assert_simultaneous_reads_are_bounded(&cluster.nodes()[0], &format!("/v1/queues/q/{path}"), 128);
+        assert_simultaneous_reads_are_bounded(
+            &cluster.nodes()[0],
+            &format!("/v1/queues/q/{path}"),
+            128,
+        );
     }
 }
 
@@ -205,8 +274,14 @@ fn simultaneous_searches_of_all_queues_stay_within_the_send_budget() {
         api.ok(&format!("PUT /v1/queues/q/subscriptions/s{nth}"), "");
     }
     let message = json!({ "headers": { "a": "x".repeat(60_000) }, "body": "order" });
-    api.header(BATCH).ok(PUBLISH, json!({ "messages": vec![message; 15] }).to_string());
-    assert_eq!(each(&api.get("/v1/search?text=order")["subscriptions"], "queue"), ["q"; 8]);
+    api.header(BATCH).ok(
+        PUBLISH,
+        json!({ "messages": vec![message; 15] }).to_string(),
+    );
+    assert_eq!(
+        each(&api.get("/v1/search?text=order")["subscriptions"], "queue"),
+        ["q"; 8]
+    );
     assert_simultaneous_reads_are_bounded(&cluster.nodes()[0], "/v1/search?text=order", 48);
 }
 
@@ -215,9 +290,14 @@ fn assert_simultaneous_reads_are_bounded(node: &Node, path: &str, count: usize) 
     let request = head(&format!("GET {path}"), 0);
     let (start, end) = request.split_at(request.len() - 1);
     let mut readers: Vec<_> = (0..count).map(|_| open(node, start)).collect();
-    readers.iter_mut().for_each(|reader| reader.write_all(end.as_bytes()).expect("it reads"));
+    readers
+        .iter_mut()
+        .for_each(|reader| reader.write_all(end.as_bytes()).expect("it reads"));
     for status in readers.iter().map(status_line) {
-        assert!(status.ends_with("200") || status.ends_with("429"), "{path}: {status}");
+        assert!(
+            status.ends_with("200") || status.ends_with("429"),
+            "{path}: {status}"
+        );
     }
     let grown = peak_mib(node) - before;
     assert!(grown < 256, "{path}: the node took {grown} MiB");
@@ -231,7 +311,12 @@ fn an_http2_upload_that_is_reset_halfway_is_not_stored() {
     let api = api_of(&cluster, cluster.leader());
     api.ok("PUT /v1/queues/q", "");
     let upload = |stream, flags, body: &str| {
-        let head = frame(HEADERS, END_HEADERS, stream, &frames::headers("/v1/queues/q/messages", &[]));
+        let head = frame(
+            HEADERS,
+            END_HEADERS,
+            stream,
+            &frames::headers("/v1/queues/q/messages", &[]),
+        );
         [head, frame(DATA, flags, stream, body.as_bytes())].concat()
     };
     let stored = || each(&api.get("/v1/queues/q/messages")["messages"], "body");
@@ -239,10 +324,17 @@ fn an_http2_upload_that_is_reset_halfway_is_not_stored() {
     for node in cluster.nodes() {
         let mut connection = frames::connect(&node.http_addr).unwrap();
         // A complete upload after each step shows that the node has read it.
-        for (step, stream) in [(upload(1, 0, "half"), 3), (frame(RST_STREAM, 0, 1, &[0; 4]), 5)] {
-            connection.write_all(&[step, upload(stream, END_STREAM, "whole")].concat()).unwrap();
+        for (step, stream) in [
+            (upload(1, 0, "half"), 3),
+            (frame(RST_STREAM, 0, 1, &[0; 4]), 5),
+        ] {
+            connection
+                .write_all(&[step, upload(stream, END_STREAM, "whole")].concat())
+                .unwrap();
             whole.push("whole");
-            until("the complete upload", s(30), || (stored().len() >= whole.len()).then_some(()));
+            until("the complete upload", s(30), || {
+                (stored().len() >= whole.len()).then_some(())
+            });
         }
     }
     assert_eq!(stored(), whole);
@@ -252,7 +344,11 @@ fn an_http2_upload_that_is_reset_halfway_is_not_stored() {
 fn write_request_with_a_quorate_header_unsupported_by_the_endpoint_is_rejected() {
     let (_cluster, api) = single(&[], "");
     api.ok(PUBLISH, "order");
-    api.header("Quorate-Namespace: test").call("POST /v1/queues/q/purge", "").fails(400, "quorate-namespace");
-    api.header("Quorate-Ttl-Ms: 100").call("PUT /v1/kv/key", "value").fails(400, "quorate-ttl-ms");
+    api.header("Quorate-Namespace: test")
+        .call("POST /v1/queues/q/purge", "")
+        .fails(400, "quorate-namespace");
+    api.header("Quorate-Ttl-Ms: 100")
+        .call("PUT /v1/kv/key", "value")
+        .fails(400, "quorate-ttl-ms");
     assert_eq!(stats(&api)["length"], 1);
 }

@@ -21,8 +21,7 @@ use crate::harness::Cluster;
 use crate::harness::curl::Curl;
 
 const BATCH: &str = "Content-Type: application/vnd.quorate.batch+json";
-const ADMIN: &str =
-    r#"{"password":"correct horse","grants":[{"namespace":"*","pattern":"*","permissions":["admin"]}]}"#;
+const ADMIN: &str = r#"{"password":"correct horse","grants":[{"namespace":"*","pattern":"*","permissions":["admin"]}]}"#;
 
 fn api_of(cluster: &Cluster, node: usize) -> Curl {
     Curl::new(&cluster.nodes()[node].http_addr)
@@ -39,7 +38,9 @@ fn single(flags: &[&str], settings: &str) -> (Cluster, Curl) {
 /// Creates the first user, and returns its token.
 fn admin_token(api: &Curl) -> String {
     api.ok("PUT /v1/users/root", ADMIN);
-    let made = api.with(&["-u", "root:correct horse"]).ok("POST /v1/users/root/tokens", r#"{"name":"t"}"#);
+    let made = api
+        .with(&["-u", "root:correct horse"])
+        .ok("POST /v1/users/root/tokens", r#"{"name":"t"}"#);
     text(&made["token"]).into()
 }
 
@@ -49,8 +50,14 @@ fn with_token(api: &Curl, token: &str) -> Curl {
 
 /// Creates a user with these grants, and calls as that user.
 fn user(api: &Curl, admin: &Curl, name: &str, grants: &Value) -> Curl {
-    admin.ok(&format!("PUT /v1/users/{name}"), serde_json::json!({ "grants": grants }).to_string());
-    with_token(api, text(&admin.ok(&format!("POST /v1/users/{name}/tokens"), r#"{"name":"t"}"#)["token"]))
+    admin.ok(
+        &format!("PUT /v1/users/{name}"),
+        serde_json::json!({ "grants": grants }).to_string(),
+    );
+    with_token(
+        api,
+        text(&admin.ok(&format!("POST /v1/users/{name}/tokens"), r#"{"name":"t"}"#)["token"]),
+    )
 }
 
 #[track_caller]
@@ -61,7 +68,12 @@ fn text(value: &Value) -> &str {
 /// One field of each item of an array.
 #[track_caller]
 fn each(items: &Value, field: &str) -> Vec<Value> {
-    items.as_array().expect("an array").iter().map(|item| item[field].clone()).collect()
+    items
+        .as_array()
+        .expect("an array")
+        .iter()
+        .map(|item| item[field].clone())
+        .collect()
 }
 
 fn stats(api: &Curl) -> Value {

@@ -118,21 +118,29 @@ fn call(api: &Curl, route: &str, body: &str) -> Reply {
         "{exchange}" => "amq.topic".into(),
         _ => part.replace(['{', '}'], ""),
     };
-    let api =
-        if body == EVENT { api.header("Content-Type: application/cloudevents+json") } else { api.clone() };
+    let api = if body == EVENT {
+        api.header("Content-Type: application/cloudevents+json")
+    } else {
+        api.clone()
+    };
     let query = match route {
         "DELETE /v1/kv" => "?prefix=k",
         "GET /v1/search" => "?text=x",
         _ => "",
     };
-    api.call(&(route.split('/').map(part).collect::<Vec<_>>().join("/") + query), body)
+    api.call(
+        &(route.split('/').map(part).collect::<Vec<_>>().join("/") + query),
+        body,
+    )
 }
 
 fn grants(namespace: &str, permissions: &[&str]) -> Value {
     let grant = |resource: &str, pattern: &str, allowed: &[&str]| {
-        let given: Vec<_> = permissions.iter().filter(|one| allowed.contains(one)).collect();
-        let grant =
-            json!({ "namespace": namespace, "resource": resource, "pattern": pattern, "permissions": given });
+        let given: Vec<_> = permissions
+            .iter()
+            .filter(|one| allowed.contains(one))
+            .collect();
+        let grant = json!({ "namespace": namespace, "resource": resource, "pattern": pattern, "permissions": given });
         (!given.is_empty()).then_some(grant)
     };
     let all = [
@@ -146,26 +154,37 @@ fn grants(namespace: &str, permissions: &[&str]) -> Value {
 /// The routes of a description.
 fn described(api: &Curl) -> BTreeSet<String> {
     let paths = api.get("/v1/openapi.json")["paths"].take();
-    let routes = paths.as_object().expect("paths").iter().flat_map(|(path, item)| {
-        item.as_object()
-            .expect("methods")
-            .keys()
-            .map(move |method| format!("{} {path}", method.to_uppercase()))
-    });
+    let routes = paths
+        .as_object()
+        .expect("paths")
+        .iter()
+        .flat_map(|(path, item)| {
+            item.as_object()
+                .expect("methods")
+                .keys()
+                .map(move |method| format!("{} {path}", method.to_uppercase()))
+        });
     routes.collect()
 }
 
 /// Gives the filtered routes something to show.
 fn make_busy(admin: &Curl) {
-    admin.ok("PUT /v1/queues/q", r#"{"trace_bytes":65536,"routes":["subject"],"lease_ms":600000}"#);
+    admin.ok(
+        "PUT /v1/queues/q",
+        r#"{"trace_bytes":65536,"routes":["subject"],"lease_ms":600000}"#,
+    );
     admin.ok("POST /v1/queues/q/messages", "x");
     admin.ok("POST /v1/queues/q/receive", "");
-    until("a sample", s(30), || shows_something(&admin.get("/v1/rates")).then_some(()));
+    until("a sample", s(30), || {
+        shows_something(&admin.get("/v1/rates")).then_some(())
+    });
 }
 
 fn shows_something(answer: &Value) -> bool {
     let answer = answer.to_string();
-    ["\"q\"", "\"default\"", "\"length\":1"].iter().any(|sign| answer.contains(sign))
+    ["\"q\"", "\"default\"", "\"length\":1"]
+        .iter()
+        .any(|sign| answer.contains(sign))
 }
 
 #[test]
@@ -173,7 +192,10 @@ fn every_route_needs_its_permission() {
     let cluster = Cluster::start(3, &[]);
     let api = api_of(&cluster, cluster.follower());
     assert_eq!(
-        ROUTES.iter().map(|(route, ..)| (*route).to_owned()).collect::<BTreeSet<_>>(),
+        ROUTES
+            .iter()
+            .map(|(route, ..)| (*route).to_owned())
+            .collect::<BTreeSet<_>>(),
         described(&api)
     );
     let admin = with_token(&api, &admin_token(&api));
@@ -181,27 +203,53 @@ fn every_route_needs_its_permission() {
     let stranger = user(&api, &admin, "stranger", &grants("elsewhere", &PERMISSIONS));
     let all = user(&api, &admin, "all", &grants("default", &PERMISSIONS));
     let with_and_without = BTreeMap::from(PERMISSIONS.map(|one| {
-        let others: Vec<&str> = PERMISSIONS.into_iter().filter(|other| *other != one).collect();
+        let others: Vec<&str> = PERMISSIONS
+            .into_iter()
+            .filter(|other| *other != one)
+            .collect();
         let with = user(&api, &admin, one, &grants("default", &[one]));
-        (one, (with, user(&api, &admin, &format!("no-{one}"), &grants("default", &others))))
+        (
+            one,
+            (
+                with,
+                user(
+                    &api,
+                    &admin,
+                    &format!("no-{one}"),
+                    &grants("default", &others),
+                ),
+            ),
+        )
     }));
     for &(route, body, needs) in ROUTES {
         let (allowed, denied) = match needs {
             Anyone => (&api, vec![]),
             User | Filtered => (&stranger, vec![]),
             AnyGrant => (&with_and_without["redrive"].0, vec![&stranger]),
-            Grant(one) => (&with_and_without[one].0, vec![&stranger, &with_and_without[one].1]),
+            Grant(one) => (
+                &with_and_without[one].0,
+                vec![&stranger, &with_and_without[one].1],
+            ),
             ReadAndWrite => (&all, vec![&stranger, &with_and_without["peek"].1]),
             Admin => (&admin, vec![&all]),
         };
         if !matches!(needs, Anyone) {
             assert_eq!(call(&api, route, body).status, 401, "{route}");
         }
-        denied.into_iter().for_each(|caller| assert_eq!(call(caller, route, body).status, 403, "{route}"));
+        denied
+            .into_iter()
+            .for_each(|caller| assert_eq!(call(caller, route, body).status, 403, "{route}"));
         // With a leader's change, the later rows would have to wait for it.
-        let body = if route.ends_with("/leader") { r#"{"to":"nobody"}"# } else { body };
+        let body = if route.ends_with("/leader") {
+            r#"{"to":"nobody"}"#
+        } else {
+            body
+        };
         let reply = call(allowed, route, body);
-        assert!(matches!(reply.status, 200..300 | 404 | 409), "{route}: {reply:?}");
+        assert!(
+            matches!(reply.status, 200..300 | 404 | 409),
+            "{route}: {reply:?}"
+        );
         if matches!(needs, Filtered) {
             assert!(
                 !shows_something(&reply.json()) && shows_something(&call(&all, route, body).json()),
@@ -216,8 +264,18 @@ fn discarding_parked_messages_by_reason_needs_peek_and_redrive_permissions() {
     let (_cluster, api) = super::single(&[], "");
     let admin = with_token(&api, &admin_token(&api));
     let statuses = [&["peek"][..], &["redrive"], &["peek", "redrive"]].map(|permissions| {
-        let caller = user(&api, &admin, &permissions.concat(), &grants("default", permissions));
-        caller.call("POST /v1/queues/q/subscriptions/default/parked/discard", r#"{"reason":""}"#).status
+        let caller = user(
+            &api,
+            &admin,
+            &permissions.concat(),
+            &grants("default", permissions),
+        );
+        caller
+            .call(
+                "POST /v1/queues/q/subscriptions/default/parked/discard",
+                r#"{"reason":""}"#,
+            )
+            .status
     });
     assert_eq!(statuses, [403, 403, 200]);
 }

@@ -23,7 +23,9 @@ fn settle(api: &Curl, leases: &Value) -> Value {
 }
 
 fn no_consumers(api: &Curl) {
-    until("the end of the sessions", s(30), || (stats(api)["consumers"] == 0).then_some(()));
+    until("the end of the sessions", s(30), || {
+        (stats(api)["consumers"] == 0).then_some(())
+    });
 }
 
 #[test]
@@ -51,7 +53,8 @@ fn caller_that_disconnects_during_the_attach_leaves_no_lease() {
     let followers = || (0..3).filter(|index| *index != leader);
     followers().for_each(|index| cluster.nodes()[index].freeze());
     let mut socket = TcpStream::connect(&node.http_addr).expect("a connection");
-    let request = "POST /v1/queues/q/receive HTTP/1.1\r\nHost: localhost\r\nContent-Length: 2\r\n\r\n{}";
+    let request =
+        "POST /v1/queues/q/receive HTTP/1.1\r\nHost: localhost\r\nContent-Length: 2\r\n\r\n{}";
     socket.write_all(request.as_bytes()).expect("it is sent");
     sleep(s(1) / 2);
     drop(socket);
@@ -72,7 +75,9 @@ fn lease_taken_over_http_can_be_acked_after_a_leader_failover() {
     // Longer than a session without a stream would last.
     sleep(s(2));
     cluster.kill(leader);
-    until("a new leader", s(30), || (api.call("GET /v1/queues/q", "").status == 200).then_some(()));
+    until("a new leader", s(30), || {
+        (api.call("GET /v1/queues/q", "").status == 200).then_some(())
+    });
     sleep(s(2));
     assert_eq!(each(&receive(&api, r#"{"count":9}"#), "body"), ["3"]);
     let results = settle(
@@ -81,21 +86,33 @@ fn lease_taken_over_http_can_be_acked_after_a_leader_failover() {
     );
     assert_eq!(each(&results, "settled"), [true, false, true]);
     assert_eq!(results[1]["error"]["reason"], "STALE_LEASE");
-    assert_eq!((&stats(&api)["acknowledged"], &stats(&api)["consumers"]), (&json!(2), &json!(1)));
+    assert_eq!(
+        (&stats(&api)["acknowledged"], &stats(&api)["consumers"]),
+        (&json!(2), &json!(1))
+    );
 }
 
 #[test]
 fn expired_http_lease_counts_as_a_delivery_attempt() {
-    let (_cluster, api) = single(&[], r#"{"lease_ms":600000,"max_attempts":2,"backoff_first_ms":1}"#);
+    let (_cluster, api) = single(
+        &[],
+        r#"{"lease_ms":600000,"max_attempts":2,"backoff_first_ms":1}"#,
+    );
     publish(&api, 1);
     let first = receive(&api, r#"{"lease_ms":1500}"#);
     let second = receive(&api, r#"{"wait_ms":30000}"#);
-    assert_eq!((&first[0]["attempt"], &second[0]["attempt"]), (&json!(1), &json!(2)));
+    assert_eq!(
+        (&first[0]["attempt"], &second[0]["attempt"]),
+        (&json!(1), &json!(2))
+    );
     let results = settle(
         &api,
         &json!([{ "lease": first[0]["lease"] }, { "lease": second[0]["lease"], "outcome": "retry" }]),
     );
-    assert_eq!((&results[0]["settled"], &results[1]["instead"]), (&json!(false), &json!("parked")));
+    assert_eq!(
+        (&results[0]["settled"], &results[1]["instead"]),
+        (&json!(false), &json!("parked"))
+    );
     no_consumers(&api);
 }
 
@@ -104,10 +121,17 @@ fn totally_ordered_queue_delivers_the_next_message_only_after_the_previous_is_se
     let (_cluster, api) = single(&[], r#"{"order":"total"}"#);
     publish(&api, 3);
     let first = receive(&api, "");
-    assert_eq!(receive(&api, ""), json!([]), "nothing overtakes a held message");
+    assert_eq!(
+        receive(&api, ""),
+        json!([]),
+        "nothing overtakes a held message"
+    );
     settle(&api, &json!([{ "lease": first[0]["lease"] }]));
     let second = receive(&api, "");
-    api.ok("POST /v1/transact", json!({ "settle": [{ "lease": second[0]["lease"] }] }).to_string());
+    api.ok(
+        "POST /v1/transact",
+        json!({ "settle": [{ "lease": second[0]["lease"] }] }).to_string(),
+    );
     assert_eq!(each(&receive(&api, ""), "body"), ["3"]);
 }
 
@@ -116,7 +140,12 @@ fn a_long_poll_that_was_abandoned_takes_no_message() {
     let cluster = Cluster::start(3, &[]);
     let api = api_of(&cluster, cluster.follower());
     api.ok("PUT /v1/queues/q", r#"{"lease_ms":600000}"#);
-    assert_eq!(api.with(&["-m", "1"]).call("POST /v1/queues/q/receive", r#"{"wait_ms":60000}"#).status, 0);
+    assert_eq!(
+        api.with(&["-m", "1"])
+            .call("POST /v1/queues/q/receive", r#"{"wait_ms":60000}"#)
+            .status,
+        0
+    );
     no_consumers(&api);
     publish(&api, 1);
     assert_eq!(each(&receive(&api, ""), "attempt"), [1]);
@@ -126,7 +155,10 @@ fn a_long_poll_that_was_abandoned_takes_no_message() {
 fn auto_ack_receive_returns_acknowledged_messages_without_leases() {
     let (_cluster, api) = single(&[], r#"{"auto_ack":true}"#);
     publish(&api, 2);
-    assert_eq!(each(&receive(&api, r#"{"count":5}"#), "lease"), [Value::Null, Value::Null]);
+    assert_eq!(
+        each(&receive(&api, r#"{"count":5}"#), "lease"),
+        [Value::Null, Value::Null]
+    );
     assert_eq!(stats(&api)["acknowledged"], 2);
     no_consumers(&api);
 }
@@ -137,7 +169,12 @@ fn settle_request_with_a_duplicate_lease_or_a_lease_from_another_queue_is_reject
     api.ok("PUT /v1/queues/other", "");
     publish(&api, 1);
     receive(&api, "");
-    api.call("POST /v1/queues/other/settle", r#"[{"lease":"q:1:1"}]"#).fails(400, "is not of other/default");
-    api.call("POST /v1/queues/q/settle", r#"[{"lease":"q:1:1"},{"lease":"q:1:1"}]"#).fails(400, "twice");
+    api.call("POST /v1/queues/other/settle", r#"[{"lease":"q:1:1"}]"#)
+        .fails(400, "is not of other/default");
+    api.call(
+        "POST /v1/queues/q/settle",
+        r#"[{"lease":"q:1:1"},{"lease":"q:1:1"}]"#,
+    )
+    .fails(400, "twice");
     assert_eq!(stats(&api)["leased"], 1);
 }

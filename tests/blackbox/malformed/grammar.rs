@@ -13,10 +13,24 @@ use crate::harness::root;
 const DEPTH_MAX: u32 = 120;
 /// Names, and what is none. The served queue is not among them, nor is the administrator.
 const TEXTS: &[&str] = &[
-    "", "a", "a", "b", "b", "orders", "a/b", "..", "-", "A", "ä", "\u{0}", "a\nb", "%s", "default", "*", "a*",
+    "", "a", "a", "b", "b", "orders", "a/b", "..", "-", "A", "ä", "\u{0}", "a\nb", "%s", "default",
+    "*", "a*",
 ];
-const NUMBERS: &[u64] =
-    &[0, 1, 2, 3, 5, 255, 1 << 16, 1 << 31, 1 << 32, 1 << 53, 1 << 63, u64::MAX - 1, u64::MAX];
+const NUMBERS: &[u64] = &[
+    0,
+    1,
+    2,
+    3,
+    5,
+    255,
+    1 << 16,
+    1 << 31,
+    1 << 32,
+    1 << 53,
+    1 << 63,
+    u64::MAX - 1,
+    u64::MAX,
+];
 
 /// A call that a port offers.
 pub struct Call {
@@ -43,26 +57,42 @@ pub struct Grammar {
 impl Grammar {
     /// What is in the golden file of the wire.
     pub fn read() -> Grammar {
-        let text = fs::read_to_string(root().join("proto/descriptors.txt")).expect("the wire as text");
-        let mut grammar = Grammar { calls: Vec::new(), messages: BTreeMap::new(), enums: Vec::new() };
+        let text =
+            fs::read_to_string(root().join("proto/descriptors.txt")).expect("the wire as text");
+        let mut grammar = Grammar {
+            calls: Vec::new(),
+            messages: BTreeMap::new(),
+            enums: Vec::new(),
+        };
         for line in text.lines() {
             match line.split_whitespace().collect::<Vec<_>>()[..] {
                 ["call", path, .., "->", "stream", _] | ["call", path, .., "->", _] => {
                     let (_, takes) = line.split_once(path).expect("it is in there");
                     let takes = takes.split("->").next().expect("what it takes").trim();
-                    let request = takes.trim_start_matches("stream ").trim_start_matches('.').to_owned();
+                    let request = takes
+                        .trim_start_matches("stream ")
+                        .trim_start_matches('.')
+                        .to_owned();
                     let is_stream = takes.starts_with("stream ");
-                    grammar.calls.push(Call { path: format!("/{path}"), is_stream, request });
+                    grammar.calls.push(Call {
+                        path: format!("/{path}"),
+                        is_stream,
+                        request,
+                    });
                 }
                 ["field", message, number, _, .., kind] => {
                     let number = number.parse().expect("the number of a field");
                     let is_repeated = line.contains(" repeated ");
                     let kind = kind.trim_start_matches('.').to_owned();
-                    grammar.messages.entry(message.into()).or_default().push(Field {
-                        number,
-                        is_repeated,
-                        kind,
-                    });
+                    grammar
+                        .messages
+                        .entry(message.into())
+                        .or_default()
+                        .push(Field {
+                            number,
+                            is_repeated,
+                            kind,
+                        });
                 }
                 ["value", name, ..] => grammar.enums.push(name.to_owned()),
                 ["reserved", ..] => {}
@@ -74,19 +104,30 @@ impl Grammar {
 
     /// The calls of the services whose names begin so.
     pub fn calls(&self, package: &str) -> Vec<&Call> {
-        self.calls.iter().filter(|call| call.path.starts_with(&format!("/{package}"))).collect()
+        self.calls
+            .iter()
+            .filter(|call| call.path.starts_with(&format!("/{package}")))
+            .collect()
     }
 
     /// What a call is asked: a few messages for a stream, with their heads, which now and then lie.
     pub fn body(&self, call: &Call, random: &mut SmallRng) -> Vec<u8> {
         let mut body = Vec::new();
-        for _ in 0..if call.is_stream { random.random_range(1..5) } else { 1 } {
+        for _ in 0..if call.is_stream {
+            random.random_range(1..5)
+        } else {
+            1
+        } {
             let mut message = self.message(&call.request, 0, random);
             if random.random_ratio(1, 3) {
                 damage(&mut message, random);
             }
             let is_compressed = random.random_ratio(1, 50);
-            let length = if random.random_ratio(1, 50) { random.random() } else { message.len() as u32 };
+            let length = if random.random_ratio(1, 50) {
+                random.random()
+            } else {
+                message.len() as u32
+            };
             body.push(u8::from(is_compressed));
             body.extend(length.to_be_bytes());
             body.extend(message);
@@ -98,7 +139,11 @@ impl Grammar {
         let mut message = Vec::new();
         let fields = self.messages.get(name).map_or(&[][..], Vec::as_slice);
         for field in fields {
-            let times = if field.is_repeated { random.random_range(0..4) } else { 1 };
+            let times = if field.is_repeated {
+                random.random_range(0..4)
+            } else {
+                1
+            };
             // The deeper, the fewer, so that it ends.
             for _ in 0..times {
                 if random.random_ratio(3, 4 + depth) {
@@ -111,11 +156,15 @@ impl Grammar {
 
     fn field(&self, field: &Field, depth: u32, random: &mut SmallRng, to: &mut Vec<u8>) {
         let is_other_kind = random.random_ratio(1, 100);
-        let is_number =
-            matches!(&*field.kind, "uint64" | "uint32" | "bool") || self.enums.contains(&field.kind);
+        let is_number = matches!(&*field.kind, "uint64" | "uint32" | "bool")
+            || self.enums.contains(&field.kind);
         if is_number != is_other_kind {
             varint(field.number << 3, to);
-            let value = if random.random() { *one_of(NUMBERS, random) } else { random.random_range(0..40) };
+            let value = if random.random() {
+                *one_of(NUMBERS, random)
+            } else {
+                random.random_range(0..40)
+            };
             return varint(value, to);
         }
         let value = match &*field.kind {
@@ -125,7 +174,9 @@ impl Grammar {
                 self.nested(field, random)
             }
             kind if self.messages.contains_key(kind) => self.message(kind, depth + 1, random),
-            _ => (0..*one_of(&[0, 1, 8, 16, 32, 200], random)).map(|_| random.random()).collect(),
+            _ => (0..*one_of(&[0, 1, 8, 16, 32, 200], random))
+                .map(|_| random.random())
+                .collect(),
         };
         varint(field.number << 3 | 2, to);
         varint(value.len() as u64, to);

@@ -38,7 +38,12 @@ const GROWTH_MAX: u64 = 48 * MIB;
 /// What all that may leave in its log.
 const LOG_BYTES_MAX: u64 = 64 * 1024;
 /// What a node says of a request that does not follow the grammar.
-const UNREADABLE: [&str; 4] = ["cannot be read", "decod", "protocol error", "Missing request"];
+const UNREADABLE: [&str; 4] = [
+    "cannot be read",
+    "decod",
+    "protocol error",
+    "Missing request",
+];
 /// What an answer begins with that is not the caller's doing.
 const FAULT: &str = "a fault of the node";
 
@@ -53,23 +58,39 @@ struct Target {
 impl Target {
     /// Whether there is to be another one.
     fn next(&self) -> Option<u64> {
-        self.left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).ok()
+        self.left
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| {
+                left.checked_sub(1)
+            })
+            .ok()
     }
 
     /// Sends calls until there were enough, and counts what the node said to them.
     async fn call(&self, seed: u64) -> BTreeMap<String, u64> {
         let mut random = SmallRng::seed_from_u64(seed);
         let is_peer = seed.is_multiple_of(4);
-        let calls = self.grammar.calls(if is_peer { "quorate.peer" } else { "quorate.v1" });
+        let calls = self.grammar.calls(if is_peer {
+            "quorate.peer"
+        } else {
+            "quorate.v1"
+        });
         let address = format!("http://{}", self.ports[usize::from(is_peer)]);
-        let channel = Endpoint::from_shared(address).expect("an address").connect_lazy();
+        let channel = Endpoint::from_shared(address)
+            .expect("an address")
+            .connect_lazy();
         let mut answers = BTreeMap::new();
         while self.next().is_some() {
             let call = grammar::one_of(&calls, &mut random);
             let body = self.grammar.body(call, &mut random);
-            let token = if random.random_ratio(1, 20) { "qrt_nobody" } else { &self.token };
+            let token = if random.random_ratio(1, 20) {
+                "qrt_nobody"
+            } else {
+                &self.token
+            };
             let says = answer(channel.clone(), &call.path, body, token).await;
-            *answers.entry(says.unwrap_or_else(|| "nothing".into())).or_default() += 1;
+            *answers
+                .entry(says.unwrap_or_else(|| "nothing".into()))
+                .or_default() += 1;
         }
         answers
     }
@@ -85,7 +106,11 @@ async fn answer(mut channel: Channel, path: &str, body: Vec<u8>, token: &str) ->
         let mut status = Status::from_header_map(answer.headers());
         let mut body = answer.into_body();
         while let Some(frame) = body.frame().await {
-            status = frame.ok()?.trailers_ref().and_then(Status::from_header_map).or(status);
+            status = frame
+                .ok()?
+                .trailers_ref()
+                .and_then(Status::from_header_map)
+                .or(status);
         }
         let status = status?;
         // Inside streams gRPC calls it internal if a request does not follow the grammar.
@@ -104,13 +129,31 @@ async fn answer(mut channel: Channel, path: &str, body: Vec<u8>, token: &str) ->
 /// Publishes one message after the other, where no call of chance sets quotas; returns how many.
 async fn work(client: Client, target: &Target) -> u64 {
     // On a slow machine, a retry can find the namespace that the first attempt created.
-    let created = client.namespaces().create("served", Default::default()).await;
-    assert!(matches!(created, Ok(()) | Err(Error::Unknown { .. })), "{created:?}");
-    client.queues().create("served", SubscriptionSettings::default()).await.expect("a queue");
-    let producer = client.raw_queue("served").producer().open().await.expect("a session");
+    let created = client
+        .namespaces()
+        .create("served", Default::default())
+        .await;
+    assert!(
+        matches!(created, Ok(()) | Err(Error::Unknown { .. })),
+        "{created:?}"
+    );
+    client
+        .queues()
+        .create("served", SubscriptionSettings::default())
+        .await
+        .expect("a queue");
+    let producer = client
+        .raw_queue("served")
+        .producer()
+        .open()
+        .await
+        .expect("a session");
     let mut served = 0;
     while target.left.load(Ordering::Relaxed) > 0 {
-        producer.publish(Bytes::from_static(b"work")).await.expect("a receipt");
+        producer
+            .publish(Bytes::from_static(b"work"))
+            .await
+            .expect("a receipt");
         served += 1;
     }
     served
@@ -132,20 +175,30 @@ fn talker(target: Arc<Target>, seed: u64, most: u64) -> JoinHandle<u64> {
 /// Malformed input must not flood the node's log output either.
 #[test]
 fn malformed_input_on_any_port_causes_no_outage_or_memory_growth() {
-    let inputs = std::env::var("QUORATE_INPUTS").map_or(INPUTS, |inputs| inputs.parse().expect("a number"));
+    let inputs =
+        std::env::var("QUORATE_INPUTS").map_or(INPUTS, |inputs| inputs.parse().expect("a number"));
     let cluster = Cluster::start(1, &[]);
     let file = cluster.dir().join("token");
     let to = file.to_str().expect("a path in UTF-8");
-    cluster.quorate(&["user", "create", "admin", "--admin", "--token", "t", "--to", to]).ok();
+    cluster
+        .quorate(&[
+            "user", "create", "admin", "--admin", "--token", "t", "--to", to,
+        ])
+        .ok();
     let node = &cluster.nodes()[0];
     let target = Arc::new(Target {
         grammar: Grammar::read(),
         ports: [&node.client_addr, &node.peer_addr, &node.http_addr].map(String::clone),
-        token: std::fs::read_to_string(&file).expect("a token").trim().to_owned(),
+        token: std::fs::read_to_string(&file)
+            .expect("a token")
+            .trim()
+            .to_owned(),
         left: AtomicU64::new(inputs),
     });
     let runtime = runtime();
-    let talkers: Vec<_> = (0..2).map(|seed| talker(target.clone(), seed, inputs / RAW / 2)).collect();
+    let talkers: Vec<_> = (0..2)
+        .map(|seed| talker(target.clone(), seed, inputs / RAW / 2))
+        .collect();
     let callers: Vec<_> = (1..=CALLERS)
         .map(|seed| {
             let target = target.clone();
@@ -179,13 +232,27 @@ fn malformed_input_on_any_port_causes_no_outage_or_memory_growth() {
             *answers.entry(says).or_default() += times;
         }
     }
-    let talks: u64 = talkers.into_iter().map(|talker| talker.join().expect("no panic")).sum();
+    let talks: u64 = talkers
+        .into_iter()
+        .map(|talker| talker.join().expect("no panic"))
+        .sum();
     let served = runtime.block_on(works).expect("no panic");
     println!("{inputs} inputs, {talks} of them without gRPC; calls were answered {answers:?}");
-    println!("{served} publishes beside them, {} MiB, {} at most", before / MIB, peak / MIB);
-    assert!(!answers.keys().any(|says| says.starts_with(FAULT)), "{answers:#?}");
+    println!(
+        "{served} publishes beside them, {} MiB, {} at most",
+        before / MIB,
+        peak / MIB
+    );
+    assert!(
+        !answers.keys().any(|says| says.starts_with(FAULT)),
+        "{answers:#?}"
+    );
     assert!(answers.len() > 6, "all calls end alike: {answers:?}");
     assert!(node.log_bytes() < LOG_BYTES_MAX, "{}", node.log_tail());
-    assert!(peak - before < GROWTH_MAX, "{} MiB more", (peak - before) / MIB);
+    assert!(
+        peak - before < GROWTH_MAX,
+        "{} MiB more",
+        (peak - before) / MIB
+    );
     assert!(served > 0, "no publish was served");
 }

@@ -21,7 +21,9 @@ pub fn talk(addresses: &[String; 3], random: &mut SmallRng) {
         _ => lines(random),
     };
     // A node that has had enough of a caller closes the connection, also while it is made.
-    let Ok(mut connection) = connect(&addresses[port]) else { return };
+    let Ok(mut connection) = connect(&addresses[port]) else {
+        return;
+    };
     let _ = connection.set_read_timeout(Some(WAIT_TIMEOUT));
     if connection.write_all(&bytes).is_ok() {
         while connection.read(&mut [0; 4096]).is_ok_and(|read| read > 0) {}
@@ -40,11 +42,21 @@ fn frames(random: &mut SmallRng) -> Vec<u8> {
     for _ in 0..random.random_range(1..40) {
         let stream = *one_of(&[0, 1, 1, 3, 5, 7, 2, 1 << 30, 1 << 31], random);
         let mut next = match random.random_range(0..5) {
-            0 => frame(HEADERS, END_HEADERS, stream, &headers("/quorate.v1.Queues/List", &[])),
+            0 => frame(
+                HEADERS,
+                END_HEADERS,
+                stream,
+                &headers("/quorate.v1.Queues/List", &[]),
+            ),
             1 => frame(DATA, random.random_range(0..2), stream, &noise(64, random)),
             // Whatever a node says to one of them, it must not say it to each.
             2 => frame(PING, ACK, 0, &[7; 8]).repeat(*one_of(&[1, 300], random)),
-            _ => frame(random.random_range(0..11), random.random(), stream, &noise(32, random)),
+            _ => frame(
+                random.random_range(0..11),
+                random.random(),
+                stream,
+                &noise(32, random),
+            ),
         };
         if random.random_ratio(1, 8) {
             damage(&mut next, random);
@@ -59,7 +71,19 @@ fn lines(random: &mut SmallRng) -> Vec<u8> {
     let mut lines = Vec::new();
     for _ in 0..random.random_range(1..8) {
         let method = one_of(&["GET", "POST", "HEAD", "get", "OPTIONS", ""], random);
-        let path = one_of(&["/readyz", "/livez", "/", "*", "//", "/%00", "/../etc/passwd", "readyz"], random);
+        let path = one_of(
+            &[
+                "/readyz",
+                "/livez",
+                "/",
+                "*",
+                "//",
+                "/%00",
+                "/../etc/passwd",
+                "readyz",
+            ],
+            random,
+        );
         let header = one_of(
             &[
                 "Host: q",

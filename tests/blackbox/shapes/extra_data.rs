@@ -47,29 +47,73 @@ quorate kv put key value --partition 1
 
 pub(super) fn more(cluster: &Cluster) -> impl Sized {
     crate::convert::unpack("stopped", cluster.dir());
-    Command::of("sh", &cluster.endpoints(), &["-e", "-c", MORE]).env("QUORATE", QUORATE.as_ref()).run().ok();
+    Command::of("sh", &cluster.endpoints(), &["-e", "-c", MORE])
+        .env("QUORATE", QUORATE.as_ref())
+        .run()
+        .ok();
     let client = cluster.client(s(30));
     let runtime = runtime();
     let no_text = || Bytes::from_static(&[0xff, 0xfe]);
     runtime.block_on(async {
         for queue in ["bytes", "failed"] {
-            let producer = client.raw_queue(queue).producer().open().await.expect("a producer");
+            let producer = client
+                .raw_queue(queue)
+                .producer()
+                .open()
+                .await
+                .expect("a producer");
             let message = Message::new(no_text()).key(no_text());
-            producer.send(message).await.expect("room in the window").await.expect("a receipt");
+            producer
+                .send(message)
+                .await
+                .expect("room in the window")
+                .await
+                .expect("a receipt");
         }
-        client.transaction().put("bytes", no_text()).commit().await.expect("a key is written");
+        client
+            .transaction()
+            .put("bytes", no_text())
+            .commit()
+            .await
+            .expect("a key is written");
     });
-    cluster.quorate(&["receive", "bytes", "--count", "1", "--park"]).ok();
-    cluster.quorate(&["receive", "failed", "--count", "1", "--retry", "--reason", "why"]).ok();
+    cluster
+        .quorate(&["receive", "bytes", "--count", "1", "--park"])
+        .ok();
+    cluster
+        .quorate(&[
+            "receive", "failed", "--count", "1", "--retry", "--reason", "why",
+        ])
+        .ok();
     let asked = client.clone();
     let answers = runtime.spawn(async move {
-        let mut consumer = asked.raw_queue("asked").consumer().attach().await.expect("a consumer");
+        let mut consumer = asked
+            .raw_queue("asked")
+            .consumer()
+            .attach()
+            .await
+            .expect("a consumer");
         while let Some(question) = consumer.next().await {
             let question = question.expect("a delivery");
-            let (_, key) = question.meta.headers.iter().find(|(name, _)| name == REPLY_TO).expect("a key");
+            let (_, key) = question
+                .meta
+                .headers
+                .iter()
+                .find(|(name, _)| name == REPLY_TO)
+                .expect("a key");
             let key = std::str::from_utf8(key).expect("a text");
-            let answer = if question.value.is_empty() { Bytes::from("yes") } else { no_text() };
-            asked.transaction().ack(&question).put(key, answer).commit().await.expect("an answer");
+            let answer = if question.value.is_empty() {
+                Bytes::from("yes")
+            } else {
+                no_text()
+            };
+            asked
+                .transaction()
+                .ack(&question)
+                .put(key, answer)
+                .commit()
+                .await
+                .expect("an answer");
         }
     });
     let held = runtime.block_on(async {
@@ -78,12 +122,21 @@ pub(super) fn more(cluster: &Cluster) -> impl Sized {
         let delivery = consumer.next().await.expect("no end").expect("a delivery");
         (consumer, delivery)
     });
-    let at_limit = runtime.block_on(client.raw_queue("limited").consumer().attach()).expect("a consumer");
+    let at_limit = runtime
+        .block_on(client.raw_queue("limited").consumer().attach())
+        .expect("a consumer");
     let split = client.in_namespace("wide").raw_queue("split");
     let sessions = runtime.block_on(async {
-        let consumer = split.consumer().subscription("idle").attach().await.expect("a consumer");
+        let consumer = split
+            .consumer()
+            .subscription("idle")
+            .attach()
+            .await
+            .expect("a consumer");
         (consumer, split.producer().open().await.expect("a producer"))
     });
-    until("the limit to be reached", s(10), || (cluster.stat("limited", "leased") == 1).then_some(()));
+    until("the limit to be reached", s(10), || {
+        (cluster.stat("limited", "leased") == 1).then_some(())
+    });
     (runtime, held, at_limit, answers, sessions)
 }

@@ -21,8 +21,7 @@ const QUOTAS: &str = "queues:number subscriptions:number consumers:number bytes:
                       connections:number keys:number idempotency_keys:number";
 const TOKEN: &str = "name:text expires_at?:time";
 const GRANT: &str = "namespace:text resource:text pattern:text permissions:list-text";
-const INSPECTED: &str =
-    "namespace:text queue:text name:text length:number parked:number bytes:number partition?:number";
+const INSPECTED: &str = "namespace:text queue:text name:text length:number parked:number bytes:number partition?:number";
 const PERCENTILES: &str = "p50:number p99:number p999:number max:number";
 
 /// Keys with their types.
@@ -40,10 +39,15 @@ impl Shape {
     pub(super) fn read(text: &str) -> Self {
         let keys = text.split_whitespace().map(|word| {
             let (key, kind) = word.split_once(':').expect("a key and its type");
-            let kind = Kind { name: kind.to_owned(), optional: key.ends_with('?') };
+            let kind = Kind {
+                name: kind.to_owned(),
+                optional: key.ends_with('?'),
+            };
             (key.trim_end_matches('?').to_owned(), kind)
         });
-        Self { keys: keys.collect() }
+        Self {
+            keys: keys.collect(),
+        }
     }
 
     pub(super) fn keys(&self) -> impl Iterator<Item = &String> {
@@ -54,8 +58,10 @@ impl Shape {
     pub(super) fn lines(&self, path: &str) -> Vec<String> {
         let of_key = |(key, kind): (&String, &Kind)| {
             let path = format!("{path} .{key}");
-            let inner =
-                kind.name.rsplit_once('@').and_then(|(_, name)| nested(name.trim_end_matches("|null")));
+            let inner = kind
+                .name
+                .rsplit_once('@')
+                .and_then(|(_, name)| nested(name.trim_end_matches("|null")));
             let mut lines = inner.map_or_else(Vec::new, |inner| Shape::read(&inner).lines(&path));
             lines.extend((!kind.optional).then(|| format!("{path} always")));
             lines.push(format!("{path} {}", kind.name));
@@ -65,13 +71,22 @@ impl Shape {
     }
 
     pub(super) fn problems(&self, value: &Value) -> Vec<String> {
-        let Some(object) = value.as_object() else { return vec!["no object".into()] };
-        let missing = self.keys.iter().filter(|(key, kind)| !kind.optional && !object.contains_key(*key));
-        let mut problems: Vec<String> = missing.map(|(key, _)| format!("{key} is missing")).collect();
+        let Some(object) = value.as_object() else {
+            return vec!["no object".into()];
+        };
+        let missing = self
+            .keys
+            .iter()
+            .filter(|(key, kind)| !kind.optional && !object.contains_key(*key));
+        let mut problems: Vec<String> = missing
+            .map(|(key, _)| format!("{key} is missing"))
+            .collect();
         for (key, value) in object {
             match self.keys.get(key) {
                 None => problems.push(format!("{key} is not pinned")),
-                Some(kind) if !is(value, &kind.name) => problems.push(format!("{key} is no {}", kind.name)),
+                Some(kind) if !is(value, &kind.name) => {
+                    problems.push(format!("{key} is no {}", kind.name))
+                }
                 Some(_) => {}
             }
         }
@@ -86,19 +101,28 @@ fn is(value: &Value, kind: &str) -> bool {
         return value.is_null() || is(value, kind);
     }
     if let Some(kind) = kind.strip_prefix("list-") {
-        return value.as_array().is_some_and(|all| all.iter().all(|value| is(value, kind)));
+        return value
+            .as_array()
+            .is_some_and(|all| all.iter().all(|value| is(value, kind)));
     }
     match kind {
         "text" => value.is_string(),
-        "time" => value.as_str().is_some_and(|text| humantime::parse_rfc3339(text).is_ok()),
+        "time" => value
+            .as_str()
+            .is_some_and(|text| humantime::parse_rfc3339(text).is_ok()),
         "number" => value.is_number(),
         "object" => value.is_object(),
         "bool" => value.is_boolean(),
-        "texts" => value.as_object().is_some_and(|all| all.values().all(Value::is_string)),
+        "texts" => value
+            .as_object()
+            .is_some_and(|all| all.values().all(Value::is_string)),
         "@tokens" => is(value, "list-@token"),
         "@grants" => is(value, "list-@grant"),
         other => {
-            let shape = other.strip_prefix('@').and_then(nested).expect("a known type");
+            let shape = other
+                .strip_prefix('@')
+                .and_then(nested)
+                .expect("a known type");
             Shape::read(&shape).problems(value).is_empty()
         }
     }
@@ -112,7 +136,11 @@ fn nested(name: &str) -> Option<String> {
         "binding" => BINDING,
         "options" => OPTIONS,
         "stat" => return Some(format!("{STAT} {BREAKDOWN} stored_bytes?:number")),
-        "partition" => return Some(format!("{STAT} partition:number in_transit:number stored_bytes:number")),
+        "partition" => {
+            return Some(format!(
+                "{STAT} partition:number in_transit:number stored_bytes:number"
+            ));
+        }
         "failure" => FAILURE,
         "move" => "shard:number from:text|null to:text|null leadership?:bool",
         "range" => RANGE,
@@ -129,10 +157,22 @@ fn nested(name: &str) -> Option<String> {
 #[test]
 fn json_schema_checker_reports_missing_extra_and_mistyped_keys() {
     let shape = Shape::read("a:number b?:text|null c?:list-time");
-    let problems = |text: &str| shape.problems(&serde_json::from_str(text).expect("JSON")).len();
+    let problems = |text: &str| {
+        shape
+            .problems(&serde_json::from_str(text).expect("JSON"))
+            .len()
+    };
     assert_eq!(problems(r#"{"a":1}"#), 0);
-    assert_eq!(problems(r#"{"a":1.5,"b":null,"c":["2026-01-01T00:00:00Z"]}"#), 0);
-    for (text, count) in [("1", 1), ("{}", 1), (r#"{"a":"1"}"#, 1), (r#"{"a":1,"b":2,"c":["x"],"d":1}"#, 3)] {
+    assert_eq!(
+        problems(r#"{"a":1.5,"b":null,"c":["2026-01-01T00:00:00Z"]}"#),
+        0
+    );
+    for (text, count) in [
+        ("1", 1),
+        ("{}", 1),
+        (r#"{"a":"1"}"#, 1),
+        (r#"{"a":1,"b":2,"c":["x"],"d":1}"#, 3),
+    ] {
         assert_eq!(problems(text), count, "{text}");
     }
 }

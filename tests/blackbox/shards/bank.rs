@@ -53,7 +53,11 @@ async fn post(job: Job<Posting>) -> Result<Transaction, Error> {
     let (Posting::Debit(Transfer { from: name, .. }) | Posting::Credit(Transfer { to: name, .. })) =
         &job.value;
     let stored = local.kv().get(name).await?;
-    let mut account: Account = stored.as_ref().map(|entry| entry.json()).transpose()?.unwrap_or_default();
+    let mut account: Account = stored
+        .as_ref()
+        .map(|entry| entry.json())
+        .transpose()?
+        .unwrap_or_default();
     let mut step = local.transaction().require_unchanged(name, stored.as_ref());
     match &job.value {
         Posting::Debit(transfer) => {
@@ -65,7 +69,9 @@ async fn post(job: Job<Posting>) -> Result<Transaction, Error> {
         }
         Posting::Credit(transfer) => {
             account.change += transfer.amount;
-            let previous = account.last_credit.insert(transfer.from.clone(), transfer.number);
+            let previous = account
+                .last_credit
+                .insert(transfer.from.clone(), transfer.number);
             account.misplaced += u64::from(previous >= Some(transfer.number));
         }
     }
@@ -87,9 +93,16 @@ impl Plan {
     fn transfer(self, nth: u64) -> Transfer {
         let from = self.name(nth);
         let number = nth / self.accounts + 1;
-        let mut others = (nth..).map(|index| self.name(index)).filter(|to| home(to) != home(&from));
+        let mut others = (nth..)
+            .map(|index| self.name(index))
+            .filter(|to| home(to) != home(&from));
         let to = others.nth(number as usize % 3).expect("an endless range");
-        Transfer { from, to, amount: (nth % 97 + 1).cast_signed(), number }
+        Transfer {
+            from,
+            to,
+            amount: (nth % 97 + 1).cast_signed(),
+            number,
+        }
     }
 }
 
@@ -102,7 +115,11 @@ async fn submit(client: Client, plan: Plan, range: Range<u64>) -> Result<(), Err
     let mut receipts = Vec::new();
     for transfer in range.map(|nth| plan.transfer(nth)) {
         let key = transfer.from.clone();
-        receipts.push(producer.send(Message::new(Posting::Debit(transfer)).key(key)).await?);
+        receipts.push(
+            producer
+                .send(Message::new(Posting::Debit(transfer)).key(key))
+                .await?,
+        );
     }
     for receipt in receipts {
         receipt.await?;
@@ -112,8 +129,9 @@ async fn submit(client: Client, plan: Plan, range: Range<u64>) -> Result<(), Err
 
 /// The postings that are done, and those that are left.
 fn progress(rt: &Runtime, client: &Client) -> (u64, u64) {
-    let (stat, in_transit) =
-        rt.block_on(client.queues().stat_with_transit(QUEUE, "default")).expect("counts");
+    let (stat, in_transit) = rt
+        .block_on(client.queues().stat_with_transit(QUEUE, "default"))
+        .expect("counts");
     assert_eq!(stat.parked, 0);
     (stat.acknowledged, stat.length + in_transit)
 }
@@ -144,17 +162,32 @@ async fn audit(client: &Client, plan: Plan) -> u64 {
             has_more = more;
             for entry in entries {
                 let account: Account = entry.json().expect("an account");
-                assert_eq!((home(&entry.key), account.misplaced), (partition, 0), "{}", entry.key);
+                assert_eq!(
+                    (home(&entry.key), account.misplaced),
+                    (partition, 0),
+                    "{}",
+                    entry.key
+                );
                 after.clone_from(&entry.key);
                 books.insert(entry.key, account);
             }
         }
     }
-    let sum: i64 = books.values().map(|account| OPENING_BALANCE + account.change).sum();
-    assert_eq!(sum, OPENING_BALANCE * plan.accounts.cast_signed(), "the sum of all balances");
+    let sum: i64 = books
+        .values()
+        .map(|account| OPENING_BALANCE + account.change)
+        .sum();
+    assert_eq!(
+        sum,
+        OPENING_BALANCE * plan.accounts.cast_signed(),
+        "the sum of all balances"
+    );
     let mut expected = BTreeMap::<String, i64>::new();
     let all = (0..plan.transfers).map(|nth| plan.transfer(nth));
-    for Transfer { from, to, amount, .. } in all.filter(|it| it.number <= books[&it.from].last_debit) {
+    for Transfer {
+        from, to, amount, ..
+    } in all.filter(|it| it.number <= books[&it.from].last_debit)
+    {
         *expected.entry(from).or_default() -= amount;
         *expected.entry(to).or_default() += amount;
     }
@@ -173,8 +206,13 @@ enum Event {
     Backup,
 }
 
-const EVENTS: [Event; 5] =
-    [Event::Crash(1), Event::NewNode, Event::Rebalance, Event::Backup, Event::Crash(0)];
+const EVENTS: [Event; 5] = [
+    Event::Crash(1),
+    Event::NewNode,
+    Event::Rebalance,
+    Event::Backup,
+    Event::Crash(0),
+];
 
 fn leader_of(cluster: &Cluster, shard: usize) -> usize {
     until("a leader", s(60), || {
@@ -190,23 +228,42 @@ fn bank(plan: Plan) {
     let rt = runtime();
     let client = cluster.client(s(120));
     let backup = cluster.path("bank.backup");
-    let by_key = SubscriptionSettings { order: DeliveryOrder::Key, ..SubscriptionSettings::default() };
-    rt.block_on(client.queues().create_partitioned(QUEUE, PARTITIONS, 0, by_key, QueueSettings::default()))
-        .expect("a queue");
+    let by_key = SubscriptionSettings {
+        order: DeliveryOrder::Key,
+        ..SubscriptionSettings::default()
+    };
+    rt.block_on(client.queues().create_partitioned(
+        QUEUE,
+        PARTITIONS,
+        0,
+        by_key,
+        QueueSettings::default(),
+    ))
+    .expect("a queue");
     log("the queue is created");
     let work = |client: &Client| {
         let _in_runtime = rt.enter();
-        client.queue::<Posting>(QUEUE).worker().concurrency(plan.accounts as usize).start(post)
+        client
+            .queue::<Posting>(QUEUE)
+            .worker()
+            .concurrency(plan.accounts as usize)
+            .start(post)
     };
 
     let worker = work(&client);
     let share = plan.transfers / EVENTS.len() as u64;
     let mut saved = 0;
     for (event, first) in EVENTS.iter().zip((0..).step_by(share as usize)) {
-        let victim = if let Event::Crash(shard) = event { Some(leader_of(&cluster, *shard)) } else { None };
+        let victim = if let Event::Crash(shard) = event {
+            Some(leader_of(&cluster, *shard))
+        } else {
+            None
+        };
         let (done, _) = progress(&rt, &client);
         let submitting = rt.spawn(submit(client.clone(), plan, first..first + share));
-        until("the worker is busy", s(120), || (progress(&rt, &client).0 > done).then_some(()));
+        until("the worker is busy", s(120), || {
+            (progress(&rt, &client).0 > done).then_some(())
+        });
         log(&format!("{event:?} after {done} postings"));
         victim.inspect(|index| cluster.kill(*index));
         match event {
@@ -214,16 +271,22 @@ fn bank(plan: Plan) {
             Event::NewNode => drop(add(&mut cluster, &[])),
             Event::Rebalance => {
                 let has_moved = |shard| hosts(&cluster, shard).contains(&3).then_some(());
-                until("a shard on the new node", s(120), || (1..PARTITIONS.into()).find_map(has_moved));
+                until("a shard on the new node", s(120), || {
+                    (1..PARTITIONS.into()).find_map(has_moved)
+                });
             }
             Event::Backup => {
                 // An election interrupts it.
                 let line = format!("cluster backup {backup} --timeout 100s");
-                until("a backup", s(120), || (run(&cluster, &line).code == 0).then_some(()));
+                until("a backup", s(120), || {
+                    (run(&cluster, &line).code == 0).then_some(())
+                });
                 saved = first;
             }
         }
-        rt.block_on(submitting).expect("no panic").expect("every transfer is confirmed");
+        rt.block_on(submitting)
+            .expect("no panic")
+            .expect("every transfer is confirmed");
         victim.inspect(|index| cluster.restart(*index));
     }
     log("all are submitted");
@@ -238,21 +301,33 @@ fn bank(plan: Plan) {
     (0..3).for_each(|index| cluster.node(index).start());
     (0..3).for_each(|index| cluster.node(index).wait_ready());
     let client = cluster.client(s(120));
-    log(&format!("restored, with (done, left) = {:?}", progress(&rt, &client)));
+    log(&format!(
+        "restored, with (done, left) = {:?}",
+        progress(&rt, &client)
+    ));
     let worker = work(&client);
     drain(&rt, &client);
     rt.block_on(worker.stop()).expect("an orderly end");
     let restored = rt.block_on(audit(&client, plan));
-    assert!((saved..=saved + share).contains(&restored), "{restored} of at least {saved} transfers");
+    assert!(
+        (saved..=saved + share).contains(&restored),
+        "{restored} of at least {saved} transfers"
+    );
 }
 
 #[test]
 fn cross_partition_bank_transfers_preserve_the_total_balance_and_their_order() {
-    bank(Plan { accounts: 200, transfers: 1_000 });
+    bank(Plan {
+        accounts: 200,
+        transfers: 1_000,
+    });
 }
 
 #[test]
 #[ignore = "full tier: 100,000 transfers"]
 fn many_cross_partition_bank_transfers_preserve_the_total_balance_and_their_order() {
-    bank(Plan { accounts: 1_000, transfers: 100_000 });
+    bank(Plan {
+        accounts: 1_000,
+        transfers: 100_000,
+    });
 }

@@ -7,7 +7,13 @@ use crate::harness::{Cluster, Load, s, until};
 fn counts(cluster: &Cluster) -> [Vec<usize>; 2] {
     let all = shards(cluster);
     let holds = |name: &str| {
-        all.iter().filter(|it| it["nodes"].as_array().is_some_and(|all| all.contains(&name.into()))).count()
+        all.iter()
+            .filter(|it| {
+                it["nodes"]
+                    .as_array()
+                    .is_some_and(|all| all.contains(&name.into()))
+            })
+            .count()
     };
     let leads = |name: &str| all.iter().filter(|it| it["leader"] == name).count();
     let names = || cluster.nodes().iter().map(|node| node.name.as_str());
@@ -18,7 +24,9 @@ fn assert_balanced(cluster: &Cluster) {
     until("counts within one", s(120), || {
         run(cluster, "cluster rebalance --wait").ok();
         let is_even = |counts: &Vec<usize>| {
-            counts.iter().all(|one| counts.iter().all(|other| one.abs_diff(*other) <= 1))
+            counts
+                .iter()
+                .all(|one| counts.iter().all(|other| one.abs_diff(*other) <= 1))
         };
         counts(cluster).iter().all(is_even).then_some(())
     });
@@ -35,7 +43,10 @@ fn grow_and_shrink(shards: u64) {
     })];
     for index in (3..6).rev() {
         gaps.push(load.gap(|| drop(run(&cluster, &format!("cluster remove n{}", index + 1)).ok())));
-        cluster.node(index).wait_end(s(30)).fails(8, &["was removed from the cluster"]);
+        cluster
+            .node(index)
+            .wait_end(s(30))
+            .fails(8, &["was removed from the cluster"]);
         cluster.forget(index);
     }
     assert_balanced(&cluster);
@@ -64,23 +75,43 @@ fn lost_node_is_replaced_automatically_and_deletes_its_old_replica_when_it_retur
     cluster.kill(lost);
     until("three other replicas", s(60), || {
         let now = &shards(&cluster)[1];
-        (!hosts(&cluster, shard).contains(&lost) && now["state"] == "active" && now["tolerance"] == 1)
+        (!hosts(&cluster, shard).contains(&lost)
+            && now["state"] == "active"
+            && now["tolerance"] == 1)
             .then_some(())
     });
-    let metrics = cluster.nodes().iter().enumerate().filter(|(index, _)| *index != lost);
+    let metrics = cluster
+        .nodes()
+        .iter()
+        .enumerate()
+        .filter(|(index, _)| *index != lost);
     let metrics: String = metrics.map(|(_, node)| node.get("/metrics").1).collect();
-    assert!(metrics.contains("quorate_nodes{state=\"down\"} 1.0\n"), "{metrics}");
-    assert!(metrics.contains("quorate_queue_length{shard=\"1\",queue_namespace=\"shop\""), "{metrics}");
+    assert!(
+        metrics.contains("quorate_nodes{state=\"down\"} 1.0\n"),
+        "{metrics}"
+    );
+    assert!(
+        metrics.contains("quorate_queue_length{shard=\"1\",queue_namespace=\"shop\""),
+        "{metrics}"
+    );
     cluster.restart(lost);
-    until("the old replica is deleted", s(30), || (!has_replica(&cluster, lost, shard)).then_some(()));
-    assert_eq!(run(&cluster, "receive q --count 1 --body --namespace shop").ok().stdout, "kept\n");
+    until("the old replica is deleted", s(30), || {
+        (!has_replica(&cluster, lost, shard)).then_some(())
+    });
+    assert_eq!(
+        run(&cluster, "receive q --count 1 --body --namespace shop")
+            .ok()
+            .stdout,
+        "kept\n"
+    );
 }
 
 #[test]
 fn voter_of_a_shard_without_quorum_is_neither_replaced_nor_removed() {
     let mut cluster = start(2, &["--replace-after", "5s"]);
     super::pin(&cluster, place(&cluster, "shop"), [2, 3, 4]);
-    run(&cluster, "cluster transfer-leader n1 --shard 1").fails(1, &["n1 has no replica of shard 1"]);
+    run(&cluster, "cluster transfer-leader n1 --shard 1")
+        .fails(1, &["n1 has no replica of shard 1"]);
     until("n3 leads", s(30), || {
         (run(&cluster, "cluster transfer-leader n3 --shard 1").code == 0).then_some(())
     });
@@ -90,12 +121,24 @@ fn voter_of_a_shard_without_quorum_is_neither_replaced_nor_removed() {
     // A move that begins before the leader notices its loss is legitimate.
     until("the shard has no quorum", s(30), || {
         let layout = runtime.block_on(client.cluster().layout()).ok()?;
-        layout.shards.iter().all(|shard| shard.id == 0 || shard.tolerance < 0).then_some(())
+        layout
+            .shards
+            .iter()
+            .all(|shard| shard.id == 0 || shard.tolerance < 0)
+            .then_some(())
     });
     std::thread::sleep(s(6)); // past --replace-after
-    let refused = runtime.block_on(client.cluster().remove("n5")).expect_err("shard 1 needs it");
-    assert!(refused.to_string().contains("may still need it"), "{refused}");
-    assert_eq!((hosts(&cluster, 1), run(&cluster, "cluster status").code), (vec![2, 3, 4], 4));
+    let refused = runtime
+        .block_on(client.cluster().remove("n5"))
+        .expect_err("shard 1 needs it");
+    assert!(
+        refused.to_string().contains("may still need it"),
+        "{refused}"
+    );
+    assert_eq!(
+        (hosts(&cluster, 1), run(&cluster, "cluster status").code),
+        (vec![2, 3, 4], 4)
+    );
     cluster.restart(4);
     run(&cluster, "publish q x --namespace shop").ok();
 }
@@ -108,7 +151,10 @@ fn rejoin_flag_replaces_only_the_damaged_shard_replica() {
     let dir = cluster.nodes()[2].data_dir.clone();
     cluster.kill(2);
     std::fs::remove_dir_all(dir.join(format!("shards/{shard}/log"))).expect("the log is removed");
-    cluster.node(2).start_in_vain().fails(1, &[&format!("shards/{shard}")]);
+    cluster
+        .node(2)
+        .start_in_vain()
+        .fails(1, &[&format!("shards/{shard}")]);
     cluster.set_flags(&["--rejoin"]);
     cluster.restart(2);
     cluster.converge();

@@ -5,7 +5,8 @@ use std::time::Duration;
 use base64::Engine as _;
 use prost::Message as _;
 use quorate_client::{
-    Client, Job, Message, QueueSettings, Reason, StepOutcome, SubscriptionSettings, Transaction, partition_of,
+    Client, Job, Message, QueueSettings, Reason, StepOutcome, SubscriptionSettings, Transaction,
+    partition_of,
 };
 use serde_json::json;
 use tokio::time::timeout;
@@ -18,8 +19,13 @@ const DAY: Duration = Duration::from_secs(86_400);
 /// Creates the queue `then`, with a shard for each of its three partitions.
 pub async fn create_queue(client: &Client) {
     let queues = client.queues();
-    let created =
-        queues.create_partitioned("then", 3, 0, SubscriptionSettings::default(), QueueSettings::default());
+    let created = queues.create_partitioned(
+        "then",
+        3,
+        0,
+        SubscriptionSettings::default(),
+        QueueSettings::default(),
+    );
     created.await.expect("a queue");
 }
 
@@ -35,27 +41,49 @@ pub async fn begin_as_before_version_7(client: &Client, partition: u32) {
         ..Default::default()
     };
     let message = base64::engine::general_purpose::STANDARD.encode(stored.encode_to_vec());
-    let timer = Message::new(partition).id(&id).partition(partition).delay(DAY);
-    let steps = client.partition(partition).transaction().publish(&client.queue::<u32>("then"), timer);
-    let steps = steps.put_json(&id, &json!({ "waiting": { "queue": "then", "message": message } }));
+    let timer = Message::new(partition)
+        .id(&id)
+        .partition(partition)
+        .delay(DAY);
+    let steps = client
+        .partition(partition)
+        .transaction()
+        .publish(&client.queue::<u32>("then"), timer);
+    let steps = steps.put_json(
+        &id,
+        &json!({ "waiting": { "queue": "then", "message": message } }),
+    );
     let first_child = json!({ "fan_in": { "of": 2, "remaining": 1, "done": "AQ==" } });
-    steps.put_json(&format!("fan-in/lines-{partition}"), &first_child).commit().await.expect("a commit");
+    steps
+        .put_json(&format!("fan-in/lines-{partition}"), &first_child)
+        .commit()
+        .await
+        .expect("a commit");
 }
 
 /// Sends the missing steps of [`begin_as_before_version_7`] through a client. Returns their outcomes.
 pub async fn finish(client: &Client, partition: u32) -> Vec<StepOutcome> {
     let then = client.queue::<u32>("then");
-    let steps = client.transaction().signal(&format!("paid-{partition}"), &"ok");
+    let steps = client
+        .transaction()
+        .signal(&format!("paid-{partition}"), &"ok");
     let steps = steps.fan_in(&format!("lines-{partition}"), (1, 2), &then, 10 + partition);
     steps.commit_with_outcomes().await.expect("a commit").1
 }
 
 /// Consumes this many messages of `then`, none of which may have timed out, and returns them sorted.
 pub async fn continued(client: &Client, count: usize) -> Vec<u32> {
-    let mut consumer = client.queue::<u32>("then").consumer().attach().await.expect("a consumer");
+    let mut consumer = client
+        .queue::<u32>("then")
+        .consumer()
+        .attach()
+        .await
+        .expect("a consumer");
     let mut values = Vec::new();
     while values.len() < count {
-        let next = timeout(s(60), consumer.next()).await.expect("a message in time");
+        let next = timeout(s(60), consumer.next())
+            .await
+            .expect("a message in time");
         let delivery = next.expect("no end").expect("a delivery");
         assert!(!delivery.timed_out());
         values.push(delivery.value);
@@ -71,21 +99,39 @@ fn steps_find_the_records_that_an_older_client_left_in_other_shards() {
     let client = cluster.client(s(120));
     runtime().block_on(async {
         create_queue(&client).await;
-        for (partition, from) in [(0, client.partition(2)), (1, client.clone()), (2, client.partition(1))] {
+        for (partition, from) in [
+            (0, client.partition(2)),
+            (1, client.clone()),
+            (2, client.partition(1)),
+        ] {
             begin_as_before_version_7(&client, partition).await;
             assert_eq!(finish(&from, partition).await, [StepOutcome::Relayed; 2]);
         }
         assert_eq!(continued(&client, 6).await, [0, 1, 2, 10, 11, 12]);
-        assert_eq!(client.queues().stat("then", "").await.expect("it exists").length, 0);
+        assert_eq!(
+            client
+                .queues()
+                .stat("then", "")
+                .await
+                .expect("it exists")
+                .length,
+            0
+        );
     });
 }
 
 /// The namespace `shop` with the queue `then`. Only this partition needs the nodes 3 and 4.
 fn with_fragile_partition(partition: u64) -> Cluster {
     let mut cluster = start(2, &[]);
-    run(&cluster, "namespace create shop --partitions 3 --shards 3 --timeout 60s").ok();
+    run(
+        &cluster,
+        "namespace create shop --partitions 3 --shards 3 --timeout 60s",
+    )
+    .ok();
     pin(&cluster, partition + 1, [0, 3, 4]);
-    (1..=3).filter(|shard| *shard != partition + 1).for_each(|shard| move_to(&cluster, shard, [0, 1, 2]));
+    (1..=3)
+        .filter(|shard| *shard != partition + 1)
+        .for_each(|shard| move_to(&cluster, shard, [0, 1, 2]));
     cluster.use_namespace("shop");
     run(&cluster, "queue create then --partitions 3").ok();
     cluster
@@ -93,7 +139,10 @@ fn with_fragile_partition(partition: u64) -> Cluster {
 
 async fn assert_held_up(transaction: Transaction) {
     let error = transaction.commit().await.expect_err("a refusal");
-    assert!(error.is_backpressure() && error.to_string().contains("which is down"), "{error}");
+    assert!(
+        error.is_backpressure() && error.to_string().contains("which is down"),
+        "{error}"
+    );
 }
 
 #[test]
@@ -105,19 +154,37 @@ fn steps_and_removals_keep_their_order_while_partition_0_is_down() {
     let other = || client.partition(2).transaction();
     let runtime = runtime();
     runtime.block_on(async {
-        for (name, local) in [("paid", client.partition(1)), ("freed", client.partition(2))] {
-            local.transaction().wait_for_event(name, DAY, &then, 7).commit().await.expect("a commit");
+        for (name, local) in [
+            ("paid", client.partition(1)),
+            ("freed", client.partition(2)),
+        ] {
+            local
+                .transaction()
+                .wait_for_event(name, DAY, &then, 7)
+                .commit()
+                .await
+                .expect("a commit");
         }
         [3, 4].into_iter().for_each(|index| cluster.kill(index));
-        let steps =
-            client.with_timeout(s(15)).partition(1).transaction().signal("paid", &1).delete("event/freed");
+        let steps = client
+            .with_timeout(s(15))
+            .partition(1)
+            .transaction()
+            .signal("paid", &1)
+            .delete("event/freed");
         let steps = steps.fan_in("open", (0, 2), &then, Message::new(8).key("k"));
-        assert_eq!(steps.commit().await.expect_err("no arrival").reason(), Some(&Reason::InTransit));
+        assert_eq!(
+            steps.commit().await.expect_err("no arrival").reason(),
+            Some(&Reason::InTransit)
+        );
         assert_held_up(other().delete("event/paid")).await;
         assert_held_up(other().cancel_if_delayed("then", "event/paid")).await;
         assert_held_up(other().signal("freed", &1)).await;
         assert_held_up(other().signal("paid", &2)).await;
-        let later = client.partition(1).transaction().ack_lease("source", "", 1, 1);
+        let later = client
+            .partition(1)
+            .transaction()
+            .ack_lease("source", "", 1, 1);
         assert_held_up(later.publish(&then, Message::new(9).key("k"))).await;
     });
     cluster.restart(3);
@@ -130,13 +197,26 @@ fn step_behind_a_fan_in_for_a_partition_that_is_down_is_held_up() {
     run(&cluster, "queue create source --partitions 3").ok();
     let client = cluster.client(s(60)).in_namespace("shop");
     let then = client.queue::<u32>("then");
-    let key = (0..).map(|n| format!("k{n}")).find(|key| partition_of(key.as_bytes(), 3) == 2).expect("a key");
+    let key = (0..)
+        .map(|n| format!("k{n}"))
+        .find(|key| partition_of(key.as_bytes(), 3) == 2)
+        .expect("a key");
     let keyed = |value| Message::new(value).key(key.clone());
     runtime().block_on(async {
         [3, 4].into_iter().for_each(|index| cluster.kill(index));
-        let step = client.with_timeout(s(15)).partition(1).transaction().fan_in("f", (0, 1), &then, keyed(1));
-        assert_eq!(step.commit().await.expect_err("no arrival").reason(), Some(&Reason::InTransit));
-        let later = client.partition(1).transaction().ack_lease("source", "", 1, 1);
+        let step = client
+            .with_timeout(s(15))
+            .partition(1)
+            .transaction()
+            .fan_in("f", (0, 1), &then, keyed(1));
+        assert_eq!(
+            step.commit().await.expect_err("no arrival").reason(),
+            Some(&Reason::InTransit)
+        );
+        let later = client
+            .partition(1)
+            .transaction()
+            .ack_lease("source", "", 1, 1);
         assert_held_up(later.publish(&then, keyed(2))).await;
     });
 }
@@ -149,30 +229,47 @@ fn only_the_deletion_of_an_open_name_needs_every_shard() {
     let step = || client.partition(0).transaction();
     let message = || Message::new(0).partition(0);
     runtime().block_on(async {
-        let waits = step().wait_for_event("open", DAY, &then, message()).wait_for_event(
-            "over",
-            s(0),
-            &then,
-            message(),
-        );
-        waits.fan_in("open", (0, 2), &then, message()).commit().await.expect("a commit");
+        let waits = step()
+            .wait_for_event("open", DAY, &then, message())
+            .wait_for_event("over", s(0), &then, message());
+        waits
+            .fan_in("open", (0, 2), &then, message())
+            .commit()
+            .await
+            .expect("a commit");
         [3, 4].into_iter().for_each(|index| cluster.kill(index));
         assert_held_up(step().delete("event/open")).await;
         assert_held_up(step().delete("fan-in/open")).await;
         // A handler whose deletion is held up makes way for the next message.
         run(&cluster, "queue create tidy").ok();
         let tidy = client.queue::<String>("tidy");
-        let jobs = step().publish(&tidy, "event/open".to_owned()).publish(&tidy, "other".to_owned());
+        let jobs = step()
+            .publish(&tidy, "event/open".to_owned())
+            .publish(&tidy, "other".to_owned());
         jobs.commit().await.expect("a commit");
         let handler = |job: Job<String>| std::future::ready(job.transaction().delete(&job.value));
         let _worker = tidy.worker().concurrency(1).start(handler);
-        let is_done =
-            async { while client.queues().stat("tidy", "").await.expect("it exists").acknowledged == 0 {} };
-        timeout(s(60), is_done).await.expect("the second message is handled");
+        let is_done = async {
+            while client
+                .queues()
+                .stat("tidy", "")
+                .await
+                .expect("it exists")
+                .acknowledged
+                == 0
+            {}
+        };
+        timeout(s(60), is_done)
+            .await
+            .expect("the second message is handled");
         for allowed in [
             step().delete("event/over").delete("event/unused"),
-            step().cancel_if_delayed("then", "event/open").delete("event/open"),
-            step().fan_in("open", (1, 2), &then, message()).delete("fan-in/open"),
+            step()
+                .cancel_if_delayed("then", "event/open")
+                .delete("event/open"),
+            step()
+                .fan_in("open", (1, 2), &then, message())
+                .delete("fan-in/open"),
         ] {
             allowed.commit().await.expect("a commit");
         }

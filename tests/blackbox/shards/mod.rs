@@ -17,7 +17,10 @@ use serde_json::Value;
 use crate::harness::{Cluster, Output, s, until};
 
 pub fn run(cluster: &Cluster, line: &str) -> Output {
-    cluster.command(&line.split(' ').collect::<Vec<_>>()).timeout(s(120)).run()
+    cluster
+        .command(&line.split(' ').collect::<Vec<_>>())
+        .timeout(s(120))
+        .run()
 }
 
 /// Three members, of which the first limits shard 0 to them, and so many data nodes.
@@ -31,18 +34,27 @@ fn start(data_nodes: usize, flags: &[&str]) -> Cluster {
 pub fn add(cluster: &mut Cluster, flags: &[&str]) -> String {
     let name = format!("n{}", cluster.nodes().len() + 1);
     let index = cluster.add(&name);
-    let all =
-        cluster.nodes()[index].flags().iter().cloned().chain(flags.iter().map(|flag| (*flag).to_owned()));
+    let all = cluster.nodes()[index]
+        .flags()
+        .iter()
+        .cloned()
+        .chain(flags.iter().map(|flag| (*flag).to_owned()));
     let all = all.collect();
     cluster.node(index).set_flags(all);
     cluster.restart(index);
-    until("the node is ready", s(60), || (cluster.nodes()[index].get("/readyz").0 == 200).then_some(()));
+    until("the node is ready", s(60), || {
+        (cluster.nodes()[index].get("/readyz").0 == 200).then_some(())
+    });
     name
 }
 
 /// Creates a namespace in a data shard with a queue `q`, and returns the shard.
 pub fn place(cluster: &Cluster, name: &str) -> u64 {
-    let created = run(cluster, &format!("namespace create {name} --partitions 1 --timeout 60s -o json")).ok();
+    let created = run(
+        cluster,
+        &format!("namespace create {name} --partitions 1 --timeout 60s -o json"),
+    )
+    .ok();
     run(cluster, &format!("queue create q --namespace {name}")).ok();
     created.json()["shard"].as_u64().expect("a shard")
 }
@@ -53,7 +65,10 @@ fn shards(cluster: &Cluster) -> Vec<Value> {
 
 /// The indexes of the nodes that are to hold a shard.
 fn hosts(cluster: &Cluster, shard: u64) -> Vec<usize> {
-    let found = shards(cluster).into_iter().find(|one| one["shard"] == shard).expect("the shard");
+    let found = shards(cluster)
+        .into_iter()
+        .find(|one| one["shard"] == shard)
+        .expect("the shard");
     let has = |index: &usize| {
         found["nodes"]
             .as_array()
@@ -73,11 +88,21 @@ pub fn move_to(cluster: &Cluster, shard: u64, wanted: [usize; 3]) {
     loop {
         let now = hosts(cluster, shard);
         let from = now.iter().find(|index| !wanted.contains(index));
-        let Some((from, to)) = from.zip(wanted.iter().find(|index| !now.contains(index))) else { return };
+        let Some((from, to)) = from.zip(wanted.iter().find(|index| !now.contains(index))) else {
+            return;
+        };
         let from = format!("n{}", from + 1);
         let to = format!("n{}", to + 1);
-        let moved = run(cluster, &format!("shard move {shard} --from {from} --to {to} -o json")).ok().json();
-        assert_eq!(moved, serde_json::json!({ "shard": shard, "from": from, "to": to }));
+        let moved = run(
+            cluster,
+            &format!("shard move {shard} --from {from} --to {to} -o json"),
+        )
+        .ok()
+        .json();
+        assert_eq!(
+            moved,
+            serde_json::json!({ "shard": shard, "from": from, "to": to })
+        );
     }
 }
 
@@ -89,5 +114,8 @@ pub fn with_shard_on(data_nodes: usize, hosts: [usize; 3]) -> Cluster {
 }
 
 fn has_replica(cluster: &Cluster, index: usize, shard: u64) -> bool {
-    cluster.nodes()[index].data_dir.join(format!("shards/{shard}")).exists()
+    cluster.nodes()[index]
+        .data_dir
+        .join(format!("shards/{shard}"))
+        .exists()
 }

@@ -20,17 +20,31 @@ fn partitioned() -> Cluster {
 fn commands_name_the_shard_that_is_down() {
     let mut cluster = partitioned();
     for partition in [0, 1] {
-        run(&cluster, &format!("publish q x --id twice --partition {partition}")).ok();
+        run(
+            &cluster,
+            &format!("publish q x --id twice --partition {partition}"),
+        )
+        .ok();
     }
     [4, 5].into_iter().for_each(|index| cluster.kill(index));
     let api = Curl::new(&cluster.nodes()[0].http_addr);
-    until("no quorum", s(60), || (api.get("/v1/shards")["shards"][1]["tolerance"] == -1).then_some(()));
+    until("no quorum", s(60), || {
+        (api.get("/v1/shards")["shards"][1]["tolerance"] == -1).then_some(())
+    });
     let runtime = runtime();
     let client = runtime.block_on(async { cluster.client(s(30)) });
-    let is_leaderless =
-        || runtime.block_on(client.namespaces().leaderless_shards("default")).is_ok_and(|it| it == [1]);
-    until("no leader with a majority", s(60), || is_leaderless().then_some(()));
-    let key = (0..).map(|n| format!("k{n}")).find(|key| partition_of(key.as_bytes(), 2) == 1).expect("a key");
+    let is_leaderless = || {
+        runtime
+            .block_on(client.namespaces().leaderless_shards("default"))
+            .is_ok_and(|it| it == [1])
+    };
+    until("no leader with a majority", s(60), || {
+        is_leaderless().then_some(())
+    });
+    let key = (0..)
+        .map(|n| format!("k{n}"))
+        .find(|key| partition_of(key.as_bytes(), 2) == 1)
+        .expect("a key");
     let publish = format!("publish q x --key {key}");
     let backup = format!("cluster backup {}", cluster.dir().join("backup").display());
     for (line, code) in [
@@ -51,9 +65,11 @@ fn commands_name_the_shard_that_is_down() {
         ("queue delete q", 3),
     ] {
         if line == "queue delete q" {
-            for request in
-                ["GET /v1/queues/q/ids/twice", "GET /v1/search?text=twice", "DELETE /v1/queues/q/ids/never"]
-            {
+            for request in [
+                "GET /v1/queues/q/ids/twice",
+                "GET /v1/search?text=twice",
+                "DELETE /v1/queues/q/ids/never",
+            ] {
                 let reply = api.call(request, "");
                 assert!(
                     reply.status >= 500 && reply.json()["details"]["partition"] == "1",
@@ -64,9 +80,16 @@ fn commands_name_the_shard_that_is_down() {
         let ended = run(&cluster, line);
         let said = &ended.stderr;
         assert_eq!(ended.code, code, "{line}: {said}");
-        let shard = "shard 1, which holds partition 1 of default, has no quorum (unreachable: n5, n6)";
-        assert!(said.contains(shard) && said.contains("recover plan --shard 1"), "{line}: {said}");
-        assert!(!said.contains("quorate dev") && !said.contains("within 30 s"), "{line}: {said}");
+        let shard =
+            "shard 1, which holds partition 1 of default, has no quorum (unreachable: n5, n6)";
+        assert!(
+            said.contains(shard) && said.contains("recover plan --shard 1"),
+            "{line}: {said}"
+        );
+        assert!(
+            !said.contains("quorate dev") && !said.contains("within 30 s"),
+            "{line}: {said}"
+        );
         assert_eq!(said.contains("is committed"), code == 3, "{line}: {said}");
         assert!(code != 3 || !said.contains("unknown"), "{line}: {said}");
     }
@@ -82,63 +105,120 @@ fn removal_and_balancing_name_the_node_that_lacks_disk_space() {
     let volume = rustix::fs::statvfs(cluster.dir()).expect("the volume");
     let reserve = (volume.f_blocks * volume.f_frsize - (1 << 20)).to_string();
     add(&mut cluster, &["--disk-reserve", &reserve]);
-    let is_blocked =
-        || Some(run(&cluster, "cluster rebalance --wait").ok().stdout).filter(|it| it.contains("blocked"));
+    let is_blocked = || {
+        Some(run(&cluster, "cluster rebalance --wait").ok().stdout)
+            .filter(|it| it.contains("blocked"))
+    };
     let plan = until("a reason", s(60), is_blocked);
-    assert!(plan.contains("n4 has 0 MiB of disk space") && !plan.contains("is balanced"), "{plan}");
+    assert!(
+        plan.contains("n4 has 0 MiB of disk space") && !plan.contains("is balanced"),
+        "{plan}"
+    );
 
-    let removal = cluster.command(&["cluster", "remove", "n3"]).timeout(s(300)).start();
+    let removal = cluster
+        .command(&["cluster", "remove", "n3"])
+        .timeout(s(300))
+        .start();
     let reason = "no node can take the replica of n3: n4 has 0 MiB of disk space";
-    until("the reason", s(60), || removal.complained().contains(reason).then_some(()));
+    until("the reason", s(60), || {
+        removal.complained().contains(reason).then_some(())
+    });
     assert!(run(&cluster, "shard list").ok().stdout.contains(reason));
     let sample = "quorate_shards_blocked{reason=\"no_space\"} 2.0\n";
-    let has_sample = || cluster.nodes().iter().any(|node| node.get("/metrics").1.contains(sample));
+    let has_sample = || {
+        cluster
+            .nodes()
+            .iter()
+            .any(|node| node.get("/metrics").1.contains(sample))
+    };
     until("the metric", s(60), || has_sample().then_some(()));
 
     // Without that node, the shards shrink.
     run(&cluster, "cluster remove n4").ok();
     removal.wait().ok();
-    assert_eq!(run(&cluster, "cluster rebalance -o json").ok().json().get("blocked"), None);
+    assert_eq!(
+        run(&cluster, "cluster rebalance -o json")
+            .ok()
+            .json()
+            .get("blocked"),
+        None
+    );
 }
 
 #[test]
 fn queue_that_a_restored_partition_lacks_is_reported_with_its_repair() {
     let mut cluster = partitioned();
     (3..6).for_each(|index| wipe(&mut cluster, index));
-    until("an empty shard", s(60), || (run(&cluster, "shard refound 1 --on n1").code == 0).then_some(()));
+    until("an empty shard", s(60), || {
+        (run(&cluster, "shard refound 1 --on n1").code == 0).then_some(())
+    });
     let repair = "run `quorate queue update q --partitions 2`";
     let listed = run(&cluster, "queue list -o json --timeout 60s").ok();
-    assert_eq!((listed.json().get("stat"), &listed.json()["unavailable_partitions"]), (None, &json!([1])));
+    assert_eq!(
+        (
+            listed.json().get("stat"),
+            &listed.json()["unavailable_partitions"]
+        ),
+        (None, &json!([1]))
+    );
     for said in [listed.stderr, run(&cluster, "queue show q").ok().stderr] {
         assert!(
-            said.contains("lacks the queue") && said.contains(repair) && !said.contains("no answer"),
+            said.contains("lacks the queue")
+                && said.contains(repair)
+                && !said.contains("no answer"),
             "{said}"
         );
     }
     run(&cluster, "stat q").fails(1, &["a partition lacks", repair]);
-    let key = (0..).map(|n| format!("k{n}")).find(|key| partition_of(key.as_bytes(), 2) == 1).expect("a key");
+    let key = (0..)
+        .map(|n| format!("k{n}"))
+        .find(|key| partition_of(key.as_bytes(), 2) == 1)
+        .expect("a key");
     let said = run(&cluster, &format!("publish q x --key {key} --timeout 5s")).stderr;
     assert!(said.contains("its partition lacks the queue"), "{said}");
     let shown = Curl::new(&cluster.nodes()[0].http_addr).get("/v1/queues/q");
-    assert!(shown["warnings"][0].as_str().is_some_and(|it| it.contains(repair)), "{shown}");
+    assert!(
+        shown["warnings"][0]
+            .as_str()
+            .is_some_and(|it| it.contains(repair)),
+        "{shown}"
+    );
 
     run(&cluster, "queue update q --partitions 2").ok();
     let listed = run(&cluster, "queue list -o json").ok();
-    assert_eq!((&listed.json()["stat"]["length"], &*listed.stderr), (&json!(0), ""));
+    assert_eq!(
+        (&listed.json()["stat"]["length"], &*listed.stderr),
+        (&json!(0), "")
+    );
 }
 
 #[test]
 fn queue_that_only_partition_0_lacks_is_reported_with_its_repair() {
     let mut cluster = start(3, &[]);
-    run(&cluster, "namespace create shop --partitions 2 --timeout 60s").ok();
+    run(
+        &cluster,
+        "namespace create shop --partitions 2 --timeout 60s",
+    )
+    .ok();
     run(&cluster, "queue create q --partitions 2 --namespace shop").ok();
     pin(&cluster, 1, [3, 4, 5]);
     super::move_to(&cluster, 2, [0, 1, 2]);
     (3..6).for_each(|index| wipe(&mut cluster, index));
-    until("an empty shard", s(60), || (run(&cluster, "shard refound 1 --on n1").code == 0).then_some(()));
+    until("an empty shard", s(60), || {
+        (run(&cluster, "shard refound 1 --on n1").code == 0).then_some(())
+    });
     let repair = "run `quorate queue create q --partitions 2`";
-    let list = || run(&cluster, "queue list --namespace shop --timeout 60s").ok().stderr;
-    let said = until("a warning", s(60), || Some(list()).filter(|said| !said.is_empty()));
-    assert!(said.contains("nobody receives") && said.contains(repair), "{said}");
+    let list = || {
+        run(&cluster, "queue list --namespace shop --timeout 60s")
+            .ok()
+            .stderr
+    };
+    let said = until("a warning", s(60), || {
+        Some(list()).filter(|said| !said.is_empty())
+    });
+    assert!(
+        said.contains("nobody receives") && said.contains(repair),
+        "{said}"
+    );
     run(&cluster, "queue show q --namespace shop").fails(1, &[repair]);
 }

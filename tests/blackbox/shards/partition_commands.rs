@@ -20,7 +20,13 @@ fn row(cluster: &Cluster, line: &str) -> Value {
 }
 
 fn column(rows: &[Value], name: &str) -> Vec<u64> {
-    rows.iter().map(|row| row[name].as_u64().unwrap_or_else(|| panic!("no {name} in {row}"))).collect()
+    rows.iter()
+        .map(|row| {
+            row[name]
+                .as_u64()
+                .unwrap_or_else(|| panic!("no {name} in {row}"))
+        })
+        .collect()
 }
 
 fn said(cluster: &Cluster, line: &str) -> String {
@@ -30,14 +36,26 @@ fn said(cluster: &Cluster, line: &str) -> String {
 /// One node with a queue `q` that has two messages in each of three partitions, and a plain queue.
 fn filled() -> Cluster {
     let cluster = Cluster::start(1, &[]);
-    let created =
-        run(&cluster, "queue create q --partitions 3 --shards 1 --trace 1MiB --keep-status 1h").ok();
-    assert_eq!((&*created.stdout, &*created.stderr), ("created q with 3 partitions\n", ""));
+    let created = run(
+        &cluster,
+        "queue create q --partitions 3 --shards 1 --trace 1MiB --keep-status 1h",
+    )
+    .ok();
+    assert_eq!(
+        (&*created.stdout, &*created.stderr),
+        ("created q with 3 partitions\n", "")
+    );
     run(&cluster, "queue create plain").ok();
     for (partition, position) in (0..3).flat_map(|partition| [(partition, 1), (partition, 2)]) {
         let body = format!("m{partition}{position}");
-        let stored = said(&cluster, &format!("publish q {body} --id {body} --partition {partition}"));
-        assert_eq!(stored, format!("stored at position {position} in partition {partition}\n"));
+        let stored = said(
+            &cluster,
+            &format!("publish q {body} --id {body} --partition {partition}"),
+        );
+        assert_eq!(
+            stored,
+            format!("stored at position {position} in partition {partition}\n")
+        );
     }
     cluster
 }
@@ -50,34 +68,68 @@ fn message_listings_cover_all_partitions_and_show_each_messages_partition() {
         partitions.sort_unstable();
         assert_eq!(partitions, [0, 0, 1, 1, 2, 2], "{line}");
     }
-    assert_eq!(said(&cluster, "read q --count 3"), "0:1\t\tm01\n0:2\t\tm02\n1:1\t\tm11\n");
-    assert!(run(&cluster, "peek q --count 4").ok().stderr.contains("only the first 4"));
-    assert_eq!(row(&cluster, "peek q --from 2 --partition 1")["body"], "m12");
+    assert_eq!(
+        said(&cluster, "read q --count 3"),
+        "0:1\t\tm01\n0:2\t\tm02\n1:1\t\tm11\n"
+    );
+    assert!(
+        run(&cluster, "peek q --count 4")
+            .ok()
+            .stderr
+            .contains("only the first 4")
+    );
+    assert_eq!(
+        row(&cluster, "peek q --from 2 --partition 1")["body"],
+        "m12"
+    );
     assert_eq!(row(&cluster, "message status q m21")["partition"], 2);
     assert_eq!(rows(&cluster, "trace q 1 --partition 2")[0]["partition"], 2);
     assert_eq!(column(&rows(&cluster, "explain q"), "partition"), [0, 1, 2]);
 
-    assert_eq!(said(&cluster, "receive q --partition 1 --count 1"), "1:1\t\tm11\n");
+    assert_eq!(
+        said(&cluster, "receive q --partition 1 --count 1"),
+        "1:1\t\tm11\n"
+    );
     let shown = row(&cluster, "queue show q");
     let sub = row(&cluster, "sub show q default");
     for stat in [&row(&cluster, "stat q"), &shown["stat"], &sub["stat"]] {
-        let lengths = column(stat["by_partition"].as_array().expect("a breakdown"), "length");
+        let lengths = column(
+            stat["by_partition"].as_array().expect("a breakdown"),
+            "length",
+        );
         assert_eq!((&stat["length"], lengths), (&json!(5), vec![2, 1, 2]));
     }
     assert_eq!(
-        (&shown["partitions"], &row(&cluster, "stat q --partition 1")["length"]),
+        (
+            &shown["partitions"],
+            &row(&cluster, "stat q --partition 1")["length"]
+        ),
         (&json!(3), &json!(1))
     );
     let table = said(&cluster, "stat q");
     assert_eq!(
-        table.lines().last().expect("a total").split_whitespace().take(2).collect::<Vec<_>>(),
+        table
+            .lines()
+            .last()
+            .expect("a total")
+            .split_whitespace()
+            .take(2)
+            .collect::<Vec<_>>(),
         ["all", "5"]
     );
 
     // What `read` prints can be published again, and a plain queue shows no partitions.
     let file = cluster.file("left", said(&cluster, "read q -o json"));
-    run(&cluster, &format!("publish plain --file {file} --format jsonl")).ok();
-    assert!(rows(&cluster, "peek plain").iter().all(|message| message.get("partition").is_none()));
+    run(
+        &cluster,
+        &format!("publish plain --file {file} --format jsonl"),
+    )
+    .ok();
+    assert!(
+        rows(&cluster, "peek plain")
+            .iter()
+            .all(|message| message.get("partition").is_none())
+    );
     let received = rows(&cluster, "receive q --count 5");
     assert_eq!(BTreeSet::from_iter(column(&received, "partition")).len(), 3);
 }
@@ -115,15 +167,30 @@ fn commands_that_take_a_position_require_the_partition_flag_on_a_partitioned_que
 #[test]
 fn modifying_commands_apply_to_all_partitions_unless_one_is_specified() {
     let cluster = filled();
-    assert_eq!(row(&cluster, "copy q plain --partition 2 --to 1")["copied"], 1);
+    assert_eq!(
+        row(&cluster, "copy q plain --partition 2 --to 1")["copied"],
+        1
+    );
     assert_eq!(said(&cluster, "copy q plain"), "5 messages copied\n");
     assert_eq!(row(&cluster, "copy q plain")["copied"], 0);
 
     run(&cluster, "receive q --count 6 --park").ok();
-    assert_eq!(column(&rows(&cluster, "parked list q"), "partition"), [0, 0, 1, 1, 2, 2]);
-    assert_eq!(row(&cluster, "parked discard q --where position=1 --partition 1")["messages"], 1);
     assert_eq!(
-        row(&cluster, "parked move q plain --where position=2 --partition 2 --body new")["messages"],
+        column(&rows(&cluster, "parked list q"), "partition"),
+        [0, 0, 1, 1, 2, 2]
+    );
+    assert_eq!(
+        row(
+            &cluster,
+            "parked discard q --where position=1 --partition 1"
+        )["messages"],
+        1
+    );
+    assert_eq!(
+        row(
+            &cluster,
+            "parked move q plain --where position=2 --partition 2 --body new"
+        )["messages"],
         1
     );
     assert_eq!(row(&cluster, "parked redrive q --dry-run")["messages"], 4);
@@ -133,47 +200,98 @@ fn modifying_commands_apply_to_all_partitions_unless_one_is_specified() {
 
     let partition = partition_of(b"anna", 3);
     let stored = row(&cluster, "publish q later --key anna --id late --delay 1h");
-    assert_eq!((&stored["partition"], &stored["first_position"]), (&json!(partition), &json!(3)));
-    run(&cluster, &format!("delayed reschedule q 3 --delay 2h --partition {partition}")).ok();
+    assert_eq!(
+        (&stored["partition"], &stored["first_position"]),
+        (&json!(partition), &json!(3))
+    );
+    run(
+        &cluster,
+        &format!("delayed reschedule q 3 --delay 2h --partition {partition}"),
+    )
+    .ok();
     run(&cluster, "delayed reschedule q --id late --delay 3h").ok();
     run(&cluster, "delayed cancel q --id late").ok();
 
-    let file = cluster.file("lines", (0..30).map(|n| format!("{{\"n\":{n}}}\n")).collect::<String>());
+    let file = cluster.file(
+        "lines",
+        (0..30)
+            .map(|n| format!("{{\"n\":{n}}}\n"))
+            .collect::<String>(),
+    );
     let publish = format!("publish q --file {file} --key-field /n");
     assert_eq!(said(&cluster, &publish), "30 messages stored\n");
-    assert_eq!(column(&rows(&cluster, "sub seek q default --to latest"), "partition"), [0, 1, 2]);
+    assert_eq!(
+        column(
+            &rows(&cluster, "sub seek q default --to latest"),
+            "partition"
+        ),
+        [0, 1, 2]
+    );
     assert_eq!(cluster.stat("q", "length"), 0);
     run(&cluster, &publish).ok();
     run(&cluster, "queue purge q").ok();
     assert_eq!(cluster.stat("q", "length"), 0);
 
-    let responder =
-        cluster.command(&["receive", "q", "--count", "1", "--reply", "yes", "--wait", "60s"]).start();
-    let key = (0..).map(|n| format!("k{n}")).find(|key| partition_of(key.as_bytes(), 3) == 2).expect("a key");
-    assert_eq!(said(&cluster, &format!("request q hello --key {key}")), "\"yes\"\n");
+    let responder = cluster
+        .command(&[
+            "receive", "q", "--count", "1", "--reply", "yes", "--wait", "60s",
+        ])
+        .start();
+    let key = (0..)
+        .map(|n| format!("k{n}"))
+        .find(|key| partition_of(key.as_bytes(), 3) == 2)
+        .expect("a key");
+    assert_eq!(
+        said(&cluster, &format!("request q hello --key {key}")),
+        "\"yes\"\n"
+    );
     responder.wait().ok();
 }
 
 #[test]
 fn each_partition_has_its_own_key_value_store() {
     let cluster = filled();
-    let holder =
-        cluster.command(&["receive", "q", "--partition", "2", "--no-ack", "--follow", "-o", "json"]).start();
+    let holder = cluster
+        .command(&[
+            "receive",
+            "q",
+            "--partition",
+            "2",
+            "--no-ack",
+            "--follow",
+            "-o",
+            "json",
+        ])
+        .start();
     let held = crate::harness::until("a delivery", s(60), || {
         serde_json::from_str::<Value>(holder.said().lines().next()?).ok()
     });
     assert_eq!(column(&rows(&cluster, "consumers q"), "partition"), [2]);
-    let ack = format!("transact --ack q/default@2:{}:{}", held["position"], held["token"]);
+    let ack = format!(
+        "transact --ack q/default@2:{}:{}",
+        held["position"], held["token"]
+    );
     run(&cluster, &format!("{ack} --partition 1")).fails(2, &["one partition"]);
     let committed = said(&cluster, &format!("{ack} --put a=two --publish plain=x"));
-    assert!(committed.starts_with("committed in partition 2; 1 stored in other partitions"), "{committed}");
+    assert!(
+        committed.starts_with("committed in partition 2; 1 stored in other partitions"),
+        "{committed}"
+    );
     holder.kill();
 
-    assert!(run(&cluster, "kv put a zero").ok().stderr.contains("keys of partition 0"));
+    assert!(
+        run(&cluster, "kv put a zero")
+            .ok()
+            .stderr
+            .contains("keys of partition 0")
+    );
     let local = run(&cluster, "kv get a --partition 2").ok();
     assert_eq!((&*local.stdout, &*local.stderr), ("two\n", ""));
     assert_eq!(column(&rows(&cluster, "kv list a"), "partition"), [0, 2]);
-    assert_eq!(row(&cluster, "kv delete a --prefix --partition 2")["deleted"], 1);
+    assert_eq!(
+        row(&cluster, "kv delete a --prefix --partition 2")["deleted"],
+        1
+    );
     assert_eq!(row(&cluster, "kv list a")["value"], "zero");
     run(&cluster, "kv put a one --partition 1").ok();
     assert_eq!(row(&cluster, "kv delete a --prefix")["deleted"], 2);
@@ -184,9 +302,14 @@ fn adding_partitions_requires_the_remap_keys_flag() {
     let cluster = filled();
     run(&cluster, "queue update q --partitions 4 --ttl 1h")
         .fails(2, &["order", "Ids", "KV keys", "--remap-keys"]);
-    run(&cluster, "queue update q --partitions 2 --remap-keys --ttl 1h").fails(1, &["cannot be lowered"]);
+    run(
+        &cluster,
+        "queue update q --partitions 2 --remap-keys --ttl 1h",
+    )
+    .fails(1, &["cannot be lowered"]);
     assert_eq!(row(&cluster, "queue show q")["ttl_ms"], 0);
-    run(&cluster, "queue create q --partitions 2 --trace 1MiB").fails(1, &["partitions=3 (you asked for 2)"]);
+    run(&cluster, "queue create q --partitions 2 --trace 1MiB")
+        .fails(1, &["partitions=3 (you asked for 2)"]);
     let again = "queue create q --trace 1MiB";
     assert!(said(&cluster, again).contains("exists with 3 partitions"));
     run(&cluster, &format!("{again} --partitions 1")).fails(1, &["3 partitions"]);
@@ -194,17 +317,38 @@ fn adding_partitions_requires_the_remap_keys_flag() {
     run(&cluster, "queue create r --partitions 2 --auto-delete").fails(2, &["--auto-delete"]);
     run(&cluster, "queue create r --partitions 2 --order total").fails(1, &["INVALID"]);
     run(&cluster, "sub create q slow --max-concurrency 1").fails(2, &["--max-concurrency"]);
-    assert_eq!((rows(&cluster, "queue list").len(), rows(&cluster, "sub list q").len()), (2, 1));
+    assert_eq!(
+        (
+            rows(&cluster, "queue list").len(),
+            rows(&cluster, "sub list q").len()
+        ),
+        (2, 1)
+    );
 
     assert!(
-        run(&cluster, "queue update q --partitions 4 --shards 1 --remap-keys")
-            .ok()
-            .stderr
-            .contains("KV keys")
+        run(
+            &cluster,
+            "queue update q --partitions 4 --shards 1 --remap-keys"
+        )
+        .ok()
+        .stderr
+        .contains("KV keys")
     );
-    assert_eq!(run(&cluster, "queue update q --partitions 4").ok().stderr, "");
-    assert_eq!(row(&cluster, "namespace show default")["partition_shards"], json!([0, 0, 0, 0]));
-    assert_eq!((&row(&cluster, "queue show q")["partitions"], cluster.stat("q", "length")), (&json!(4), 6));
+    assert_eq!(
+        run(&cluster, "queue update q --partitions 4").ok().stderr,
+        ""
+    );
+    assert_eq!(
+        row(&cluster, "namespace show default")["partition_shards"],
+        json!([0, 0, 0, 0])
+    );
+    assert_eq!(
+        (
+            &row(&cluster, "queue show q")["partitions"],
+            cluster.stat("q", "length")
+        ),
+        (&json!(4), 6)
+    );
     run(&cluster, "namespace update default --partitions 3").fails(1, &["cannot be lowered"]);
 }
 
@@ -214,11 +358,22 @@ fn queue_show_warns_about_undelivered_dead_letters_per_partition() {
     run(&cluster, "queue create dead --partitions 3 --max-length 1").ok();
     run(&cluster, "queue update q --forward parked=dead").ok();
     for partition in [0, 2] {
-        run(&cluster, &format!("publish dead full --partition {partition}")).ok();
-        run(&cluster, &format!("receive q --count 1 --park --partition {partition}")).ok();
+        run(
+            &cluster,
+            &format!("publish dead full --partition {partition}"),
+        )
+        .ok();
+        run(
+            &cluster,
+            &format!("receive q --count 1 --park --partition {partition}"),
+        )
+        .ok();
     }
     let warned = run(&cluster, "queue show q").ok().stderr;
-    assert!(warned.contains("each of partitions 0, 2: ") && warned.contains("pending copies"), "{warned}");
+    assert!(
+        warned.contains("each of partitions 0, 2: ") && warned.contains("pending copies"),
+        "{warned}"
+    );
 }
 
 #[test]
@@ -226,36 +381,88 @@ fn permission_error_for_adding_partitions_says_who_may_add_them() {
     let cluster = filled();
     let root = cluster.path("root");
     let team = cluster.path("team");
-    run(&cluster, &format!("user create root --admin --token t --to {root}")).ok();
-    run(&cluster, &format!("user create team --token t --to {team} --token-file {root}")).ok();
-    run(&cluster, &format!("grant add team manage * --token-file {root}")).ok();
-    run(&cluster, &format!("queue create fits --partitions 3 --token-file {team}")).ok();
-    run(&cluster, &format!("queue create big --partitions 4 --token-file {team}"))
-        .fails(1, &["PERMISSION_DENIED", "can add partitions"]);
+    run(
+        &cluster,
+        &format!("user create root --admin --token t --to {root}"),
+    )
+    .ok();
+    run(
+        &cluster,
+        &format!("user create team --token t --to {team} --token-file {root}"),
+    )
+    .ok();
+    run(
+        &cluster,
+        &format!("grant add team manage * --token-file {root}"),
+    )
+    .ok();
+    run(
+        &cluster,
+        &format!("queue create fits --partitions 3 --token-file {team}"),
+    )
+    .ok();
+    run(
+        &cluster,
+        &format!("queue create big --partitions 4 --token-file {team}"),
+    )
+    .fails(1, &["PERMISSION_DENIED", "can add partitions"]);
 }
 
 #[test]
 fn export_and_import_preserve_partition_counts_and_shard_placement() {
     let old = Cluster::start(1, &[]);
     let new = Cluster::start(1, &[]);
-    assert!(run(&old, "queue create q --partitions 4 --shards 2").ok().stderr.contains(FIRST_SHARD));
-    assert_eq!(run(&old, "namespace create shop --partitions 3 --shards 2").ok().stderr, "");
-    assert_eq!(run(&old, "queue create q --partitions 2 --label a=b --namespace shop").ok().stderr, "");
+    assert!(
+        run(&old, "queue create q --partitions 4 --shards 2")
+            .ok()
+            .stderr
+            .contains(FIRST_SHARD)
+    );
+    assert_eq!(
+        run(&old, "namespace create shop --partitions 3 --shards 2")
+            .ok()
+            .stderr,
+        ""
+    );
+    assert_eq!(
+        run(
+            &old,
+            "queue create q --partitions 2 --label a=b --namespace shop"
+        )
+        .ok()
+        .stderr,
+        ""
+    );
     run(&old, "sub create q audit --namespace shop").ok();
     assert_eq!(shards(&old)[2]["partitions"], json!({ "shop": [0, 2] }));
     let listed = said(&old, "shard list");
-    assert!(listed.contains("shop (partitions 0, 2)") && !listed.contains('@'), "{listed}");
+    assert!(
+        listed.contains("shop (partitions 0, 2)") && !listed.contains('@'),
+        "{listed}"
+    );
 
     let exported = said(&old, "export");
     let import = format!("import {}", new.file("definitions", &exported));
     assert!(run(&new, &import).ok().stderr.contains(FIRST_SHARD));
-    assert_eq!((said(&new, "export"), &*said(&new, &import)), (exported, "0 changes made\n"));
+    assert_eq!(
+        (said(&new, "export"), &*said(&new, &import)),
+        (exported, "0 changes made\n")
+    );
     let placed = |name| row(&new, &format!("namespace show {name}"))["partition_shards"].clone();
-    assert_eq!((placed("default"), placed("shop")), (json!([0, 1, 0, 1]), json!([2, 3, 2])));
+    assert_eq!(
+        (placed("default"), placed("shop")),
+        (json!([0, 1, 0, 1]), json!([2, 3, 2]))
+    );
     let shown = row(&new, "queue show q --namespace shop");
-    assert_eq!((&shown["partitions"], &shown["options"]["labels"]), (&json!(2), &json!({ "a": "b" })));
+    assert_eq!(
+        (&shown["partitions"], &shown["options"]["labels"]),
+        (&json!(2), &json!({ "a": "b" }))
+    );
 
-    let more = new.file("more", "namespaces: {default: {queues: {q: {partitions: 5}}}}");
+    let more = new.file(
+        "more",
+        "namespaces: {default: {queues: {q: {partitions: 5}}}}",
+    );
     run(&new, &format!("import {more}")).fails(1, &["from 4 to 5", "queue update"]);
 }
 
@@ -269,24 +476,43 @@ fn an_unavailable_partition_is_reported_and_not_counted_as_empty() {
     (3..6).for_each(|index| cluster.kill(index));
     for verb in ["stat q", "peek q", "consumers q"] {
         let failed = run(&cluster, &format!("{verb} --timeout 2s"));
-        assert!(failed.code != 0 && failed.stderr.contains("partition 1: "), "{verb}: {}", failed.stderr);
+        assert!(
+            failed.code != 0 && failed.stderr.contains("partition 1: "),
+            "{verb}: {}",
+            failed.stderr
+        );
     }
-    assert_eq!(row(&cluster, "stat q --partition 0 --timeout 2s")["length"], 1);
+    assert_eq!(
+        row(&cluster, "stat q --partition 0 --timeout 2s")["length"],
+        1
+    );
     for verb in ["queue list", "queue show q"] {
         let queue = row(&cluster, &format!("{verb} --timeout 2s"));
-        assert_eq!((queue.get("stat"), &queue["unavailable_partitions"]), (None, &json!([1])), "{verb}");
+        assert_eq!(
+            (queue.get("stat"), &queue["unavailable_partitions"]),
+            (None, &json!([1])),
+            "{verb}"
+        );
     }
     let shown = said(&cluster, "queue show q --timeout 2s");
-    assert!(shown.contains("unavailable: partition 1 of 2") && !shown.contains(" all "), "{shown}");
+    assert!(
+        shown.contains("unavailable: partition 1 of 2") && !shown.contains(" all "),
+        "{shown}"
+    );
     let received = run(&cluster, "receive q --wait 2s --timeout 4s").ok();
-    assert!(received.stderr.contains("no answer from partition 1"), "{}", received.stderr);
+    assert!(
+        received.stderr.contains("no answer from partition 1"),
+        "{}",
+        received.stderr
+    );
     assert!(said(&cluster, "explain q --timeout 2s").contains("partition 1: unavailable"));
 }
 
 #[test]
 fn bench_commands_pass_verification_on_partitioned_queues_and_leave_no_data_behind() {
     let cluster = Cluster::start(1, &[]);
-    let shape = "--partitions 3 --shards 1 --producers 2 --consumers 2 --size 32 --seconds 1 --warmup 0";
+    let shape =
+        "--partitions 3 --shards 1 --producers 2 --consumers 2 --size 32 --seconds 1 --warmup 0";
     for work in [
         "publish",
         "pipeline",
@@ -296,9 +522,16 @@ fn bench_commands_pass_verification_on_partitioned_queues_and_leave_no_data_behi
         "transact --keys 50 --kv-keys 64",
     ] {
         let report = row(&cluster, &format!("bench {work} {shape}"));
-        assert_eq!((&report["verified"], &report["errors"]), (&json!(true), &json!(0)), "{work}");
+        assert_eq!(
+            (&report["verified"], &report["errors"]),
+            (&json!(true), &json!(0)),
+            "{work}"
+        );
     }
-    assert_eq!(row(&cluster, "namespace show default")["partition_shards"], json!([0, 0, 0]));
+    assert_eq!(
+        row(&cluster, "namespace show default")["partition_shards"],
+        json!([0, 0, 0])
+    );
     assert!(rows(&cluster, "queue list").is_empty() && rows(&cluster, "kv list").is_empty());
 }
 
@@ -307,10 +540,16 @@ fn offline_inspect_command_reads_one_partition_at_a_time() {
     let mut cluster = filled();
     cluster.node(0).stop();
     let inspect = format!("inspect {}", cluster.nodes()[0].data_dir.display());
-    let subscriptions = row(&cluster, &inspect)["subscriptions"].as_array().expect("a list").clone();
+    let subscriptions = row(&cluster, &inspect)["subscriptions"]
+        .as_array()
+        .expect("a list")
+        .clone();
     assert_eq!(column(&subscriptions[1..], "partition"), [0, 1, 2]);
     run(&cluster, &format!("{inspect} --queue q")).fails(1, &["give --partition, from 0 to 2"]);
-    assert_eq!(rows(&cluster, &format!("{inspect} --queue q --partition 1"))[0]["body"], "m11");
+    assert_eq!(
+        rows(&cluster, &format!("{inspect} --queue q --partition 1"))[0]["body"],
+        "m11"
+    );
 }
 
 #[test]
@@ -320,35 +559,65 @@ fn offline_inspect_command_prints_what_a_data_shard_has_in_transit() {
     run(&cluster, "publish q full --partition 0").ok();
     let http = Curl::new(&cluster.nodes()[0].http_addr);
     for body in ["first", "second"] {
-        let publish = json!({ "publish": [{ "queue": "q", "message": { "body": body, "partition": 0 } }] });
-        assert_eq!(http.call("POST /v1/transact?partition=1", publish.to_string()).status, 202);
+        let publish =
+            json!({ "publish": [{ "queue": "q", "message": { "body": body, "partition": 0 } }] });
+        assert_eq!(
+            http.call("POST /v1/transact?partition=1", publish.to_string())
+                .status,
+            202
+        );
     }
     cluster.node(0).stop();
 
-    let inspect = format!("inspect {} --shard 1", cluster.nodes()[0].data_dir.display());
+    let inspect = format!(
+        "inspect {} --shard 1",
+        cluster.nodes()[0].data_dir.display()
+    );
     assert_eq!(row(&cluster, &inspect)["in_transit"], 2);
     let waiting = rows(&cluster, &format!("{inspect} --in-transit --queue q"));
-    assert_eq!(Vec::from_iter(waiting.iter().map(|row| &row["body"])), ["first", "second"]);
+    assert_eq!(
+        Vec::from_iter(waiting.iter().map(|row| &row["body"])),
+        ["first", "second"]
+    );
     assert!(rows(&cluster, &format!("{inspect} --in-transit --queue other")).is_empty());
-    run(&cluster, &format!("{inspect} --queue q")).fails(1, &["holds partition 1 of", "give --partition"]);
+    run(&cluster, &format!("{inspect} --queue q"))
+        .fails(1, &["holds partition 1 of", "give --partition"]);
 
     let file = cluster.dir().join("waiting.jsonl");
-    std::fs::write(&file, said(&cluster, &format!("{inspect} --in-transit --queue q"))).expect("a file");
+    std::fs::write(
+        &file,
+        said(&cluster, &format!("{inspect} --in-transit --queue q")),
+    )
+    .expect("a file");
     cluster.restart(0);
     run(&cluster, "queue create saved").ok();
-    run(&cluster, &format!("publish saved --file {} --format jsonl", file.display())).ok();
-    assert_eq!(said(&cluster, "receive saved --count 2 --body"), "first\nsecond\n");
+    run(
+        &cluster,
+        &format!("publish saved --file {} --format jsonl", file.display()),
+    )
+    .ok();
+    assert_eq!(
+        said(&cluster, "receive saved --count 2 --body"),
+        "first\nsecond\n"
+    );
 }
 
 #[test]
 fn repeating_an_interrupted_quota_update_reaches_every_partition() {
     let cluster = Cluster::start(1, &[]);
-    run(&cluster, "namespace update default --partitions 64 --shards 1 --timeout 120s").ok();
+    run(
+        &cluster,
+        "namespace update default --partitions 64 --shards 1 --timeout 120s",
+    )
+    .ok();
     runtime().block_on(async {
         let namespaces = cluster.client(s(120)).namespaces();
         let show = async |name| namespaces.show(name).await.expect("a namespace");
         let revision = show("default").await.revision;
-        let quotas = Quotas { queues: 7, ..Quotas::default() };
+        let quotas = Quotas {
+            queues: 7,
+            ..Quotas::default()
+        };
         let update = || namespaces.update("default", quotas, Some(revision));
         let has_begun = async { while show("default@0").await.revision == revision {} };
         tokio::select! {

@@ -6,8 +6,14 @@ use crate::harness::{Cluster, s, until};
 
 /// Runs the plan's command, and returns the plan.
 fn recover(cluster: &Cluster, flags: &str) -> String {
-    let plan = run(cluster, &format!("cluster recover plan{flags}")).ok().stdout;
-    let name = plan.split("recover apply ").nth(1).and_then(|rest| rest.get(..2)).expect(&plan);
+    let plan = run(cluster, &format!("cluster recover plan{flags}"))
+        .ok()
+        .stdout;
+    let name = plan
+        .split("recover apply ")
+        .nth(1)
+        .and_then(|rest| rest.get(..2))
+        .expect(&plan);
     run(cluster, &format!("cluster recover apply {name}{flags}")).ok();
     plan
 }
@@ -15,14 +21,23 @@ fn recover(cluster: &Cluster, flags: &str) -> String {
 fn until_voters(cluster: &Cluster, count: usize) {
     let has = |first: &serde_json::Value| {
         first["leader"].is_string()
-            && first["nodes"].as_array().is_some_and(|nodes| nodes.len() == count)
+            && first["nodes"]
+                .as_array()
+                .is_some_and(|nodes| nodes.len() == count)
             && first["tolerance"] == (count - 1) / 2
     };
-    until("the members of shard 0", s(90), || has(&shards(cluster)[0]).then_some(()));
+    until("the members of shard 0", s(90), || {
+        has(&shards(cluster)[0]).then_some(())
+    });
 }
 
 fn first_body(cluster: &Cluster, namespace: &str) -> String {
-    run(cluster, &format!("read q --body --namespace {namespace} --timeout 60s")).ok().stdout
+    run(
+        cluster,
+        &format!("read q --body --namespace {namespace} --timeout 60s"),
+    )
+    .ok()
+    .stdout
 }
 
 #[test]
@@ -37,18 +52,25 @@ fn survivors_of_shard_0_rejoin_with_their_data_shards() {
     }
     cluster.converge();
     // n3 and n4 hold no data shard. n6 is down during the recovery.
-    [0, 1].into_iter().for_each(|index| wipe(&mut cluster, index));
+    [0, 1]
+        .into_iter()
+        .for_each(|index| wipe(&mut cluster, index));
     cluster.kill(5);
     let plan = recover(&cluster, "");
-    for words in
-        ["rejoin by themselves", "Shard 1 has no quorum, and survives on n5", "Shard 2 has no reachable"]
-    {
+    for words in [
+        "rejoin by themselves",
+        "Shard 1 has no quorum, and survives on n5",
+        "Shard 2 has no reachable",
+    ] {
         assert!(plan.contains(words), "{plan}");
     }
     until_voters(&cluster, 3);
     cluster.node(5).start();
     until_voters(&cluster, 4);
-    assert!(cluster.nodes()[5].data_dir.join("aside-1/log").exists(), "its former shard 0 is kept");
+    assert!(
+        cluster.nodes()[5].data_dir.join("aside-1/log").exists(),
+        "its former shard 0 is kept"
+    );
 
     // The only endpoint has no replica of these shards.
     let only = format!(" --endpoint http://{}", cluster.nodes()[2].client_addr);
@@ -66,16 +88,22 @@ fn replica_that_a_recovery_left_out_is_set_aside_with_its_later_messages() {
     cluster.kill(3);
     run(&cluster, "publish q late --namespace shop").ok();
     [4, 5].into_iter().for_each(|index| cluster.kill(index));
-    run(&cluster, "cluster recover plan --shard 1").fails(4, &["no replica of shard 1 is reachable", "n5"]);
+    run(&cluster, "cluster recover plan --shard 1")
+        .fails(4, &["no replica of shard 1 is reachable", "n5"]);
     cluster.restart(3);
     recover(&cluster, " --shard 1");
     assert_eq!(first_body(&cluster, "shop"), "");
 
     cluster.restart(4);
     let aside = cluster.nodes()[4].data_dir.join("shards/1.aside-1");
-    until("the replica is set aside", s(60), || aside.exists().then_some(()));
+    until("the replica is set aside", s(60), || {
+        aside.exists().then_some(())
+    });
     for flag in ["", " --shard 1"] {
-        let inspect = format!("inspect {}{flag} --namespace shop --queue q", aside.display());
+        let inspect = format!(
+            "inspect {}{flag} --namespace shop --queue q",
+            aside.display()
+        );
         assert!(run(&cluster, &inspect).ok().stdout.contains("late"));
     }
 }
@@ -96,11 +124,20 @@ fn former_majority_of_a_data_shard_does_not_serve_while_the_recovered_node_is_do
         cluster.restart(5);
         for name in ["n5", "n6"].repeat(3) {
             let only = format!("--endpoint http://{}", cluster.nodes()[4].client_addr);
-            run(&cluster, &format!("cluster transfer-leader {name} --shard 1 {only} --timeout 60s")).ok();
+            run(
+                &cluster,
+                &format!("cluster transfer-leader {name} --shard 1 {only} --timeout 60s"),
+            )
+            .ok();
         }
         let plan = || run(&cluster, "cluster recover plan --shard 1").stdout;
-        until("they have the catalogue", s(60), || plan().contains("lack the shard's last").then_some(()));
-        assert_ne!(run(&cluster, "publish q lost --namespace shop --timeout 5s").code, 0);
+        until("they have the catalogue", s(60), || {
+            plan().contains("lack the shard's last").then_some(())
+        });
+        assert_ne!(
+            run(&cluster, "publish q lost --namespace shop --timeout 5s").code,
+            0
+        );
         assert_eq!(run(&cluster, "cluster status").code, 4);
 
         if recovers_again {
@@ -111,11 +148,19 @@ fn former_majority_of_a_data_shard_does_not_serve_while_the_recovered_node_is_do
         let superseded = if recovers_again { 3..4 } else { 4..6 };
         for node in &cluster.nodes()[superseded] {
             let aside = node.data_dir.join("shards/1.aside-1");
-            until("the replica is set aside", s(60), || aside.exists().then_some(()));
+            until("the replica is set aside", s(60), || {
+                aside.exists().then_some(())
+            });
             let inspect = format!("inspect {} --namespace shop --queue q", aside.display());
-            assert_eq!(run(&cluster, &inspect).ok().stdout.contains("late"), recovers_again);
+            assert_eq!(
+                run(&cluster, &inspect).ok().stdout.contains("late"),
+                recovers_again
+            );
         }
-        assert_eq!(first_body(&cluster, "shop"), if recovers_again { "" } else { "late\n" });
+        assert_eq!(
+            first_body(&cluster, "shop"),
+            if recovers_again { "" } else { "late\n" }
+        );
     }
 }
 
@@ -126,7 +171,10 @@ fn recovered_data_shard_serves_only_after_shard_0_has_recorded_that() {
     cluster.converge();
     [1, 2].into_iter().for_each(|index| cluster.kill(index));
     assert!(recover(&cluster, " --shard 1").contains("Recover shard 0 first"));
-    assert_ne!(run(&cluster, "publish q early --namespace shop --timeout 10s").code, 0);
+    assert_ne!(
+        run(&cluster, "publish q early --namespace shop --timeout 10s").code,
+        0
+    );
     recover(&cluster, "");
     run(&cluster, "publish q late --namespace shop --timeout 60s").ok();
     assert_eq!(first_body(&cluster, "shop"), "late\n");
@@ -139,15 +187,24 @@ fn unrecorded_recovery_gives_way_to_the_majority_that_has_served_since() {
     cluster.converge();
     [1, 2].into_iter().for_each(|index| cluster.kill(index));
     recover(&cluster, " --shard 1");
-    until("the recovery", s(60), || cluster.nodes()[0].log_tail().contains("only member").then_some(()));
+    until("the recovery", s(60), || {
+        cluster.nodes()[0]
+            .log_tail()
+            .contains("only member")
+            .then_some(())
+    });
     cluster.kill(0);
     cluster.node(1).start();
     cluster.restart(2);
     run(&cluster, "publish q late --namespace shop --timeout 60s").ok();
     cluster.restart(0);
     let aside = cluster.nodes()[0].data_dir.join("shards/1.aside-1");
-    until("the replica is set aside", s(60), || aside.exists().then_some(()));
-    until("three voters", s(60), || (shards(&cluster)[1]["tolerance"] == 1).then_some(()));
+    until("the replica is set aside", s(60), || {
+        aside.exists().then_some(())
+    });
+    until("three voters", s(60), || {
+        (shards(&cluster)[1]["tolerance"] == 1).then_some(())
+    });
     assert_eq!(first_body(&cluster, "shop"), "late\n");
 }
 
@@ -170,7 +227,10 @@ fn recovered_node_gives_way_if_shard_0_has_gone_on_without_it() {
         run(&cluster, "queue create second --timeout 60s").ok();
 
         cluster.node(0).start();
-        cluster.node(0).wait_end(s(60)).fails(8, &["may hold the last copy"]);
+        cluster
+            .node(0)
+            .wait_end(s(60))
+            .fails(8, &["may hold the last copy"]);
         run(&cluster, "queue show second").ok();
     }
 }
@@ -181,12 +241,16 @@ fn recovered_shard_has_a_quorum_and_its_nodes_are_removed_one_by_one() {
     pin(&cluster, place(&cluster, "shop"), [3, 4, 5]);
     [4, 5].into_iter().for_each(|index| cluster.kill(index));
     recover(&cluster, " --shard 1");
-    until("a quorum of one", s(60), || (shards(&cluster)[1]["tolerance"] == 0).then_some(()));
+    until("a quorum of one", s(60), || {
+        (shards(&cluster)[1]["tolerance"] == 0).then_some(())
+    });
     run(&cluster, "cluster status").ok();
     for name in ["n4", "n5", "n6"] {
         run(&cluster, &format!("cluster remove {name} --timeout 60s")).ok();
     }
-    until("three voters", s(60), || (shards(&cluster)[1]["tolerance"] == 1).then_some(()));
+    until("three voters", s(60), || {
+        (shards(&cluster)[1]["tolerance"] == 1).then_some(())
+    });
 }
 
 #[test]
@@ -197,11 +261,17 @@ fn replaced_replica_that_is_the_last_one_is_recovered() {
     let leads = || run(&cluster, "cluster transfer-leader n4 --shard 1").code == 0;
     until("n4 has the message", s(60), || leads().then_some(()));
     cluster.kill(3);
-    until("a new leader", s(60), || shards(&cluster)[1]["leader"].is_string().then_some(()));
+    until("a new leader", s(60), || {
+        shards(&cluster)[1]["leader"].is_string().then_some(())
+    });
     super::move_to(&cluster, 1, [2, 4, 5]);
-    [2, 4, 5].into_iter().for_each(|index| wipe(&mut cluster, index));
+    [2, 4, 5]
+        .into_iter()
+        .for_each(|index| wipe(&mut cluster, index));
     cluster.restart(3);
-    until("its report", s(60), || (cluster.nodes()[3].get("/readyz").0 == 200).then_some(()));
+    until("its report", s(60), || {
+        (cluster.nodes()[3].get("/readyz").0 == 200).then_some(())
+    });
     for name in ["n1", "n4"] {
         run(&cluster, &format!("shard refound 1 --on {name}")).fails(1, &["n4", "former replica"]);
     }
@@ -219,11 +289,20 @@ fn waiting_for_balance_includes_missing_replicas_while_it_is_paused() {
     }
     run(&cluster, "cluster rebalance --pause").ok();
     (0..2).for_each(|_| drop(add(&mut cluster, &[])));
-    let has_all_nodes = || shards(&cluster)[0]["nodes"].as_array().is_some_and(|nodes| nodes.len() == 3);
+    let has_all_nodes = || {
+        shards(&cluster)[0]["nodes"]
+            .as_array()
+            .is_some_and(|nodes| nodes.len() == 3)
+    };
     until("the new nodes", s(60), || has_all_nodes().then_some(()));
-    let result = run(&cluster, "cluster rebalance --wait -o json").ok().json();
+    let result = run(&cluster, "cluster rebalance --wait -o json")
+        .ok()
+        .json();
     let planned = result["planned"].as_array().expect("a list");
-    assert!(planned.iter().all(|step| step["leadership"] == true), "{result}");
+    assert!(
+        planned.iter().all(|step| step["leadership"] == true),
+        "{result}"
+    );
 }
 
 #[test]
@@ -234,16 +313,30 @@ fn lagging_survivor_does_not_hide_a_newer_member_from_a_recovery() {
     (0..2).for_each(|_| drop(add(&mut cluster, &[])));
     run(&cluster, "queue create q").ok();
     // With n1 and n2 down, the message is on all the others.
-    until("five voters", s(60), || (shards(&cluster)[0]["tolerance"] == 1).then_some(()));
+    until("five voters", s(60), || {
+        (shards(&cluster)[0]["tolerance"] == 1).then_some(())
+    });
     wipe(&mut cluster, 1);
     run(&cluster, "publish q late").ok();
-    [2, 3].into_iter().for_each(|index| wipe(&mut cluster, index));
+    [2, 3]
+        .into_iter()
+        .for_each(|index| wipe(&mut cluster, index));
     // If n5 was the leader, it would bring n1 up to date.
     cluster.kill(4);
-    [4, 0].into_iter().for_each(|index| cluster.node(index).start());
+    [4, 0]
+        .into_iter()
+        .for_each(|index| cluster.node(index).start());
     for index in [0, 4] {
-        let plan = format!("cluster recover plan --endpoint http://{}", cluster.nodes()[index].client_addr);
-        assert!(run(&cluster, &plan).ok().stdout.contains(&format!("apply n{}", index + 1)));
+        let plan = format!(
+            "cluster recover plan --endpoint http://{}",
+            cluster.nodes()[index].client_addr
+        );
+        assert!(
+            run(&cluster, &plan)
+                .ok()
+                .stdout
+                .contains(&format!("apply n{}", index + 1))
+        );
     }
 
     run(&cluster, "cluster recover apply n1").fails(1, &["shorter log than n5"]);
@@ -259,16 +352,27 @@ fn new_pod_keeps_the_data_that_a_recovery_left_out() {
     recover(&cluster, "");
     run(&cluster, "queue create q").ok();
     cluster.node(1).start();
-    cluster.node(1).wait_end(s(30)).fails(8, &["may hold the last copy"]);
+    cluster
+        .node(1)
+        .wait_end(s(30))
+        .fails(8, &["may hold the last copy"]);
     // It needs no other member to remember that.
     cluster.kill(0);
     cluster.node(1).start();
-    cluster.node(1).wait_end(s(30)).fails(8, &["may hold the last copy"]);
+    cluster
+        .node(1)
+        .wait_end(s(30))
+        .fails(8, &["may hold the last copy"]);
     cluster.restart(0);
 
-    cluster.node(1).set_env(vec![("QUORATE_POD_UID".into(), "new".into())]);
+    cluster
+        .node(1)
+        .set_env(vec![("QUORATE_POD_UID".into(), "new".into())]);
     cluster.node(1).start();
-    cluster.node(1).wait_end(s(30)).fails(1, &["restart the node"]);
+    cluster
+        .node(1)
+        .wait_end(s(30))
+        .fails(1, &["restart the node"]);
     cluster.restart(1);
     until_voters(&cluster, 2);
     assert!(cluster.nodes()[1].data_dir.join("aside-1/log").exists());
@@ -281,9 +385,14 @@ fn data_node_that_was_removed_while_it_was_down_rejoins_in_a_new_pod() {
     cluster.converge();
     cluster.kill(3);
     run(&cluster, "cluster remove n4").ok();
-    cluster.node(3).set_env(vec![("QUORATE_POD_UID".into(), "new".into())]);
+    cluster
+        .node(3)
+        .set_env(vec![("QUORATE_POD_UID".into(), "new".into())]);
     cluster.node(3).start();
-    cluster.node(3).wait_end(s(60)).fails(1, &["restart the node"]);
+    cluster
+        .node(3)
+        .wait_end(s(60))
+        .fails(1, &["restart the node"]);
 }
 
 #[test]
@@ -295,11 +404,23 @@ fn repeated_restore_keeps_the_replicas_that_the_directory_had() {
     cluster.kill(0);
     let new = cluster.dir().join("new");
     std::fs::create_dir(&new).expect("a directory");
-    std::fs::rename(cluster.nodes()[0].data_dir.join("shards"), new.join("shards")).expect("they are moved");
+    std::fs::rename(
+        cluster.nodes()[0].data_dir.join("shards"),
+        new.join("shards"),
+    )
+    .expect("they are moved");
     let bytes = std::fs::read(&file).expect("the backup");
     let cut = cluster.file("cut.backup", &bytes[..bytes.len() - 8]);
-    run(&cluster, &format!("cluster restore {cut} --data-dir {}", new.display())).fails(1, &["truncated"]);
-    run(&cluster, &format!("cluster restore {file} --data-dir {}", new.display())).ok();
+    run(
+        &cluster,
+        &format!("cluster restore {cut} --data-dir {}", new.display()),
+    )
+    .fails(1, &["truncated"]);
+    run(
+        &cluster,
+        &format!("cluster restore {file} --data-dir {}", new.display()),
+    )
+    .ok();
     assert!(new.join("shards/1.aside-1/log").exists() && !new.join("shards/1.aside-2").exists());
 }
 
@@ -319,5 +440,10 @@ fn leader_that_a_recovery_left_out_rejoins() {
 
     cluster.nodes()[leader].thaw();
     until_voters(&cluster, 2);
-    assert!(cluster.nodes()[leader].data_dir.join("aside-1/log").exists());
+    assert!(
+        cluster.nodes()[leader]
+            .data_dir
+            .join("aside-1/log")
+            .exists()
+    );
 }

@@ -14,8 +14,13 @@ impl Object {
     /// # Errors
     /// It is no YAML.
     pub fn read_all(text: &str) -> Result<Vec<Object>, String> {
-        let all: Vec<Value> = serde_saphyr::from_multiple(text).map_err(|e| format!("{e}\n{text}"))?;
-        Ok(all.into_iter().filter(|value| !value.is_null()).map(Object).collect())
+        let all: Vec<Value> =
+            serde_saphyr::from_multiple(text).map_err(|e| format!("{e}\n{text}"))?;
+        Ok(all
+            .into_iter()
+            .filter(|value| !value.is_null())
+            .map(Object)
+            .collect())
     }
 
     /// Such as `StatefulSet`.
@@ -36,13 +41,17 @@ impl Object {
     /// The text at a place.
     #[track_caller]
     pub fn text(&self, pointer: &str) -> &str {
-        self.at(pointer).as_str().unwrap_or_else(|| panic!("no text at {pointer}: {}", self.0))
+        self.at(pointer)
+            .as_str()
+            .unwrap_or_else(|| panic!("no text at {pointer}: {}", self.0))
     }
 
     /// The number at a place.
     #[track_caller]
     pub fn number(&self, pointer: &str) -> i64 {
-        self.at(pointer).as_i64().unwrap_or_else(|| panic!("no number at {pointer}: {}", self.0))
+        self.at(pointer)
+            .as_i64()
+            .unwrap_or_else(|| panic!("no number at {pointer}: {}", self.0))
     }
 
     /// The list at a place; empty if there is none.
@@ -53,7 +62,9 @@ impl Object {
     /// The texts at a place, such as labels.
     pub fn texts(&self, pointer: &str) -> BTreeMap<String, String> {
         let pairs = self.at(pointer).as_object().into_iter().flatten();
-        pairs.map(|(key, value)| (key.clone(), value.as_str().unwrap_or_default().to_owned())).collect()
+        pairs
+            .map(|(key, value)| (key.clone(), value.as_str().unwrap_or_default().to_owned()))
+            .collect()
     }
 
     /// The pod that it is or makes, with metadata and spec.
@@ -69,14 +80,19 @@ impl Object {
 /// The object of this kind and name.
 #[track_caller]
 pub fn find<'a>(objects: &'a [Object], kind: &str, name: &str) -> &'a Object {
-    let found = objects.iter().find(|object| object.kind() == kind && object.name() == name);
+    let found = objects
+        .iter()
+        .find(|object| object.kind() == kind && object.name() == name);
     found.unwrap_or_else(|| panic!("there is no {kind} {name}"))
 }
 
 /// The one object of this kind.
 #[track_caller]
 pub fn only<'a>(objects: &'a [Object], kind: &str) -> &'a Object {
-    let found: Vec<&Object> = objects.iter().filter(|object| object.kind() == kind).collect();
+    let found: Vec<&Object> = objects
+        .iter()
+        .filter(|object| object.kind() == kind)
+        .collect();
     assert_eq!(found.len(), 1, "one {kind}");
     found[0]
 }

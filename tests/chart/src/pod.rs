@@ -36,7 +36,12 @@ impl Pod {
             "StatefulSet" => format!("{}-{index}", owner.name()),
             _ => owner.name().to_owned(),
         };
-        Self { uid: format!("uid-of-{name}"), name, object, index }
+        Self {
+            uid: format!("uid-of-{name}"),
+            name,
+            object,
+            index,
+        }
     }
 
     /// A value of its container, or null.
@@ -47,7 +52,10 @@ impl Pod {
     /// Arguments of the program.
     pub fn arguments(&self) -> Vec<String> {
         let arguments = self.container("/args").as_array().expect("arguments");
-        arguments.iter().map(|argument| argument.as_str().expect("a text").to_owned()).collect()
+        arguments
+            .iter()
+            .map(|argument| argument.as_str().expect("a text").to_owned())
+            .collect()
     }
 
     /// The environment, on a host with this address. Names in `$(…)` are replaced if they were there before.
@@ -62,11 +70,10 @@ impl Pod {
                 Some("metadata.labels['apps.kubernetes.io/pod-index']") => self.index.to_string(),
                 Some("status.hostIP") => host_ip.to_owned(),
                 Some(other) => panic!("{name} is the unknown {other}"),
-                None => known
-                    .iter()
-                    .fold(variable["value"].as_str().expect("a value").to_owned(), |text, (name, value)| {
-                        text.replace(&format!("$({name})"), value)
-                    }),
+                None => known.iter().fold(
+                    variable["value"].as_str().expect("a value").to_owned(),
+                    |text, (name, value)| text.replace(&format!("$({name})"), value),
+                ),
             };
             known.insert(name.into(), value);
         }
@@ -76,12 +83,24 @@ impl Pod {
     /// The files that config maps put into the container, by their paths.
     pub fn files(&self, objects: &[Object]) -> BTreeMap<String, String> {
         let mut files = BTreeMap::new();
-        for mount in self.container("/volumeMounts").as_array().into_iter().flatten() {
+        for mount in self
+            .container("/volumeMounts")
+            .as_array()
+            .into_iter()
+            .flatten()
+        {
             let mut volumes = self.object.list("/spec/volumes").iter();
-            let map = volumes.find(|volume| volume["name"] == mount["name"]).map(|v| &v["configMap"]["name"]);
-            let map = objects.iter().find(|o| o.kind() == "ConfigMap" && Some(o.at("/metadata/name")) == map);
+            let map = volumes
+                .find(|volume| volume["name"] == mount["name"])
+                .map(|v| &v["configMap"]["name"]);
+            let map = objects
+                .iter()
+                .find(|o| o.kind() == "ConfigMap" && Some(o.at("/metadata/name")) == map);
             for (name, text) in map.into_iter().flat_map(|map| map.texts("/data")) {
-                files.insert(format!("{}/{name}", mount["mountPath"].as_str().expect("a path")), text);
+                files.insert(
+                    format!("{}/{name}", mount["mountPath"].as_str().expect("a path")),
+                    text,
+                );
             }
         }
         files
@@ -94,16 +113,27 @@ impl Pod {
         let get = &probe["httpGet"];
         let text = |value: &Value| value.as_str().expect("a text").to_owned();
         let mut ports = self.container("/ports").as_array().expect("ports").iter();
-        let port = ports.find(|port| port["name"] == get["port"]).expect("a port of the container");
+        let port = ports
+            .find(|port| port["name"] == get["port"])
+            .expect("a port of the container");
         Probe {
             scheme: text(&get["scheme"]).to_lowercase(),
-            port: port["containerPort"].as_u64().and_then(|port| port.try_into().ok()).expect("a port"),
+            port: port["containerPort"]
+                .as_u64()
+                .and_then(|port| port.try_into().ok())
+                .expect("a port"),
         }
     }
 
     /// From the decision to stop it to SIGTERM, and to SIGKILL, in seconds.
     pub fn stop_seconds(&self) -> (i64, i64) {
-        let pause = self.container("/lifecycle/preStop/sleep/seconds").as_i64().unwrap_or(0);
-        (pause, self.object.number("/spec/terminationGracePeriodSeconds"))
+        let pause = self
+            .container("/lifecycle/preStop/sleep/seconds")
+            .as_i64()
+            .unwrap_or(0);
+        (
+            pause,
+            self.object.number("/spec/terminationGracePeriodSeconds"),
+        )
     }
 }

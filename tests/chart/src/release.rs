@@ -19,7 +19,11 @@ pub struct Release {
 impl Release {
     /// A release of the chart with its default values, in the namespace `default`.
     pub fn new(name: &str) -> Self {
-        Self { name: name.into(), chart: root().join("helm/quorate"), arguments: Vec::new() }
+        Self {
+            name: name.into(),
+            chart: root().join("helm/quorate"),
+            arguments: Vec::new(),
+        }
     }
 
     /// Of a [copy](copy_chart) of the chart.
@@ -38,7 +42,9 @@ impl Release {
     /// With values as `helm --set` takes them: `replicaCount=5`.
     #[must_use]
     pub fn set(self, values: &[&str]) -> Self {
-        values.iter().fold(self, |release, value| release.with(&["--set", value]))
+        values
+            .iter()
+            .fold(self, |release, value| release.with(&["--set", value]))
     }
 
     /// On a version of Kubernetes, such as `1.33`.
@@ -63,11 +69,17 @@ impl Release {
     #[must_use]
     pub fn asking(self, address: SocketAddr) -> Self {
         let api = format!("http://{address}");
-        self.with(&["--dry-run=server", "--disable-openapi-validation", "--kube-apiserver", &api])
+        self.with(&[
+            "--dry-run=server",
+            "--disable-openapi-validation",
+            "--kube-apiserver",
+            &api,
+        ])
     }
 
     fn with(mut self, arguments: &[&str]) -> Self {
-        self.arguments.extend(arguments.iter().map(|&argument| argument.to_owned()));
+        self.arguments
+            .extend(arguments.iter().map(|&argument| argument.to_owned()));
         self
     }
 
@@ -95,18 +107,30 @@ impl Release {
     /// What Helm says against it.
     pub fn notes(&self) -> Result<String, String> {
         let said = self.run(&["install"], &["--dry-run=client"])?;
-        Ok(said.split_once("\nNOTES:\n").map(|(_, notes)| notes.to_owned()).unwrap_or_default())
+        Ok(said
+            .split_once("\nNOTES:\n")
+            .map(|(_, notes)| notes.to_owned())
+            .unwrap_or_default())
     }
 
     fn run(&self, verb: &[&str], more: &[&str]) -> Result<String, String> {
         let Tools { helm, .. } = tools();
         let mut command = Command::new(helm);
-        command.args(verb).arg(&self.name).arg(&self.chart).args(&self.arguments).args(more);
+        command
+            .args(verb)
+            .arg(&self.name)
+            .arg(&self.chart)
+            .args(&self.arguments)
+            .args(more);
         // No cluster of the user's is asked, nor changed.
         command.env("KUBECONFIG", "/dev/null");
         let output = command.output().expect("helm");
         let text = |bytes| String::from_utf8(bytes).expect("UTF-8");
-        if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
+        if output.status.success() {
+            Ok(text(output.stdout))
+        } else {
+            Err(text(output.stderr))
+        }
     }
 }
 

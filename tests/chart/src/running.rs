@@ -15,9 +15,17 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 pub fn program() -> PathBuf {
     let given = env::var_os(PROGRAM).map(PathBuf::from);
     let own = env::current_exe().expect("the path of this program");
-    let built = own.ancestors().nth(2).expect("a directory above deps").join("quorate");
+    let built = own
+        .ancestors()
+        .nth(2)
+        .expect("a directory above deps")
+        .join("quorate");
     let program = given.unwrap_or(built);
-    assert!(program.is_file(), "there is no {}: build it, or name one in {PROGRAM}", program.display());
+    assert!(
+        program.is_file(),
+        "there is no {}: build it, or name one in {PROGRAM}",
+        program.display()
+    );
     program
 }
 
@@ -28,7 +36,10 @@ pub async fn until<T>(what: &str, patience: Duration, look: impl AsyncFn() -> Op
         if let Some(found) = look().await {
             return found;
         }
-        assert!(Instant::now() < deadline, "waited {patience:?} in vain for this: {what}");
+        assert!(
+            Instant::now() < deadline,
+            "waited {patience:?} in vain for this: {what}"
+        );
         tokio::time::sleep(LOOK_INTERVAL).await;
     }
 }

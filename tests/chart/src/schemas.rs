@@ -12,7 +12,14 @@ use crate::Object;
 use crate::tools::{Tools, root};
 
 /// Words of a schema that demand nothing.
-const SILENT: [&str; 6] = ["$comment", "$defs", "$id", "$schema", "description", "format"];
+const SILENT: [&str; 6] = [
+    "$comment",
+    "$defs",
+    "$id",
+    "$schema",
+    "description",
+    "format",
+];
 
 /// The schemas of one version of Kubernetes, and those of the objects that others added to it.
 #[derive(Debug)]
@@ -26,7 +33,11 @@ impl Schemas {
     /// Those of a version such as `1.33`.
     pub fn of(tools: &Tools, version: &str) -> Self {
         let dir = tools.schemas.join(format!("v{version}.0-local-strict"));
-        Self { definitions: read(&dir.join("_definitions.json")), dir, loaded: HashMap::new() }
+        Self {
+            definitions: read(&dir.join("_definitions.json")),
+            dir,
+            loaded: HashMap::new(),
+        }
     }
 
     /// What is wrong with an object: places and reasons.
@@ -46,14 +57,18 @@ impl Schemas {
         let key = path.display().to_string();
         let schema = self.loaded.entry(key).or_insert_with(|| read(&path));
         let mut errors = Vec::new();
-        let check = Check { own: schema, shared: &self.definitions };
+        let check = Check {
+            own: schema,
+            shared: &self.definitions,
+        };
         check.value(schema, &object.0, "", &mut errors);
         errors
     }
 }
 
 fn read(path: &Path) -> Value {
-    let text = fs::read_to_string(path).unwrap_or_else(|e| panic!("no schema {}: {e}", path.display()));
+    let text =
+        fs::read_to_string(path).unwrap_or_else(|e| panic!("no schema {}: {e}", path.display()));
     serde_json::from_str(&text).expect("JSON")
 }
 
@@ -76,7 +91,11 @@ impl Check<'_> {
                 }
                 "const" if wanted != value => errors.push(format!("{at}: {value} is not {wanted}")),
                 "required" => {
-                    let names = wanted.as_array().into_iter().flatten().filter_map(Value::as_str);
+                    let names = wanted
+                        .as_array()
+                        .into_iter()
+                        .flatten()
+                        .filter_map(Value::as_str);
                     let missing = names.filter(|name| value.get(name).is_none());
                     errors.extend(missing.map(|name| format!("{at}: {name} is missing")));
                 }
@@ -107,7 +126,9 @@ impl Check<'_> {
             let at = format!("{at}/{name}");
             match (known.and_then(|known| known.get(name)), others) {
                 (Some(known), _) => self.value(known, field, &at, errors),
-                (None, Some(Value::Bool(false))) => errors.push(format!("{at}: there is no such field")),
+                (None, Some(Value::Bool(false))) => {
+                    errors.push(format!("{at}: there is no such field"))
+                }
                 (None, Some(others @ Value::Object(_))) => self.value(others, field, &at, errors),
                 (None, _) => {}
             }
@@ -127,10 +148,20 @@ impl Check<'_> {
     }
 
     fn definition(&self, reference: &Value) -> &Value {
-        let (file, pointer) = reference.as_str().and_then(|text| text.split_once('#')).expect("a reference");
-        let found = if file.is_empty() { self.own } else { self.shared }.pointer(pointer);
+        let (file, pointer) = reference
+            .as_str()
+            .and_then(|text| text.split_once('#'))
+            .expect("a reference");
+        let found = if file.is_empty() {
+            self.own
+        } else {
+            self.shared
+        }
+        .pointer(pointer);
         // A definition of the shared file names others of it without the file.
-        found.or_else(|| self.shared.pointer(pointer)).unwrap_or_else(|| panic!("no definition {reference}"))
+        found
+            .or_else(|| self.shared.pointer(pointer))
+            .unwrap_or_else(|| panic!("no definition {reference}"))
     }
 }
 

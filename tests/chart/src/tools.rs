@@ -16,7 +16,10 @@ pub struct Tools {
 
 /// The root of the repository.
 pub fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("the member is tests/chart")
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .ancestors()
+        .nth(2)
+        .expect("the member is tests/chart")
 }
 
 /// The tools, downloaded when a test first needs them.
@@ -31,9 +34,23 @@ fn fetch() -> Tools {
     // Tests run in processes of their own, and only one of them may download.
     let lock = File::create(dir.join("lock")).expect("a lock file");
     lock.lock().expect("the lock");
-    let output = Command::new("sh").arg(root().join("helm/tools.sh")).arg(&dir).output().expect("sh");
+    let output = Command::new("sh")
+        .arg(root().join("helm/tools.sh"))
+        .arg(&dir)
+        .output()
+        .expect("sh");
     let problem = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "this test needs Helm 4, and helm/tools.sh failed:\n{problem}");
-    let helm = String::from_utf8_lossy(&output.stdout).lines().last().expect("the path of helm").into();
-    Tools { helm, schemas: dir.join("schemas") }
+    assert!(
+        output.status.success(),
+        "this test needs Helm 4, and helm/tools.sh failed:\n{problem}"
+    );
+    let helm = String::from_utf8_lossy(&output.stdout)
+        .lines()
+        .last()
+        .expect("the path of helm")
+        .into();
+    Tools {
+        helm,
+        schemas: dir.join("schemas"),
+    }
 }

@@ -13,25 +13,43 @@ fn amqp_is_off_by_default() {
         assert!(!text.contains("amqp"), "{text}");
     }
     let settings = settings(&example("amqp").set(&["amqp.enabled=false"]).objects());
-    assert!(!settings.contains_key("amqp-policy"), "a node without the port would reject it");
+    assert!(
+        !settings.contains_key("amqp-policy"),
+        "a node without the port would reject it"
+    );
 }
 
 #[test]
 fn amqp_port_is_5672_without_tls_and_5671_with_tls() {
-    for (name, login, port) in
-        [("amqp", "amqp://guest:guest", 5672), ("production", "amqps://USER:PASSWORD", 5671)]
-    {
+    for (name, login, port) in [
+        ("amqp", "amqp://guest:guest", 5672),
+        ("production", "amqps://USER:PASSWORD", 5671),
+    ] {
         let release = example(name).set(&["amqp.enabled=true"]);
         let objects = release.objects();
-        assert_eq!(settings(&objects)["amqp-addr"].as_str(), Some(&*format!("0.0.0.0:{port}")));
+        assert_eq!(
+            settings(&objects)["amqp-addr"].as_str(),
+            Some(&*format!("0.0.0.0:{port}"))
+        );
         let pod = Pod::of(only(&objects, "StatefulSet"), 0);
-        assert_eq!(pod.container("/ports/3"), &json!({ "name": "amqp", "containerPort": port }));
+        assert_eq!(
+            pod.container("/ports/3"),
+            &json!({ "name": "amqp", "containerPort": port })
+        );
         for service in ["rel-quorate", "rel-quorate-headless"] {
             let ports = find(&objects, "Service", service).list("/spec/ports");
-            assert!(ports.iter().any(|one| one["port"] == port && one["targetPort"] == "amqp"), "{ports:?}");
+            assert!(
+                ports
+                    .iter()
+                    .any(|one| one["port"] == port && one["targetPort"] == "amqp"),
+                "{ports:?}"
+            );
         }
         let for_clients = only(&objects, "NetworkPolicy").at("/spec/ingress/0/ports");
-        assert_eq!(for_clients, &json!([{ "port": "client" }, { "port": "amqp" }]));
+        assert_eq!(
+            for_clients,
+            &json!([{ "port": "client" }, { "port": "amqp" }])
+        );
         let notes = release.notes().expect("notes");
         let url = format!("{login}@rel-quorate.default.svc.cluster.local:{port}/");
         assert!(notes.contains(&url), "{notes}");
@@ -44,10 +62,17 @@ fn amqp_policies_are_mounted_and_changing_them_restarts_the_nodes() {
     let files = Pod::of(only(&objects, "StatefulSet"), 0).files(&objects);
     let text = &files[settings(&objects)["amqp-policy"].as_str().expect("a path")];
     let file: Value = serde_json::from_str(text).expect("JSON");
-    assert_eq!(file["policies"][0]["definition"]["max-length"].as_u64(), Some(1_000_000), "not 1e+06");
+    assert_eq!(
+        file["policies"][0]["definition"]["max-length"].as_u64(),
+        Some(1_000_000),
+        "not 1e+06"
+    );
 
     let changed = example("amqp").set(&["amqp.policies[0].priority=1"]);
     assert_ne!(template(&changed), template(&example("amqp")));
-    let both = example("amqp").set(&["config.amqp-policy=/own.json"]).text().expect_err("two files");
+    let both = example("amqp")
+        .set(&["config.amqp-policy=/own.json"])
+        .text()
+        .expect_err("two files");
     assert!(both.contains("leave amqp.policies empty"), "{both}");
 }

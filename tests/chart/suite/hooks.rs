@@ -5,14 +5,21 @@ use serde_json::json;
 
 /// The pod of the nodes, and those of the hooks.
 fn pods(values: &[&str]) -> (Object, [Object; 2]) {
-    let objects = Release::new("rel").upgrade().set(&["scaleDown.hook=always"]).set(values).objects();
+    let objects = Release::new("rel")
+        .upgrade()
+        .set(&["scaleDown.hook=always"])
+        .set(values)
+        .objects();
     let pod = |kind| only(&objects, kind).pod().expect("a pod");
     (pod("StatefulSet"), [pod("Pod"), pod("Job")])
 }
 
 #[test]
 fn helm_hook_pods_have_their_own_resource_requests_and_limits() {
-    let (_, hooks) = pods(&["resources.requests.cpu=4", "hooks.resources.limits.memory=1Gi"]);
+    let (_, hooks) = pods(&[
+        "resources.requests.cpu=4",
+        "hooks.resources.limits.memory=1Gi",
+    ]);
     let wanted = json!({
         "requests": { "cpu": "50m", "memory": "64Mi" },
         "limits": { "cpu": "500m", "memory": "1Gi" },
@@ -33,7 +40,12 @@ fn helm_hook_pods_inherit_scheduling_constraints_except_anti_affinity() {
         "spread=hard",
     ]);
     for hook in hooks {
-        for part in ["nodeSelector", "tolerations", "priorityClassName", "affinity/nodeAffinity"] {
+        for part in [
+            "nodeSelector",
+            "tolerations",
+            "priorityClassName",
+            "affinity/nodeAffinity",
+        ] {
             let part = format!("/spec/{part}");
             assert!(!hook.at(&part).is_null(), "{part}");
             assert_eq!(hook.at(&part), node.at(&part), "{part}");

@@ -8,7 +8,11 @@ use chart::{program, root};
 #[ignore = "full tier: needs bubblewrap"]
 fn image_is_reproducible_and_runs() {
     let script = root().join("helm/image/test.sh");
-    let output = Command::new("bash").arg(script).arg(program()).output().expect("bash");
+    let output = Command::new("bash")
+        .arg(script)
+        .arg(program())
+        .output()
+        .expect("bash");
     let said = [output.stdout, output.stderr].concat();
     let said = String::from_utf8_lossy(&said);
     assert!(output.status.success(), "{said}");

@@ -45,17 +45,32 @@ fn answer(mut stream: TcpStream, set: &str, spec: &Value) -> io::Result<()> {
     });
     let (status, body) = match (path, listed) {
         (_, Some((_, version, names))) => (200, kinds(version, names)),
-        ("/version", _) => (200, json!({ "major": "1", "minor": "34", "gitVersion": "v1.34.0" })),
+        ("/version", _) => (
+            200,
+            json!({ "major": "1", "minor": "34", "gitVersion": "v1.34.0" }),
+        ),
         ("/api", _) => (200, json!({ "kind": "APIVersions", "versions": ["v1"] })),
         ("/apis", _) => (200, groups()),
-        (path, _) if path.strip_prefix("/apis/apps/v1/namespaces/default/statefulsets/") == Some(set) => {
-            (200, json!({ "apiVersion": "apps/v1", "kind": "StatefulSet", "spec": spec }))
+        (path, _)
+            if path.strip_prefix("/apis/apps/v1/namespaces/default/statefulsets/") == Some(set) =>
+        {
+            (
+                200,
+                json!({ "apiVersion": "apps/v1", "kind": "StatefulSet", "spec": spec }),
+            )
         }
-        _ => (404, json!({ "kind": "Status", "status": "Failure", "reason": "NotFound", "code": 404 })),
+        _ => (
+            404,
+            json!({ "kind": "Status", "status": "Failure", "reason": "NotFound", "code": 404 }),
+        ),
     };
     let body = body.to_string();
     let head = "content-type: application/json\r\nconnection: close";
-    write!(stream, "HTTP/1.1 {status} .\r\n{head}\r\ncontent-length: {}\r\n\r\n{body}", body.len())
+    write!(
+        stream,
+        "HTTP/1.1 {status} .\r\n{head}\r\ncontent-length: {}\r\n\r\n{body}",
+        body.len()
+    )
 }
 
 /// What an upgrade installs and runs where the set of the release has this name and so many pods.
@@ -70,7 +85,10 @@ pub fn try_upgrade(release: &Release, set: &str, spec: &Value) -> Result<Vec<Obj
     let is_done = AtomicBool::new(false);
     let text = thread::scope(|scope| {
         scope.spawn(|| {
-            for stream in listener.incoming().take_while(|_| !is_done.load(Ordering::SeqCst)) {
+            for stream in listener
+                .incoming()
+                .take_while(|_| !is_done.load(Ordering::SeqCst))
+            {
                 // Helm opens more connections than it uses.
                 scope.spawn(move || stream.and_then(|stream| answer(stream, set, spec)).ok());
             }
@@ -87,7 +105,10 @@ pub fn try_upgrade(release: &Release, set: &str, spec: &Value) -> Result<Vec<Obj
 fn member_removal_hook_is_rendered_only_when_an_upgrade_lowers_the_replica_count() {
     let jobs = |replicas| {
         let objects = upgrade(&Release::new("rel"), "rel-quorate", replicas);
-        objects.iter().filter(|object| object.kind() == "Job").count()
+        objects
+            .iter()
+            .filter(|object| object.kind() == "Job")
+            .count()
     };
     assert_eq!([3, 5, 1].map(jobs), [0, 1, 0]);
 }

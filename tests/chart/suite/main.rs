@@ -24,7 +24,9 @@ use chart::root;
 /// The files of values that show how the chart is used; tools of other people look for them in `ci/`, too.
 fn examples() -> Vec<PathBuf> {
     let entries = std::fs::read_dir(root().join("helm/quorate/ci")).expect("the examples");
-    let mut files: Vec<PathBuf> = entries.map(|entry| entry.expect("an entry").path()).collect();
+    let mut files: Vec<PathBuf> = entries
+        .map(|entry| entry.expect("an entry").path())
+        .collect();
     files.sort();
     assert!(files.len() >= 8, "the examples are found: {files:?}");
     files

@@ -16,13 +16,31 @@ const NAMES: [&str; 4] = ["rel", "n", "on", "1e3"];
 fn test_matrix_covers_the_oldest_and_newest_supported_kubernetes_versions() {
     let tools = tools();
     let chart = std::fs::read_to_string(root().join("helm/quorate/Chart.yaml")).expect("the chart");
-    assert!(chart.contains(&format!("kubeVersion: \">={}.0-0\"", VERSIONS[0])), "{chart}");
-    let known = std::fs::read_dir(&tools.schemas).expect("schemas").map(|entry| {
-        let name = entry.expect("an entry").file_name().into_string().expect("a name");
-        name.split('.').nth(1).and_then(|minor| minor.parse::<u32>().ok()).expect("v1.MINOR.0")
-    });
-    assert_eq!(known.max().map(|minor| format!("1.{minor}")).as_deref(), Some(VERSIONS[2]));
-    let older = Release::new("rel").on("1.29").text().expect_err("an older version is refused");
+    assert!(
+        chart.contains(&format!("kubeVersion: \">={}.0-0\"", VERSIONS[0])),
+        "{chart}"
+    );
+    let known = std::fs::read_dir(&tools.schemas)
+        .expect("schemas")
+        .map(|entry| {
+            let name = entry
+                .expect("an entry")
+                .file_name()
+                .into_string()
+                .expect("a name");
+            name.split('.')
+                .nth(1)
+                .and_then(|minor| minor.parse::<u32>().ok())
+                .expect("v1.MINOR.0")
+        });
+    assert_eq!(
+        known.max().map(|minor| format!("1.{minor}")).as_deref(),
+        Some(VERSIONS[2])
+    );
+    let older = Release::new("rel")
+        .on("1.29")
+        .text()
+        .expect_err("an older version is refused");
     assert!(older.contains("1.30.0-0"), "{older}");
 }
 
@@ -31,10 +49,15 @@ fn helm_lint_passes() {
     let Tools { helm, .. } = tools();
     for example in examples() {
         let mut lint = Command::new(helm);
-        lint.args(["lint", "--strict", "--quiet"]).arg(root().join("helm/quorate"));
+        lint.args(["lint", "--strict", "--quiet"])
+            .arg(root().join("helm/quorate"));
         let said = lint.arg("--values").arg(&example).output().expect("helm");
         let text = String::from_utf8_lossy(&said.stdout) + String::from_utf8_lossy(&said.stderr);
-        assert!(said.status.success() && !text.contains("WARNING"), "{}: {text}", example.display());
+        assert!(
+            said.status.success() && !text.contains("WARNING"),
+            "{}: {text}",
+            example.display()
+        );
     }
 }
 
@@ -43,8 +66,14 @@ fn render(name: &str, version: &str) -> Vec<(String, Vec<Object>)> {
     let all = examples().into_iter().map(|example| {
         let release = Release::new(name).on(version).values(&example).upgrade();
         let release = release.set(&["scaleDown.hook=always"]);
-        let text = release.text().unwrap_or_else(|error| panic!("{name} {}: {error}", example.display()));
-        let again = if version == VERSIONS[0] { release.text().expect("as before") } else { text.clone() };
+        let text = release
+            .text()
+            .unwrap_or_else(|error| panic!("{name} {}: {error}", example.display()));
+        let again = if version == VERSIONS[0] {
+            release.text().expect("as before")
+        } else {
+            text.clone()
+        };
         assert_eq!(text, again, "rendered twice, equal");
         let what = format!("{} as {name} on {version}", example.display());
         (what, Object::read_all(&text).expect("objects"))
@@ -60,11 +89,24 @@ fn check(tools: &Tools, version: &str) -> usize {
         count += objects.len();
         for object in &objects {
             let errors = schemas.errors(object);
-            wrong.extend(errors.iter().map(|error| format!("{what}: {} {error}", object.kind())));
+            wrong.extend(
+                errors
+                    .iter()
+                    .map(|error| format!("{what}: {} {error}", object.kind())),
+            );
         }
-        wrong.extend(object_rules::errors(&objects).iter().map(|error| format!("{what}: {error}")));
+        wrong.extend(
+            object_rules::errors(&objects)
+                .iter()
+                .map(|error| format!("{what}: {error}")),
+        );
     }
-    assert!(wrong.is_empty(), "{} errors:\n{}", wrong.len(), wrong.join("\n"));
+    assert!(
+        wrong.is_empty(),
+        "{} errors:\n{}",
+        wrong.len(),
+        wrong.join("\n")
+    );
     count
 }
 
@@ -82,8 +124,14 @@ fn every_object_is_valid_for_kubernetes() {
 fn every_release_name_yields_valid_object_names() {
     let longest = "a".repeat(45) + "-1234567";
     for name in ["shop.orders", "0", &longest, "quorate", "my-quorate"] {
-        let objects = Release::new(name).set(&["external.type=NodePort"]).objects();
-        assert_eq!(object_rules::errors(&objects), Vec::<String>::new(), "{name}");
+        let objects = Release::new(name)
+            .set(&["external.type=NodePort"])
+            .objects();
+        assert_eq!(
+            object_rules::errors(&objects),
+            Vec::<String>::new(),
+            "{name}"
+        );
     }
 }
 
@@ -97,11 +145,25 @@ fn schema_validation_detects_invalid_objects() {
     };
     let service = "apiVersion: v1\nkind: Service\nmetadata: {name: x, labels: {a: n, b: 1e3}}\n";
     let said = errors(&format!("{service}spec: {{ports: [{{nodeport: 1}}]}}"));
-    assert!(said.contains("/metadata/labels/a: false is not of type"), "{said}");
-    assert!(said.contains("/metadata/labels/b: 1000.0 is not of type"), "{said}");
-    assert!(said.contains("/spec/ports/0/nodeport: there is no such field"), "{said}");
+    assert!(
+        said.contains("/metadata/labels/a: false is not of type"),
+        "{said}"
+    );
+    assert!(
+        said.contains("/metadata/labels/b: 1000.0 is not of type"),
+        "{said}"
+    );
+    assert!(
+        said.contains("/spec/ports/0/nodeport: there is no such field"),
+        "{said}"
+    );
     assert!(said.contains("/spec/ports/0: port is missing"), "{said}");
     let monitor = "apiVersion: monitoring.coreos.com/v1\nkind: PodMonitor\nmetadata: {name: x}\n";
-    let said = errors(&format!("{monitor}spec: {{podMetricsEndpoints: [{{scheme: ftp, prt: a}}]}}"));
-    assert!(said.contains("\"ftp\" is none of") && said.contains("prt: there is no such field"), "{said}");
+    let said = errors(&format!(
+        "{monitor}spec: {{podMetricsEndpoints: [{{scheme: ftp, prt: a}}]}}"
+    ));
+    assert!(
+        said.contains("\"ftp\" is none of") && said.contains("prt: there is no such field"),
+        "{said}"
+    );
 }

@@ -28,10 +28,14 @@ pub fn errors(objects: &[Object]) -> Vec<String> {
             }
         }
         if let Some(pod) = object.pod() {
-            pod_errors(object, &pod, objects).into_iter().for_each(&mut say);
+            pod_errors(object, &pod, objects)
+                .into_iter()
+                .for_each(&mut say);
         }
         if kind == "Service" {
-            service_errors(object, objects).into_iter().for_each(&mut say);
+            service_errors(object, objects)
+                .into_iter()
+                .for_each(&mut say);
         }
     }
     wrong
@@ -40,31 +44,49 @@ pub fn errors(objects: &[Object]) -> Vec<String> {
 /// The names of services are labels of DNS that begin with a letter; others may have dots and begin with a
 /// digit.
 fn is_name(name: &str, of_service: bool) -> bool {
-    let allowed =
-        |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-' || c == '.' && !of_service;
+    let allowed = |c: char| {
+        c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-' || c == '.' && !of_service
+    };
     let begins = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() && !of_service;
-    name.len() <= 63 && name.chars().all(allowed) && name.starts_with(begins) && !name.ends_with(['-', '.'])
+    name.len() <= 63
+        && name.chars().all(allowed)
+        && name.starts_with(begins)
+        && !name.ends_with(['-', '.'])
 }
 
 fn is_label(value: &str) -> bool {
     let ends = |c: char| c.is_ascii_alphanumeric();
     let allowed = |c: char| ends(c) || "-_.".contains(c);
     value.is_empty()
-        || value.len() <= 63 && value.chars().all(allowed) && value.starts_with(ends) && value.ends_with(ends)
+        || value.len() <= 63
+            && value.chars().all(allowed)
+            && value.starts_with(ends)
+            && value.ends_with(ends)
 }
 
 fn names(list: &[Value]) -> BTreeSet<&str> {
-    list.iter().filter_map(|item| item["name"].as_str()).collect()
+    list.iter()
+        .filter_map(|item| item["name"].as_str())
+        .collect()
 }
 
 fn pod_errors(owner: &Object, pod: &Object, objects: &[Object]) -> Vec<String> {
     let mut wrong = Vec::new();
     let claims = owner.list("/spec/volumeClaimTemplates").iter();
     let claims = claims.filter_map(|claim| claim["metadata"]["name"].as_str());
-    let volumes: BTreeSet<&str> = names(pod.list("/spec/volumes")).into_iter().chain(claims).collect();
+    let volumes: BTreeSet<&str> = names(pod.list("/spec/volumes"))
+        .into_iter()
+        .chain(claims)
+        .collect();
     for volume in pod.list("/spec/volumes") {
-        let own = volume["configMap"]["name"].as_str().filter(|name| name.ends_with("quorate"));
-        if own.is_some_and(|name| !objects.iter().any(|o| o.kind() == "ConfigMap" && o.name() == name)) {
+        let own = volume["configMap"]["name"]
+            .as_str()
+            .filter(|name| name.ends_with("quorate"));
+        if own.is_some_and(|name| {
+            !objects
+                .iter()
+                .any(|o| o.kind() == "ConfigMap" && o.name() == name)
+        }) {
             wrong.push(format!("there is no {volume}"));
         }
     }
@@ -95,12 +117,19 @@ fn container_errors(container: &Value, volumes: &BTreeSet<&str>) -> Vec<String> 
         wrong.push("the standard for restricted pods refuses it".into());
     }
     let image = container["image"].as_str().unwrap_or_default();
-    let (_, version) = image.rsplit_once('/').unwrap_or(("", image)).1.split_once(':').unwrap_or_default();
+    let (_, version) = image
+        .rsplit_once('/')
+        .unwrap_or(("", image))
+        .1
+        .split_once(':')
+        .unwrap_or_default();
     if version.is_empty() || version == "latest" {
         wrong.push(format!("{image} may be another one tomorrow"));
     }
     let mounts = container["volumeMounts"].as_array().expect("volumes");
-    let missing = names(mounts).into_iter().filter(|name| !volumes.contains(name));
+    let missing = names(mounts)
+        .into_iter()
+        .filter(|name| !volumes.contains(name));
     wrong.extend(missing.map(|name| format!("there is no volume {name}")));
     let ports = container["ports"].as_array().map_or(&[][..], Vec::as_slice);
     for probe in ["startupProbe", "readinessProbe", "livenessProbe"] {
@@ -114,7 +143,10 @@ fn container_errors(container: &Value, volumes: &BTreeSet<&str>) -> Vec<String> 
 
 /// Whether a selector finds an object with these labels.
 pub fn selects(selector: &BTreeMap<String, String>, labels: &BTreeMap<String, String>) -> bool {
-    !selector.is_empty() && selector.iter().all(|(key, value)| labels.get(key) == Some(value))
+    !selector.is_empty()
+        && selector
+            .iter()
+            .all(|(key, value)| labels.get(key) == Some(value))
 }
 
 /// A service leads to the nodes alone, and to ports that they have.

@@ -7,7 +7,10 @@ use chart::{Release, only, root};
 
 /// The lines of the blocks of commands.
 fn commands(page: &str) -> Vec<&str> {
-    let blocks = page.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next());
+    let blocks = page
+        .split("```sh\n")
+        .skip(1)
+        .filter_map(|rest| rest.split("```").next());
     blocks.flat_map(str::lines).collect()
 }
 
@@ -19,18 +22,32 @@ fn documented_kubernetes_commands_match_the_chart() {
     let mut release = Release::new("quorate").upgrade();
     let outside = release
         .clone()
-        .set(&["external.type=LoadBalancer", "external.host=$(POD_NAME).x", "replicaCount=5"])
+        .set(&[
+            "external.type=LoadBalancer",
+            "external.host=$(POD_NAME).x",
+            "replicaCount=5",
+        ])
         .objects();
-    let mut known: BTreeSet<String> = outside.iter().map(|object| object.name().to_owned()).collect();
+    let mut known: BTreeSet<String> = outside
+        .iter()
+        .map(|object| object.name().to_owned())
+        .collect();
     known.extend((0..5).flat_map(|pod| [format!("quorate-{pod}"), format!("data-quorate-{pod}")]));
     let labels = only(&outside, "StatefulSet").texts("/spec/template/metadata/labels");
     for line in commands {
-        let words: Vec<&str> = line.split(' ').map(|word| word.trim_matches('\'')).collect();
+        let words: Vec<&str> = line
+            .split(' ')
+            .map(|word| word.trim_matches('\''))
+            .collect();
         if words[0] == "helm" && words.contains(&"--set") {
             let after = |pair: &[&str]| (pair[0] == "--set").then(|| pair[1].to_owned());
             let values: Vec<String> = words.windows(2).filter_map(after).collect();
             let values: Vec<&str> = values.iter().map(String::as_str).collect();
-            release.clone().set(&values).text().unwrap_or_else(|error| panic!("{line}: {error}"));
+            release
+                .clone()
+                .set(&values)
+                .text()
+                .unwrap_or_else(|error| panic!("{line}: {error}"));
             // Later commands reuse it.
             if values == ["votersMax=3"] {
                 release = release.set(&values);
@@ -41,7 +58,10 @@ fn documented_kubernetes_commands_match_the_chart() {
                 labels.get(key).is_some_and(|found| found == value) || line.starts_with("helm")
             });
             let is_there = is_label || known.contains(*word) || *word == "helm/quorate";
-            assert!(is_there, "{line}: there is no {word}; there are {known:?} and {labels:?}");
+            assert!(
+                is_there,
+                "{line}: there is no {word}; there are {known:?} and {labels:?}"
+            );
         }
     }
 }

@@ -27,14 +27,38 @@ const WELL: [(&str, &str, &str); 32] = [
     ("quorate_room_bytes shard=0", "9000", "9000"),
     ("quorate_reserve_bytes shard=0", "100", "100"),
     ("quorate_members shard=0 role=voter", "3", ""),
-    ("quorate_member_answers shard=0 member=n2 role=voter", "1", ""),
-    ("quorate_member_answers shard=0 member=n3 role=voter", "1", ""),
-    ("quorate_member_lag_entries shard=0 member=n2 role=voter", "5", ""),
-    ("quorate_member_clock_ahead_seconds shard=0 member=n2 role=voter", "-0.02", ""),
-    ("quorate_member_clock_ahead_seconds shard=0 member=n3 role=voter", "0.3", ""),
+    (
+        "quorate_member_answers shard=0 member=n2 role=voter",
+        "1",
+        "",
+    ),
+    (
+        "quorate_member_answers shard=0 member=n3 role=voter",
+        "1",
+        "",
+    ),
+    (
+        "quorate_member_lag_entries shard=0 member=n2 role=voter",
+        "5",
+        "",
+    ),
+    (
+        "quorate_member_clock_ahead_seconds shard=0 member=n2 role=voter",
+        "-0.02",
+        "",
+    ),
+    (
+        "quorate_member_clock_ahead_seconds shard=0 member=n3 role=voter",
+        "0.3",
+        "",
+    ),
     ("quorate_refusing_new_bytes shard=0", "0", ""),
     ("quorate_catalogue_age_seconds", "0", "1"),
-    ("quorate_certificate_expiry_timestamp_seconds", "9000000", "0"),
+    (
+        "quorate_certificate_expiry_timestamp_seconds",
+        "9000000",
+        "0",
+    ),
     ("quorate_failed_logins_total", "7", "0"),
     ("quorate_failed_backups_total", "4", "0"),
     ("quorate_backup_timestamp_seconds", "0", "0"),
@@ -54,7 +78,10 @@ const WELL: [(&str, &str, &str); 32] = [
 /// What changes: the beginning of a series, of which `n` are those of all nodes, and a value for each minute
 /// as promtool reads them, where `=` is the value of before. A series that is not there begins.
 /// Then the alerts that fire after so many minutes. In the eighth there are none yet.
-type Case = (&'static [(&'static str, &'static str)], &'static [(u32, &'static [&'static str])]);
+type Case = (
+    &'static [(&'static str, &'static str)],
+    &'static [(u32, &'static [&'static str])],
+);
 
 const CASES: [Case; 45] = [
     // The leader fails, and the others find no new one for a while.
@@ -65,12 +92,26 @@ const CASES: [Case; 45] = [
             ("n3 quorate_ready check=in_touch", "1x9 0x19 1x30"),
             ("n2 quorate_leader", "0x29 1x30"),
         ],
-        &[(12, &["QuorateNoLeader"]), (25, &["QuorateNoLeader", "QuorateNodeNotReady"]), (40, &[])],
+        &[
+            (12, &["QuorateNoLeader"]),
+            (25, &["QuorateNoLeader", "QuorateNodeNotReady"]),
+            (40, &[]),
+        ],
     ),
     // It is cut off, and still believes that it leads.
-    (&[("n1 quorate_ready check=in_touch", "1x9 0x5 1x30")], &[(12, &["QuorateNoLeader"]), (20, &[])]),
+    (
+        &[("n1 quorate_ready check=in_touch", "1x9 0x5 1x30")],
+        &[(12, &["QuorateNoLeader"]), (20, &[])],
+    ),
     // All are away at once.
-    (&[("n", "=x9 stale _x59 =x9")], &[(12, &["QuorateNoLeader"]), (65, &["QuorateNoLeader"]), (75, &[])]),
+    (
+        &[("n", "=x9 stale _x59 =x9")],
+        &[
+            (12, &["QuorateNoLeader"]),
+            (65, &["QuorateNoLeader"]),
+            (75, &[]),
+        ],
+    ),
     // Another one leads, which nobody needs to know.
     (
         &[
@@ -78,7 +119,10 @@ const CASES: [Case; 45] = [
             ("n2 quorate_leader", "0x9 1x30"),
             ("n1 quorate_member", "=x9 stale"),
             ("n2 quorate_members shard=0 role=voter", "_x10 3x30"),
-            ("n2 quorate_member_answers shard=0 member=n1 role=voter", "_x10 1x30"),
+            (
+                "n2 quorate_member_answers shard=0 member=n1 role=voter",
+                "_x10 1x30",
+            ),
         ],
         &[(11, &[]), (16, &[]), (30, &[])],
     ),
@@ -88,10 +132,19 @@ const CASES: [Case; 45] = [
             ("n1 quorate_leader", "1x24 0x30"),
             ("n2 quorate_leader", "0x24 1x30"),
             ("n1 quorate_members", "3x24 stale"),
-            ("n1 quorate_member_answers shard=0 member=n2 role=voter", "1x24 stale"),
-            ("n1 quorate_member_answers shard=0 member=n3 role=voter", "1x9 0x14 stale"),
+            (
+                "n1 quorate_member_answers shard=0 member=n2 role=voter",
+                "1x24 stale",
+            ),
+            (
+                "n1 quorate_member_answers shard=0 member=n3 role=voter",
+                "1x9 0x14 stale",
+            ),
             ("n2 quorate_members shard=0 role=voter", "_x26 3x30"),
-            ("n2 quorate_member_answers shard=0 member=n3 role=voter", "_x26 0x13 1x20"),
+            (
+                "n2 quorate_member_answers shard=0 member=n3 role=voter",
+                "_x26 0x13 1x20",
+            ),
         ],
         &[
             (16, &["QuorateMemberSilent"]),
@@ -103,25 +156,40 @@ const CASES: [Case; 45] = [
     ),
     // A learner has no vote to lose.
     (
-        &[("n1 quorate_member_answers shard=0 member=n4 role=learner", "_x10 0x60")],
+        &[(
+            "n1 quorate_member_answers shard=0 member=n4 role=learner",
+            "_x10 0x60",
+        )],
         &[(30, &["QuorateMemberSilent"])],
     ),
     // One of five.
     (
         &[
             ("n1 quorate_members", "5x60"),
-            ("n1 quorate_member_answers shard=0 member=n3 role=voter", "1x9 0x60"),
+            (
+                "n1 quorate_member_answers shard=0 member=n3 role=voter",
+                "1x9 0x60",
+            ),
         ],
         &[(30, &["QuorateMemberSilent"])],
     ),
-    (&[("n1 quorate_member_lag_entries", "5x9 20000x19 5x30")], &[(22, &["QuorateMemberLags"]), (35, &[])]),
+    (
+        &[("n1 quorate_member_lag_entries", "5x9 20000x19 5x30")],
+        &[(22, &["QuorateMemberLags"]), (35, &[])],
+    ),
     (
         &[("n2 quorate_ready check=not_drained", "1x9 0x19 1x30")],
         &[(22, &["QuorateNodeNotReady"]), (35, &[])],
     ),
-    (&[("n quorate_raft_term", "7x39 13x60")], &[(42, &["QuorateLeadershipUnstable"]), (75, &[])]),
     (
-        &[("n quorate_cluster_info", "1x9 stale"), ("n1 quorate_cluster_info cluster_id=c2", "_x10 1x90")],
+        &[("n quorate_raft_term", "7x39 13x60")],
+        &[(42, &["QuorateLeadershipUnstable"]), (75, &[])],
+    ),
+    (
+        &[
+            ("n quorate_cluster_info", "1x9 stale"),
+            ("n1 quorate_cluster_info cluster_id=c2", "_x10 1x90"),
+        ],
         &[(12, &["QuorateClusterChanged"]), (90, &[])],
     ),
     (
@@ -131,23 +199,44 @@ const CASES: [Case; 45] = [
         ],
         &[(120, &[]), (140, &["QuorateVersionsDiffer"]), (180, &[])],
     ),
-    (&[("n1 quorate_refusing_new_bytes", "0x9 1x9 0x30")], &[(12, &["QuorateNewBytesRefused"]), (25, &[])]),
     (
-        &[("n1 quorate_refused_batches_total reason=NO_SPACE", "_x9 1+5x9 50x40")],
+        &[("n1 quorate_refusing_new_bytes", "0x9 1x9 0x30")],
+        &[(12, &["QuorateNewBytesRefused"]), (25, &[])],
+    ),
+    (
+        &[(
+            "n1 quorate_refused_batches_total reason=NO_SPACE",
+            "_x9 1+5x9 50x40",
+        )],
         &[(14, &["QuorateNewBytesRefused"]), (35, &[])],
     ),
-    (&[("n2 quorate_room_bytes", "9000x9 50x9 9000x30")], &[(16, &["QuorateDiskShort"]), (25, &[])]),
-    (&[("n2 quorate_room_bytes", "9000x9 150x19 9000x30")], &[(22, &["QuorateDiskLow"]), (35, &[])]),
+    (
+        &[("n2 quorate_room_bytes", "9000x9 50x9 9000x30")],
+        &[(16, &["QuorateDiskShort"]), (25, &[])],
+    ),
+    (
+        &[("n2 quorate_room_bytes", "9000x9 150x19 9000x30")],
+        &[(22, &["QuorateDiskLow"]), (35, &[])],
+    ),
     (
         &[("n2 quorate_room_bytes", "9000x9 9000-10x99 8000x200")],
         &[(60, &[]), (90, &["QuorateDiskFills"]), (200, &[])],
     ),
     // The log grew until it was purged.
-    (&[("n2 quorate_room_bytes", "9000x9 9000-20x9 8800x200")], &[(80, &[]), (110, &[])]),
-    (&[("n2 quorate_log_stalled", "0x9 30+60x9 0x30")], &[(12, &["QuorateLogStalled"]), (25, &[])]),
+    (
+        &[("n2 quorate_room_bytes", "9000x9 9000-20x9 8800x200")],
+        &[(80, &[]), (110, &[])],
+    ),
+    (
+        &[("n2 quorate_log_stalled", "0x9 30+60x9 0x30")],
+        &[(12, &["QuorateLogStalled"]), (25, &[])],
+    ),
     (
         &[
-            ("n1 quorate_publish_seconds_bucket le=0.256", "0+60x9 600x29 660+60x30"),
+            (
+                "n1 quorate_publish_seconds_bucket le=0.256",
+                "0+60x9 600x29 660+60x30",
+            ),
             ("n1 quorate_publish_seconds_bucket le=1.024", "0+60x80"),
             ("n1 quorate_publish_seconds_bucket le=+Inf", "0+60x80"),
         ],
@@ -155,16 +244,25 @@ const CASES: [Case; 45] = [
     ),
     // The seconds of a test are counted from 1970.
     (
-        &[("n1 quorate_certificate_expiry_timestamp_seconds", "9000000x9 1000000x9 9000000x30")],
+        &[(
+            "n1 quorate_certificate_expiry_timestamp_seconds",
+            "9000000x9 1000000x9 9000000x30",
+        )],
         &[(12, &["QuorateCertificateExpires"]), (25, &[])],
     ),
     (
-        &[("n1 quorate_member_clock_ahead_seconds shard=0 member=n2", "-0.02x9 -1.5x19 -0.02x30")],
+        &[(
+            "n1 quorate_member_clock_ahead_seconds shard=0 member=n2",
+            "-0.02x9 -1.5x19 -0.02x30",
+        )],
         &[(12, &[]), (18, &["QuorateClocksDiffer"]), (35, &[])],
     ),
     (
         &[
-            ("n2 quorate_log_sync_seconds_bucket le=0.256", "0+60x9 600x29 660+60x30"),
+            (
+                "n2 quorate_log_sync_seconds_bucket le=0.256",
+                "0+60x9 600x29 660+60x30",
+            ),
             ("n2 quorate_log_sync_seconds_bucket le=1.024", "0+60x80"),
             ("n2 quorate_log_sync_seconds_bucket le=+Inf", "0+60x80"),
         ],
@@ -174,15 +272,24 @@ const CASES: [Case; 45] = [
         &[("n2 quorate_failed_logins", "0x9 20+20x9 200x30")],
         &[(11, &[]), (16, &["QuorateLoginsFail"]), (35, &[])],
     ),
-    (&[("n1 quorate_failed_backups", "4x9 5+1x9 14x30")], &[(14, &["QuorateBackupsFail"]), (35, &[])]),
+    (
+        &[("n1 quorate_failed_backups", "4x9 5+1x9 14x30")],
+        &[(14, &["QuorateBackupsFail"]), (35, &[])],
+    ),
     // The retry succeeds.
     (&[("n1 quorate_failed_backups", "4x9 5x30")], &[(14, &[])]),
     // The first backup succeeds after an hour.
     (
-        &[("n quorate_backup_interval", "600x99"), ("n1 quorate_backup_timestamp", "0x59 3600+60x39")],
+        &[
+            ("n quorate_backup_interval", "600x99"),
+            ("n1 quorate_backup_timestamp", "0x59 3600+60x39"),
+        ],
         &[(45, &[]), (55, &["QuorateBackupOld"]), (65, &[])],
     ),
-    (&[("n1 quorate_queue_parked", "0x9 3x90")], &[(13, &["QuorateParkedGrow"]), (50, &[])]),
+    (
+        &[("n1 quorate_queue_parked", "0x9 3x90")],
+        &[(13, &["QuorateParkedGrow"]), (50, &[])],
+    ),
     (
         &[("n1 quorate_queue_pending_copies", "0x9 3x19 0x30")],
         &[(13, &[]), (17, &["QuorateCopiesPending"]), (40, &[])],
@@ -193,17 +300,26 @@ const CASES: [Case; 45] = [
     ),
     // The quota is raised.
     (
-        &[("n1 quorate_namespace_used", "80x9 81x60"), ("n1 quorate_namespace_limit", "100x29 200x40")],
+        &[
+            ("n1 quorate_namespace_used", "80x9 81x60"),
+            ("n1 quorate_namespace_limit", "100x29 200x40"),
+        ],
         &[(13, &[]), (17, &["QuorateNamespaceNearLimit"]), (40, &[])],
     ),
     // A subscription that is new.
-    (&[("n1 quorate_queue_parked queue=new", "_x10 3x90")], &[(13, &["QuorateParkedGrow"]), (50, &[])]),
+    (
+        &[("n1 quorate_queue_parked queue=new", "_x10 3x90")],
+        &[(13, &["QuorateParkedGrow"]), (50, &[])],
+    ),
     (
         &[("n1 quorate_queue_consumers", "1x9 0x29 1x30")],
         &[(20, &[]), (27, &["QuorateQueueNotConsumed"]), (45, &[])],
     ),
     (
-        &[("n1 quorate_queue_oldest_age_seconds", "20x9 4000+60x19 20x30")],
+        &[(
+            "n1 quorate_queue_oldest_age_seconds",
+            "20x9 4000+60x19 20x30",
+        )],
         &[(22, &["QuorateQueueBehind"]), (35, &[])],
     ),
     // One of a data shard's three voters is silent, though it answers in shard 0, which has five.
@@ -211,9 +327,15 @@ const CASES: [Case; 45] = [
         &[
             ("n1 quorate_members", "5x60"),
             ("n2 quorate_members shard=1 role=voter", "3x60"),
-            ("n2 quorate_member_answers shard=1 member=n3 role=voter", "1x9 0x19 1x30"),
+            (
+                "n2 quorate_member_answers shard=1 member=n3 role=voter",
+                "1x9 0x19 1x30",
+            ),
         ],
-        &[(22, &["QuorateMemberSilent", "QuorateQuorumCritical"]), (35, &[])],
+        &[
+            (22, &["QuorateMemberSilent", "QuorateQuorumCritical"]),
+            (35, &[]),
+        ],
     ),
     // Two nodes are silent, but no shard has both.
     (
@@ -221,7 +343,10 @@ const CASES: [Case; 45] = [
             ("n1 quorate_members", "5x60"),
             ("n1 quorate_member_answers shard=0 member=n3", "1x9 0x50"),
             ("n2 quorate_members shard=1 role=voter", "5x60"),
-            ("n2 quorate_member_answers shard=1 member=n6 role=voter", "1x9 0x50"),
+            (
+                "n2 quorate_member_answers shard=1 member=n6 role=voter",
+                "1x9 0x50",
+            ),
         ],
         &[(30, &["QuorateMemberSilent"])],
     ),
@@ -230,8 +355,14 @@ const CASES: [Case; 45] = [
         &[
             ("n2 quorate_leader shard=1", "1x60"),
             ("n2 quorate_members shard=1 role=voter", "3x60"),
-            ("n2 quorate_member_answers shard=1 member=n4 role=voter", "1x9 0x3 1x30"),
-            ("n2 quorate_member_answers shard=1 member=n5 role=voter", "1x9 0x3 1x30"),
+            (
+                "n2 quorate_member_answers shard=1 member=n4 role=voter",
+                "1x9 0x3 1x30",
+            ),
+            (
+                "n2 quorate_member_answers shard=1 member=n5 role=voter",
+                "1x9 0x3 1x30",
+            ),
         ],
         &[(12, &["QuorateNoLeader"]), (20, &[])],
     ),
@@ -242,10 +373,17 @@ const CASES: [Case; 45] = [
             ("n4 quorate_leader shard=1", "1x9 stale _x18 1x30"),
             ("n1 quorate_shards state=leaderless", "0x9 1x19 0x30"),
         ],
-        &[(12, &["QuorateNoLeader"]), (25, &["QuorateNoLeader"]), (35, &[])],
+        &[
+            (12, &["QuorateNoLeader"]),
+            (25, &["QuorateNoLeader"]),
+            (35, &[]),
+        ],
     ),
     // A shard that did not form is abandoned.
-    (&[("n2 quorate_leader shard=2", "_x10 0 stale")], &[(14, &[]), (30, &[])]),
+    (
+        &[("n2 quorate_leader shard=2", "_x10 0 stale")],
+        &[(14, &[]), (30, &[])],
+    ),
     // A growing replica moves to another node.
     (
         &[
@@ -254,16 +392,28 @@ const CASES: [Case; 45] = [
         ],
         &[(75, &[])],
     ),
-    (&[("n1 quorate_nodes state=down", "0x9 1x19 0x30")], &[(22, &["QuorateNodeDown"]), (35, &[])]),
-    (&[("n2 quorate_catalogue_age", "1x9 60+60x9 1x30")], &[(17, &["QuorateCatalogueOld"]), (25, &[])]),
-    (&[("n1 quorate_shards state=lagging", "0x9 1x9 0x30")], &[(17, &["QuorateShardsLagging"]), (25, &[])]),
+    (
+        &[("n1 quorate_nodes state=down", "0x9 1x19 0x30")],
+        &[(22, &["QuorateNodeDown"]), (35, &[])],
+    ),
+    (
+        &[("n2 quorate_catalogue_age", "1x9 60+60x9 1x30")],
+        &[(17, &["QuorateCatalogueOld"]), (25, &[])],
+    ),
+    (
+        &[("n1 quorate_shards state=lagging", "0x9 1x9 0x30")],
+        &[(17, &["QuorateShardsLagging"]), (25, &[])],
+    ),
     (
         &[("n1 quorate_shards state=moving", "0x34 1x34 0x30")],
         &[(60, &[]), (68, &["QuorateShardStuck"]), (75, &[])],
     ),
     // One move follows another.
     (
-        &[("n1 quorate_shards state=moving", "0x34 1x60"), ("n2 quorate_leader shard=1", "_x55 1x30")],
+        &[
+            ("n1 quorate_shards state=moving", "0x34 1x60"),
+            ("n2 quorate_leader shard=1", "_x55 1x30"),
+        ],
         &[(68, &[]), (80, &[])],
     ),
 ];
@@ -274,46 +424,88 @@ fn read(name: &str) -> String {
 
 /// The files of a directory, by their names without the extension.
 fn files(dir: &str, extension: &str) -> BTreeMap<String, PathBuf> {
-    let entries = fs::read_dir(root().join(dir)).expect(dir).map(|entry| entry.expect("an entry").path());
+    let entries = fs::read_dir(root().join(dir))
+        .expect(dir)
+        .map(|entry| entry.expect("an entry").path());
     let files = entries.filter(|path| path.extension().is_some_and(|one| one == extension));
-    files.map(|path| (path.file_stem().and_then(|s| s.to_str()).expect("a name").to_owned(), path)).collect()
+    files
+        .map(|path| {
+            (
+                path.file_stem()
+                    .and_then(|s| s.to_str())
+                    .expect("a name")
+                    .to_owned(),
+                path,
+            )
+        })
+        .collect()
 }
 
 /// The alerts by their names.
 fn alerts() -> BTreeMap<String, Object> {
     let rules = Object::read_all(&read(RULES)).expect("rules").remove(0);
-    let all = rules.list("/groups").iter().flat_map(|group| group["rules"].as_array().expect("rules"));
-    all.map(|rule| (rule["alert"].as_str().expect("a name").to_owned(), Object(rule.clone()))).collect()
+    let all = rules
+        .list("/groups")
+        .iter()
+        .flat_map(|group| group["rules"].as_array().expect("rules"));
+    all.map(|rule| {
+        (
+            rule["alert"].as_str().expect("a name").to_owned(),
+            Object(rule.clone()),
+        )
+    })
+    .collect()
 }
 
 fn dashboards() -> BTreeMap<String, Object> {
-    let parse = |path: &Path| serde_json::from_str(&fs::read_to_string(path).expect("a file")).expect("JSON");
-    files(DASHBOARDS, "json").into_iter().map(|(name, path)| (name, Object(parse(&path)))).collect()
+    let parse = |path: &Path| {
+        serde_json::from_str(&fs::read_to_string(path).expect("a file")).expect("JSON")
+    };
+    files(DASHBOARDS, "json")
+        .into_iter()
+        .map(|(name, path)| (name, Object(parse(&path))))
+        .collect()
 }
 
 /// The table of all metrics: full names, each with its labels.
 fn metrics() -> BTreeMap<String, Vec<String>> {
     let text = read(TABLE);
-    let quoted = |text: &str| -> Vec<String> { text.split('"').skip(1).step_by(2).map(Into::into).collect() };
+    let quoted = |text: &str| -> Vec<String> {
+        text.split('"').skip(1).step_by(2).map(Into::into).collect()
+    };
     let mut lists = BTreeMap::new();
     let mut found = BTreeMap::new();
     for line in text.lines().map(str::trim) {
-        if let Some((name, list)) =
-            line.strip_prefix("const ").and_then(|rest| rest.split_once(": &[&str] = "))
+        if let Some((name, list)) = line
+            .strip_prefix("const ")
+            .and_then(|rest| rest.split_once(": &[&str] = "))
         {
             lists.insert(name, quoted(list));
         }
-        let Some((_, row)) = line.split_once(" = \"").filter(|_| line.ends_with("\";")) else { continue };
-        let [name, kind, unit, rest] = row.splitn(4, ", ").collect::<Vec<_>>()[..] else { continue };
-        let labels = match rest.strip_prefix("&[").and_then(|rest| rest.split_once(']')) {
+        let Some((_, row)) = line.split_once(" = \"").filter(|_| line.ends_with("\";")) else {
+            continue;
+        };
+        let [name, kind, unit, rest] = row.splitn(4, ", ").collect::<Vec<_>>()[..] else {
+            continue;
+        };
+        let labels = match rest
+            .strip_prefix("&[")
+            .and_then(|rest| rest.split_once(']'))
+        {
             Some((list, _)) => quoted(list),
             None => lists[rest.split(',').next().expect("labels")].clone(),
         };
-        let unit = if unit == "\"\"" { String::new() } else { format!("_{}", unit.trim_matches('"')) };
+        let unit = if unit == "\"\"" {
+            String::new()
+        } else {
+            format!("_{}", unit.trim_matches('"'))
+        };
         let name = format!("quorate_{}{unit}", name.trim_matches('"'));
         match kind {
             "Counter" => drop(found.insert(name + "_total", labels)),
-            "Histogram" => drop(found.insert(name + "_bucket", [labels, vec!["le".into()]].concat())),
+            "Histogram" => {
+                drop(found.insert(name + "_bucket", [labels, vec!["le".into()]].concat()))
+            }
             _ => drop(found.insert(name, labels)),
         }
     }
@@ -330,32 +522,71 @@ fn named(text: &str) -> BTreeSet<&str> {
 #[test]
 fn every_referenced_metric_is_documented() {
     let metrics = metrics();
-    let pages = files(PAGES, "md").into_values().chain(files(DASHBOARDS, "json").into_values());
+    let pages = files(PAGES, "md")
+        .into_values()
+        .chain(files(DASHBOARDS, "json").into_values());
     let mut unknown = Vec::new();
     for path in pages.chain([root().join(RULES)]) {
         let text = fs::read_to_string(&path).expect("a file");
-        let names = named(&text).into_iter().filter(|name| !metrics.contains_key(*name));
+        let names = named(&text)
+            .into_iter()
+            .filter(|name| !metrics.contains_key(*name));
         unknown.extend(names.map(|name| format!("{}: {name}", path.display())));
     }
-    assert!(unknown.is_empty(), "not in {TABLE}:\n{}", unknown.join("\n"));
+    assert!(
+        unknown.is_empty(),
+        "not in {TABLE}:\n{}",
+        unknown.join("\n")
+    );
 }
 
 #[test]
 fn every_alert_has_a_runbook_and_a_test_case() {
     let alerts = alerts();
     let index = read(&format!("{PAGES}/README.md"));
-    let pages = files(PAGES, "md").into_keys().filter(|name| name != "README");
-    assert_eq!(alerts.keys().cloned().collect::<Vec<_>>(), pages.collect::<Vec<_>>());
-    let fired: BTreeSet<&str> =
-        CASES.iter().flat_map(|(_, steps)| steps.iter()).flat_map(|(_, all)| *all).copied().collect();
-    assert_eq!(alerts.keys().map(String::as_str).collect::<BTreeSet<_>>(), fired, "each fires in a case");
+    let pages = files(PAGES, "md")
+        .into_keys()
+        .filter(|name| name != "README");
+    assert_eq!(
+        alerts.keys().cloned().collect::<Vec<_>>(),
+        pages.collect::<Vec<_>>()
+    );
+    let fired: BTreeSet<&str> = CASES
+        .iter()
+        .flat_map(|(_, steps)| steps.iter())
+        .flat_map(|(_, all)| *all)
+        .copied()
+        .collect();
+    assert_eq!(
+        alerts.keys().map(String::as_str).collect::<BTreeSet<_>>(),
+        fired,
+        "each fires in a case"
+    );
     for (name, alert) in &alerts {
-        assert!(index.contains(&format!("]({name}.md)")), "the index has no {name}");
-        assert_eq!(alert.text("/annotations/runbook_url"), format!("{PAGES}/{name}.md"));
-        assert!(["critical", "warning"].contains(&alert.text("/labels/severity")), "{name}");
-        assert!(index.contains(&format!("({name}.md) | {} |", alert.text("/labels/severity"))), "{name}");
+        assert!(
+            index.contains(&format!("]({name}.md)")),
+            "the index has no {name}"
+        );
+        assert_eq!(
+            alert.text("/annotations/runbook_url"),
+            format!("{PAGES}/{name}.md")
+        );
+        assert!(
+            ["critical", "warning"].contains(&alert.text("/labels/severity")),
+            "{name}"
+        );
+        assert!(
+            index.contains(&format!(
+                "({name}.md) | {} |",
+                alert.text("/labels/severity")
+            )),
+            "{name}"
+        );
         assert!(!alert.text("/annotations/summary").is_empty(), "{name}");
-        assert!(alert.text("/annotations/description").contains("$labels."), "{name}");
+        assert!(
+            alert.text("/annotations/description").contains("$labels."),
+            "{name}"
+        );
     }
 }
 
@@ -363,20 +594,34 @@ fn every_alert_has_a_runbook_and_a_test_case() {
 fn dashboards_are_portable_across_grafana_instances() {
     let mut ids = BTreeSet::new();
     for (name, dashboard) in dashboards() {
-        assert!(ids.insert(dashboard.text("/uid").to_owned()), "{name}: its id is that of another one");
+        assert!(
+            ids.insert(dashboard.text("/uid").to_owned()),
+            "{name}: its id is that of another one"
+        );
         let variables = dashboard.list("/templating/list").iter();
-        let variables: BTreeSet<&str> = variables.filter_map(|variable| variable["name"].as_str()).collect();
-        assert!(variables.contains("datasource") && variables.contains("job"), "{name}: {variables:?}");
+        let variables: BTreeSet<&str> = variables
+            .filter_map(|variable| variable["name"].as_str())
+            .collect();
+        assert!(
+            variables.contains("datasource") && variables.contains("job"),
+            "{name}: {variables:?}"
+        );
         let mut taken = BTreeSet::new();
         for panel in dashboard.list("/panels") {
             let title = format!("{name}: {}", panel["title"]);
             assert_eq!(panel["datasource"]["uid"], "${datasource}", "{title}");
-            assert!(panel["fieldConfig"]["defaults"]["unit"].is_string(), "{title} has no unit");
+            assert!(
+                panel["fieldConfig"]["defaults"]["unit"].is_string(),
+                "{title} has no unit"
+            );
             let [x, y, w, h] =
                 ["x", "y", "w", "h"].map(|key| panel["gridPos"][key].as_u64().expect("a place"));
             assert!(x + w <= 24, "{title} is too wide");
             let cells = (x..x + w).flat_map(|x| (y..y + h).map(move |y| (x, y)));
-            assert!(cells.into_iter().all(|cell| taken.insert(cell)), "{title} lies on another panel");
+            assert!(
+                cells.into_iter().all(|cell| taken.insert(cell)),
+                "{title} lies on another panel"
+            );
         }
     }
     assert_eq!(ids.len(), 4);
@@ -386,9 +631,13 @@ fn dashboards_are_portable_across_grafana_instances() {
 fn promtool(tests: &Value) {
     let dir = tempfile::tempdir().expect("a directory");
     let file = dir.path().join("tests.json"); // which is YAML, too
-    let all = json!({ "rule_files": [root().join(RULES)], "evaluation_interval": "1m", "tests": tests });
+    let all =
+        json!({ "rule_files": [root().join(RULES)], "evaluation_interval": "1m", "tests": tests });
     fs::write(&file, all.to_string()).expect("a file");
-    let ran = Command::new("promtool").args(["test", "rules"]).arg(&file).output();
+    let ran = Command::new("promtool")
+        .args(["test", "rules"])
+        .arg(&file)
+        .output();
     let ran = ran.expect("this test needs promtool, from the Debian package prometheus");
     let said = String::from_utf8_lossy(&ran.stdout) + String::from_utf8_lossy(&ran.stderr);
     assert!(ran.status.success(), "{said}");
@@ -401,7 +650,9 @@ fn series(job: &str, short: &str) -> String {
     let metric = words.next().expect("a metric");
     let labels = words.map(|label| label.split_once('=').expect("a label"));
     let labels = labels.chain([("job", job), ("instance", node)]);
-    let labels: Vec<String> = labels.map(|(name, value)| format!("{name}=\"{value}\"")).collect();
+    let labels: Vec<String> = labels
+        .map(|(name, value)| format!("{name}=\"{value}\""))
+        .collect();
     format!("{metric}{{{}}}", labels.join(","))
 }
 
@@ -409,8 +660,9 @@ fn series(job: &str, short: &str) -> String {
 fn input(job: &str, (changes, _): &Case) -> Vec<Value> {
     let mut all = BTreeMap::new();
     for (metric, leader, other) in WELL {
-        for (node, value) in
-            [("n1", leader), ("n2", other), ("n3", other)].into_iter().filter(|(_, v)| !v.is_empty())
+        for (node, value) in [("n1", leader), ("n2", other), ("n3", other)]
+            .into_iter()
+            .filter(|(_, v)| !v.is_empty())
         {
             all.insert(format!("{node} {metric}"), (value, format!("{value}x200")));
         }
@@ -418,7 +670,9 @@ fn input(job: &str, (changes, _): &Case) -> Vec<Value> {
     for (beginning, values) in *changes {
         let (node, metric) = beginning.split_once(' ').unwrap_or((beginning, ""));
         let is_meant = |short: &str| {
-            short.split_once(' ').is_some_and(|(one, rest)| one.starts_with(node) && rest.starts_with(metric))
+            short
+                .split_once(' ')
+                .is_some_and(|(one, rest)| one.starts_with(node) && rest.starts_with(metric))
         };
         let mut is_new = true;
         for (_, (usual, now)) in all.iter_mut().filter(|(short, _)| is_meant(short)) {
@@ -429,7 +683,9 @@ fn input(job: &str, (changes, _): &Case) -> Vec<Value> {
             all.insert((*beginning).to_owned(), ("", (*values).to_owned()));
         }
     }
-    all.iter().map(|(short, (_, values))| json!({ "series": series(job, short), "values": values })).collect()
+    all.iter()
+        .map(|(short, (_, values))| json!({ "series": series(job, short), "values": values }))
+        .collect()
 }
 
 /// Each case is a cluster of its own. Prometheus watches many at once: the few long ones, and the others.
@@ -443,7 +699,8 @@ fn each_alert_fires_and_resolves() {
         let (series, steps) = &mut tests[usize::from(is_long)];
         series.extend(input(&job, case));
         for (minute, alerts) in [(8, &[][..])].into_iter().chain(case.1.iter().copied()) {
-            let sample = |name: &&str| json!({ "labels": format!("{{alertname=\"{name}\"}}"), "value": 1 });
+            let sample =
+                |name: &&str| json!({ "labels": format!("{{alertname=\"{name}\"}}"), "value": 1 });
             steps.push(json!({
                 "expr": format!("group by (alertname) (ALERTS{{alertstate=\"firing\", job=\"{job}\"}})"),
                 "eval_time": format!("{minute}m"),
@@ -472,8 +729,10 @@ fn every_query_of_a_dashboard_has_a_result() {
                 "node" => node,
                 _ => "some",
             };
-            let labels: Vec<String> =
-                labels.iter().map(|label| format!("{label}={}", value(label))).collect();
+            let labels: Vec<String> = labels
+                .iter()
+                .map(|label| format!("{label}={}", value(label)))
+                .collect();
             let short = format!("{node} {metric} {}", labels.join(" "));
             let grows = metric.ends_with("_total") || metric.ends_with("_bucket");
             input.push(json!({ "series": series("quorate", &short), "values": if grows { "1+1x10" } else { "1x10" } }));
@@ -481,14 +740,25 @@ fn every_query_of_a_dashboard_has_a_result() {
     }
     let mut steps = Vec::new();
     for (name, dashboard) in dashboards() {
-        for target in
-            dashboard.list("/panels").iter().flat_map(|panel| panel["targets"].as_array().expect("queries"))
+        for target in dashboard
+            .list("/panels")
+            .iter()
+            .flat_map(|panel| panel["targets"].as_array().expect("queries"))
         {
-            let query = target["expr"].as_str().unwrap_or_else(|| panic!("{name}: {target}"));
-            let variables =
-                [("$job", "quorate"), ("$queue", ".+"), ("$namespace", "some"), ("$__rate_interval", "5m")];
-            let query =
-                variables.iter().fold(query.to_owned(), |query, (name, value)| query.replace(name, value));
+            let query = target["expr"]
+                .as_str()
+                .unwrap_or_else(|| panic!("{name}: {target}"));
+            let variables = [
+                ("$job", "quorate"),
+                ("$queue", ".+"),
+                ("$namespace", "some"),
+                ("$__rate_interval", "5m"),
+            ];
+            let query = variables
+                .iter()
+                .fold(query.to_owned(), |query, (name, value)| {
+                    query.replace(name, value)
+                });
             assert!(!query.contains('$'), "an unknown variable: {query}");
             let found = json!([{ "labels": "{}", "value": 1 }]);
             steps.push(json!({ "expr": format!("group({query})"), "eval_time": "9m", "exp_samples": found }));

@@ -35,7 +35,11 @@ fn documented(text: &str) -> Vec<(String, String, String)> {
             path.push(key);
             if !comment.is_empty() {
                 let default = defaults.at(&format!("/{}", path.join("/")));
-                found.push((path.join("."), default.to_string(), std::mem::take(&mut comment)));
+                found.push((
+                    path.join("."),
+                    default.to_string(),
+                    std::mem::take(&mut comment),
+                ));
             }
         } else {
             comment.clear();
@@ -47,7 +51,12 @@ fn documented(text: &str) -> Vec<(String, String, String)> {
 fn table(text: &str) -> String {
     let mut table = "\n| value | default | description |\n|---|---|---|\n".to_owned();
     for (path, default, comment) in documented(text) {
-        writeln!(table, "| `{path}` | `{default}` | {} |", comment.replace('|', "\\|")).expect("a text");
+        writeln!(
+            table,
+            "| `{path}` | `{default}` | {} |",
+            comment.replace('|', "\\|")
+        )
+        .expect("a text");
     }
     table + "\n"
 }
@@ -55,7 +64,9 @@ fn table(text: &str) -> String {
 #[test]
 fn the_table_of_values_is_up_to_date() {
     let readme = file("README.md");
-    let (before, rest) = readme.split_once(BEGIN).expect("the beginning of the table");
+    let (before, rest) = readme
+        .split_once(BEGIN)
+        .expect("the beginning of the table");
     let (found, after) = rest.split_once(END).expect("the end of the table");
     let wanted = table(&file("values.yaml"));
     if std::env::var("QUORATE_GOLDEN").as_deref() == Ok("write") {
@@ -63,13 +74,18 @@ fn the_table_of_values_is_up_to_date() {
         fs::write(root().join("helm/quorate/README.md"), text).expect("the page");
         return;
     }
-    assert_eq!(found, wanted, "write it with QUORATE_GOLDEN=write cargo test -p quorate-chart-tests");
+    assert_eq!(
+        found, wanted,
+        "write it with QUORATE_GOLDEN=write cargo test -p quorate-chart-tests"
+    );
 }
 
 /// Adds the paths of all values that are no maps.
 fn leaves(value: &Value, path: &str, found: &mut Vec<String>) {
     match value.as_object().filter(|map| !map.is_empty()) {
-        Some(map) => map.iter().for_each(|(key, value)| leaves(value, &format!("{path}.{key}"), found)),
+        Some(map) => map
+            .iter()
+            .for_each(|(key, value)| leaves(value, &format!("{path}.{key}"), found)),
         None => found.push(path.trim_start_matches('.').into()),
     }
 }
@@ -79,32 +95,51 @@ fn every_value_is_documented_and_in_the_schema() {
     let text = file("values.yaml");
     assert!(text.lines().count() <= VALUES_LINES_MAX);
     let values = Object::read_all(&text).expect("values").remove(0);
-    let documented: Vec<String> = documented(&text).into_iter().map(|(path, ..)| path).collect();
+    let documented: Vec<String> = documented(&text)
+        .into_iter()
+        .map(|(path, ..)| path)
+        .collect();
     let schema = Object(serde_json::from_str(&file("values.schema.json")).expect("JSON"));
     let mut all = Vec::new();
     leaves(&values.0, "", &mut all);
     assert!(all.len() > 50, "the values are found: {all:?}");
     for path in all {
         let above = |one: &String| path == *one || path.starts_with(&format!("{one}."));
-        assert!(documented.iter().any(above), "{path} needs a comment that begins with `# --`");
+        assert!(
+            documented.iter().any(above),
+            "{path} needs a comment that begins with `# --`"
+        );
         let (first, rest) = path.split_once('.').unwrap_or((&path, ""));
         let place = schema.at(&format!("/properties/{first}"));
         let below = rest.split('.').next().unwrap_or_default();
         let is_free = below.is_empty() || place["additionalProperties"] != false;
         let known = is_free || !place["properties"][below].is_null();
-        assert!(place.is_object() && known, "{path} is not in values.schema.json");
+        assert!(
+            place.is_object() && known,
+            "{path} is not in values.schema.json"
+        );
     }
 }
 
 #[test]
 fn chart_installs_the_current_app_version() {
-    let chart = Object::read_all(&file("Chart.yaml")).expect("the chart").remove(0);
+    let chart = Object::read_all(&file("Chart.yaml"))
+        .expect("the chart")
+        .remove(0);
     assert_eq!(chart.text("/appVersion"), env!("CARGO_PKG_VERSION"));
 }
 
 #[test]
 fn values_table_is_generated_from_comments() {
-    let text = "# No part of it\n\n# -- First,\n# and more\na: 1\nb:\n  # -- In `b`\n  c: [x]\n  d: 2\n";
-    let row = |path: &str, default: &str, comment: &str| (path.into(), default.into(), comment.into());
-    assert_eq!(documented(text), [row("a", "1", "First, and more"), row("b.c", "[\"x\"]", "In `b`")]);
+    let text =
+        "# No part of it\n\n# -- First,\n# and more\na: 1\nb:\n  # -- In `b`\n  c: [x]\n  d: 2\n";
+    let row =
+        |path: &str, default: &str, comment: &str| (path.into(), default.into(), comment.into());
+    assert_eq!(
+        documented(text),
+        [
+            row("a", "1", "First, and more"),
+            row("b.c", "[\"x\"]", "In `b`")
+        ]
+    );
 }

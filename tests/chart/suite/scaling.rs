@@ -23,13 +23,33 @@ fn settings_of(objects: &[Object], index: u32) -> toml::Table {
 #[test]
 fn shard_settings_appear_in_the_node_config_only_when_set_in_helm_values() {
     let plain = Release::new("rel").text().expect("objects");
-    for word in ["voters-max", "zone =", "QUORATE_ZONE", "replace-after", "shards-per-node", "catalogue"] {
+    for word in [
+        "voters-max",
+        "zone =",
+        "QUORATE_ZONE",
+        "replace-after",
+        "shards-per-node",
+        "catalogue",
+    ] {
         assert!(!plain.contains(word), "{word}");
     }
     let config = "config.replicas=5,config.replace-after=1h,config.shards-per-node=2";
-    let settings = settings(&elastic(3).set(&[config, "config.catalogue-max-age=0"]).objects());
-    let keys = ["voters-max", "replicas", "replace-after", "shards-per-node", "catalogue-max-age"];
-    assert_eq!(keys.map(|key| settings[key].as_str()), ["3", "5", "1h", "2", "0"].map(Some));
+    let settings = settings(
+        &elastic(3)
+            .set(&[config, "config.catalogue-max-age=0"])
+            .objects(),
+    );
+    let keys = [
+        "voters-max",
+        "replicas",
+        "replace-after",
+        "shards-per-node",
+        "catalogue-max-age",
+    ];
+    assert_eq!(
+        keys.map(|key| settings[key].as_str()),
+        ["3", "5", "1h", "2", "0"].map(Some)
+    );
 }
 
 #[test]
@@ -40,27 +60,50 @@ fn scaling_up_adds_a_peer_service_per_pod_without_restarting_existing_pods() {
         let objects = elastic(pods).set(&values).objects();
         let nodes = only(&objects, "StatefulSet");
         assert_eq!(nodes.number("/spec/replicas"), i64::from(pods));
-        assert_eq!(nodes.at("/spec/template"), only(&three, "StatefulSet").at("/spec/template"));
-        assert_eq!(only(&objects, "NetworkPolicy"), only(&three, "NetworkPolicy"));
+        assert_eq!(
+            nodes.at("/spec/template"),
+            only(&three, "StatefulSet").at("/spec/template")
+        );
+        assert_eq!(
+            only(&objects, "NetworkPolicy"),
+            only(&three, "NetworkPolicy")
+        );
         for pod in (0..pods).map(|index| format!("rel-quorate-{index}")) {
             let service = find(&objects, "Service", &format!("{pod}-peer"));
-            assert_eq!(service.texts("/spec/selector")["statefulset.kubernetes.io/pod-name"], pod);
+            assert_eq!(
+                service.texts("/spec/selector")["statefulset.kubernetes.io/pod-name"],
+                pod
+            );
         }
         assert!(settings_of(&objects, pods - 1).contains_key("zone"));
     }
     let longest = format!("fullnameOverride={}", "a".repeat(46));
-    assert_eq!(object_rules::errors(&elastic(101).set(&[&longest]).objects()), Vec::<String>::new());
+    assert_eq!(
+        object_rules::errors(&elastic(101).set(&[&longest]).objects()),
+        Vec::<String>::new()
+    );
 }
 
 #[test]
 fn pod_names_are_added_to_the_certificate_in_blocks_of_64() {
     let names = |values: &str| {
-        only(&example("cert-manager").set(&[values]).objects(), "Certificate").list("/spec/uris").to_vec()
+        only(
+            &example("cert-manager").set(&[values]).objects(),
+            "Certificate",
+        )
+        .list("/spec/uris")
+        .to_vec()
     };
     let first = |pods: u32| -> Vec<Value> {
-        (0..pods).map(|pod| format!("quorate://default.rel-quorate/node/rel-quorate-{pod}").into()).collect()
+        (0..pods)
+            .map(|pod| format!("quorate://default.rel-quorate/node/rel-quorate-{pod}").into())
+            .collect()
     };
-    assert_eq!(names("replicaCount=3"), first(9), "existing certificates are not issued again");
+    assert_eq!(
+        names("replicaCount=3"),
+        first(9),
+        "existing certificates are not issued again"
+    );
     assert_eq!(names("votersMax=3,replicaCount=3"), first(64));
     assert_eq!(names("votersMax=3,replicaCount=64"), first(64));
     assert_eq!(names("votersMax=3,replicaCount=65"), first(128));
@@ -71,7 +114,10 @@ fn tenth_pod_advertises_the_node_port_of_its_own_service() {
     let objects = elastic(10).set(&["external.type=NodePort"]).objects();
     let port = find(&objects, "Service", "rel-quorate-9").number("/spec/ports/0/nodePort");
     let variables = Pod::of(only(&objects, "StatefulSet"), 9).variables("10.0.0.2");
-    assert_eq!(variables["QUORATE_ADVERTISE_CLIENT_ADDR"], format!("10.0.0.2:{port}"));
+    assert_eq!(
+        variables["QUORATE_ADVERTISE_CLIENT_ADDR"],
+        format!("10.0.0.2:{port}")
+    );
 }
 
 #[test]
@@ -85,21 +131,37 @@ fn zones_are_assigned_round_robin_by_pod_ordinal() {
         assert_eq!(own, common);
     }
     let changed = elastic(12).set(&["zones.byOrdinal={a,c,b}"]);
-    assert_ne!(template(&changed), template(&release), "nodes read their zone when they start");
+    assert_ne!(
+        template(&changed),
+        template(&release),
+        "nodes read their zone when they start"
+    );
 }
 
 #[test]
 fn the_zone_can_come_from_a_pod_label() {
     let template = Object(template(&example("elastic")));
     let variables = template.list("/spec/containers/0/env");
-    let zone = variables.iter().find(|variable| variable["name"] == "QUORATE_ZONE").expect("a zone");
-    assert_eq!(zone["valueFrom"]["fieldRef"]["fieldPath"], "metadata.labels['topology.kubernetes.io/zone']");
+    let zone = variables
+        .iter()
+        .find(|variable| variable["name"] == "QUORATE_ZONE")
+        .expect("a zone");
+    assert_eq!(
+        zone["valueFrom"]["fieldRef"]["fieldPath"],
+        "metadata.labels['topology.kubernetes.io/zone']"
+    );
 }
 
 #[test]
 fn scale_down_hook_deadline_allows_an_hour_for_replica_moves() {
-    let objects = example("elastic").upgrade().set(&["scaleDown.hook=always"]).objects();
-    assert_eq!(only(&objects, "Job").number("/spec/activeDeadlineSeconds"), 3600);
+    let objects = example("elastic")
+        .upgrade()
+        .set(&["scaleDown.hook=always"])
+        .objects();
+    assert_eq!(
+        only(&objects, "Job").number("/spec/activeDeadlineSeconds"),
+        3600
+    );
 }
 
 /// New pods start before the others restart, and join in any order.
@@ -110,10 +172,18 @@ fn scale_up_is_rejected_if_a_pod_beyond_the_voter_limit_could_become_a_voter() {
         let spec = only(&objects, "StatefulSet").at("/spec");
         try_upgrade(&Release::new("rel").set(&[to]), "rel-quorate", spec).map(drop)
     };
-    let said = upgrade("replicaCount=3", "votersMax=3,replicaCount=6").expect_err("the leader has no limit");
-    assert!(said.contains("first upgrade with votersMax=3 and replicaCount=3"), "{said}");
-    let said = upgrade("votersMax=5", "votersMax=5,replicaCount=8").expect_err("five pods for two places");
-    assert!(said.contains("first upgrade with votersMax=5 and replicaCount=5"), "{said}");
+    let said = upgrade("replicaCount=3", "votersMax=3,replicaCount=6")
+        .expect_err("the leader has no limit");
+    assert!(
+        said.contains("first upgrade with votersMax=3 and replicaCount=3"),
+        "{said}"
+    );
+    let said =
+        upgrade("votersMax=5", "votersMax=5,replicaCount=8").expect_err("five pods for two places");
+    assert!(
+        said.contains("first upgrade with votersMax=5 and replicaCount=5"),
+        "{said}"
+    );
     for (from, to) in [
         ("replicaCount=7", "votersMax=5,replicaCount=7"),
         ("replicaCount=3", "votersMax=5,replicaCount=5"),
@@ -122,5 +192,6 @@ fn scale_up_is_rejected_if_a_pod_beyond_the_voter_limit_could_become_a_voter() {
     ] {
         assert_eq!(upgrade(from, to), Ok(()), "from {from} to {to}");
     }
-    try_upgrade(&elastic(6), "rel-quorate", &json!({ "replicas": 0 })).expect("a stopped cluster starts");
+    try_upgrade(&elastic(6), "rel-quorate", &json!({ "replicas": 0 }))
+        .expect("a stopped cluster starts");
 }

@@ -14,10 +14,19 @@ fn check(name: &str, script: &str) {
         cached 'mkdir target; touch target/built stray'
     "#;
     let mut bash = command("bash");
-    bash.args(["-exc", &format!("{setup}{script}"), "-"]).arg(root().join(".ci/cached")).arg(&dir);
-    let output = bash.env("GIT_CONFIG_GLOBAL", "/dev/null").output().expect("bash runs");
+    bash.args(["-exc", &format!("{setup}{script}"), "-"])
+        .arg(root().join(".ci/cached"))
+        .arg(&dir);
+    let output = bash
+        .env("GIT_CONFIG_GLOBAL", "/dev/null")
+        .output()
+        .expect("bash runs");
     std::fs::remove_dir_all(dir).expect("the script made it");
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    assert!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
 }
 
 #[test]

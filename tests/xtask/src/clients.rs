@@ -15,10 +15,21 @@ pub const CHAOS: &str = "tests/chaos";
 pub const OVERLOAD: &str = "tests/overload";
 pub const KUBERNETES: &str = "tests/kubernetes";
 /// The client crate and those that it needs.
-const CRATES: &str = "-p quorate-simpoint -p quorate-terms -p quorate-proto -p quorate-tls -p quorate-client";
+const CRATES: &str =
+    "-p quorate-simpoint -p quorate-terms -p quorate-proto -p quorate-tls -p quorate-client";
 
 pub fn lint() -> bool {
-    let folders = [PYTHON, TYPESCRIPT, AMQP, KAFKA, CHAOS, OVERLOAD, KUBERNETES, "tests/release", "docs"];
+    let folders = [
+        PYTHON,
+        TYPESCRIPT,
+        AMQP,
+        KAFKA,
+        CHAOS,
+        OVERLOAD,
+        KUBERNETES,
+        "tests/release",
+        "docs",
+    ];
     !folders.map(|folder| check(folder, "lint")).contains(&false)
 }
 
@@ -39,21 +50,32 @@ pub fn dist(parts: &[&str]) -> bool {
 
 /// Cargo caches packaged crates by version and target directory, and would verify against an earlier run's.
 fn crates() -> bool {
-    let target = format!("target/package-{}", SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs());
+    let target = format!(
+        "target/package-{}",
+        SystemTime::UNIX_EPOCH
+            .elapsed()
+            .unwrap_or_default()
+            .as_secs()
+    );
     let package = format!("package --allow-dirty {CRATES} --target-dir {target}");
-    step("client crates", || cargo(&package, &[])) && std::fs::remove_dir_all(root().join(target)).is_ok()
+    step("client crates", || cargo(&package, &[]))
+        && std::fs::remove_dir_all(root().join(target)).is_ok()
 }
 
 /// With `--tests`, dependencies have the same features as for the Rust tests, and are built once.
 pub fn build() -> bool {
     step("native modules", || {
-        cargo("build --profile test --workspace --exclude xtask --locked --lib --bins --tests", &[])
+        cargo(
+            "build --profile test --workspace --exclude xtask --locked --lib --bins --tests",
+            &[],
+        )
     })
 }
 
 /// The directory of a profile's output.
 pub fn built(profile: &str) -> PathBuf {
-    let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| "target".into(), PathBuf::from);
+    let target =
+        std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| "target".into(), PathBuf::from);
     root().join(target).join(profile)
 }
 
@@ -64,7 +86,9 @@ pub fn check(folder: &str, what: &str) -> bool {
 /// The same with the server of another profile.
 pub fn check_with(profile: &str, folder: &str, what: &str) -> bool {
     let mut script = command(&format!("{folder}/check.sh"));
-    script.arg(what).env("QUORATE_BIN", built(profile).join("quorate"));
+    script
+        .arg(what)
+        .env("QUORATE_BIN", built(profile).join("quorate"));
     script.env("QUORATE_NATIVE_DIR", built("debug"));
     step(&format!("{folder} {what}"), || run(&mut script))
 }

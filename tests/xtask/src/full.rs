@@ -16,12 +16,22 @@ const STEPS: [Step; 16] = [
     ("benchmarks", benchmarks),
     ("site", || clients::check("docs", "site")),
     ("product", || ignored(PRODUCT)),
-    ("conformance", || clients::build() && clients::check(clients::CONFORMANCE, "full")),
-    ("amqp", || clients::build() && clients::check(clients::AMQP, "full")),
+    ("conformance", || {
+        clients::build() && clients::check(clients::CONFORMANCE, "full")
+    }),
+    ("amqp", || {
+        clients::build() && clients::check(clients::AMQP, "full")
+    }),
     ("kafka", kafka),
-    ("chaos", || clients::build() && clients::check(clients::CHAOS, "full")),
-    ("overload", || clients::build() && clients::check(clients::OVERLOAD, "test")),
-    ("kubernetes", || clients::build() && clients::check(clients::KUBERNETES, "test")),
+    ("chaos", || {
+        clients::build() && clients::check(clients::CHAOS, "full")
+    }),
+    ("overload", || {
+        clients::build() && clients::check(clients::OVERLOAD, "test")
+    }),
+    ("kubernetes", || {
+        clients::build() && clients::check(clients::KUBERNETES, "test")
+    }),
     ("packages", clients::packages),
     ("release", release),
     ("model", more_model_cases),
@@ -49,7 +59,10 @@ impl<'a> Options<'a> {
             }
         }
         match options.skip.iter().find(|name| !names.contains(name)) {
-            Some(name) => Err(format!("unknown step {name:?}; the steps are {}", names.join(", "))),
+            Some(name) => Err(format!(
+                "unknown step {name:?}; the steps are {}",
+                names.join(", ")
+            )),
             None => Ok(options),
         }
     }
@@ -57,8 +70,11 @@ impl<'a> Options<'a> {
 
 pub fn run(options: &Options<'_>) -> bool {
     // Results count only for an unchanged commit. The fuzzers add files to their corpus.
-    let commit =
-        || output(r#"test -z "$(git status --porcelain -- ':!tests/fuzz/corpus')" && git rev-parse HEAD"#);
+    let commit = || {
+        output(
+            r#"test -z "$(git status --porcelain -- ':!tests/fuzz/corpus')" && git rev-parse HEAD"#,
+        )
+    };
     step("tools", tools::install) && run_steps(&STEPS, options, &root().join("target/full"), commit)
 }
 
@@ -79,8 +95,9 @@ fn run_steps(
             skip(name, "passed on this commit");
         } else {
             let passed = step(name, work);
-            let tested =
-                commit().filter(|after| passed && before.as_ref() == Some(after)).unwrap_or_default();
+            let tested = commit()
+                .filter(|after| passed && before.as_ref() == Some(after))
+                .unwrap_or_default();
             fs::create_dir_all(records)
                 .and_then(|()| fs::write(record, tested))
                 .expect("target/ is writable");
@@ -91,20 +108,29 @@ fn run_steps(
 }
 
 fn ignored(manifest: &str) -> bool {
-    let only = if has_nextest() { "--run-ignored only" } else { "--tests -- --ignored --skip ::how_" };
+    let only = if has_nextest() {
+        "--run-ignored only"
+    } else {
+        "--tests -- --ignored --skip ::how_"
+    };
     build(manifest) && run_tests(runner(manifest, "full", only))
 }
 
 fn benchmarks() -> bool {
-    let check =
-        |name| cargo(&format!("check --locked --all-targets --manifest-path bench/{name}/Cargo.toml"), &[]);
+    let check = |name| {
+        cargo(
+            &format!("check --locked --all-targets --manifest-path bench/{name}/Cargo.toml"),
+            &[],
+        )
+    };
     check("micro") & check("rivals")
 }
 
 /// librdkafka's test 174 has a time limit that an unoptimised server exceeds. `release` reuses this build.
 fn kafka() -> bool {
-    step("optimised server", || cargo("build --locked --package quorate-cli --profile dist", &[]))
-        && clients::check_with("dist", clients::KAFKA, "full")
+    step("optimised server", || {
+        cargo("build --locked --package quorate-cli --profile dist", &[])
+    }) && clients::check_with("dist", clients::KAFKA, "full")
 }
 
 /// The image's size limit applies only to an optimised server, which the product's tests do not have.
@@ -122,7 +148,10 @@ fn more_model_cases() -> bool {
 
 /// A range that no earlier run has used.
 fn fresh_seeds(count: u64) -> String {
-    let first = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_secs()) * count;
+    let first = SystemTime::UNIX_EPOCH
+        .elapsed()
+        .map_or(0, |time| time.as_secs())
+        * count;
     format!("{first}..{}", first + count)
 }
 
@@ -130,14 +159,23 @@ fn fresh_seeds(count: u64) -> String {
 fn resumed_test_run_skips_only_steps_that_passed_on_the_same_commit() {
     let records = std::env::temp_dir().join(format!("quorate-full-{}", std::process::id()));
     let run = |work: fn() -> bool, resume, commit: Option<&str>| {
-        run_steps(&[("step", work)], &Options { resume, skip: Vec::new() }, &records, || {
-            commit.map(Into::into)
-        })
+        run_steps(
+            &[("step", work)],
+            &Options {
+                resume,
+                skip: Vec::new(),
+            },
+            &records,
+            || commit.map(Into::into),
+        )
     };
     // A step that would fail is reported as passed only if it is skipped.
-    for (resume, commit, is_skipped) in
-        [(true, Some("a"), true), (false, Some("a"), false), (true, Some("b"), false), (true, None, false)]
-    {
+    for (resume, commit, is_skipped) in [
+        (true, Some("a"), true),
+        (false, Some("a"), false),
+        (true, Some("b"), false),
+        (true, None, false),
+    ] {
         assert!(run(|| true, false, Some("a")));
         assert_eq!(run(|| false, resume, commit), is_skipped);
         assert_eq!(run(|| false, true, Some("a")), is_skipped);

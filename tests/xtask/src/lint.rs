@@ -5,20 +5,28 @@ use crate::summary::step;
 
 const WORKSPACES: [&str; 2] = [PRODUCT, SIMULATOR];
 /// Warnings are errors. Pages may link to private items, except the client's, whose crate denies that itself.
-const RUSTDOC: &str = r#"build.rustdocflags=["-D","warnings","-A","rustdoc::private_intra_doc_links"]"#;
+const RUSTDOC: &str =
+    r#"build.rustdocflags=["-D","warnings","-A","rustdoc::private_intra_doc_links"]"#;
 
 fn each_workspace(args: &str, more: &[&str]) -> bool {
-    WORKSPACES.iter().all(|manifest| cargo(&format!("{args} --manifest-path {manifest}"), more))
+    WORKSPACES
+        .iter()
+        .all(|manifest| cargo(&format!("{args} --manifest-path {manifest}"), more))
 }
 
 pub fn format() -> bool {
-    step("formatting", || each_workspace("fmt --all", &["--", "--check"]))
+    step("formatting", || {
+        each_workspace("fmt --all", &["--", "--check"])
+    })
 }
 
 /// What CI checks before the tests.
 pub fn lint() -> bool {
     let clippy = || {
-        each_workspace("clippy --profile test --workspace --all-targets --locked", &["--", "-D", "warnings"])
+        each_workspace(
+            "clippy --profile test --workspace --all-targets --locked",
+            &["--", "-D", "warnings"],
+        )
     };
     // Clippy often has only one crate to work on.
     format()
@@ -34,7 +42,11 @@ pub fn lint() -> bool {
 
 /// Lints and type-checks the console, and compares its committed bundle with a fresh build.
 fn console() -> bool {
-    let npm = |args: &str| run(command("npm").args(args.split(' ')).current_dir(root().join("node/console")));
+    let npm = |args: &str| {
+        run(command("npm")
+            .args(args.split(' '))
+            .current_dir(root().join("node/console")))
+    };
     npm("ci --no-audit --no-fund") && npm("run check")
 }
 
@@ -43,8 +55,7 @@ pub fn everything_else() -> bool {
     // Of the whole workspace, so that dependencies keep their features and are not built again.
     let client_only = "clippy --workspace --no-default-features --bins --locked -- -D warnings";
     let simulator = format!("doc --no-deps --locked --manifest-path {SIMULATOR} --config");
-    let example =
-        "clippy -p quorate-client --example outbox --features postgres-example --locked -- -D warnings";
+    let example = "clippy -p quorate-client --example outbox --features postgres-example --locked -- -D warnings";
     step("client-only build", || cargo(client_only, &[]) && cargo(example, &[]))
         && step("documentation", || cargo("doc --workspace --no-deps --locked --config", &[RUSTDOC]))
         && step("simulator documentation", || cargo(&simulator, &[RUSTDOC]))

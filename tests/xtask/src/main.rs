@@ -67,7 +67,8 @@ fn main() -> ExitCode {
         ["bench"] => {
             run::cargo("build --profile dist --locked", &[])
                 && run::run(
-                    run::command("bench/alone.sh").env("QUORATE", run::root().join("target/dist/quorate")),
+                    run::command("bench/alone.sh")
+                        .env("QUORATE", run::root().join("target/dist/quorate")),
                 )
         }
         _ => {
@@ -76,5 +77,9 @@ fn main() -> ExitCode {
         }
     };
     summary::print(done);
-    if done { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if done {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    }
 }

@@ -8,7 +8,10 @@ pub const PRODUCT: &str = "Cargo.toml";
 pub const SIMULATOR: &str = "sim/Cargo.toml";
 
 pub fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("tests/xtask is two below the root")
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .ancestors()
+        .nth(2)
+        .expect("tests/xtask is two below the root")
 }
 
 /// Runs cargo with these space-separated arguments, and then `more`.
@@ -20,8 +23,12 @@ pub fn command(program: &str) -> Command {
     let mut command = Command::new(program);
     command.current_dir(root());
     // `cargo run` sets these for xtask. Build scripts that watch them would run again in the inner cargo.
-    let is_own = |name: &String| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
-    for name in std::env::vars_os().filter_map(|(name, _)| name.into_string().ok()).filter(is_own) {
+    let is_own =
+        |name: &String| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
+    for name in std::env::vars_os()
+        .filter_map(|(name, _)| name.into_string().ok())
+        .filter(is_own)
+    {
         command.env_remove(name);
     }
     command
@@ -29,7 +36,13 @@ pub fn command(program: &str) -> Command {
 
 pub fn run(command: &mut Command) -> bool {
     let words = std::iter::once(command.get_program()).chain(command.get_args());
-    println!("$ {}", words.map(|word| word.to_string_lossy()).collect::<Vec<_>>().join(" "));
+    println!(
+        "$ {}",
+        words
+            .map(|word| word.to_string_lossy())
+            .collect::<Vec<_>>()
+            .join(" ")
+    );
     let status = command.status();
     status
         .map_err(|e| eprintln!("cannot run {}: {e}", command.get_program().display()))
@@ -43,7 +56,11 @@ pub fn succeeds(script: &str) -> bool {
 
 /// What a shell command prints, if it succeeds.
 pub fn output(script: &str) -> Option<String> {
-    let output = command("sh").args(["-c", script]).output().ok().filter(|output| output.status.success())?;
+    let output = command("sh")
+        .args(["-c", script])
+        .output()
+        .ok()
+        .filter(|output| output.status.success())?;
     Some(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 

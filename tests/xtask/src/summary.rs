@@ -16,20 +16,33 @@ struct Summary {
 }
 
 impl Summary {
-    const EMPTY: Self = Self { steps: Vec::new(), passed: 0, failed: 0, failures: Vec::new() };
+    const EMPTY: Self = Self {
+        steps: Vec::new(),
+        passed: 0,
+        failed: 0,
+        failures: Vec::new(),
+    };
 
     /// Reads a line of nextest or `cargo test`. nextest indents the output of a failed test.
     fn read(&mut self, line: &str) {
-        let words: Vec<&str> = line.split([' ', ',', ';']).filter(|word| !word.is_empty()).collect();
-        let count =
-            |what| words.windows(2).find(|pair| pair[1] == what).and_then(|pair| pair[0].parse().ok());
+        let words: Vec<&str> = line
+            .split([' ', ',', ';'])
+            .filter(|word| !word.is_empty())
+            .collect();
+        let count = |what| {
+            words
+                .windows(2)
+                .find(|pair| pair[1] == what)
+                .and_then(|pair| pair[0].parse().ok())
+        };
         match words[..] {
             ["test", ..] if line.starts_with(' ') => {}
             ["Summary", ..] | ["test", "result:", ..] => {
                 self.passed += count("passed").unwrap_or(0);
                 self.failed += count("failed").unwrap_or(0) + count("timed").unwrap_or(0);
             }
-            ["FAIL" | "TIMEOUT" | "SIGABRT" | "SIGSEGV", .., name] | ["test", name, .., "FAILED"]
+            ["FAIL" | "TIMEOUT" | "SIGABRT" | "SIGSEGV", .., name]
+            | ["test", name, .., "FAILED"]
                 if !self.failures.iter().any(|known| known == name) =>
             {
                 self.failures.push(name.into());
@@ -52,18 +65,25 @@ pub fn step(name: &str, work: impl FnOnce() -> bool) -> bool {
     let result = if done { "ok" } else { "FAILED" };
     let seconds = began.elapsed().as_secs();
     println!("== {name}: {result} after {seconds} s");
-    summary().steps.push(format!("{result:8}{seconds:5} s  {name}"));
+    summary()
+        .steps
+        .push(format!("{result:8}{seconds:5} s  {name}"));
     done
 }
 
 pub fn skip(name: &str, why: &str) {
-    summary().steps.push(format!("{:17}{name}: {why}", "skipped"));
+    summary()
+        .steps
+        .push(format!("{:17}{name}: {why}", "skipped"));
 }
 
 /// Runs Rust tests, passing their output on and counting them.
 pub fn run_tests(mut command: Command) -> bool {
     let (reader, writer) = std::io::pipe().expect("a pipe");
-    command.stdout(writer.try_clone().expect("a descriptor")).stderr(writer).env("CARGO_TERM_COLOR", "never");
+    command
+        .stdout(writer.try_clone().expect("a descriptor"))
+        .stderr(writer)
+        .env("CARGO_TERM_COLOR", "never");
     std::thread::scope(|scope| {
         scope.spawn(|| {
             for line in BufReader::new(reader).split(b'\n').map_while(Result::ok) {
@@ -83,12 +103,19 @@ pub fn tests_run() -> u64 {
 }
 
 pub fn print(done: bool) {
-    let Summary { steps, passed, failed, failures } = &*summary();
+    let Summary {
+        steps,
+        passed,
+        failed,
+        failures,
+    } = &*summary();
     if steps.len() < 2 {
         return;
     }
     println!("\n== summary\n{}", steps.join("\n"));
-    failures.iter().for_each(|name| println!("failed test: {name}"));
+    failures
+        .iter()
+        .for_each(|name| println!("failed test: {name}"));
     if passed + failed > 0 {
         println!("Rust: {passed} passed, {failed} failed");
     }

@@ -9,10 +9,16 @@ use crate::{clients, lint};
 /// xtask's own tests are the source rules, which `tidy` runs.
 const PACKAGES: &str = "--workspace --exclude xtask --locked";
 /// The simulations of `test`. `suites` runs the others.
-const SHORT_SIMULATIONS: [&str; 3] = ["determinism::short", "drills::failover", "regressions::torn_batches"];
+const SHORT_SIMULATIONS: [&str; 3] = [
+    "determinism::short",
+    "drills::failover",
+    "regressions::torn_batches",
+];
 
 pub fn tidy() -> bool {
-    step("source rules", || cargo_tests("test --quiet --locked --package xtask"))
+    step("source rules", || {
+        cargo_tests("test --quiet --locked --package xtask")
+    })
 }
 
 /// The edit loop. It selects the whole workspace, so that it shares its features and builds with `test`.
@@ -35,8 +41,10 @@ pub fn test() -> bool {
     }
     let product = || {
         // Only nextest leaves them out. They are selected by name, because `--doc` would rebuild the node.
-        let doc_tests =
-            !has_nextest() || step("doc tests", || cargo_tests(&format!("test --quiet {PACKAGES} -- .rs")));
+        let doc_tests = !has_nextest()
+            || step("doc tests", || {
+                cargo_tests(&format!("test --quiet {PACKAGES} -- .rs"))
+            });
         doc_tests & tests("product tests", PRODUCT, "--exclude quorate-chart-tests")
     };
     let short = format!("-- {}", SHORT_SIMULATIONS.join(" "));
@@ -61,13 +69,19 @@ pub fn suites() -> bool {
     let others = format!("-- --skip {}", SHORT_SIMULATIONS.join(" --skip "));
     clients::build()
         && build(SIMULATOR)
-        && step("CI cache", || cargo_tests("test --quiet --locked --package xtask -- --ignored"))
-            & tests("chart", PRODUCT, "--test chart")
-            & both(clients::test, || tests("simulator tests", SIMULATOR, &others))
+        && step("CI cache", || {
+            cargo_tests("test --quiet --locked --package xtask -- --ignored")
+        }) & tests("chart", PRODUCT, "--test chart")
+            & both(clients::test, || {
+                tests("simulator tests", SIMULATOR, &others)
+            })
 }
 
 pub fn sim(args: &[&str]) -> bool {
-    cargo(&format!("run --quiet --locked --manifest-path {SIMULATOR} --"), args)
+    cargo(
+        &format!("run --quiet --locked --manifest-path {SIMULATOR} --"),
+        args,
+    )
 }
 
 pub fn soak(seeds: &str) -> bool {
@@ -85,13 +99,26 @@ fn cargo_tests(args: &str) -> bool {
 }
 
 fn packages(manifest: &str) -> String {
-    format!("{} --manifest-path {manifest}", if manifest == PRODUCT { PACKAGES } else { "--locked" })
+    format!(
+        "{} --manifest-path {manifest}",
+        if manifest == PRODUCT {
+            PACKAGES
+        } else {
+            "--locked"
+        }
+    )
 }
 
 /// Builds the tests, and the examples that they run.
 pub fn build(manifest: &str) -> bool {
-    let name = if manifest == PRODUCT { "build the product" } else { "build the simulator" };
-    step(name, || cargo(&format!("test --no-run {}", packages(manifest)), &[]))
+    let name = if manifest == PRODUCT {
+        "build the product"
+    } else {
+        "build the simulator"
+    };
+    step(name, || {
+        cargo(&format!("test --no-run {}", packages(manifest)), &[])
+    })
 }
 
 pub fn has_nextest() -> bool {
@@ -106,7 +133,11 @@ pub fn runner(manifest: &str, profile: &str, args: &str) -> Command {
     };
     // Simulated time does not suffer when the simulations yield to tests that have real deadlines.
     let mut cargo = command("nice");
-    cargo.args(["-n", if manifest == SIMULATOR { "15" } else { "0" }, "cargo"]);
+    cargo.args([
+        "-n",
+        if manifest == SIMULATOR { "15" } else { "0" },
+        "cargo",
+    ]);
     cargo.args(format!("{runner} {} {args}", packages(manifest)).split_whitespace());
     cargo
 }

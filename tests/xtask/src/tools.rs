@@ -19,21 +19,35 @@ const PACKAGES: [(&str, &str); 12] = [
 ];
 
 fn missing() -> Vec<&'static str> {
-    PACKAGES.iter().filter(|(_, test)| !succeeds(test)).map(|(package, _)| *package).collect()
+    PACKAGES
+        .iter()
+        .filter(|(_, test)| !succeeds(test))
+        .map(|(package, _)| *package)
+        .collect()
 }
 
 pub fn install() -> bool {
     if !succeeds("test $(id -u) = 0") {
-        eprintln!("the full tier needs root: it mounts file systems and creates network namespaces");
+        eprintln!(
+            "the full tier needs root: it mounts file systems and creates network namespaces"
+        );
         return false;
     }
-    if !missing().is_empty() && succeeds("command -v apt-get") && run(command("apt-get").arg("update")) {
+    if !missing().is_empty()
+        && succeeds("command -v apt-get")
+        && run(command("apt-get").arg("update"))
+    {
         let mut install = command("apt-get");
         install.env("DEBIAN_FRONTEND", "noninteractive");
-        run(install.args(["install", "--yes", "--no-install-recommends"]).args(missing()));
+        run(install
+            .args(["install", "--yes", "--no-install-recommends"])
+            .args(missing()));
     }
     if !missing().is_empty() {
-        eprintln!("the full tier needs these Debian packages, or their programs: {}", missing().join(" "));
+        eprintln!(
+            "the full tier needs these Debian packages, or their programs: {}",
+            missing().join(" ")
+        );
         return false;
     }
     succeeds("cargo deny --version") || cargo("install --locked --debug cargo-deny", &[])

@@ -64,8 +64,18 @@ pub(super) async fn run(
     let queues = state.client.queues();
     let subs = state.client.subscriptions(&queue);
     let value: Value = match action {
-        Action::ListQueues => queues.list_details().await?.into_iter().map(|it| it.queue.name).collect(),
-        Action::CreateQueue { mut settings, subscription, partitions, shards } => {
+        Action::ListQueues => queues
+            .list_details()
+            .await?
+            .into_iter()
+            .map(|it| it.queue.name)
+            .collect(),
+        Action::CreateQueue {
+            mut settings,
+            subscription,
+            partitions,
+            shards,
+        } => {
             let options = subscription.options();
             let default = subscription.settings(&data)?;
             let partitions = partitions.unwrap_or(0);
@@ -78,7 +88,8 @@ pub(super) async fn run(
                 ));
             }
             let compression = settings.take_compression();
-            let new = queues.create_partitioned(&queue, partitions, shards, default, settings.into());
+            let new =
+                queues.create_partitioned(&queue, partitions, shards, default, settings.into());
             let created = new.await?.created;
             update::on_create(&subs, "default", &options, Reason::QueueExists).await?;
             if let Some(compression) = compression {
@@ -87,9 +98,14 @@ pub(super) async fn run(
             created.into()
         }
         Action::Partitions => queues.partitions(&queue).await?.into(),
-        Action::Repartition { partitions, shards, remap_keys } => {
-            queues.repartition(&queue, partitions, shards.unwrap_or(0), remap_keys).await?.into()
-        }
+        Action::Repartition {
+            partitions,
+            shards,
+            remap_keys,
+        } => queues
+            .repartition(&queue, partitions, shards.unwrap_or(0), remap_keys)
+            .await?
+            .into(),
         Action::DeleteQueue => queues.delete(&queue).await?.into(),
         Action::Purge => queues.purge(&queue).await?.into(),
         Action::ListSubscriptions => subs.list().await?.into_iter().map(|sub| sub.name).collect(),
@@ -105,17 +121,29 @@ pub(super) async fn run(
         Action::Pause => subs.pause(&sub).await?.into(),
         Action::Resume => subs.resume(&sub).await?.into(),
         Action::Seek(to) => json!(Big(subs.seek(&sub, to.into()).await?)),
-        Action::UpdateQueue(changes) => update::queue(&state.client, &queue, &changes).await?.into(),
+        Action::UpdateQueue(changes) => {
+            update::queue(&state.client, &queue, &changes).await?.into()
+        }
         Action::UpdateSubscription(changes) => {
-            update::subscription(&state.client, &queue, &sub, &changes, &data).await?.into()
+            update::subscription(&state.client, &queue, &sub, &changes, &data)
+                .await?
+                .into()
         }
         Action::Redrive => unparked(subs.redrive(&sub, &Selector::default(), 0).await?),
-        Action::Unpark { which, discard: false, per_second } => {
-            unparked(subs.redrive(&sub, &which.selector(&data)?, per_second).await?)
-        }
-        Action::Unpark { which, per_second, .. } => {
-            unparked(subs.discard(&sub, &which.selector(&data)?, per_second).await?)
-        }
+        Action::Unpark {
+            which,
+            discard: false,
+            per_second,
+        } => unparked(
+            subs.redrive(&sub, &which.selector(&data)?, per_second)
+                .await?,
+        ),
+        Action::Unpark {
+            which, per_second, ..
+        } => unparked(
+            subs.discard(&sub, &which.selector(&data)?, per_second)
+                .await?,
+        ),
         Action::Cancel(id) => state.client.raw_queue(&queue).cancel(&id).await?.into(),
         Action::Stats => stats(queues.stat_details(&queue, &sub).await?),
     };
@@ -126,7 +154,14 @@ fn unparked(done: Unparked) -> Value {
     json!({ "messages": done.messages, "continues": done.job.is_some() })
 }
 
-fn stats(StatDetails { stat, in_transit, stored_bytes, .. }: StatDetails) -> Value {
+fn stats(
+    StatDetails {
+        stat,
+        in_transit,
+        stored_bytes,
+        ..
+    }: StatDetails,
+) -> Value {
     json!({
         "length": stat.length,
         "ready": stat.ready,

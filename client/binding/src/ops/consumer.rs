@@ -49,7 +49,8 @@ struct Readable(watch::Sender<bool>);
 
 impl Readable {
     fn set(&self, readable: bool) {
-        self.0.send_if_modified(|was| !std::mem::replace(was, readable) && readable);
+        self.0
+            .send_if_modified(|was| !std::mem::replace(was, readable) && readable);
     }
 }
 
@@ -66,12 +67,17 @@ impl Held {
             return;
         }
         if self.by_token.len() >= HELD_MIN.max(2 * self.live) {
-            let is_live =
-                |it: &Option<Delivery<Bytes>>| it.as_ref().is_some_and(|it| !it.lease_left().is_zero());
-            self.by_token.retain(|_, slot| slot.try_read().map_or(true, |slot| is_live(&slot)));
+            let is_live = |it: &Option<Delivery<Bytes>>| {
+                it.as_ref().is_some_and(|it| !it.lease_left().is_zero())
+            };
+            self.by_token
+                .retain(|_, slot| slot.try_read().map_or(true, |slot| is_live(&slot)));
             self.live = self.by_token.len();
         }
-        self.by_token.insert((delivery.partition(), delivery.token), Arc::new(RwLock::new(Some(delivery))));
+        self.by_token.insert(
+            (delivery.partition(), delivery.token),
+            Arc::new(RwLock::new(Some(delivery))),
+        );
     }
 }
 
@@ -84,7 +90,11 @@ impl Open {
     ) -> Result<R, Error> {
         let slot = self.slot(lease)?;
         let delivery = slot.try_read().ok();
-        delivery.as_ref().and_then(|it| it.as_ref()).map(look).ok_or_else(|| stale(lease))
+        delivery
+            .as_ref()
+            .and_then(|it| it.as_ref())
+            .map(look)
+            .ok_or_else(|| stale(lease))
     }
 
     pub(super) fn forget(&self, (_, token, partition): Lease) -> Option<Slot> {
@@ -92,11 +102,20 @@ impl Open {
     }
 
     fn slot(&self, lease: Lease) -> Result<Slot, Error> {
-        self.held.lock().by_token.get(&(lease.2, lease.1.0)).cloned().ok_or_else(|| stale(lease))
+        self.held
+            .lock()
+            .by_token
+            .get(&(lease.2, lease.1.0))
+            .cloned()
+            .ok_or_else(|| stale(lease))
     }
 
     /// `None` if there is nothing left to do.
-    async fn claim(&self, lease: Lease, outcome: &Outcome) -> Result<Option<Delivery<Bytes>>, Error> {
+    async fn claim(
+        &self,
+        lease: Lease,
+        outcome: &Outcome,
+    ) -> Result<Option<Delivery<Bytes>>, Error> {
         match self.forget(lease) {
             Some(slot) => Ok(slot.write().await.take()),
             None if *outcome == Outcome::Ack && self.held.lock().is_auto_ack => Ok(None),
@@ -106,7 +125,9 @@ impl Open {
 }
 
 fn stale((position, ..): Lease) -> Error {
-    Error::StaleLease { position: position.0 }
+    Error::StaleLease {
+        position: position.0,
+    }
 }
 
 #[derive(Deserialize)]
@@ -123,13 +144,26 @@ pub(super) struct Options {
 pub(super) async fn open(state: Arc<State>, options: Options) -> Answer {
     let builder = state.client.raw_queue(options.queue).consumer();
     let builder = builder
-        .with(options.subscription, |builder, name| builder.subscription(name))
-        .with(options.prefetch, |builder, messages| builder.credit(messages))
-        .with(options.session_timeout_ms, |builder, timeout| builder.session_timeout(timeout.0))
+        .with(options.subscription, |builder, name| {
+            builder.subscription(name)
+        })
+        .with(options.prefetch, |builder, messages| {
+            builder.credit(messages)
+        })
+        .with(options.session_timeout_ms, |builder, timeout| {
+            builder.session_timeout(timeout.0)
+        })
         .with(options.name, |builder, name| builder.name(name));
     let consumer = RwLock::new(Some(builder.attach().await?));
     let readable = Arc::new(Readable(watch::Sender::new(true)));
-    state.consumers.insert(options.id, Open { consumer, readable, held: Mutex::default() });
+    state.consumers.insert(
+        options.id,
+        Open {
+            consumer,
+            readable,
+            held: Mutex::default(),
+        },
+    );
     Ok(nothing(()))
 }
 
@@ -138,7 +172,9 @@ pub(super) fn take(state: &State, (id, most): (u64, usize)) -> Answer {
     let open = state.consumers.get(id)?;
     open.readable.set(false);
     // A flush has the consumer, and wakes the host when it ends.
-    let Ok(mut consumer) = open.consumer.try_write() else { return Ok(Reply::of(&[(); 0])) };
+    let Ok(mut consumer) = open.consumer.try_write() else {
+        return Ok(Reply::of(&[(); 0]));
+    };
     let consumer = consumer.as_mut().ok_or(Error::Closed("consumer"))?;
     let waker = Waker::from(open.readable.clone());
     let Poll::Ready(first) = consumer.poll_next_unpin(&mut Context::from_waker(&waker)) else {
@@ -147,14 +183,20 @@ pub(super) fn take(state: &State, (id, most): (u64, usize)) -> Answer {
     waker.wake();
     let first = first.ok_or(Error::Closed("consumer"))?;
     let mut taken = Vec::new();
-    for next in std::iter::once(first).chain(std::iter::from_fn(|| consumer.try_next())).take(most.max(1)) {
+    for next in std::iter::once(first)
+        .chain(std::iter::from_fn(|| consumer.try_next()))
+        .take(most.max(1))
+    {
         taken.push(match next {
             Err(ReceiveError::Undecodable(broken)) => broken.take(),
             other => other?,
         });
     }
     let mut data = Vec::with_capacity(taken.iter().map(|delivery| delivery.value.len()).sum());
-    let messages: Vec<_> = taken.iter().map(|delivery| Incoming::of(delivery, &mut data)).collect();
+    let messages: Vec<_> = taken
+        .iter()
+        .map(|delivery| Incoming::of(delivery, &mut data))
+        .collect();
     let reply = Reply::with(&messages, data);
     let mut held = open.held.lock();
     for mut delivery in taken {
@@ -167,11 +209,18 @@ pub(super) fn take(state: &State, (id, most): (u64, usize)) -> Answer {
 /// Returns when `take` is worth calling again.
 pub(super) async fn wait(state: Arc<State>, id: u64) -> Answer {
     let mut readable = state.consumers.get(id)?.readable.0.subscribe();
-    readable.wait_for(|readable| *readable).await.map(|_| nothing(())).map_err(|_| Error::Closed("consumer"))
+    readable
+        .wait_for(|readable| *readable)
+        .await
+        .map(|_| nothing(()))
+        .map_err(|_| Error::Closed("consumer"))
 }
 
 /// Waits for the server. Replies with the failures.
-pub(super) async fn settle(state: Arc<State>, (id, leases, how): (u64, Vec<Lease>, Settlement)) -> Answer {
+pub(super) async fn settle(
+    state: Arc<State>,
+    (id, leases, how): (u64, Vec<Lease>, Settlement),
+) -> Answer {
     let open = &state.consumers.get(id)?;
     let outcome = &Outcome::from(how);
     let one = |lease: Lease| async move {
@@ -181,7 +230,12 @@ pub(super) async fn settle(state: Arc<State>, (id, leases, how): (u64, Vec<Lease
         };
         result.err().map(|error| (lease, error))
     };
-    Ok(failures(join_all(leases.into_iter().map(one)).await.into_iter().flatten()))
+    Ok(failures(
+        join_all(leases.into_iter().map(one))
+            .await
+            .into_iter()
+            .flatten(),
+    ))
 }
 
 /// Does not wait for the server. Replies with the failures so far; `flush` and `close` report the others.
@@ -197,9 +251,17 @@ pub(super) async fn ack_later(state: Arc<State>, (id, leases): (u64, Vec<Lease>)
     Ok(failures(failed))
 }
 
-pub(super) async fn extend(state: Arc<State>, (id, lease, by): (u64, Lease, Option<Millis>)) -> Answer {
+pub(super) async fn extend(
+    state: Arc<State>,
+    (id, lease, by): (u64, Lease, Option<Millis>),
+) -> Answer {
     let delivery = state.consumers.get(id)?.slot(lease)?.read_owned().await;
-    delivery.as_ref().ok_or_else(|| stale(lease))?.extend(duration(by)).await.map(nothing)
+    delivery
+        .as_ref()
+        .ok_or_else(|| stale(lease))?
+        .extend(duration(by))
+        .await
+        .map(nothing)
 }
 
 /// Waits for every settle so far. Replies with the failures.
@@ -215,14 +277,26 @@ pub(super) async fn flush(state: Arc<State>, id: u64) -> Answer {
     let open = state.consumers.get(id)?;
     let _wake = WakeOnDrop(&open.readable);
     let consumer = open.consumer.read().await;
-    consumer.as_ref().ok_or(Error::Closed("consumer"))?.settled().await.map(late_failures)
+    consumer
+        .as_ref()
+        .ok_or(Error::Closed("consumer"))?
+        .settled()
+        .await
+        .map(late_failures)
 }
 
 /// Flushes, and releases the messages that are not settled. Replies with the failures.
 pub(super) async fn close(state: Arc<State>, id: u64) -> Answer {
-    let Some(open) = state.consumers.remove(id) else { return Ok(failures([])) };
+    let Some(open) = state.consumers.remove(id) else {
+        return Ok(failures([]));
+    };
     open.readable.set(true);
-    let consumer = open.consumer.write().await.take().ok_or(Error::Closed("consumer"))?;
+    let consumer = open
+        .consumer
+        .write()
+        .await
+        .take()
+        .ok_or(Error::Closed("consumer"))?;
     let failed = consumer.settled().await.unwrap_or_default();
     match consumer.detach().await {
         Err(error) if failed.is_empty() && !matches!(error, Error::Closed(_)) => Err(error),
@@ -232,7 +306,11 @@ pub(super) async fn close(state: Arc<State>, id: u64) -> Answer {
 
 /// The Rust consumer does not report their partitions.
 fn late_failures(failed: Vec<FailedSettle>) -> Reply {
-    failures(failed.into_iter().map(|it| ((Big(it.position), Big(it.token), None), it.error)))
+    failures(
+        failed
+            .into_iter()
+            .map(|it| ((Big(it.position), Big(it.token), None), it.error)),
+    )
 }
 
 fn failures(failed: impl IntoIterator<Item = (Lease, Error)>) -> Reply {

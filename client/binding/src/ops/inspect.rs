@@ -19,7 +19,10 @@ pub(super) enum Look {
     /// Waits that long until the message is finished or parked. Replies with `null` for an unknown id.
     Status { id: String, wait_ms: Millis },
     /// One page, which may be empty. Its `next` is the next `from`, which is `null` at both ends.
-    Parked { which: Selector, from: Option<Cursor> },
+    Parked {
+        which: Selector,
+        from: Option<Cursor>,
+    },
     /// One page of the queue's messages.
     Log(log::Page),
 }
@@ -37,12 +40,24 @@ pub(super) async fn run(
     let value = match look {
         Look::Settings => crate::update::current(&state.client, &queue, &sub, &mut data).await?,
         Look::Status { id, wait_ms } => {
-            let found = state.client.raw_queue(queue).wait_in(&sub, &id, wait_ms.0).await?;
+            let found = state
+                .client
+                .raw_queue(queue)
+                .wait_in(&sub, &id, wait_ms.0)
+                .await?;
             found.map(|found| status(&found, &mut data)).into()
         }
         Look::Parked { which, from } => {
             let which = which.selector(&given)?;
-            parked_page(&state.client, &queue, &sub, &which, from.unwrap_or_default(), &mut data).await?
+            parked_page(
+                &state.client,
+                &queue,
+                &sub,
+                &which,
+                from.unwrap_or_default(),
+                &mut data,
+            )
+            .await?
         }
         Look::Log(page) => return log::read(&state, &queue, page).await,
     };
@@ -80,7 +95,10 @@ async fn parked_page(
     (from, among): Cursor,
     data: &mut Vec<u8>,
 ) -> Result<Value, Error> {
-    let client = among.map_or_else(|| client.clone(), |(partition, _)| client.partition(partition));
+    let client = among.map_or_else(
+        || client.clone(),
+        |(partition, _)| client.partition(partition),
+    );
     let page = match client.queues().parked(queue, sub, which, from.0).await {
         Ok(page) => page,
         Err(error) => {
@@ -97,13 +115,17 @@ async fn parked_page(
         (0, _) => None,
         (position, _) => Some((Big(position), among)),
     };
-    let messages: Value = page.messages.iter().map(|it| parked(it, client.bound_partition(), data)).collect();
+    let messages: Value = page
+        .messages
+        .iter()
+        .map(|it| parked(it, client.bound_partition(), data))
+        .collect();
     Ok(json!({ "messages": messages, "next": next }))
 }
 
 fn parked(one: &PeekedMessage, partition: Option<u32>, data: &mut Vec<u8>) -> Value {
     let numbers = (one.position, 0, one.attempt, one.published_at_ms);
-    let message =
-        Incoming::new(numbers, (&one.meta, &one.content_type, &one.body), data).in_partition(partition);
+    let message = Incoming::new(numbers, (&one.meta, &one.content_type, &one.body), data)
+        .in_partition(partition);
     json!({ "message": message, "with_key": one.with_key, "failures": failures(&one.failures) })
 }

@@ -17,7 +17,11 @@ pub(super) enum Read {
     /// One page.
     List { prefix: String, after: String },
     /// Until the key has another version, or the time is up. Version 0 means absent.
-    Wait { key: String, version: Big, timeout_ms: Millis },
+    Wait {
+        key: String,
+        version: Big,
+        timeout_ms: Millis,
+    },
 }
 
 /// Replies with the entries that exist.
@@ -29,15 +33,28 @@ pub(super) async fn read(state: Arc<State>, read: Read) -> Answer {
             (kv.get_all(&keys).await?.entries, false)
         }
         Read::List { prefix, after } => kv.list(&prefix, &after).await?,
-        Read::Wait { key, version, timeout_ms } => {
-            (Vec::from_iter(kv.wait(&key, version.0, timeout_ms.0).await?), false)
-        }
+        Read::Wait {
+            key,
+            version,
+            timeout_ms,
+        } => (
+            Vec::from_iter(kv.wait(&key, version.0, timeout_ms.0).await?),
+            false,
+        ),
     };
     let mut data = Vec::new();
-    let describe = |KvEntry { key, version, value, expires_ms }| {
+    let describe = |KvEntry {
+                        key,
+                        version,
+                        value,
+                        expires_ms,
+                    }| {
         let value = Blob::span(&value, &mut data);
         json!({ "key": key, "version": Big(version), "value": value, "expires_ms": expires_ms })
     };
     let entries: Value = entries.into_iter().map(describe).collect();
-    Ok(Reply::with(&json!({ "entries": entries, "more": more }), data))
+    Ok(Reply::with(
+        &json!({ "entries": entries, "more": more }),
+        data,
+    ))
 }

@@ -49,20 +49,31 @@ pub(super) struct Kept {
 pub(super) async fn read(state: &State, queue: &str, page: Page) -> Answer {
     let client = &state.client;
     if page.number == 0 && state.readers.get(page.id).is_err() {
-        let is_one_log = client.bound_partition().is_some() || matches!(page.start, Start::Position(_));
+        let is_one_log =
+            client.bound_partition().is_some() || matches!(page.start, Start::Position(_));
         if is_one_log || client.queues().partitions(queue).await? == 0 {
             return by_position(client, queue, page).await;
         }
-        let reader = client.queues().read(queue, page.start.into(), 0, page.follow);
-        state
-            .readers
-            .insert(page.id, Mutex::new(Kept { reader, latest: Vec::new(), number: 0, error: None }));
+        let reader = client
+            .queues()
+            .read(queue, page.start.into(), 0, page.follow);
+        state.readers.insert(
+            page.id,
+            Mutex::new(Kept {
+                reader,
+                latest: Vec::new(),
+                number: 0,
+                error: None,
+            }),
+        );
     }
     let open = state.readers.get(page.id)?;
     let kept = &mut *open.lock().await;
     if kept.number == page.number {
         kept.error.take().map_or(Ok(()), Err)?;
-        let wait = page.follow.then(|| page.wait_ms.unwrap_or(Millis(Duration::ZERO)));
+        let wait = page
+            .follow
+            .then(|| page.wait_ms.unwrap_or(Millis(Duration::ZERO)));
         (kept.latest, kept.error) = take(&mut kept.reader, page.count, wait).await?;
         kept.number += 1;
     }
@@ -74,21 +85,44 @@ pub(super) fn close(state: &State, id: u64) -> Reply {
     nothing(())
 }
 
-async fn by_position(client: &Client, queue: &str, Page { start, count, wait_ms, .. }: Page) -> Answer {
+async fn by_position(
+    client: &Client,
+    queue: &str,
+    Page {
+        start,
+        count,
+        wait_ms,
+        ..
+    }: Page,
+) -> Answer {
     let (start, first) = match start {
         // Resolved here, so that no message falls between two calls.
         Start::Latest => {
-            let last =
-                client.subscriptions(queue).list().await?.iter().map(|sub| sub.stat.last_position).max();
+            let last = client
+                .subscriptions(queue)
+                .list()
+                .await?
+                .iter()
+                .map(|sub| sub.stat.last_position)
+                .max();
             let first = Big(last.unwrap_or(0) + 1);
             (Start::Position(first), Some(first))
         }
         start => (start, None),
     };
-    let mut reader = client.queues().read(queue, start.into(), count, wait_ms.is_some());
+    let mut reader = client
+        .queues()
+        .read(queue, start.into(), count, wait_ms.is_some());
     // The next call meets a lasting error again.
     let (found, _) = take(&mut reader, count, wait_ms).await?;
-    Ok(reply(&found, found.last().map(|(_, last)| Big(last.position + 1)).or(first), 0))
+    Ok(reply(
+        &found,
+        found
+            .last()
+            .map(|(_, last)| Big(last.position + 1))
+            .or(first),
+        0,
+    ))
 }
 
 /// Waits only for the first message, so that cancelling it loses none. A later error comes with the page.
@@ -98,7 +132,9 @@ async fn take(
     wait: Option<Millis>,
 ) -> Result<(Found, Option<Error>), Error> {
     let mut next = match wait {
-        Some(wait) => tokio::time::timeout(wait.0, reader.next()).await.unwrap_or(None),
+        Some(wait) => tokio::time::timeout(wait.0, reader.next())
+            .await
+            .unwrap_or(None),
         None => reader.next().await,
     };
     let mut found = Found::new();
@@ -123,11 +159,24 @@ fn reply(found: &Found, next: Option<Big>, number: u64) -> Reply {
     let mut messages = Vec::new();
     let mut data = Vec::new();
     for (partition, stored) in found {
-        let StoredMessage { position, published_at_ms, missing, meta, content_type, body } = stored;
-        let message =
-            Incoming::new((*position, 0, 0, *published_at_ms), (meta, content_type, body), &mut data);
+        let StoredMessage {
+            position,
+            published_at_ms,
+            missing,
+            meta,
+            content_type,
+            body,
+        } = stored;
+        let message = Incoming::new(
+            (*position, 0, 0, *published_at_ms),
+            (meta, content_type, body),
+            &mut data,
+        );
         let missing = Vec::from_iter(missing.iter().map(|gap| [Big(gap.start), Big(gap.end)]));
         messages.push(json!({ "message": message.in_partition(*partition), "missing": missing }));
     }
-    Reply::with(&json!({ "messages": messages, "next": next, "number": number }), data)
+    Reply::with(
+        &json!({ "messages": messages, "next": next, "number": number }),
+        data,
+    )
 }

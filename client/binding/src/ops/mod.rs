@@ -53,12 +53,24 @@ impl State {
         let consumers = Handles::new("consumer");
         let workers = Handles::new("worker");
         let readers = Handles::new("reader");
-        let shared = Shared { logs, producers, consumers, workers, readers };
-        Self { client, shared: Arc::new(shared) }
+        let shared = Shared {
+            logs,
+            producers,
+            consumers,
+            workers,
+            readers,
+        };
+        Self {
+            client,
+            shared: Arc::new(shared),
+        }
     }
 
     fn bound_to(&self, partition: u32) -> Self {
-        Self { client: self.client.partition(partition), shared: self.shared.clone() }
+        Self {
+            client: self.client.partition(partition),
+            shared: self.shared.clone(),
+        }
     }
 
     pub(crate) fn clear(&self) {

@@ -28,15 +28,23 @@ pub(super) struct Options {
 }
 
 pub(super) async fn open(state: Arc<State>, options: Options) -> Answer {
-    let builder = state.client.queue_with(options.queue, options.content_type).producer();
+    let builder = state
+        .client
+        .queue_with(options.queue, options.content_type)
+        .producer();
     let builder = builder
         .with(options.session, |builder, name| builder.session(name))
         .with(options.ttl_ms, |builder, ttl| builder.ttl(ttl.0))
         .with(options.window, |builder, window| builder.window(window))
-        .with(options.linger_ms, |builder, linger| builder.linger(linger.0));
+        .with(options.linger_ms, |builder, linger| {
+            builder.linger(linger.0)
+        });
     let producer = builder.open().await?;
-    let reply = Reply::of(&json!({ "session": producer.session(), "last_seq": Big(producer.last_seq()) }));
-    state.producers.insert(options.id, Mutex::new(Some(producer)));
+    let reply =
+        Reply::of(&json!({ "session": producer.session(), "last_seq": Big(producer.last_seq()) }));
+    state
+        .producers
+        .insert(options.id, Mutex::new(Some(producer)));
     Ok(reply)
 }
 
@@ -50,7 +58,11 @@ enum Published {
 }
 
 /// Replies once every message has a result. The host bounds how many calls are in flight.
-pub(super) async fn publish(state: Arc<State>, (id, messages): (u64, Vec<Outgoing>), data: Bytes) -> Answer {
+pub(super) async fn publish(
+    state: Arc<State>,
+    (id, messages): (u64, Vec<Outgoing>),
+    data: Bytes,
+) -> Answer {
     let open = state.producers.get(id)?;
     let mut sent = Vec::with_capacity(messages.len());
     let producer = open.lock().await;
@@ -74,9 +86,12 @@ pub(super) async fn publish(state: Arc<State>, (id, messages): (u64, Vec<Outgoin
             {
                 *count += 1
             }
-            (Ok((it, partition)), _) => {
-                results.push(Published::Stored(Big(it.position), 1, it.duplicate, partition))
-            }
+            (Ok((it, partition)), _) => results.push(Published::Stored(
+                Big(it.position),
+                1,
+                it.duplicate,
+                partition,
+            )),
             (Err(error), _) => results.push(Published::Failed(failure::describe(&error))),
         }
     }
@@ -85,7 +100,14 @@ pub(super) async fn publish(state: Arc<State>, (id, messages): (u64, Vec<Outgoin
 
 /// Waits for the messages in flight. With `keep`, the session stays on the server, to be resumed by name.
 pub(super) async fn close(state: Arc<State>, (id, keep): (u64, bool)) -> Answer {
-    let Some(open) = state.producers.remove(id) else { return Ok(nothing(())) };
+    let Some(open) = state.producers.remove(id) else {
+        return Ok(nothing(()));
+    };
     let producer = open.lock().await.take().ok_or(Error::Closed("producer"))?;
-    if keep { producer.flush().await } else { producer.close().await }.map(nothing)
+    if keep {
+        producer.flush().await
+    } else {
+        producer.close().await
+    }
+    .map(nothing)
 }

@@ -37,23 +37,47 @@ pub(super) async fn run(state: Arc<State>, action: Action, given: Bytes) -> Answ
     let mut data = Vec::new();
     let value: Value = match action {
         Action::Put(new) => {
-            let New { name, cron, time_zone, skip_missed, queue, content_type, message } = *new;
-            let cron = Cron { expression: cron, time_zone, skip_missed };
+            let New {
+                name,
+                cron,
+                time_zone,
+                skip_missed,
+                queue,
+                content_type,
+                message,
+            } = *new;
+            let cron = Cron {
+                expression: cron,
+                time_zone,
+                skip_missed,
+            };
             let queue = state.client.queue_with::<Bytes, _>(queue, content_type);
-            describe(&schedules.put(&name, &cron, &queue, message.message(&given)?).await?, None, &mut data)
+            describe(
+                &schedules
+                    .put(&name, &cron, &queue, message.message(&given)?)
+                    .await?,
+                None,
+                &mut data,
+            )
         }
         Action::Delete(name) => schedules.delete(&name).await?.into(),
         Action::List => {
             let all = schedules.list().await?;
             let problems = schedules.problems().await?;
-            all.iter().map(|one| describe(one, problems.get(&one.name), &mut data)).collect()
+            all.iter()
+                .map(|one| describe(one, problems.get(&one.name), &mut data))
+                .collect()
         }
     };
     Ok(Reply::with(&value, data))
 }
 
 fn describe(schedule: &Schedule, problem: Option<&String>, data: &mut Vec<u8>) -> Value {
-    let ms = |time: SystemTime| time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
+    let ms = |time: SystemTime| {
+        time.duration_since(UNIX_EPOCH)
+            .unwrap_or_default()
+            .as_millis() as u64
+    };
     json!({
         "name": schedule.name,
         "cron": schedule.cron.expression,

@@ -58,9 +58,17 @@ impl Drop for Running {
         if let Some((batch, _)) = jobs.running.remove(&self.1)
             && self.1 <= jobs.taken
         {
-            jobs.ending.retain(|_, ending| ending.since.elapsed() < self.0.ending_kept);
+            jobs.ending
+                .retain(|_, ending| ending.since.elapsed() < self.0.ending_kept);
             let has_acked = batch.iter().all(|job| job.is_committed());
-            jobs.ending.insert(self.1, Ending { _jobs: batch, since: Instant::now(), has_acked });
+            jobs.ending.insert(
+                self.1,
+                Ending {
+                    _jobs: batch,
+                    since: Instant::now(),
+                    has_acked,
+                },
+            );
             jobs.cancelled.push(self.1);
             self.0.changed.notify_one();
         }
@@ -68,9 +76,21 @@ impl Drop for Running {
 }
 
 impl Open {
-    pub(super) fn job(&self, number: u64, position: u64, partition: Option<u32>) -> Option<Job<Bytes>> {
+    pub(super) fn job(
+        &self,
+        number: u64,
+        position: u64,
+        partition: Option<u32>,
+    ) -> Option<Job<Bytes>> {
         let is_it = |job: &&Job<Bytes>| (job.position, job.partition()) == (position, partition);
-        self.jobs.lock().running.get(&number)?.0.iter().find(is_it).cloned()
+        self.jobs
+            .lock()
+            .running
+            .get(&number)?
+            .0
+            .iter()
+            .find(is_it)
+            .cloned()
     }
 
     /// The jobs whose leases a handler's own commit needs. `None` if it has lost them.
@@ -79,12 +99,19 @@ impl Open {
         if let Some((batch, _)) = jobs.running.get(&number) {
             return Some(batch.clone());
         }
-        let has_acked = jobs.ending.get(&number).is_some_and(|ending| ending.has_acked);
+        let has_acked = jobs
+            .ending
+            .get(&number)
+            .is_some_and(|ending| ending.has_acked);
         (has_acked || jobs.is_auto_ack).then(Vec::new)
     }
 
     fn is_auto_ack(&self, number: u64) -> bool {
-        self.jobs.lock().running.get(&number).is_some_and(|(batch, _)| batch[0].lease_left() == Duration::MAX)
+        self.jobs
+            .lock()
+            .running
+            .get(&number)
+            .is_some_and(|(batch, _)| batch[0].lease_left() == Duration::MAX)
     }
 
     async fn handle(self: Arc<Self>, batch: Vec<Job<Bytes>>) -> Handled {
@@ -98,7 +125,9 @@ impl Open {
             Running(self.clone(), number)
         };
         self.changed.notify_one();
-        finished.await.unwrap_or_else(|_| Handled::Fail("the handler gave no result".into()))
+        finished
+            .await
+            .unwrap_or_else(|_| Handled::Fail("the handler gave no result".into()))
     }
 }
 
@@ -135,26 +164,53 @@ impl Drop for Registered<'_> {
 
 /// Runs until it is stopped or fails. From then on `take` fails with `CLOSED`, and all jobs are cancelled.
 pub(super) async fn run(state: Arc<State>, options: Options) -> Answer {
-    let ending_kept = options.grace_ms.as_ref().map_or(ENDING_KEPT_MIN, |grace| grace.0.max(ENDING_KEPT_MIN));
-    let open = Arc::new(Open { ending_kept, ..Open::default() });
+    let ending_kept = options
+        .grace_ms
+        .as_ref()
+        .map_or(ENDING_KEPT_MIN, |grace| grace.0.max(ENDING_KEPT_MIN));
+    let open = Arc::new(Open {
+        ending_kept,
+        ..Open::default()
+    });
     state.workers.insert(options.id, open.clone());
     let _registered = Registered(&state, options.id);
     let worker = state.client.raw_queue(options.queue).worker();
     let worker = worker
-        .with(options.subscription, |worker, name| worker.subscription(name))
-        .with(options.concurrency, |worker, handlers| worker.concurrency(handlers))
-        .with(options.prefetch, |worker, messages| worker.prefetch(messages))
+        .with(options.subscription, |worker, name| {
+            worker.subscription(name)
+        })
+        .with(options.concurrency, |worker, handlers| {
+            worker.concurrency(handlers)
+        })
+        .with(options.prefetch, |worker, messages| {
+            worker.prefetch(messages)
+        })
         .with(options.grace_ms, |worker, grace| worker.grace(grace.0))
-        .with(options.timeout_ms, |worker, timeout| worker.timeout(timeout.0))
+        .with(options.timeout_ms, |worker, timeout| {
+            worker.timeout(timeout.0)
+        })
         .with(options.rate_limit, |worker, rate| worker.rate_limit(rate))
-        .with(options.session_timeout_ms, |worker, timeout| worker.session_timeout(timeout.0))
+        .with(options.session_timeout_ms, |worker, timeout| {
+            worker.session_timeout(timeout.0)
+        })
         .with(options.name, |worker, name| worker.name(name));
-    let worker = if options.retry_on_conflict { worker.on_conflict(OnConflict::Retry) } else { worker };
+    let worker = if options.retry_on_conflict {
+        worker.on_conflict(OnConflict::Retry)
+    } else {
+        worker
+    };
     let stop = open.stop.cancelled();
     let handle = |batch| open.clone().handle(batch);
     match options.batch {
-        Some((size, linger)) => worker.batches(size, linger.0).run_until(stop, handle).await.map(nothing),
-        None => worker.run_until(stop, |job| handle(vec![job])).await.map(nothing),
+        Some((size, linger)) => worker
+            .batches(size, linger.0)
+            .run_until(stop, handle)
+            .await
+            .map(nothing),
+        None => worker
+            .run_until(stop, |job| handle(vec![job]))
+            .await
+            .map(nothing),
     }
 }
 
@@ -170,12 +226,23 @@ pub(super) fn take(state: &State, id: u64) -> Answer {
     let open = state.workers.get(id)?;
     let all = &mut *open.jobs.lock();
     let mut data = Vec::new();
-    let new = all.running.range(std::mem::replace(&mut all.taken, all.last) + 1..);
+    let new = all
+        .running
+        .range(std::mem::replace(&mut all.taken, all.last) + 1..);
     let new = new.flat_map(|(number, (batch, _))| batch.iter().map(|job| (*number, job)));
-    let jobs = new.map(|(number, job)| (number, Incoming::of(job, &mut data))).collect();
+    let jobs = new
+        .map(|(number, job)| (number, Incoming::of(job, &mut data)))
+        .collect();
     let cancelled = std::mem::take(&mut all.cancelled);
     let warnings = state.logs.take().into();
-    Ok(Reply::with(&Events { cancelled, jobs, warnings }, data))
+    Ok(Reply::with(
+        &Events {
+            cancelled,
+            jobs,
+            warnings,
+        },
+        data,
+    ))
 }
 
 /// Returns when `take` is worth calling again.
@@ -205,8 +272,16 @@ pub(super) enum Finished {
 }
 
 /// Ignores a job that was cancelled. After an error the job is still running.
-pub(super) fn finish(state: &State, (id, number, finished): (u64, u64, Finished), data: &Bytes) -> Answer {
-    let Some(open) = state.workers.get(id).ok().filter(|open| open.jobs.lock().running.contains_key(&number))
+pub(super) fn finish(
+    state: &State,
+    (id, number, finished): (u64, u64, Finished),
+    data: &Bytes,
+) -> Answer {
+    let Some(open) = state
+        .workers
+        .get(id)
+        .ok()
+        .filter(|open| open.jobs.lock().running.contains_key(&number))
     else {
         return Ok(ended(state, (id, number)));
     };
@@ -219,7 +294,9 @@ pub(super) fn finish(state: &State, (id, number, finished): (u64, u64, Finished)
             ().into()
         }
         Finished::Commit(steps, None) => transaction::build(state, steps, data)?.into(),
-        Finished::Commit(steps, Some(it)) => transaction::build(&state.bound_to(it), steps, data)?.into(),
+        Finished::Commit(steps, Some(it)) => {
+            transaction::build(&state.bound_to(it), steps, data)?.into()
+        }
         Finished::Again(reason) => Handled::Again(reason),
         Finished::Conflict(reason) => Handled::conflict(reason),
         Finished::Backpressure(reason) => Handled::backpressure(reason),

@@ -11,16 +11,31 @@ use super::{Fake, status};
 
 #[tonic::async_trait]
 impl Cluster for Fake {
-    type BackupStream = tokio_stream::Iter<std::array::IntoIter<Result<v1::BackupResponse, Status>, 2>>;
+    type BackupStream =
+        tokio_stream::Iter<std::array::IntoIter<Result<v1::BackupResponse, Status>, 2>>;
 
     /// It stops half way.
-    async fn backup(&self, _: Request<v1::BackupRequest>) -> Result<Response<Self::BackupStream>, Status> {
-        let first = v1::BackupResponse { data: "first".into() };
-        Ok(Response::new(tokio_stream::iter([Ok(first), Err(status("SHUTTING_DOWN", &[]))])))
+    async fn backup(
+        &self,
+        _: Request<v1::BackupRequest>,
+    ) -> Result<Response<Self::BackupStream>, Status> {
+        let first = v1::BackupResponse {
+            data: "first".into(),
+        };
+        Ok(Response::new(tokio_stream::iter([
+            Ok(first),
+            Err(status("SHUTTING_DOWN", &[])),
+        ])))
     }
 
-    async fn compact(&self, _: Request<v1::CompactRequest>) -> Result<Response<v1::CompactResponse>, Status> {
-        Ok(Response::new(v1::CompactResponse { done: true, freed_bytes: 0 }))
+    async fn compact(
+        &self,
+        _: Request<v1::CompactRequest>,
+    ) -> Result<Response<v1::CompactResponse>, Status> {
+        Ok(Response::new(v1::CompactResponse {
+            done: true,
+            freed_bytes: 0,
+        }))
     }
 
     async fn diagnose(
@@ -30,23 +45,51 @@ impl Cluster for Fake {
         Ok(Response::new(v1::DiagnoseResponse::default()))
     }
 
-    async fn scrub(&self, _: Request<v1::ScrubRequest>) -> Result<Response<v1::ScrubResponse>, Status> {
-        Ok(Response::new(v1::ScrubResponse { done: true, checked_bytes: 0 }))
+    async fn scrub(
+        &self,
+        _: Request<v1::ScrubRequest>,
+    ) -> Result<Response<v1::ScrubResponse>, Status> {
+        Ok(Response::new(v1::ScrubResponse {
+            done: true,
+            checked_bytes: 0,
+        }))
     }
 
-    async fn members(&self, _: Request<v1::MembersRequest>) -> Result<Response<v1::MembersResponse>, Status> {
+    async fn members(
+        &self,
+        _: Request<v1::MembersRequest>,
+    ) -> Result<Response<v1::MembersResponse>, Status> {
         self.unless_frozen().await;
         let state = self.state.lock();
-        let leader = state.leader_addr.clone().unwrap_or_else(|| self.address.clone());
+        let leader = state
+            .leader_addr
+            .clone()
+            .unwrap_or_else(|| self.address.clone());
         let addresses = std::iter::once(leader).chain(state.followers.clone());
-        let member = |(id, client_addr)| v1::Member { id, client_addr, ..Default::default() };
+        let member = |(id, client_addr)| v1::Member {
+            id,
+            client_addr,
+            ..Default::default()
+        };
         let members = (1..).zip(addresses).map(member).collect();
-        Ok(Response::new(v1::MembersResponse { members, leader_id: 1, ..Default::default() }))
+        Ok(Response::new(v1::MembersResponse {
+            members,
+            leader_id: 1,
+            ..Default::default()
+        }))
     }
 
-    async fn status(&self, _: Request<v1::StatusRequest>) -> Result<Response<v1::StatusResponse>, Status> {
-        let replica = v1::ReplicaStatus { id: 1, ..Default::default() };
-        Ok(Response::new(v1::StatusResponse { replicas: vec![replica] }))
+    async fn status(
+        &self,
+        _: Request<v1::StatusRequest>,
+    ) -> Result<Response<v1::StatusResponse>, Status> {
+        let replica = v1::ReplicaStatus {
+            id: 1,
+            ..Default::default()
+        };
+        Ok(Response::new(v1::StatusResponse {
+            replicas: vec![replica],
+        }))
     }
 
     async fn transfer_leader(
@@ -54,10 +97,14 @@ impl Cluster for Fake {
         request: Request<v1::TransferLeaderRequest>,
     ) -> Result<Response<v1::TransferLeaderResponse>, Status> {
         let name = request.into_inner().name;
-        self.gate().map(|()| Response::new(v1::TransferLeaderResponse { name }))
+        self.gate()
+            .map(|()| Response::new(v1::TransferLeaderResponse { name }))
     }
 
-    async fn drain(&self, _: Request<v1::DrainRequest>) -> Result<Response<v1::DrainResponse>, Status> {
+    async fn drain(
+        &self,
+        _: Request<v1::DrainRequest>,
+    ) -> Result<Response<v1::DrainResponse>, Status> {
         Ok(Response::new(v1::DrainResponse {}))
     }
 
@@ -65,19 +112,32 @@ impl Cluster for Fake {
         &self,
         _: Request<v1::RemoveMemberRequest>,
     ) -> Result<Response<v1::RemoveMemberResponse>, Status> {
-        self.gate().map(|()| Response::new(v1::RemoveMemberResponse {}))
+        self.gate()
+            .map(|()| Response::new(v1::RemoveMemberResponse {}))
     }
 
-    async fn recover(&self, _: Request<v1::RecoverRequest>) -> Result<Response<v1::RecoverResponse>, Status> {
+    async fn recover(
+        &self,
+        _: Request<v1::RecoverRequest>,
+    ) -> Result<Response<v1::RecoverResponse>, Status> {
         Ok(Response::new(v1::RecoverResponse::default()))
     }
 
-    async fn audit(&self, _: Request<v1::AuditRequest>) -> Result<Response<v1::AuditResponse>, Status> {
+    async fn audit(
+        &self,
+        _: Request<v1::AuditRequest>,
+    ) -> Result<Response<v1::AuditResponse>, Status> {
         Ok(Response::new(v1::AuditResponse::default()))
     }
 
-    async fn version(&self, _: Request<v1::VersionRequest>) -> Result<Response<v1::VersionResponse>, Status> {
-        Ok(Response::new(v1::VersionResponse { active: 1, members: Vec::new() }))
+    async fn version(
+        &self,
+        _: Request<v1::VersionRequest>,
+    ) -> Result<Response<v1::VersionResponse>, Status> {
+        Ok(Response::new(v1::VersionResponse {
+            active: 1,
+            members: Vec::new(),
+        }))
     }
 
     async fn raise_version(
@@ -85,14 +145,21 @@ impl Cluster for Fake {
         request: Request<v1::RaiseVersionRequest>,
     ) -> Result<Response<v1::RaiseVersionResponse>, Status> {
         let active = request.into_inner().to;
-        self.gate().map(|()| Response::new(v1::RaiseVersionResponse { active }))
+        self.gate()
+            .map(|()| Response::new(v1::RaiseVersionResponse { active }))
     }
 
-    async fn locate(&self, _: Request<v1::LocateRequest>) -> Result<Response<v1::LocateResponse>, Status> {
+    async fn locate(
+        &self,
+        _: Request<v1::LocateRequest>,
+    ) -> Result<Response<v1::LocateResponse>, Status> {
         self.gate().map(|()| Response::new(Default::default()))
     }
 
-    async fn shards(&self, _: Request<v1::ShardsRequest>) -> Result<Response<v1::ShardsResponse>, Status> {
+    async fn shards(
+        &self,
+        _: Request<v1::ShardsRequest>,
+    ) -> Result<Response<v1::ShardsResponse>, Status> {
         self.gate().map(|()| Response::new(Default::default()))
     }
 
@@ -128,7 +195,11 @@ impl Cluster for Fake {
 impl Fake {
     fn change_queue(&self) -> Result<(), Status> {
         self.gate()?;
-        self.state.lock().queue_answers.pop_front().map_or(Ok(()), |reason| Err(status(reason, &[])))
+        self.state
+            .lock()
+            .queue_answers
+            .pop_front()
+            .map_or(Ok(()), |reason| Err(status(reason, &[])))
     }
 }
 
@@ -136,7 +207,10 @@ impl Fake {
 impl Queues for Fake {
     type ReadStream = ReceiverStream<Result<v1::ReadResponse, Status>>;
 
-    async fn read(&self, _: Request<v1::ReadRequest>) -> Result<Response<Self::ReadStream>, Status> {
+    async fn read(
+        &self,
+        _: Request<v1::ReadRequest>,
+    ) -> Result<Response<Self::ReadStream>, Status> {
         self.gate()?;
         let (_, nothing) = mpsc::channel(1);
         Ok(Response::new(ReceiverStream::new(nothing)))
@@ -154,7 +228,10 @@ impl Queues for Fake {
         _: Request<v1::CreateQueueRequest>,
     ) -> Result<Response<v1::CreateQueueResponse>, Status> {
         self.change_queue()?;
-        Ok(Response::new(v1::CreateQueueResponse { queue: None, created: true }))
+        Ok(Response::new(v1::CreateQueueResponse {
+            queue: None,
+            created: true,
+        }))
     }
 
     async fn delete(
@@ -213,17 +290,26 @@ impl Queues for Fake {
         Ok(Response::new(v1::ShowQueueResponse::default()))
     }
 
-    async fn peek(&self, _: Request<v1::PeekRequest>) -> Result<Response<v1::PeekResponse>, Status> {
+    async fn peek(
+        &self,
+        _: Request<v1::PeekRequest>,
+    ) -> Result<Response<v1::PeekResponse>, Status> {
         self.gate()?;
         Ok(Response::new(v1::PeekResponse::default()))
     }
 
-    async fn stat(&self, _: Request<v1::StatRequest>) -> Result<Response<v1::StatResponse>, Status> {
+    async fn stat(
+        &self,
+        _: Request<v1::StatRequest>,
+    ) -> Result<Response<v1::StatResponse>, Status> {
         self.gate()?;
         Ok(Response::new(v1::StatResponse::default()))
     }
 
-    async fn trace(&self, _: Request<v1::TraceRequest>) -> Result<Response<v1::TraceResponse>, Status> {
+    async fn trace(
+        &self,
+        _: Request<v1::TraceRequest>,
+    ) -> Result<Response<v1::TraceResponse>, Status> {
         self.gate()?;
         Ok(Response::new(v1::TraceResponse::default()))
     }

@@ -102,19 +102,30 @@ pub struct Fake {
 impl Fake {
     pub async fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        Self::serve(listener.local_addr().unwrap().to_string(), TcpListenerStream::new(listener))
+        Self::serve(
+            listener.local_addr().unwrap().to_string(),
+            TcpListenerStream::new(listener),
+        )
     }
 
-    fn serve<Io>(address: String, incoming: impl Stream<Item = io::Result<Io>> + Send + 'static) -> Self
+    fn serve<Io>(
+        address: String,
+        incoming: impl Stream<Item = io::Result<Io>> + Send + 'static,
+    ) -> Self
     where
         Io: quorate_client::Io + Connected,
     {
         // Whether a span is ever recorded is decided once for the whole process, by the thread that comes to
         // it first. Every thread must say yes then, or the tests that look at spans and logs find none.
         static RECORDED: std::sync::Once = std::sync::Once::new();
-        RECORDED
-            .call_once(|| tracing::subscriber::set_global_default(tracing_subscriber::registry()).unwrap());
-        let fake = Self { state: Arc::default(), resume: Arc::default(), address };
+        RECORDED.call_once(|| {
+            tracing::subscriber::set_global_default(tracing_subscriber::registry()).unwrap()
+        });
+        let fake = Self {
+            state: Arc::default(),
+            resume: Arc::default(),
+            address,
+        };
         let server = tonic::transport::Server::builder()
             .add_service(ProducerServer::new(fake.clone()))
             .add_service(ConsumerServer::new(fake.clone()))
@@ -126,11 +137,20 @@ impl Fake {
     }
 
     pub fn client(&self, timeout: Duration) -> Client {
-        Client::builder().endpoints([format!("http://{}", self.address)]).timeout(timeout).build().unwrap()
+        Client::builder()
+            .endpoints([format!("http://{}", self.address)])
+            .timeout(timeout)
+            .build()
+            .unwrap()
     }
 
     pub fn bodies(&self) -> Vec<String> {
-        self.state.lock().log.iter().map(|body| String::from_utf8(body.to_vec()).unwrap()).collect()
+        self.state
+            .lock()
+            .log
+            .iter()
+            .map(|body| String::from_utf8(body.to_vec()).unwrap())
+            .collect()
     }
 
     async fn unless_frozen(&self) {
@@ -143,15 +163,22 @@ impl Fake {
         let mut state = self.state.lock();
         state.calls += 1;
         if let Some(leader) = &state.leader_elsewhere {
-            return Err(status("NOT_LEADER", &[("leader_addr", leader), ("leader_name", "other")]));
+            return Err(status(
+                "NOT_LEADER",
+                &[("leader_addr", leader), ("leader_name", "other")],
+            ));
         }
-        state.refuse_all.map_or(Ok(()), |reason| Err(status(reason, &[])))
+        state
+            .refuse_all
+            .map_or(Ok(()), |reason| Err(status(reason, &[])))
     }
 }
 
 pub fn status(reason: &str, metadata: &[(&str, &str)]) -> Status {
-    let metadata: std::collections::HashMap<String, String> =
-        metadata.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect();
+    let metadata: std::collections::HashMap<String, String> = metadata
+        .iter()
+        .map(|(name, value)| ((*name).into(), (*value).into()))
+        .collect();
     let details = ErrorDetails::with_error_info(reason, quorate_proto::ERROR_DOMAIN, metadata);
     Status::with_error_details(Code::Unavailable, reason.to_owned(), details)
 }
@@ -159,7 +186,12 @@ pub fn status(reason: &str, metadata: &[(&str, &str)]) -> Status {
 fn refusal(reason: &str) -> Option<v1::Refusal> {
     let message = reason.to_lowercase();
     let retry = reason == "NO_SPACE";
-    Some(v1::Refusal { reason: reason.into(), message, retry, ..Default::default() })
+    Some(v1::Refusal {
+        reason: reason.into(),
+        message,
+        retry,
+        ..Default::default()
+    })
 }
 
 fn body(encoded: &Bytes) -> Bytes {
@@ -173,7 +205,10 @@ impl State {
         if request.resume != 0 && known != request.resume {
             return Err(status("UNKNOWN_PRODUCER", &[]));
         }
-        let fresh = ProducerSession { id: self.opens, ..ProducerSession::default() };
+        let fresh = ProducerSession {
+            id: self.opens,
+            ..ProducerSession::default()
+        };
         let session = self.producer.get_or_insert(fresh);
         if request.resume != 0 && session.holder != request.holder {
             return Err(status("PRODUCER_FENCED", &[]));
@@ -181,20 +216,35 @@ impl State {
         session.holder = request.holder;
         session.epoch += 1;
         let last_seq = session.stored.len() as u64;
-        Ok(v1::ProducerOpened { producer: session.id, epoch: session.epoch, last_seq, partitions: 0 })
+        Ok(v1::ProducerOpened {
+            producer: session.id,
+            epoch: session.epoch,
+            last_seq,
+            partitions: 0,
+        })
     }
 
     /// Another client opens the session by its name and publishes one message.
     pub fn somebody_else_publishes(&mut self, body: &'static [u8]) {
-        let opened =
-            self.open(v1::OpenProducer { holder: Bytes::from_static(b"another"), ..Default::default() });
+        let opened = self.open(v1::OpenProducer {
+            holder: Bytes::from_static(b"another"),
+            ..Default::default()
+        });
         let opened = opened.expect("the name alone is enough");
-        let message =
-            v1::Message { body: Bytes::from_static(body), ..Default::default() }.encode_to_vec().into();
+        let message = v1::Message {
+            body: Bytes::from_static(body),
+            ..Default::default()
+        }
+        .encode_to_vec()
+        .into();
         let first_seq = opened.last_seq + 1;
         self.publish(
             opened.epoch,
-            &v1::PublishBatch { first_seq, messages: vec![message], ..Default::default() },
+            &v1::PublishBatch {
+                first_seq,
+                messages: vec![message],
+                ..Default::default()
+            },
         );
     }
 
@@ -211,7 +261,11 @@ impl State {
             Some("PRODUCER_FENCED")
         } else if batch.first_seq > last + 1 {
             Some("SEQUENCE_GAP")
-        } else if batch.messages.iter().any(|message| body(message).starts_with(b"bad")) {
+        } else if batch
+            .messages
+            .iter()
+            .any(|message| body(message).starts_with(b"bad"))
+        {
             Some("INVALID")
         } else {
             None
@@ -229,10 +283,15 @@ impl State {
             let duplicate = seq <= session.stored.len();
             if !duplicate {
                 self.log.push(body(message));
-                self.whole.push(v1::Message::decode(message.clone()).unwrap());
+                self.whole
+                    .push(v1::Message::decode(message.clone()).unwrap());
                 session.stored.push(self.log.len() as u64);
             }
-            positions.push(v1::PositionRun { first_position: session.stored[seq - 1], count: 1, duplicate });
+            positions.push(v1::PositionRun {
+                first_position: session.stored[seq - 1],
+                count: 1,
+                duplicate,
+            });
         }
         publish_response::Response::Receipt(v1::Receipt {
             first_seq: batch.first_seq,
@@ -249,7 +308,10 @@ impl State {
             Some(_) => None,
         };
         if reason.is_some() {
-            let refused = v1::PublishRefused { refusal: reason.and_then(refusal), ..Default::default() };
+            let refused = v1::PublishRefused {
+                refusal: reason.and_then(refusal),
+                ..Default::default()
+            };
             return Ok(publish_response::Response::Refused(refused));
         }
         self.closed = true;
@@ -270,15 +332,30 @@ impl State {
     /// What a settle of a `total` subscription brings about: the news of it, run by run, then new leases.
     fn come_again(&mut self, settle: &v1::Settle) -> Vec<receive_response::Response> {
         let back = |range: &&v1::SettleRange| range.outcome >= i32::from(v1::Outcome::Retry);
-        let Some(first) = settle.ranges.iter().filter(back).map(|range| range.first_position).min() else {
+        let Some(first) = settle
+            .ranges
+            .iter()
+            .filter(back)
+            .map(|range| range.first_position)
+            .min()
+        else {
             return Vec::new();
         };
-        let behind: Vec<(u64, u64)> = self.leases.extract_if(.., |_, position| *position > first).collect();
+        let behind: Vec<(u64, u64)> = self
+            .leases
+            .extract_if(.., |_, position| *position > first)
+            .collect();
         let revoked = |&(first_token, first_position): &(u64, u64)| {
-            receive_response::Response::Revoked(v1::Revoked { first_position, count: 1, first_token })
+            receive_response::Response::Revoked(v1::Revoked {
+                first_position,
+                count: 1,
+                first_token,
+            })
         };
         let mut news: Vec<_> = behind.iter().map(revoked).collect();
-        let again = (first..).take(behind.len() + 1).map(|position| (1000 + position, position));
+        let again = (first..)
+            .take(behind.len() + 1)
+            .map(|position| (1000 + position, position));
         self.leases.extend(again);
         news.push(self.deliveries(1000));
         news
@@ -286,14 +363,17 @@ impl State {
 
     /// The leases from `token` on.
     fn deliveries(&self, token: u64) -> receive_response::Response {
-        let deliveries = self.leases.range(token..).map(|(&token, &position)| v1::Delivery {
-            position,
-            token,
-            attempt: 1,
-            lease_left_ms: 30_000,
-            message: self.stored(position).encode_to_vec().into(),
-            ..Default::default()
-        });
+        let deliveries = self
+            .leases
+            .range(token..)
+            .map(|(&token, &position)| v1::Delivery {
+                position,
+                token,
+                attempt: 1,
+                lease_left_ms: 30_000,
+                message: self.stored(position).encode_to_vec().into(),
+                ..Default::default()
+            });
         receive_response::Response::Deliveries(v1::Deliveries {
             deliveries: deliveries.collect(),
             ..Default::default()
@@ -302,7 +382,10 @@ impl State {
 
     fn stored(&self, position: u64) -> v1::Message {
         let at = position as usize - 1;
-        let alone = || v1::Message { body: self.log[at].clone(), ..Default::default() };
+        let alone = || v1::Message {
+            body: self.log[at].clone(),
+            ..Default::default()
+        };
         self.whole.get(at).cloned().unwrap_or_else(alone)
     }
 
@@ -325,7 +408,11 @@ impl State {
                 }
             }
         }
-        v1::Settled { id: settle.id, refused, ..Default::default() }
+        v1::Settled {
+            id: settle.id,
+            refused,
+            ..Default::default()
+        }
     }
 }
 
@@ -338,7 +425,9 @@ async fn publishing(
     answers: Sender<v1::PublishResponse>,
 ) {
     while let Ok(Some(request)) = requests.message().await {
-        let Some(publish_request::Request::Batch(batch)) = request.request else { return };
+        let Some(publish_request::Request::Batch(batch)) = request.request else {
+            return;
+        };
         while fake.state.lock().hold {
             fake.resume.notified().await;
         }
@@ -362,7 +451,9 @@ async fn publishing(
             }
         };
         let answer = match answer {
-            Ok(response) => Ok(v1::PublishResponse { response: Some(response) }),
+            Ok(response) => Ok(v1::PublishResponse {
+                response: Some(response),
+            }),
             Err(Some(status)) => Err(status),
             Err(None) => return,
         };
@@ -392,14 +483,19 @@ impl Producer for Fake {
         self.gate()?;
         self.unless_frozen().await;
         let mut requests = request.into_inner();
-        let first = requests.message().await?.and_then(|message| message.request);
+        let first = requests
+            .message()
+            .await?
+            .and_then(|message| message.request);
         let Some(publish_request::Request::Open(request)) = first else {
             return Err(Status::internal("the stream does not begin with `open`"));
         };
         let opened = self.state.lock().open(request)?;
         let epoch = opened.epoch;
         let (answers, stream) = mpsc::channel(64);
-        let first = v1::PublishResponse { response: Some(publish_response::Response::Opened(opened)) };
+        let first = v1::PublishResponse {
+            response: Some(publish_response::Response::Opened(opened)),
+        };
         answers.try_send(Ok(first)).unwrap();
         tokio::spawn(publishing(self.clone(), epoch, requests, answers));
         Ok(Response::new(ReceiverStream::new(stream)))
@@ -407,7 +503,9 @@ impl Producer for Fake {
 }
 
 fn receive(response: receive_response::Response) -> Result<v1::ReceiveResponse, Status> {
-    Ok(v1::ReceiveResponse { response: Some(response) })
+    Ok(v1::ReceiveResponse {
+        response: Some(response),
+    })
 }
 
 async fn consuming(
@@ -448,7 +546,9 @@ async fn consuming(
             Some(receive_request::Request::Credit(credit)) => {
                 let state = fake.state.lock();
                 news.extend(state.late_leases.then(|| state.deliveries(0)));
-                receive(receive_response::Response::Credit(v1::CreditSet { credit: credit.credit }))
+                receive(receive_response::Response::Credit(v1::CreditSet {
+                    credit: credit.credit,
+                }))
             }
             _ => return,
         };
@@ -472,7 +572,10 @@ impl Consumer for Fake {
     ) -> Result<Response<Self::ReceiveStream>, Status> {
         self.gate()?;
         let mut requests = request.into_inner();
-        let first = requests.message().await?.and_then(|request| request.request);
+        let first = requests
+            .message()
+            .await?
+            .and_then(|request| request.request);
         let Some(receive_request::Request::Attach(attach)) = first else {
             return Err(status("INVALID", &[]));
         };
@@ -481,9 +584,21 @@ impl Consumer for Fake {
             let mut state = self.state.lock();
             let resumed = state.attaches.contains(&attach.session);
             state.attaches.push(attach.session);
-            let order = if state.total { v1::Order::Total } else { v1::Order::None }.into();
-            let attached = v1::Attached { resumed, lease_ms: 30_000, order, ..Default::default() };
-            answers.try_send(receive(receive_response::Response::Attached(attached))).unwrap();
+            let order = if state.total {
+                v1::Order::Total
+            } else {
+                v1::Order::None
+            }
+            .into();
+            let attached = v1::Attached {
+                resumed,
+                lease_ms: 30_000,
+                order,
+                ..Default::default()
+            };
+            answers
+                .try_send(receive(receive_response::Response::Attached(attached)))
+                .unwrap();
             if !state.late_leases {
                 answers.try_send(receive(state.deliveries(0))).unwrap();
             }

@@ -38,7 +38,15 @@ pub fn with_endpoints<const N: usize>(
     endpoints: impl IntoIterator<Item = impl Into<String>>,
 ) -> ([Fake; N], Client) {
     let (fakes, pipes) = start();
-    (fakes, Client::builder().endpoints(endpoints).connector(pipes).timeout(timeout).build().unwrap())
+    (
+        fakes,
+        Client::builder()
+            .endpoints(endpoints)
+            .connector(pipes)
+            .timeout(timeout)
+            .build()
+            .unwrap(),
+    )
 }
 
 /// Sends connections to the fakes in turn. Connecting to their own addresses hangs.
@@ -58,13 +66,24 @@ impl Connector for Balancer {
 pub fn behind_balancer<const N: usize>(timeout: Duration) -> ([Fake; N], Client) {
     let (fakes, pipes) = start();
     let builder = Client::builder().endpoints(["balancer:1"]).timeout(timeout);
-    (fakes, builder.connector(Balancer(pipes, AtomicUsize::new(0))).build().unwrap())
+    (
+        fakes,
+        builder
+            .connector(Balancer(pipes, AtomicUsize::new(0)))
+            .build()
+            .unwrap(),
+    )
 }
 
 /// A client whose attempts to connect hang.
 pub fn unanswered(timeout: Duration) -> Client {
     let connector = Balancer(Pipes(Vec::new()), AtomicUsize::new(0));
-    Client::builder().endpoints(["fake:1"]).timeout(timeout).connector(connector).build().unwrap()
+    Client::builder()
+        .endpoints(["fake:1"])
+        .timeout(timeout)
+        .connector(connector)
+        .build()
+        .unwrap()
 }
 
 fn start<const N: usize>() -> ([Fake; N], Pipes) {
@@ -72,7 +91,10 @@ fn start<const N: usize>() -> ([Fake; N], Pipes) {
     let fakes = std::array::from_fn(|index| {
         let (connect, accept) = mpsc::channel(8);
         pipes.0.push(connect);
-        Fake::serve(format!("fake:{}", index + 1), ReceiverStream::new(accept).map(Ok))
+        Fake::serve(
+            format!("fake:{}", index + 1),
+            ReceiverStream::new(accept).map(Ok),
+        )
     });
     (fakes, pipes)
 }

@@ -11,7 +11,10 @@ use super::{Fake, refusal, status};
 type Answer<T> = Result<Response<T>, Status>;
 
 fn committed(request: &v1::TransactRequest) -> v1::TransactResponse {
-    v1::TransactResponse { versions: vec![request.put[0].key.parse().unwrap()], ..Default::default() }
+    v1::TransactResponse {
+        versions: vec![request.put[0].key.parse().unwrap()],
+        ..Default::default()
+    }
 }
 
 #[tonic::async_trait]
@@ -19,10 +22,16 @@ impl Transactions for Fake {
     type CommitStream = BoxStream<'static, Result<v1::CommitResponse, Status>>;
 
     async fn open(&self, request: Request<v1::OpenProducer>) -> Answer<v1::ProducerOpened> {
-        self.state.lock().open(request.into_inner()).map(Response::new)
+        self.state
+            .lock()
+            .open(request.into_inner())
+            .map(Response::new)
     }
 
-    async fn transact(&self, request: Request<v1::TransactRequest>) -> Answer<v1::TransactResponse> {
+    async fn transact(
+        &self,
+        request: Request<v1::TransactRequest>,
+    ) -> Answer<v1::TransactResponse> {
         self.state.lock().commits.push(1);
         let refused = self.state.lock().refuses_only;
         if let Some((nth, reason)) = refused {
@@ -34,18 +43,27 @@ impl Transactions for Fake {
         Ok(Response::new(committed(request.get_ref())))
     }
 
-    async fn commit(&self, requests: Request<Streaming<v1::CommitRequest>>) -> Answer<Self::CommitStream> {
+    async fn commit(
+        &self,
+        requests: Request<Streaming<v1::CommitRequest>>,
+    ) -> Answer<Self::CommitStream> {
         let state = self.state.clone();
         if state.lock().no_commit_stream {
             return Err(Status::unimplemented(""));
         }
         let answer = move |v1::CommitRequest { transactions }| {
             state.lock().commits.push(transactions.len());
-            let results = transactions.iter().map(|request| match state.lock().in_transit {
-                true => v1::commit_result::Result::Refused(refusal("IN_TRANSIT").unwrap()),
-                false => v1::commit_result::Result::Committed(committed(request)),
-            });
-            v1::CommitResponse { results: results.map(|it| v1::CommitResult { result: Some(it) }).collect() }
+            let results = transactions
+                .iter()
+                .map(|request| match state.lock().in_transit {
+                    true => v1::commit_result::Result::Refused(refusal("IN_TRANSIT").unwrap()),
+                    false => v1::commit_result::Result::Committed(committed(request)),
+                });
+            v1::CommitResponse {
+                results: results
+                    .map(|it| v1::CommitResult { result: Some(it) })
+                    .collect(),
+            }
         };
         Ok(Response::new(requests.into_inner().map_ok(answer).boxed()))
     }

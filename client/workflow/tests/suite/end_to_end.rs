@@ -6,15 +6,19 @@ use std::time::{Duration, SystemTime};
 use quorate_client::{Client, KvEntry, MessageState, Peek, Start};
 use quorate_testing::TestCluster;
 use quorate_workflow::{
-    DEAD, EVENTS, Event, Item, ORDERS, Order, PARCELS, QUOTES, REMINDERS, Report, Status, correct, describe,
-    pay, replay, set_up, start_workers, wait_for,
+    DEAD, EVENTS, Event, Item, ORDERS, Order, PARCELS, QUOTES, REMINDERS, Report, Status, correct,
+    describe, pay, replay, set_up, start_workers, wait_for,
 };
 
 const HOUR: Duration = Duration::from_secs(3600);
 const LONG: Duration = Duration::from_secs(20);
 
 async fn becomes(client: &Client, number: u64, status: Status) {
-    assert_eq!(wait_for(client, number, status).await.unwrap(), Some(status), "order {number}");
+    assert_eq!(
+        wait_for(client, number, status).await.unwrap(),
+        Some(status),
+        "order {number}"
+    );
 }
 
 /// Sets the shop up, a minute after the time of a report: so no night passes but the one that the test asks
@@ -32,14 +36,39 @@ async fn example_shop_handles_every_kind_of_order_end_to_end() {
     let cluster = TestCluster::start().await;
     let client = cluster.client();
     let night = after_a_night(&cluster, &client).await;
-    client.transaction().put_json("shop/item/book", &Item { cents: 1990, stock: 9 }).commit().await.unwrap();
+    client
+        .transaction()
+        .put_json(
+            "shop/item/book",
+            &Item {
+                cents: 1990,
+                stock: 9,
+            },
+        )
+        .commit()
+        .await
+        .unwrap();
     let workers = start_workers(&client);
-    let price = client.queue::<String>(QUOTES).request::<Option<u64>>("book", LONG).await.unwrap();
+    let price = client
+        .queue::<String>(QUOTES)
+        .request::<Option<u64>>("book", LONG)
+        .await
+        .unwrap();
     assert_eq!(price, Some(1990));
 
-    let orders = client.queue::<Order>(ORDERS).producer().open().await.unwrap();
-    let place =
-        async |card, address| orders.publish(Order::new("book", card, address)).await.unwrap().position;
+    let orders = client
+        .queue::<Order>(ORDERS)
+        .producer()
+        .open()
+        .await
+        .unwrap();
+    let place = async |card, address| {
+        orders
+            .publish(Order::new("book", card, address))
+            .await
+            .unwrap()
+            .position
+    };
     let good = place(Some("4711"), "here").await;
     let declined = place(Some("declined"), "here").await;
     let nowhere = place(Some("4711"), "").await;
@@ -50,11 +79,27 @@ async fn example_shop_handles_every_kind_of_order_end_to_end() {
 
     // The order without an address is parked after three attempts, and a copy comes here.
     let mut dead = client.queue::<u64>(DEAD).consumer().attach().await.unwrap();
-    let letter = tokio::time::timeout(LONG, dead.next()).await.unwrap().unwrap().unwrap();
+    let letter = tokio::time::timeout(LONG, dead.next())
+        .await
+        .unwrap()
+        .unwrap()
+        .unwrap();
     let why = format!("order {nowhere}, attempt 3 in {PARCELS}: there is no address");
     assert_eq!(describe(&letter), why);
-    let parked = Peek { state: Some(MessageState::Parked), ..Peek::default() };
-    assert_eq!(client.queues().peek(PARCELS, &parked).await.unwrap().messages.len(), 1);
+    let parked = Peek {
+        state: Some(MessageState::Parked),
+        ..Peek::default()
+    };
+    assert_eq!(
+        client
+            .queues()
+            .peek(PARCELS, &parked)
+            .await
+            .unwrap()
+            .messages
+            .len(),
+        1
+    );
     assert_eq!(correct(&client, letter, "there").await.unwrap(), 1);
     becomes(&client, nowhere, Status::Shipped).await;
 
@@ -70,16 +115,41 @@ async fn example_shop_handles_every_kind_of_order_end_to_end() {
     cluster.advance(25 * HOUR).await;
     becomes(&client, forgotten, Status::Reminded).await;
     let is_there = |seen: Option<&KvEntry>| seen.is_some();
-    let report = client.kv().wait_until("shop/report", LONG, is_there).await.unwrap().unwrap();
+    let report = client
+        .kv()
+        .wait_until("shop/report", LONG, is_there)
+        .await
+        .unwrap()
+        .unwrap();
     let report = report.json::<Report>().unwrap();
     assert_eq!((report.shipped, report.cancelled), (3, 1));
 
     // The log still has the first day, without the reminder of the second.
-    let first_day = replay(&client, "audit", Start::Earliest, night).await.unwrap();
-    let of_forgotten: Vec<_> = first_day.into_iter().filter(|event| event.order == forgotten).collect();
-    let event = |status| Event { order: forgotten, status };
-    assert_eq!(of_forgotten, [event(Status::Reserved), event(Status::Unpaid)]);
-    assert_eq!(client.queues().stat(EVENTS, "default").await.unwrap().length, 0, "nobody is behind");
+    let first_day = replay(&client, "audit", Start::Earliest, night)
+        .await
+        .unwrap();
+    let of_forgotten: Vec<_> = first_day
+        .into_iter()
+        .filter(|event| event.order == forgotten)
+        .collect();
+    let event = |status| Event {
+        order: forgotten,
+        status,
+    };
+    assert_eq!(
+        of_forgotten,
+        [event(Status::Reserved), event(Status::Unpaid)]
+    );
+    assert_eq!(
+        client
+            .queues()
+            .stat(EVENTS, "default")
+            .await
+            .unwrap()
+            .length,
+        0,
+        "nobody is behind"
+    );
     for worker in workers {
         worker.stop().await.unwrap();
     }

@@ -7,8 +7,8 @@ use std::time::Duration;
 use quorate_client::{Client, Delivery, Handled, Job, Message, Outcome};
 use quorate_testing::TestCluster;
 use quorate_workflow::{
-    CHARGES, Item, Order, PARCELS, QUOTES, REMINDERS, Report, Status, charge, look, quote, remind, report,
-    reserve, set_up, ship,
+    CHARGES, Item, Order, PARCELS, QUOTES, REMINDERS, Report, Status, charge, look, quote, remind,
+    report, reserve, set_up, ship,
 };
 
 /// A shop with one book, and with order 7 as it is given.
@@ -16,7 +16,13 @@ async fn shop(order: Option<Order>) -> (TestCluster, Client) {
     let cluster = TestCluster::start().await;
     let client = cluster.client();
     set_up(&client).await.unwrap();
-    let mut begun = client.transaction().put_json("shop/item/book", &Item { cents: 1990, stock: 1 });
+    let mut begun = client.transaction().put_json(
+        "shop/item/book",
+        &Item {
+            cents: 1990,
+            stock: 1,
+        },
+    );
     if let Some(order) = order {
         begun = begun.put_json("shop/order/7", &order);
     }
@@ -25,7 +31,10 @@ async fn shop(order: Option<Order>) -> (TestCluster, Client) {
 }
 
 fn order(card: Option<&str>, status: Status) -> Order {
-    Order { status, ..Order::new("book", card, "1 Quay Street") }
+    Order {
+        status,
+        ..Order::new("book", card, "1 Quay Street")
+    }
 }
 
 fn job<T>(client: &Client, value: T) -> Job<T> {
@@ -37,7 +46,15 @@ async fn status(client: &Client) -> Status {
 }
 
 async fn books(client: &Client) -> u64 {
-    client.kv().get("shop/item/book").await.unwrap().unwrap().json::<Item>().unwrap().stock
+    client
+        .kv()
+        .get("shop/item/book")
+        .await
+        .unwrap()
+        .unwrap()
+        .json::<Item>()
+        .unwrap()
+        .stock
 }
 
 async fn length(client: &Client, queue: &str) -> u64 {
@@ -50,40 +67,80 @@ async fn example_shop_marks_an_order_sold_out_once_the_last_book_is_reserved() {
     for (number, wanted) in [(7, Status::Reserved), (8, Status::SoldOut)] {
         let mut delivery = Delivery::by_hand(order(Some("4711"), Status::Placed));
         delivery.position = number;
-        reserve(Job::by_hand(&client, delivery)).await.unwrap().commit().await.unwrap();
+        reserve(Job::by_hand(&client, delivery))
+            .await
+            .unwrap()
+            .commit()
+            .await
+            .unwrap();
         assert_eq!(look(&client, number).await.unwrap().1.status, wanted);
-        assert_eq!((books(&client).await, length(&client, CHARGES).await), (0, 1));
+        assert_eq!(
+            (books(&client).await, length(&client, CHARGES).await),
+            (0, 1)
+        );
     }
 }
 
 #[tokio::test]
 async fn example_shop_queues_an_order_for_shipping_after_a_successful_charge() {
     let (_cluster, client) = shop(Some(order(Some("4711"), Status::Reserved))).await;
-    charge(job(&client, 7)).await.unwrap().commit().await.unwrap();
-    assert_eq!((status(&client).await, length(&client, PARCELS).await), (Status::Charged, 1));
+    charge(job(&client, 7))
+        .await
+        .unwrap()
+        .commit()
+        .await
+        .unwrap();
+    assert_eq!(
+        (status(&client).await, length(&client, PARCELS).await),
+        (Status::Charged, 1)
+    );
 }
 
 #[tokio::test]
 async fn example_shop_cancels_the_order_and_restocks_the_book_if_the_card_is_declined() {
     let (_cluster, client) = shop(Some(order(Some("declined"), Status::Reserved))).await;
-    charge(job(&client, 7)).await.unwrap().commit().await.unwrap();
-    assert_eq!((status(&client).await, books(&client).await), (Status::Cancelled, 2));
+    charge(job(&client, 7))
+        .await
+        .unwrap()
+        .commit()
+        .await
+        .unwrap();
+    assert_eq!(
+        (status(&client).await, books(&client).await),
+        (Status::Cancelled, 2)
+    );
     assert_eq!(length(&client, PARCELS).await, 0);
 }
 
 #[tokio::test]
 async fn example_shop_sends_only_one_reminder_for_an_unpaid_order() {
     let (_cluster, client) = shop(Some(order(None, Status::Reserved))).await;
-    charge(job(&client, 7)).await.unwrap().commit().await.unwrap();
+    charge(job(&client, 7))
+        .await
+        .unwrap()
+        .commit()
+        .await
+        .unwrap();
     assert_eq!(status(&client).await, Status::Unpaid);
-    assert_eq!(client.queues().stat(REMINDERS, "default").await.unwrap().delayed, 1);
+    assert_eq!(
+        client
+            .queues()
+            .stat(REMINDERS, "default")
+            .await
+            .unwrap()
+            .delayed,
+        1
+    );
 
     let Handled::Commit(reminded) = remind(job(&client, 7)).await.unwrap() else {
         panic!("nobody is reminded")
     };
     reminded.commit().await.unwrap();
     assert_eq!(status(&client).await, Status::Reminded);
-    assert!(matches!(remind(job(&client, 7)).await.unwrap(), Handled::Settle(Outcome::Ack)));
+    assert!(matches!(
+        remind(job(&client, 7)).await.unwrap(),
+        Handled::Settle(Outcome::Ack)
+    ));
 }
 
 #[tokio::test]
@@ -106,7 +163,8 @@ async fn example_shop_nightly_report_counts_orders_shipped_before_its_scheduled_
     let (_cluster, client) = shop(Some(order(Some("4711"), Status::Charged))).await;
     ship(job(&client, 7)).await.unwrap().commit().await.unwrap();
     let asked = |due: &str| {
-        let message = Message::new("nightly".to_owned()).header("quorate-schedule-due-ms", due.to_owned());
+        let message =
+            Message::new("nightly".to_owned()).header("quorate-schedule-due-ms", due.to_owned());
         report(Job::by_hand(&client, Delivery::by_hand(message)))
     };
     for (due, shipped) in [("1000", 0), ("99999999999999", 1)] {

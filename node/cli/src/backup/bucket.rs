@@ -7,10 +7,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{Stream, TryStreamExt as _};
-use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey, AwsCredential, AwsCredentialProvider};
+use object_store::aws::{
+    AmazonS3, AmazonS3Builder, AmazonS3ConfigKey, AwsCredential, AwsCredentialProvider,
+};
 use object_store::path::Path;
 use object_store::{
-    ClientConfigKey, CredentialProvider, ObjectStore as _, ObjectStoreExt as _, RetryConfig, WriteMultipart,
+    ClientConfigKey, CredentialProvider, ObjectStore as _, ObjectStoreExt as _, RetryConfig,
+    WriteMultipart,
 };
 
 /// Bytes of one request, so that each has a deadline of its own.
@@ -36,16 +39,24 @@ impl Object {
         super::install_crypto();
         check_settings(bucket).map_err(io::Error::other)?;
         // Some stores lack the bulk delete request.
-        let builder = builder.with_bucket_name(bucket).with_disable_bulk_delete(true);
+        let builder = builder
+            .with_bucket_name(bucket)
+            .with_disable_bulk_delete(true);
         let credentials = Checked(builder.clone().build()?.credentials().clone());
         let store = builder.with_credentials(Arc::new(credentials)).build()?;
-        Ok(Self { store, path: Path::parse(key).map_err(io::Error::other)? })
+        Ok(Self {
+            store,
+            path: Path::parse(key).map_err(io::Error::other)?,
+        })
     }
 
     /// Begins to write about so many bytes. The object is there only when that is finished.
     pub(super) async fn write(&self, bytes: u64) -> io::Result<WriteMultipart> {
         let upload = self.store.put_multipart(&self.path).await?;
-        Ok(WriteMultipart::new_with_chunk_size(upload, PART_BYTES.max(bytes / PARTS_MAX) as usize))
+        Ok(WriteMultipart::new_with_chunk_size(
+            upload,
+            PART_BYTES.max(bytes / PARTS_MAX) as usize,
+        ))
     }
 
     /// Downloads an object in one request, because some stores mishandle `Range`. Only resuming a broken
@@ -57,18 +68,35 @@ impl Object {
         let [whole, silence] =
             [ClientConfigKey::Timeout, ClientConfigKey::ReadTimeout].map(AmazonS3ConfigKey::Client);
         let builder = AmazonS3Builder::from_env();
-        let timeout = builder.get_config_value(&silence).or_else(|| builder.get_config_value(&whole));
+        let timeout = builder
+            .get_config_value(&silence)
+            .or_else(|| builder.get_config_value(&whole));
         let builder = builder
             .with_config(silence, timeout.unwrap_or_else(|| "30s".into()))
             .with_config(whole, format!("{}s", DOWNLOAD_TIMEOUT.as_secs()))
-            .with_retry(RetryConfig { retry_timeout: DOWNLOAD_TIMEOUT, ..RetryConfig::default() });
+            .with_retry(RetryConfig {
+                retry_timeout: DOWNLOAD_TIMEOUT,
+                ..RetryConfig::default()
+            });
         let Self { store, path } = Self::with(builder, bucket, key)?;
-        Ok(store.get(&path).await?.into_stream().map_err(io::Error::from))
+        Ok(store
+            .get(&path)
+            .await?
+            .into_stream()
+            .map_err(io::Error::from))
     }
 
     pub(super) async fn names(&self) -> io::Result<Vec<String>> {
-        let found = self.store.list_with_delimiter(Some(&self.path)).await?.objects;
-        Ok(found.iter().filter_map(|object| object.location.filename()).map(str::to_owned).collect())
+        let found = self
+            .store
+            .list_with_delimiter(Some(&self.path))
+            .await?
+            .objects;
+        Ok(found
+            .iter()
+            .filter_map(|object| object.location.filename())
+            .map(str::to_owned)
+            .collect())
     }
 
     pub(super) async fn delete(&self) -> io::Result<()> {
@@ -92,7 +120,10 @@ impl CredentialProvider for Checked {
             .any(|text| text.contains(char::is_control))
         {
             let source = "the credentials contain a line break or another control character".into();
-            return Err(object_store::Error::Generic { store: "S3", source });
+            return Err(object_store::Error::Generic {
+                store: "S3",
+                source,
+            });
         }
         Ok(found)
     }
@@ -100,7 +131,10 @@ impl CredentialProvider for Checked {
 
 /// Rejects the settings on which object_store panics when it builds a request.
 pub(super) fn check_settings(bucket: &str) -> Result<(), String> {
-    if !bucket.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte)) {
+    if !bucket
+        .bytes()
+        .all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte))
+    {
         return Err(format!("{bucket:?} is not a valid bucket name"));
     }
     let text = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
@@ -109,17 +143,22 @@ pub(super) fn check_settings(bucket: &str) -> Result<(), String> {
 
 /// The error does not quote the value, which may be a secret.
 fn check_variable(name: &str, value: &str) -> Result<(), String> {
-    let is_name =
-        |value: &str| value.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte));
+    let is_name = |value: &str| {
+        value
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte))
+    };
     let is_url = |url: reqwest::Url| ["http", "https"].contains(&url.scheme()) && url.has_host();
     let problem = match name {
-        "AWS_ACCESS_KEY_ID" | "AWS_SESSION_TOKEN" | "AWS_TOKEN" | "AWS_SECRET_ACCESS_KEY" => {
-            value.contains(char::is_control).then_some("contains a line break or another control character")
+        "AWS_ACCESS_KEY_ID" | "AWS_SESSION_TOKEN" | "AWS_TOKEN" | "AWS_SECRET_ACCESS_KEY" => value
+            .contains(char::is_control)
+            .then_some("contains a line break or another control character"),
+        "AWS_REGION" | "AWS_DEFAULT_REGION" => {
+            (!is_name(value)).then_some("is not a valid region name")
         }
-        "AWS_REGION" | "AWS_DEFAULT_REGION" => (!is_name(value)).then_some("is not a valid region name"),
         "AWS_ENDPOINT" | "AWS_ENDPOINT_URL" | "AWS_ENDPOINT_URL_S3" => {
-            let is_valid =
-                value.bytes().all(|byte| byte.is_ascii_graphic()) && value.parse().is_ok_and(is_url);
+            let is_valid = value.bytes().all(|byte| byte.is_ascii_graphic())
+                && value.parse().is_ok_and(is_url);
             (!is_valid).then_some("must be an http:// or https:// URL")
         }
         _ => None,
@@ -133,9 +172,16 @@ mod tests {
 
     #[tokio::test]
     async fn aws_credentials_containing_line_breaks_are_rejected() {
-        for (key_id, token, is_good) in [("id", "t", true), ("id\n", "t", false), ("id", "t\r", false)] {
-            let found =
-                AwsCredential { key_id: key_id.into(), secret_key: "s".into(), token: Some(token.into()) };
+        for (key_id, token, is_good) in [
+            ("id", "t", true),
+            ("id\n", "t", false),
+            ("id", "t\r", false),
+        ] {
+            let found = AwsCredential {
+                key_id: key_id.into(),
+                secret_key: "s".into(),
+                token: Some(token.into()),
+            };
             let checked = Checked(Arc::new(object_store::StaticCredentialProvider::new(found)));
             assert_eq!(checked.get_credential().await.is_ok(), is_good);
         }

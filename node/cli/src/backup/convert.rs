@@ -39,6 +39,11 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     let config = Config::new(&args.name, &args.data_dir);
-    let converted = offline::convert(&config, &stopped::parts(), &args.from, args.allow_minority).await;
-    print(&converted.map_err(|error| failed(&error))?, &config, args.output)
+    let converted =
+        offline::convert(&config, &stopped::parts(), &args.from, args.allow_minority).await;
+    print(
+        &converted.map_err(|error| failed(&error))?,
+        &config,
+        args.output,
+    )
 }

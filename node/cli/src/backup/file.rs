@@ -25,19 +25,36 @@ pub(super) struct NewFile {
 
 impl NewFile {
     pub(super) async fn begin(path: &Path) -> io::Result<Self> {
-        if fs::symlink_metadata(path).await.is_ok_and(|there| !there.is_file()) {
-            return Err(io::Error::other("the path exists and is not a regular file"));
+        if fs::symlink_metadata(path)
+            .await
+            .is_ok_and(|there| !there.is_file())
+        {
+            return Err(io::Error::other(
+                "the path exists and is not a regular file",
+            ));
         }
         let name = format!("{}.", path.file_name().unwrap_or_default().display());
-        let made = tempfile::Builder::new().prefix(&name).suffix(PARTIAL).tempfile_in(above(path))?;
+        let made = tempfile::Builder::new()
+            .prefix(&name)
+            .suffix(PARTIAL)
+            .tempfile_in(above(path))?;
         let (file, partial) = made.into_parts();
-        Ok(Self { file: file.into(), partial, path: path.to_owned(), unsynced_bytes: 0 })
+        Ok(Self {
+            file: file.into(),
+            partial,
+            path: path.to_owned(),
+            unsynced_bytes: 0,
+        })
     }
 
     pub(super) async fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.file.write_all(bytes).await?;
         self.unsynced_bytes += bytes.len();
-        if self.unsynced_bytes < SYNC_BYTES { Ok(()) } else { self.sync().await }
+        if self.unsynced_bytes < SYNC_BYTES {
+            Ok(())
+        } else {
+            self.sync().await
+        }
     }
 
     /// The file and its name are on disk when this returns.
@@ -55,7 +72,9 @@ impl NewFile {
 }
 
 fn above(path: &Path) -> &Path {
-    path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."))
+    path.parent()
+        .filter(|dir| !dir.as_os_str().is_empty())
+        .unwrap_or_else(|| Path::new("."))
 }
 
 pub(super) fn read(from: impl AsyncRead + Unpin) -> impl Stream<Item = io::Result<Bytes>> {

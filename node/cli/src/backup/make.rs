@@ -35,7 +35,13 @@ pub(crate) struct Args {
     options: Options,
 }
 
-pub(crate) async fn run(Args { path, rate, options }: Args) -> Result<(), Failure> {
+pub(crate) async fn run(
+    Args {
+        path,
+        rate,
+        options,
+    }: Args,
+) -> Result<(), Failure> {
     if path == Place::Pipe && std::io::stdout().is_terminal() {
         return Err(Failure::usage(
             "refusing to write a backup to a terminal",
@@ -46,7 +52,11 @@ pub(crate) async fn run(Args { path, rate, options }: Args) -> Result<(), Failur
     let backup = client.cluster().backup(Some(rate)).await?;
     let bytes = stream::try_unfold(backup, |mut backup| async {
         let failed = |error: Error| outage::of_any_shard(&client).unwrap_or_else(|| error.into());
-        Ok(backup.next().await.map_err(failed)?.map(|bytes| (bytes, backup)))
+        Ok(backup
+            .next()
+            .await
+            .map_err(failed)?
+            .map(|bytes| (bytes, backup)))
     });
     let mut stop = Stop::listen()?;
     let summary = tokio::select! {

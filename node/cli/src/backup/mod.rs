@@ -28,6 +28,9 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
 /// Chooses the TLS implementation of the HTTP client.
 pub(crate) fn install_crypto() {
     // It fails if that was done before.
-    #[expect(deprecated, reason = "said of ring for its lack of post-quantum key exchange")]
+    #[expect(
+        deprecated,
+        reason = "said of ring for its lack of post-quantum key exchange"
+    )]
     let _ = rustls::crypto::ring::default_provider().install_default();
 }

@@ -41,7 +41,10 @@ impl FromStr for Place {
             None if !text.is_empty() => Ok(Self::File(text.into())),
             Some(("s3", rest)) if rest.starts_with(char::is_alphanumeric) => {
                 let (bucket, key) = rest.split_once('/').unwrap_or((rest, ""));
-                Ok(Self::S3 { bucket: bucket.into(), key: key.into() })
+                Ok(Self::S3 {
+                    bucket: bucket.into(),
+                    key: key.into(),
+                })
             }
             _ => Err(format!("{text:?} is neither a path nor s3://BUCKET/KEY")),
         }
@@ -78,7 +81,10 @@ impl Place {
                 Self::S3 { bucket, key } => Object::read(&bucket, &key).await?.boxed(),
             })
         };
-        stream::once(opened).try_flatten().map_err(move |e| format!("failed to read {name}: {e}")).boxed()
+        stream::once(opened)
+            .try_flatten()
+            .map_err(move |e| format!("failed to read {name}: {e}"))
+            .boxed()
     }
 
     /// Puts a backup here and checks it on its way. It replaces what was here only when it is found whole.
@@ -88,7 +94,10 @@ impl Place {
     ) -> Result<Summary, Failure> {
         let unwritable = |e| self.failed("write", &e);
         let bad = |e: quorate_storage::Error| {
-            Failure::new(e.to_string(), "transfer leadership to another node and run the backup again")
+            Failure::new(
+                e.to_string(),
+                "transfer leadership to another node and run the backup again",
+            )
         };
         let mut reader = Reader::default();
         let first = backup.try_next().await?.unwrap_or_default();
@@ -116,9 +125,10 @@ impl Place {
         match self {
             Self::Pipe => Self::Pipe,
             Self::File(dir) => Self::File(dir.join(name)),
-            Self::S3 { bucket, key } => {
-                Self::S3 { bucket: bucket.clone(), key: format!("{}/{name}", key.trim_end_matches('/')) }
-            }
+            Self::S3 { bucket, key } => Self::S3 {
+                bucket: bucket.clone(),
+                key: format!("{}/{name}", key.trim_end_matches('/')),
+            },
         }
     }
 
@@ -189,7 +199,9 @@ impl Sink {
             Place::S3 { key, .. } if key.is_empty() || key.ends_with('/') => {
                 return Err(io::Error::other("the key names a folder, not an object"));
             }
-            Place::S3 { bucket, key } => Self::S3(Object::at(bucket, key)?.write(about_bytes).await?),
+            Place::S3 { bucket, key } => {
+                Self::S3(Object::at(bucket, key)?.write(about_bytes).await?)
+            }
         })
     }
 

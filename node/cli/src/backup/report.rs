@@ -7,7 +7,15 @@ use serde_json::json;
 use crate::output::{Format, json_line};
 use crate::units::{bytes_for_people, rfc3339};
 
-pub(super) fn line(Summary { head, rows, bytes, shards }: &Summary, format: Format) -> String {
+pub(super) fn line(
+    Summary {
+        head,
+        rows,
+        bytes,
+        shards,
+    }: &Summary,
+    format: Format,
+) -> String {
     let cluster_id = hex(&head.cluster_id);
     let index = head.last.index;
     let time = rfc3339(head.time_ms);

@@ -56,12 +56,17 @@ pub(crate) struct Args {
 pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     // A path that is mistyped leaves no directory behind.
     let mut backup = args.path.read();
-    let first = backup.try_next().await.map_err(|why| Failure::new(why, args.path.advice()))?;
+    let first = backup
+        .try_next()
+        .await
+        .map_err(|why| Failure::new(why, args.path.advice()))?;
     let backup = stream::iter(first.map(Ok)).chain(backup).boxed();
     if let Some(id) = args.shard {
         let config = Config::new("", &args.data_dir);
         let restored = offline::restore_shard(&config, &stopped::parts(), backup, id).await;
-        let Restored { identity, time_ms, .. } = restored.map_err(|e| failed(&e))?;
+        let Restored {
+            identity, time_ms, ..
+        } = restored.map_err(|e| failed(&e))?;
         let name = identity.name;
         let time = rfc3339(time_ms);
         return match args.output {
@@ -90,7 +95,12 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
 }
 
 pub(super) fn print(
-    Restored { identity, backup, index, time_ms }: &Restored,
+    Restored {
+        identity,
+        backup,
+        index,
+        time_ms,
+    }: &Restored,
     config: &Config,
     output: Format,
 ) -> Result<(), Failure> {
@@ -121,11 +131,17 @@ pub(super) fn failed(error: &StartError) -> Failure {
     const ROOM: &str = "free up space on the disk of --data-dir, and restore again";
     match error {
         StartError::Config(_) => Failure::usage(error.to_string(), ""),
-        StartError::Storage(Error::Identity { path, what }) if what.contains("already") => Failure::new(
-            format!("{} already contains a node's data", path.display()),
-            "keep it, and set --data-dir to another, empty directory",
-        ),
-        StartError::Storage(Error::NoSpaceForSnapshot { needed_bytes, free_bytes, .. }) => {
+        StartError::Storage(Error::Identity { path, what }) if what.contains("already") => {
+            Failure::new(
+                format!("{} already contains a node's data", path.display()),
+                "keep it, and set --data-dir to another, empty directory",
+            )
+        }
+        StartError::Storage(Error::NoSpaceForSnapshot {
+            needed_bytes,
+            free_bytes,
+            ..
+        }) => {
             let [needed, free] = [*needed_bytes, *free_bytes].map(bytes_for_people);
             Failure::new(
                 format!("the backup needs about {needed} of disk space, but only {free} is free"),
@@ -133,7 +149,9 @@ pub(super) fn failed(error: &StartError) -> Failure {
             )
         }
         StartError::Storage(Error::Closed) => Failure::new("the disk is full", ROOM),
-        StartError::Storage(Error::BadBackup { .. }) => Failure::new(error.to_string(), "use another backup"),
+        StartError::Storage(Error::BadBackup { .. }) => {
+            Failure::new(error.to_string(), "use another backup")
+        }
         _ => Failure::new(error.to_string(), ""),
     }
 }

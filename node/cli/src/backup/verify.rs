@@ -32,7 +32,11 @@ pub(super) async fn run(Args { path, output }: Args) -> Result<(), Failure> {
     };
     let mut backup = path.read();
     let mut reader = Reader::default();
-    while let Some(bytes) = backup.try_next().await.map_err(|why| Failure::new(why, path.advice()))? {
+    while let Some(bytes) = backup
+        .try_next()
+        .await
+        .map_err(|why| Failure::new(why, path.advice()))?
+    {
         reader.push(&bytes).map_err(bad)?;
     }
     print_line(&report::line(&reader.finish().map_err(bad)?, output))

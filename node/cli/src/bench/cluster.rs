@@ -47,7 +47,10 @@ impl Cluster {
         let credit = u32::try_from((share * 2).clamp(256, 16_384)).unwrap_or(16_384);
         let producing = clients(args)?;
         let consuming = clients(args)?;
-        let keys = args.keys.map(|count| Keys { count, next: Arc::default() });
+        let keys = args.keys.map(|count| Keys {
+            count,
+            next: Arc::default(),
+        });
         Ok(Self {
             producing,
             consuming,
@@ -63,7 +66,11 @@ impl Cluster {
 
     /// Its consumers take up to this many deliveries at once.
     pub(super) fn taking(self, batch: u32) -> Self {
-        Self { batch, credit: self.credit.max(2 * batch), ..self }
+        Self {
+            batch,
+            credit: self.credit.max(2 * batch),
+            ..self
+        }
     }
 
     /// The connection of the consumer with this index.
@@ -78,7 +85,9 @@ impl Cluster {
 
 /// A connection for each producer or consumer, and many share some.
 fn clients(args: &Args) -> Result<Vec<Client>, Failure> {
-    (0..args.producers.max(args.consumers).min(CONNECTIONS_MAX)).map(|_| args.options.client()).collect()
+    (0..args.producers.max(args.consumers).min(CONNECTIONS_MAX))
+        .map(|_| args.options.client())
+        .collect()
 }
 
 impl Broker for Cluster {
@@ -98,25 +107,35 @@ impl Broker for Cluster {
 
     async fn consumer(&self, index: usize) -> Result<Subscriber, Error> {
         let queue = self.consuming(index).raw_queue(self.queue(index));
-        Ok(Subscriber(queue.consumer().credit(self.credit).attach().await?, self.batch as usize))
+        Ok(Subscriber(
+            queue.consumer().credit(self.credit).attach().await?,
+            self.batch as usize,
+        ))
     }
 }
 
 /// See [`Producer`].
-pub(super) struct Publisher(quorate_client::Producer<Bytes, Raw>, Option<Keys>, Option<Arc<Orders>>);
+pub(super) struct Publisher(
+    quorate_client::Producer<Bytes, Raw>,
+    Option<Keys>,
+    Option<Arc<Orders>>,
+);
 
 impl Producer for Publisher {
     type Error = Error;
     type Confirm = Map<Pending, fn(Result<Receipt, Error>) -> Result<(), Error>>;
 
     fn body(&self, payload: Payload, size: usize) -> Bytes {
-        self.2.as_ref().map_or_else(|| payload.encode(size), |orders| orders.encode(payload))
+        self.2
+            .as_ref()
+            .map_or_else(|| payload.encode(size), |orders| orders.encode(payload))
     }
 
     async fn send(&mut self, body: Bytes) -> Result<Self::Confirm, Error> {
         let mut message = Message::new(body);
         if let Some(Keys { count, next }) = &self.1 {
-            message = message.key((next.fetch_add(1, Ordering::Relaxed) % u64::from(*count)).to_string());
+            message =
+                message.key((next.fetch_add(1, Ordering::Relaxed) % u64::from(*count)).to_string());
         }
         let pending = self.0.send(message).await?;
         Ok(pending.map(|receipt| receipt.map(drop)))
@@ -135,7 +154,9 @@ impl Consumer for Subscriber {
     type Delivery = Delivery<Bytes>;
 
     async fn next(&mut self, batch: &mut Vec<Delivery<Bytes>>) -> Result<bool, Error> {
-        let Some(first) = self.0.next().await else { return Ok(false) };
+        let Some(first) = self.0.next().await else {
+            return Ok(false);
+        };
         batch.push(first?);
         while batch.len() < self.1
             && let Some(delivery) = self.0.try_next()
@@ -159,7 +180,9 @@ impl Consumer for Subscriber {
 
     /// Without partitions, the positions already show the order of every key.
     fn key(delivery: &Delivery<Bytes>) -> Option<u64> {
-        delivery.partition().and_then(|_| std::str::from_utf8(&delivery.meta.key).ok()?.parse().ok())
+        delivery
+            .partition()
+            .and_then(|_| std::str::from_utf8(&delivery.meta.key).ok()?.parse().ok())
     }
 
     async fn ack(&mut self, batch: &mut Vec<Delivery<Bytes>>) -> Result<(), Error> {
@@ -172,7 +195,13 @@ impl Consumer for Subscriber {
     }
 
     async fn settle(&mut self) -> Result<Vec<Error>, Error> {
-        Ok(self.0.settled().await?.into_iter().map(|failed| failed.error).collect())
+        Ok(self
+            .0
+            .settled()
+            .await?
+            .into_iter()
+            .map(|failed| failed.error)
+            .collect())
     }
 
     async fn finish(self) -> Result<(), Error> {

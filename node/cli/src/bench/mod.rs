@@ -172,7 +172,10 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
     };
     if work != Work::Publish && args.consumers < args.queues {
         return Err(Failure::usage(
-            format!("{} consumers cannot drain {} queues", args.consumers, args.queues),
+            format!(
+                "{} consumers cannot drain {} queues",
+                args.consumers, args.queues
+            ),
             "each queue needs at least one consumer: raise --consumers or lower --queues",
         ));
     }
@@ -214,16 +217,29 @@ enum Work {
     Transact(Shape),
 }
 
-async fn measure(client: &Client, args: &Args, names: &[String], work: Work) -> Result<Report, Failure> {
+async fn measure(
+    client: &Client,
+    args: &Args,
+    names: &[String],
+    work: Work,
+) -> Result<Report, Failure> {
     let mut queue = NewQueue::default();
     if args.keys.is_some() {
         queue.default_subscription.order = DeliveryOrder::Key;
     }
     for name in names {
-        let NewQueue { settings, default_subscription: sub } = queue.clone();
+        let NewQueue {
+            settings,
+            default_subscription: sub,
+        } = queue.clone();
         let queues = client.queues();
-        let create =
-            queues.create_partitioned(name, args.partitions(), args.shards.unwrap_or(0), sub, settings);
+        let create = queues.create_partitioned(
+            name,
+            args.partitions(),
+            args.shards.unwrap_or(0),
+            sub,
+            settings,
+        );
         if args.partitions() > 0 {
             partition::adding(client, create).await?
         } else {
@@ -239,7 +255,12 @@ async fn measure(client: &Client, args: &Args, names: &[String], work: Work) -> 
 }
 
 /// A load that lasts for a time.
-async fn flow(client: &Client, args: &Args, names: &[String], work: Work) -> Result<Report, Failure> {
+async fn flow(
+    client: &Client,
+    args: &Args,
+    names: &[String],
+    work: Work,
+) -> Result<Report, Failure> {
     let cluster = Cluster::new(args, names)?;
     let run = match work {
         Work::Pipeline => Run::pipeline(&cluster, args.load()).await?,
@@ -256,16 +277,36 @@ async fn flow(client: &Client, args: &Args, names: &[String], work: Work) -> Res
 }
 
 /// A load whose consumers work by transactions.
-async fn steps(client: &Client, args: &Args, names: &[String], shape: Shape) -> Result<Report, Failure> {
-    let Some((next, names)) = names.split_last() else { return Err(Failure::new("no queues", "")) };
+async fn steps(
+    client: &Client,
+    args: &Args,
+    names: &[String],
+    shape: Shape,
+) -> Result<Report, Failure> {
+    let Some((next, names)) = names.split_last() else {
+        return Err(Failure::new("no queues", ""));
+    };
     let from = Instant::now() + args.warmup;
-    let workflow =
-        Workflow::new(Cluster::new(args, names)?.taking(shape.depth), args.consumers, shape, next, from);
+    let workflow = Workflow::new(
+        Cluster::new(args, names)?.taking(shape.depth),
+        args.consumers,
+        shape,
+        next,
+        from,
+    );
     // Producers are faster than transactions: without a bound, messages would mostly wait.
-    let load = Load { waiting: Some((2 * shape.depth * args.consumers).max(WAITING_MIN)), ..args.load() };
+    let load = Load {
+        waiting: Some((2 * shape.depth * args.consumers).max(WAITING_MIN)),
+        ..args.load()
+    };
     let outcome = Run::pipeline(&workflow, load).await?.finish().await;
     let (steps, commit) = workflow.committed();
-    let mut report = Report::new(Work::Transact(shape), args.size, args.seconds as f64, outcome);
+    let mut report = Report::new(
+        Work::Transact(shape),
+        args.size,
+        args.seconds as f64,
+        outcome,
+    );
     report.commit = commit;
     let published = stored(client, std::slice::from_ref(next)).await?;
     report.verified &= published >= steps && (report.errors > 0 || published == steps);
@@ -278,7 +319,12 @@ async fn drain(args: &Args, names: &[String], messages: u64) -> Result<Report, F
     let cluster = Cluster::new(args, names)?;
     let began = Instant::now();
     let outcome = backlog.drain(&cluster).await?.finish().await;
-    Ok(Report::new(Work::Receive(messages), args.size, began.elapsed().as_secs_f64(), outcome))
+    Ok(Report::new(
+        Work::Receive(messages),
+        args.size,
+        began.elapsed().as_secs_f64(),
+        outcome,
+    ))
 }
 
 /// Messages in the queues, by the cluster's own linearizable count.
@@ -295,20 +341,31 @@ async fn clean(client: &Client, args: &Args, names: &[String], work: Work) -> Re
     let queues = client.queues();
     let mut trouble = Ok(());
     if let (Work::Transact(_), Some(next), 1..) = (work, names.last(), args.partitions()) {
-        let parts: Vec<Part> = (0..args.partitions()).map(|number| Part::new(client, Some(number))).collect();
+        let parts: Vec<Part> = (0..args.partitions())
+            .map(|number| Part::new(client, Some(number)))
+            .collect();
         let delete = async |client: &Client| client.kv().delete_prefix(&format!("{next}/")).await;
-        if let Some(failure) = partition::ask_each(&parts, delete).await.into_iter().find_map(Result::err) {
+        if let Some(failure) = partition::ask_each(&parts, delete)
+            .await
+            .into_iter()
+            .find_map(Result::err)
+        {
             trouble = Err(failure.about(&format!("failed to delete the keys under {next}/")));
         }
     } else if let (Work::Transact(shape), Some(next)) = (work, names.last()) {
-        let keys: Vec<String> =
-            (0..shape.keys(args.consumers)).map(|index| workflow::key(next, index)).collect();
+        let keys: Vec<String> = (0..shape.keys(args.consumers))
+            .map(|index| workflow::key(next, index))
+            .collect();
         for some in keys.chunks(TRANSACTION_PARTS_MAX) {
-            if let Err(error) =
-                some.iter().fold(client.transaction(), |all, key| all.delete(key)).commit().await
+            if let Err(error) = some
+                .iter()
+                .fold(client.transaction(), |all, key| all.delete(key))
+                .commit()
+                .await
             {
                 trouble =
-                    Err(Failure::from(error).about(&format!("failed to delete the keys under {next}/")));
+                    Err(Failure::from(error)
+                        .about(&format!("failed to delete the keys under {next}/")));
                 break;
             }
         }
@@ -316,7 +373,8 @@ async fn clean(client: &Client, args: &Args, names: &[String], work: Work) -> Re
     for name in names {
         match queues.delete(name).await {
             Err(error) if error.reason() != Some(&quorate_client::Reason::UnknownQueue) => {
-                trouble = Err(Failure::from(error).about(&format!("failed to delete queue {name}")));
+                trouble =
+                    Err(Failure::from(error).about(&format!("failed to delete queue {name}")));
             }
             _ => {}
         }

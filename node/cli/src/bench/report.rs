@@ -27,17 +27,26 @@ pub(super) struct Report {
 
 impl Report {
     pub(super) fn new(work: Work, size: usize, seconds: f64, outcome: Outcome) -> Self {
-        let Outcome { published, received, findings } = outcome;
+        let Outcome {
+            published,
+            received,
+            findings,
+        } = outcome;
         Self {
             work,
             size,
             seconds,
-            messages: if work == Work::Publish { published.messages } else { received.messages },
+            messages: if work == Work::Publish {
+                published.messages
+            } else {
+                received.messages
+            },
             errors: published.errors + received.errors,
             confirm: published.percentiles().unwrap_or_default(),
             end_to_end: received.percentiles().unwrap_or_default(),
             commit: Percentiles::default(),
-            verified: work != Work::Publish && findings.exactly_once_in_order(received.failed_settles),
+            verified: work != Work::Publish
+                && findings.exactly_once_in_order(received.failed_settles),
             error: published.error.or(received.error),
         }
     }
@@ -115,12 +124,16 @@ impl Report {
             self.errors.to_string(),
         ];
         let mut row: Vec<_> = cells.into_iter().map(Cell::from).collect();
-        row.push(verdict(if self.verified { "yes" } else { "NO" }, self.verified));
+        row.push(verdict(
+            if self.verified { "yes" } else { "NO" },
+            self.verified,
+        ));
         out.add_row(row);
         print_table(&out)?;
         let mut times = table(&["LATENCY", "P50", "P99", "P99.9", "MAX"]);
         let mut add = |name: &str, of: Percentiles| {
-            let cells = [of.p50, of.p99, of.p999, of.max].map(|us| format!("{:.2} ms", us as f64 / 1000.0));
+            let cells =
+                [of.p50, of.p99, of.p999, of.max].map(|us| format!("{:.2} ms", us as f64 / 1000.0));
             times.add_row([&[name.to_owned()], &cells[..]].concat());
         };
         match self.work {

@@ -64,9 +64,25 @@ struct Steps {
 
 impl Workflow {
     /// Steps of so many workers that publish to the queue `next` and are timed from that moment on.
-    pub(super) fn new(cluster: Cluster, workers: u32, shape: Shape, next: &str, from: Instant) -> Self {
+    pub(super) fn new(
+        cluster: Cluster,
+        workers: u32,
+        shape: Shape,
+        next: &str,
+        from: Instant,
+    ) -> Self {
         let (done, tallies) = mpsc::channel(workers as usize);
-        Self { cluster, steps: Steps { next: next.to_owned(), shape, workers, from, done }, tallies }
+        Self {
+            cluster,
+            steps: Steps {
+                next: next.to_owned(),
+                shape,
+                workers,
+                from,
+                done,
+            },
+            tallies,
+        }
     }
 
     /// How many steps were committed, and how long a commit took; once all workers have finished.
@@ -94,7 +110,12 @@ impl Broker for Workflow {
     }
 
     async fn consumer(&self, index: usize) -> Result<Worker, Error> {
-        let Steps { next, shape, workers, .. } = &self.steps;
+        let Steps {
+            next,
+            shape,
+            workers,
+            ..
+        } = &self.steps;
         let own = (index..shape.keys(*workers)).step_by(*workers as usize);
         let client = self.cluster.consuming(index);
         let clients = match self.cluster.partitions {
@@ -160,12 +181,18 @@ impl Consumer for Worker {
             let nth = (self.turn + nth) % self.keys.len();
             let client = &self.clients[at];
             let key = &self.keys[nth];
-            let mut step = client.transaction().ack(&delivery).put(key, delivery.position.to_string());
+            let mut step = client
+                .transaction()
+                .ack(&delivery)
+                .put(key, delivery.position.to_string());
             if is_versioned {
                 step = step.require_version(key, self.versions[at].get(nth).copied().unwrap_or(0));
             }
             // With the same key, the next message stays in this partition.
-            let kept = delivery.partition().map(|_| delivery.meta.key.clone()).unwrap_or_default();
+            let kept = delivery
+                .partition()
+                .map(|_| delivery.meta.key.clone())
+                .unwrap_or_default();
             let message = Message::new(delivery.value).key(kept);
             step.publish(&client.raw_queue(&self.steps.next), message)
                 .commit()

@@ -64,8 +64,10 @@ struct Active {
 
 impl Faults {
     pub(super) fn new(plan: &Plan) -> Self {
-        let progress =
-            Progress { waiting: plan.0.iter().map(|fault| (*fault, 0)).collect(), ..Progress::default() };
+        let progress = Progress {
+            waiting: plan.0.iter().map(|fault| (*fault, 0)).collect(),
+            ..Progress::default()
+        };
         Self {
             stage: OnceLock::new(),
             progress: progress.into(),
@@ -76,9 +78,16 @@ impl Faults {
     }
 
     pub(super) fn arm(&self, stage: &Arc<Stage>) {
-        let hits_workers =
-            |kind| matches!(kind, Kind::KillBeforeAck | Kind::KillAfterAck | Kind::PauseWorker);
-        self.progress.lock().waiting.retain(|(fault, _)| stage.has_workers() || !hits_workers(fault.kind));
+        let hits_workers = |kind| {
+            matches!(
+                kind,
+                Kind::KillBeforeAck | Kind::KillAfterAck | Kind::PauseWorker
+            )
+        };
+        self.progress
+            .lock()
+            .waiting
+            .retain(|(fault, _)| stage.has_workers() || !hits_workers(fault.kind));
         drop(self.stage.set(Arc::downgrade(stage)));
     }
 
@@ -96,8 +105,9 @@ impl Faults {
     }
 
     fn loses_responses(&self) -> bool {
-        let lasts =
-            |it: &Active| it.fault.kind == Kind::LoseResponse && it.since.elapsed() < it.fault.duration;
+        let lasts = |it: &Active| {
+            it.fault.kind == Kind::LoseResponse && it.since.elapsed() < it.fault.duration
+        };
         self.progress.lock().active.as_ref().is_some_and(lasts)
     }
 
@@ -106,13 +116,19 @@ impl Faults {
     }
 
     /// Counts the messages that can trigger each kind. Starts a fault that is due, unless one is active.
-    fn trigger(&self, occurred: &[(Kind, usize)], queue: &str, messages: Vec<Place>) -> Option<Kind> {
+    fn trigger(
+        &self,
+        occurred: &[(Kind, usize)],
+        queue: &str,
+        messages: Vec<Place>,
+    ) -> Option<Kind> {
         let stage = self.stage.get()?.upgrade()?;
         let fault = {
             let mut progress = self.progress.lock();
             let mut due = None;
             for (at, (fault, count)) in progress.waiting.iter_mut().enumerate() {
-                if let Some((_, more @ 1..)) = occurred.iter().find(|(kind, _)| *kind == fault.kind) {
+                if let Some((_, more @ 1..)) = occurred.iter().find(|(kind, _)| *kind == fault.kind)
+                {
                     *count += *more as u64;
                     due = due.or_else(|| (*count >= fault.at).then_some(at));
                 }
@@ -120,8 +136,12 @@ impl Faults {
             let at = due.filter(|_| progress.active.is_none())?;
             let (fault, _) = progress.waiting.remove(at);
             progress.injected.push(fault);
-            progress.active =
-                Some(Active { fault, since: Instant::now(), queue: queue.into(), holds_check: false });
+            progress.active = Some(Active {
+                fault,
+                since: Instant::now(),
+                queue: queue.into(),
+                holds_check: false,
+            });
             fault
         };
         let struck = (stage.nodes.leader(), stage.sessions());
@@ -138,14 +158,24 @@ impl Faults {
         let is_ack = !acknowledged.is_empty();
         let (is_first_attempt, holds_check) = {
             let Progress { writes, active, .. } = &mut *self.progress.lock();
-            let holds_check = active.as_mut().is_some_and(|it| is_ack && std::mem::take(&mut it.holds_check));
-            let is_new = write.identity.is_none_or(|it| writes.len() < WRITES_MAX && !writes.contains(&it));
+            let holds_check = active
+                .as_mut()
+                .is_some_and(|it| is_ack && std::mem::take(&mut it.holds_check));
+            let is_new = write
+                .identity
+                .is_none_or(|it| writes.len() < WRITES_MAX && !writes.contains(&it));
             (is_new, holds_check)
         };
-        if let Some(stage) = self.stage.get().and_then(Weak::upgrade).filter(|_| holds_check) {
+        if let Some(stage) = self
+            .stage
+            .get()
+            .and_then(Weak::upgrade)
+            .filter(|_| holds_check)
+        {
             stage.signal_check(Signal::STOP);
         }
-        self.acknowledgements.fetch_add(is_ack.into(), Ordering::Relaxed);
+        self.acknowledgements
+            .fetch_add(is_ack.into(), Ordering::Relaxed);
         // A refusal says that nothing happened, which is not known for a retry.
         let fillable = write.fillable(state).filter(|_| is_first_attempt);
         let occurred = [
@@ -153,20 +183,31 @@ impl Faults {
             (Kind::IsolateLeader, write.settles.len() + write.published()),
             (Kind::FillQueue, fillable.map_or(0, |_| write.published())),
         ];
-        if self.trigger(&occurred, fillable.unwrap_or_default(), acknowledged) == Some(Kind::KillBeforeAck) {
+        if self.trigger(&occurred, fillable.unwrap_or_default(), acknowledged)
+            == Some(Kind::KillBeforeAck)
+        {
             return Some(Err(NotDone::Unknown));
         }
         let Progress { writes, active, .. } = &mut *self.progress.lock();
-        if active.as_ref().is_some_and(|it| it.fault.kind == Kind::FillQueue && Some(&*it.queue) == fillable)
+        if active
+            .as_ref()
+            .is_some_and(|it| it.fault.kind == Kind::FillQueue && Some(&*it.queue) == fillable)
         {
-            return Some(Ok(Err(Refusal::QueueFull { what: "messages", holds: 1, more: 1, limit: 1 })));
+            return Some(Ok(Err(Refusal::QueueFull {
+                what: "messages",
+                holds: 1,
+                more: 1,
+                limit: 1,
+            })));
         }
         writes.extend(write.identity.filter(|_| is_first_attempt));
         None
     }
 
     fn after(&self, write: &Write, answer: Answer) -> Answer {
-        let Ok(Ok(reply)) = &answer else { return answer };
+        let Ok(Ok(reply)) = &answer else {
+            return answer;
+        };
         let published = write.record(reply, &mut self.timeline.lock());
         let acknowledged = write.acknowledged();
         let is_publish = !write.batches.is_empty();
@@ -190,9 +231,15 @@ impl Faults {
             self.begun.notified().await;
             let begun = {
                 let mut progress = self.progress.lock();
-                progress.active.as_ref().map(|it| (it.fault, it.since)).zip(progress.struck.take())
+                progress
+                    .active
+                    .as_ref()
+                    .map(|it| (it.fault, it.since))
+                    .zip(progress.struck.take())
             };
-            let Some(((fault, since), (leader, sessions))) = begun else { continue };
+            let Some(((fault, since), (leader, sessions))) = begun else {
+                continue;
+            };
             if let Err(error) = self.recover(stage, fault, since, leader, &sessions).await {
                 return error;
             }
@@ -248,8 +295,12 @@ impl Faults {
 
     async fn pause(&self, stage: &Stage) -> io::Result<()> {
         stage.signal_workers(Signal::STOP);
-        let held =
-            stage.nodes.leaders().iter().flat_map(|(_, it)| observe::in_progress(it.state())).collect();
+        let held = stage
+            .nodes
+            .leaders()
+            .iter()
+            .flat_map(|(_, it)| observe::in_progress(it.state()))
+            .collect();
         self.timeline.lock().add(
             Event::Fault,
             "workers paused past their leases; replacements started",
@@ -262,7 +313,11 @@ impl Faults {
         stage.workers_gateway.kill();
         stage.end_abandoned(&sessions, since).await;
         // The check must not pass before the paused workers have had their turn.
-        self.progress.lock().active.iter_mut().for_each(|active| active.holds_check = true);
+        self.progress
+            .lock()
+            .active
+            .iter_mut()
+            .for_each(|active| active.holds_check = true);
         let count = || self.acknowledgements.load(Ordering::Relaxed);
         let mut seen = count();
         stage.start_workers(true)?;
@@ -270,10 +325,15 @@ impl Faults {
             sleep(POLL).await;
         }
         let taken_over = Instant::now();
-        while std::mem::replace(&mut seen, count()) != seen && taken_over.elapsed() < HEAD_START_MAX {
+        while std::mem::replace(&mut seen, count()) != seen && taken_over.elapsed() < HEAD_START_MAX
+        {
             sleep(IDLE).await;
         }
-        self.progress.lock().active.iter_mut().for_each(|active| active.holds_check = false);
+        self.progress
+            .lock()
+            .active
+            .iter_mut()
+            .for_each(|active| active.holds_check = false);
         self.note("the paused workers resumed");
         stage.signal_workers(Signal::CONT);
         sleep(IDLE).await;
@@ -288,7 +348,11 @@ fn strike(stage: &Stage, kind: Kind, leader: Option<usize>) -> Option<String> {
         Kind::KillBeforeAck | Kind::KillAfterAck => {
             stage.signal_workers(Signal::KILL);
             stage.workers_gateway.kill();
-            let when = if kind == Kind::KillBeforeAck { "before" } else { "after" };
+            let when = if kind == Kind::KillBeforeAck {
+                "before"
+            } else {
+                "after"
+            };
             format!("workers killed just {when} the acknowledgement applied")
         }
         Kind::LoseResponse => {
@@ -300,7 +364,10 @@ fn strike(stage: &Stage, kind: Kind, leader: Option<usize>) -> Option<String> {
         Kind::PauseWorker => return None,
         Kind::KillLeader => {
             stage.nodes.kill(leader?);
-            format!("leader {} killed after the commit, before its response", Nodes::name(leader?))
+            format!(
+                "leader {} killed after the commit, before its response",
+                Nodes::name(leader?)
+            )
         }
         Kind::IsolateLeader => {
             stage.nodes.partition([leader?].into());
@@ -315,7 +382,9 @@ pub(super) struct Hook(pub Arc<Faults>);
 
 impl Interceptor for Hook {
     fn command(&self, state: &State, op: &Op) -> Intercepted {
-        let Some(write) = Write::of(state, op) else { return Intercepted::Pass };
+        let Some(write) = Write::of(state, op) else {
+            return Intercepted::Pass;
+        };
         let faults = Arc::clone(&self.0);
         match faults.before(state, &write) {
             Some(answer) => Intercepted::Answer(answer),

@@ -35,19 +35,27 @@ pub(crate) struct Args {
 /// The components of a temporary cluster.
 pub(super) fn components() -> Components {
     quorate_node::descriptors::raise();
-    Components { http_api: Some(quorate_http::routes), commit: build_info::COMMIT, ..Components::system() }
+    Components {
+        http_api: Some(quorate_http::routes),
+        commit: build_info::COMMIT,
+        ..Components::system()
+    }
 }
 
 pub(super) fn not_started(error: io::Error) -> Failure {
     let action = "check the space in the temporary directory (TMPDIR), and the limit on open files";
-    Failure::new(format!("failed to start the temporary cluster: {error}"), action)
+    Failure::new(
+        format!("failed to start the temporary cluster: {error}"),
+        action,
+    )
 }
 
 pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     let mut stop = Stop::with_hangup()?;
     let workspace = Workspace::new().map_err(not_started)?;
-    let nodes =
-        Nodes::start(args.nodes.into(), components(), workspace.path().into()).await.map_err(not_started)?;
+    let nodes = Nodes::start(args.nodes.into(), components(), workspace.path().into())
+        .await
+        .map_err(not_started)?;
     let outcome = tokio::select! {
         biased;
         () = stop.asked() => Ok(()),
@@ -60,10 +68,16 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
 async fn serve(nodes: &Nodes) -> Result<(), Failure> {
     let gateway = Gateway::new("test", nodes.endpoints()).map_err(not_started)?;
     let amqp_url = gateway.url().map_err(not_started)?;
-    print_json(&json!({"endpoints": nodes.endpoints(), "http_url": nodes.http_url(), "amqp_url": amqp_url}))?;
+    print_json(
+        &json!({"endpoints": nodes.endpoints(), "http_url": nodes.http_url(), "amqp_url": amqp_url}),
+    )?;
     let mut lines = BufReader::new(tokio::io::stdin()).split(b'\n');
     while let Ok(Some(line)) = lines.next_segment().await {
-        let answer = answer(nodes, String::from_utf8_lossy(&line).trim_start_matches('\u{feff}')).await;
+        let answer = answer(
+            nodes,
+            String::from_utf8_lossy(&line).trim_start_matches('\u{feff}'),
+        )
+        .await;
         print_json(&answer.unwrap_or_else(|error| json!({"error": error.to_string()})))?;
     }
     Ok(())
@@ -74,19 +88,27 @@ async fn answer(nodes: &Nodes, line: &str) -> io::Result<Value> {
         ["leader"] => return Ok(json!({"node": Nodes::name(nodes.await_leader().await?)})),
         ["kill-leader"] => return Ok(json!({"node": Nodes::name(nodes.kill_leader().await?)})),
         ["partition", ref names @ ..] if !names.is_empty() => {
-            nodes.partition(names.iter().map(|name| nodes.find(name)).collect::<io::Result<_>>()?);
+            nodes.partition(
+                names
+                    .iter()
+                    .map(|name| nodes.find(name))
+                    .collect::<io::Result<_>>()?,
+            );
         }
         ["heal"] => nodes.partition([].into()),
         ["expire-leases"] => nodes.expire_leases().await?,
         ["advance", ref by @ ..] => {
             let by = units::duration(&by.join(" ")).map_err(io::Error::other)?;
             if by.as_secs() > 100 * 365 * 24 * 3600 {
-                return Err(io::Error::other("the clock can advance by at most 100 years at a time"));
+                return Err(io::Error::other(
+                    "the clock can advance by at most 100 years at a time",
+                ));
             }
             nodes.advance(by).await?;
         }
         _ => {
-            let known = "leader, kill-leader, partition NODE..., heal, expire-leases and advance DURATION";
+            let known =
+                "leader, kill-leader, partition NODE..., heal, expire-leases and advance DURATION";
             return Err(io::Error::other(format!(
                 "invalid command {:?}; the commands are {known}",
                 line.trim()

@@ -24,12 +24,20 @@ impl Gateway {
     pub(super) fn new(name: &'static str, endpoints: Vec<String>) -> io::Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0")?;
         listener.set_nonblocking(true)?;
-        let gateway = Self { name, listener, endpoints, runtime: Mutex::default() };
+        let gateway = Self {
+            name,
+            listener,
+            endpoints,
+            runtime: Mutex::default(),
+        };
         gateway.start().map(|()| gateway)
     }
 
     pub(super) fn url(&self) -> io::Result<String> {
-        Ok(format!("amqp://guest:guest@{}/", self.listener.local_addr()?))
+        Ok(format!(
+            "amqp://guest:guest@{}/",
+            self.listener.local_addr()?
+        ))
     }
 
     /// Starts it, unless it runs. Until then, new connections wait.
@@ -38,16 +46,28 @@ impl Gateway {
         if running.is_some() {
             return Ok(());
         }
-        let runtime = running.insert(Builder::new_multi_thread().worker_threads(1).enable_all().build()?);
+        let runtime = running.insert(
+            Builder::new_multi_thread()
+                .worker_threads(1)
+                .enable_all()
+                .build()?,
+        );
         let _inside = runtime.enter();
         let listener = tokio::net::TcpListener::from_std(self.listener.try_clone()?)?;
-        let config = Config { node: self.name.into(), ..Config::default() };
+        let config = Config {
+            node: self.name.into(),
+            ..Config::default()
+        };
         let endpoints = self.endpoints.clone();
         let builder = move || Client::builder().endpoints(endpoints.clone());
         let gateway = quorate_amqp::Gateway::new(config, Arc::new(SystemRandom), builder);
         runtime.spawn(async move {
             loop {
-                match listener.accept().await.and_then(|(io, _)| io.set_nodelay(true).map(|()| io)) {
+                match listener
+                    .accept()
+                    .await
+                    .and_then(|(io, _)| io.set_nodelay(true).map(|()| io))
+                {
                     Ok(io) => gateway.serve(Box::new(io)),
                     Err(_) => tokio::time::sleep(ACCEPT_RETRY).await,
                 }
@@ -58,7 +78,11 @@ impl Gateway {
 
     /// It neither repeats its requests nor ends its sessions.
     pub(super) fn kill(&self) {
-        self.runtime.lock().take().into_iter().for_each(Runtime::shutdown_background);
+        self.runtime
+            .lock()
+            .take()
+            .into_iter()
+            .for_each(Runtime::shutdown_background);
     }
 }
 

@@ -106,7 +106,8 @@ fn time_limit(text: &str) -> Result<Duration, String> {
 impl Args {
     /// The command that runs this plan with the same programs.
     fn command_for(&self, plan: &Plan, repeat: u32) -> String {
-        let mut words = Vec::from(["quorate", "chaos", "--faults", &plan.to_string()].map(String::from));
+        let mut words =
+            Vec::from(["quorate", "chaos", "--faults", &plan.to_string()].map(String::from));
         let mut flag = |name: &str, value: String| words.extend([name.into(), value]);
         if repeat > 1 {
             flag("--repeat", repeat.to_string());
@@ -117,12 +118,26 @@ impl Args {
         if self.report_dir.as_os_str() != REPORT_DIR {
             flag("--report-dir", self.report_dir.display().to_string());
         }
-        self.setup.iter().for_each(|line| flag("--setup", line.clone()));
-        self.worker.iter().for_each(|line| flag("--worker", line.clone()));
+        self.setup
+            .iter()
+            .for_each(|line| flag("--setup", line.clone()));
+        self.worker
+            .iter()
+            .for_each(|line| flag("--worker", line.clone()));
         words.push("--".into());
-        words.extend(self.check.iter().map(|word| word.to_string_lossy().into_owned()));
-        Vec::from_iter(words.iter().map(|word| if word.is_empty() { "''".into() } else { quoted(word) }))
-            .join(" ")
+        words.extend(
+            self.check
+                .iter()
+                .map(|word| word.to_string_lossy().into_owned()),
+        );
+        Vec::from_iter(words.iter().map(|word| {
+            if word.is_empty() {
+                "''".into()
+            } else {
+                quoted(word)
+            }
+        }))
+        .join(" ")
     }
 }
 
@@ -139,18 +154,35 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
         tokio::time::sleep(EXIT_TIMEOUT).await;
         std::process::exit(130);
     });
-    let kinds = if args.only.is_empty() { Kind::value_variants().into() } else { args.only.clone() };
-    let mut search = Search { args, stop: Stop::with_hangup()? };
+    let kinds = if args.only.is_empty() {
+        Kind::value_variants().into()
+    } else {
+        args.only.clone()
+    };
+    let mut search = Search {
+        args,
+        stop: Stop::with_hangup()?,
+    };
     let mut runs = 0;
     let mut injected = 0;
-    let Args { seed: first, seeds, repeat, output, .. } = search.args;
+    let Args {
+        seed: first,
+        seeds,
+        repeat,
+        output,
+        ..
+    } = search.args;
     let given = search.args.faults.clone();
     for seed in (first..=u64::MAX).take(seeds as usize) {
         let plan = given.clone().unwrap_or_else(|| Plan::draw(seed, &kinds));
         let seed = given.is_none().then_some(seed);
         for _ in 0..repeat {
-            let trial =
-                search.attempt(&seed.map_or_else(|| "run".into(), |it| format!("seed {it}")), &plan).await?;
+            let trial = search
+                .attempt(
+                    &seed.map_or_else(|| "run".into(), |it| format!("seed {it}")),
+                    &plan,
+                )
+                .await?;
             runs = runs + 1;
             injected = injected + trial.injected.0.len() as u64;
             if trial.has_failed() {
@@ -166,10 +198,14 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
         );
     }
     match output {
-        Format::Json => print_json(&json!({"passed": true, "runs": runs, "faults_injected": injected})),
-        Format::Table => {
-            print_line(&format!("{} passed, with {}", many(runs, "run"), many(injected, "fault")))
+        Format::Json => {
+            print_json(&json!({"passed": true, "runs": runs, "faults_injected": injected}))
         }
+        Format::Table => print_line(&format!(
+            "{} passed, with {}",
+            many(runs, "run"),
+            many(injected, "fault")
+        )),
     }
 }
 
@@ -177,9 +213,16 @@ impl Search {
     async fn attempt(&mut self, label: &str, plan: &Plan) -> Result<Trial, Failure> {
         let trial = Box::pin(trial::run(&self.args, plan, &mut self.stop)).await?;
         let verdict =
-            trial.status.map_or("TIMED OUT", |status| if status == 0 { "passed" } else { "FAILED" });
-        let exited =
-            Vec::from_iter(trial.exited.iter().map(|name| format!("; {name} exited and was restarted")));
+            trial.status.map_or(
+                "TIMED OUT",
+                |status| if status == 0 { "passed" } else { "FAILED" },
+            );
+        let exited = Vec::from_iter(
+            trial
+                .exited
+                .iter()
+                .map(|name| format!("; {name} exited and was restarted")),
+        );
         let skipped = match plan.0.len() - trial.injected.0.len() {
             0 => String::new(),
             count => format!(" ({count} more not triggered)"),
@@ -187,7 +230,9 @@ impl Search {
         let seconds = trial.took.as_secs_f32();
         let faults = &trial.injected;
         let exited = exited.concat();
-        note(&format!("{label}: {verdict} in {seconds:.1} s; faults: {faults}{skipped}{exited}"));
+        note(&format!(
+            "{label}: {verdict} in {seconds:.1} s; faults: {faults}{skipped}{exited}"
+        ));
         Ok(trial)
     }
 
@@ -201,7 +246,14 @@ impl Search {
             }
         }
         for fault in &all {
-            let others = Vec::from_iter(failed.injected.0.iter().copied().filter(|other| other != fault));
+            let others = Vec::from_iter(
+                failed
+                    .injected
+                    .0
+                    .iter()
+                    .copied()
+                    .filter(|other| other != fault),
+            );
             if (2..failed.injected.0.len()).contains(&others.len()) {
                 self.replace(failed, &Plan(others)).await?;
             }
@@ -222,7 +274,9 @@ impl Search {
     /// does.
     async fn steady(&mut self, failed: &mut Trial) -> Result<bool, Failure> {
         let faults = failed.injected.0.clone();
-        let Some((last, earlier)) = faults.split_last() else { return Ok(true) };
+        let Some((last, earlier)) = faults.split_last() else {
+            return Ok(true);
+        };
         'plans: for fault in std::iter::once(*last).chain(last.variants()) {
             let plan = Plan([earlier, &[fault]].concat());
             let mut latest = None;
@@ -250,7 +304,10 @@ impl Search {
                 self.steady(&mut trial).await
             };
             // An interruption still reports what is known.
-            is_reliable = reducing.await.inspect_err(|failure| warn(&failure.what)).unwrap_or(false);
+            is_reliable = reducing
+                .await
+                .inspect_err(|failure| warn(&failure.what))
+                .unwrap_or(false);
         }
         if seed.is_some() && !trial.injected.0.is_empty() {
             repeat = if is_reliable { 10 } else { 30 };
@@ -263,8 +320,13 @@ impl Search {
         }
         let action = match report.write(&self.args.report_dir) {
             Ok(path) => format!("open {} for the full timeline", path.display()),
-            Err(error) => format!("choose another --report-dir; the report could not be written: {error}"),
+            Err(error) => {
+                format!("choose another --report-dir; the report could not be written: {error}")
+            }
         };
-        Ok(Failure { code: trial.status.unwrap_or(3), ..Failure::new(report.headline(), action) })
+        Ok(Failure {
+            code: trial.status.unwrap_or(3),
+            ..Failure::new(report.headline(), action)
+        })
     }
 }

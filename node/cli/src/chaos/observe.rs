@@ -29,8 +29,13 @@ impl Write {
     pub(super) fn of(state: &State, op: &Op) -> Option<Self> {
         let proposed = Instant::now();
         let namespace = String::new();
-        let mut write =
-            Self { proposed, namespace, settles: Vec::new(), batches: Vec::new(), identity: None };
+        let mut write = Self {
+            proposed,
+            namespace,
+            settles: Vec::new(),
+            batches: Vec::new(),
+            identity: None,
+        };
         match op {
             Op::Settle(settle) => {
                 let state = state.read();
@@ -38,21 +43,32 @@ impl Write {
                 let (namespace, queue) =
                     read::queue_names(&state, consumer.namespace, consumer.queue).ok()??;
                 write.namespace = namespace;
-                settle.ranges.iter().for_each(|range| write.settle(&queue, range));
+                settle
+                    .ranges
+                    .iter()
+                    .for_each(|range| write.settle(&queue, range));
             }
             Op::Transact(all) => {
                 write.namespace = all.namespace.clone();
                 write.batches = all.publish.clone();
                 write.identity = (all.producer != 0).then_some((true, all.producer, all.seq));
-                all.settle.iter().for_each(|lease| write.settle(&lease.queue, &lease.range));
+                all.settle
+                    .iter()
+                    .for_each(|lease| write.settle(&lease.queue, &lease.range));
             }
             Op::Publish(one) => {
                 let queue = one.queue.clone();
                 let lengths = one.lengths.clone();
                 let messages = one.messages.clone();
                 write.namespace.clone_from(&one.namespace);
-                write.batches = vec![PublishTo { queue, lengths, messages, attributes: 0 }];
-                write.identity = (one.producer != 0).then_some((false, one.producer, one.first_seq));
+                write.batches = vec![PublishTo {
+                    queue,
+                    lengths,
+                    messages,
+                    attributes: 0,
+                }];
+                write.identity =
+                    (one.producer != 0).then_some((false, one.producer, one.first_seq));
             }
             _ => {}
         }
@@ -61,12 +77,22 @@ impl Write {
 
     fn settle(&mut self, queue: &str, range: &SettleRange) {
         let positions = (range.first_position..u64::MAX).take(range.count.min(1024) as usize);
-        let each = positions.map(|position| (range.outcome(), Place::new(&self.namespace, queue, position)));
-        self.settles.extend(each.filter(|(outcome, _)| *outcome != Outcome::Extend));
+        let each = positions.map(|position| {
+            (
+                range.outcome(),
+                Place::new(&self.namespace, queue, position),
+            )
+        });
+        self.settles
+            .extend(each.filter(|(outcome, _)| *outcome != Outcome::Extend));
     }
 
     pub(super) fn acknowledged(&self) -> Vec<Place> {
-        self.settles.iter().filter(|(outcome, _)| *outcome == Outcome::Ack).map(|it| it.1.clone()).collect()
+        self.settles
+            .iter()
+            .filter(|(outcome, _)| *outcome == Outcome::Ack)
+            .map(|it| it.1.clone())
+            .collect()
     }
 
     /// The number of messages that it publishes.
@@ -92,14 +118,26 @@ impl Write {
             Reply::Settled(settled) => (&settled.refused[..], Vec::new()),
             Reply::Transacted(done) if !done.duplicate => (&[][..], done.published.clone()),
             Reply::Published { positions } | Reply::Relaying { positions, .. } => {
-                let queue = self.batches.first().map(|batch| batch.queue.clone()).unwrap_or_default();
-                (&[][..], vec![Placed { queue, positions: positions.clone(), nth: 0 }])
+                let queue = self
+                    .batches
+                    .first()
+                    .map(|batch| batch.queue.clone())
+                    .unwrap_or_default();
+                (
+                    &[][..],
+                    vec![Placed {
+                        queue,
+                        positions: positions.clone(),
+                        nth: 0,
+                    }],
+                )
             }
             _ => return Vec::new(),
         };
         for (outcome, place) in &self.settles {
-            let is_refused =
-                refused.iter().any(|it| place.position.wrapping_sub(it.first_position) < it.count.into());
+            let is_refused = refused
+                .iter()
+                .any(|it| place.position.wrapping_sub(it.first_position) < it.count.into());
             let text = match outcome {
                 _ if is_refused => "not settled, because the lease had ended",
                 Outcome::Ack => "acknowledged",
@@ -109,28 +147,53 @@ impl Write {
             };
             timeline.add_at(self.proposed, Kind::Settled, text, vec![place.clone()]);
         }
-        placed.iter().flat_map(|placed| self.record_batch(placed, timeline)).collect()
+        placed
+            .iter()
+            .flat_map(|placed| self.record_batch(placed, timeline))
+            .collect()
     }
 
-    fn record_batch(&self, Placed { queue, positions, nth }: &Placed, timeline: &mut Timeline) -> Vec<Place> {
+    fn record_batch(
+        &self,
+        Placed {
+            queue,
+            positions,
+            nth,
+        }: &Placed,
+        timeline: &mut Timeline,
+    ) -> Vec<Place> {
         let each = |run: &PositionRun| {
-            let PositionRun { first_position: first, count, duplicate } = *run;
+            let PositionRun {
+                first_position: first,
+                count,
+                duplicate,
+            } = *run;
             (0..u64::from(count)).map(move |at| (first != 0).then_some((first + at, duplicate)))
         };
         let positions = Vec::from_iter(positions.iter().flat_map(each));
         // If routing gave this queue only some of the batch, their contents are recorded on delivery.
-        let batch = self.batches.get(*nth as usize).filter(|batch| batch.lengths.len() == positions.len());
+        let batch = self
+            .batches
+            .get(*nth as usize)
+            .filter(|batch| batch.lengths.len() == positions.len());
         let mut rest = batch.map(|it| it.messages.clone()).unwrap_or_default();
         let mut places = Vec::new();
         for (at, position) in positions.into_iter().enumerate() {
-            let encoded = batch.map(|batch| rest.split_to(rest.len().min(batch.lengths[at] as usize)));
+            let encoded =
+                batch.map(|batch| rest.split_to(rest.len().min(batch.lengths[at] as usize)));
             // A message in transit to another partition has no position yet.
-            let Some((position, is_duplicate)) = position else { continue };
+            let Some((position, is_duplicate)) = position else {
+                continue;
+            };
             let place = Place::new(&self.namespace, queue, position);
             encoded
                 .and_then(|it| Message::decode(it).ok())
                 .inspect(|message| timeline.describe(&place, message));
-            let text = if is_duplicate { "published again, and deduplicated" } else { "published" };
+            let text = if is_duplicate {
+                "published again, and deduplicated"
+            } else {
+                "published"
+            };
             timeline.add_at(self.proposed, Kind::Published, text, vec![place.clone()]);
             places.push(place);
         }
@@ -139,12 +202,19 @@ impl Write {
 }
 
 /// Records the deliveries among these effects. Returns whether there were any.
-pub(super) fn record_deliveries(state: &State, effects: &[Effect], timeline: &Mutex<Timeline>) -> bool {
+pub(super) fn record_deliveries(
+    state: &State,
+    effects: &[Effect],
+    timeline: &Mutex<Timeline>,
+) -> bool {
     let mut delivered = BTreeMap::new();
     for effect in effects {
-        let Effect::Assigned { consumer, lease } = effect else { continue };
+        let Effect::Assigned { consumer, lease } = effect else {
+            continue;
+        };
         let state = state.read();
-        let Ok(Some((namespace, queue))) = read::queue_names(&state, lease.namespace, lease.queue) else {
+        let Ok(Some((namespace, queue))) = read::queue_names(&state, lease.namespace, lease.queue)
+        else {
             continue;
         };
         for leased in read::lease_messages(&state, lease).unwrap_or_default() {
@@ -156,8 +226,16 @@ pub(super) fn record_deliveries(state: &State, effects: &[Effect], timeline: &Mu
     let is_any = !delivered.is_empty();
     for ((place, consumer), (is_again, encoded)) in delivered {
         timeline.describe(&place, &Message::decode(encoded).unwrap_or_default());
-        let (kind, again) = if is_again { (Kind::Redelivered, " again") } else { (Kind::Delivered, "") };
-        timeline.add(kind, format!("delivered{again} to consumer {consumer}"), vec![place]);
+        let (kind, again) = if is_again {
+            (Kind::Redelivered, " again")
+        } else {
+            (Kind::Delivered, "")
+        };
+        timeline.add(
+            kind,
+            format!("delivered{again} to consumer {consumer}"),
+            vec![place],
+        );
     }
     is_any
 }
@@ -167,13 +245,22 @@ pub(super) fn in_progress(state: &State) -> Vec<Place> {
     let state = state.read();
     let mut places = Vec::new();
     for consumer in read::consumers(&state).unwrap_or_default() {
-        let Ok(Some((namespace, queue))) = read::queue_names(&state, consumer.namespace, consumer.queue)
+        let Ok(Some((namespace, queue))) =
+            read::queue_names(&state, consumer.namespace, consumer.queue)
         else {
             continue;
         };
-        let leases = read::held(&state, consumer.consumer).unwrap_or_default().leases;
-        let positions = leases.iter().flat_map(|it| (it.first_position..).take(it.count as usize));
-        places.extend(positions.take(2).map(|position| Place::new(&namespace, &queue, position)));
+        let leases = read::held(&state, consumer.consumer)
+            .unwrap_or_default()
+            .leases;
+        let positions = leases
+            .iter()
+            .flat_map(|it| (it.first_position..).take(it.count as usize));
+        places.extend(
+            positions
+                .take(2)
+                .map(|position| Place::new(&namespace, &queue, position)),
+        );
     }
     places
 }

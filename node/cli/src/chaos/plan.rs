@@ -43,7 +43,9 @@ impl Kind {
     }
 
     pub(super) fn name(self) -> String {
-        self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
+        self.to_possible_value()
+            .map(|value| value.get_name().to_owned())
+            .unwrap_or_default()
     }
 }
 
@@ -73,12 +75,19 @@ impl Plan {
         let mut faults = Vec::new();
         for nth in 0..3 + below(2) {
             // Consecutive seeds cover all kinds.
-            let kind =
-                kinds[if nth == 0 { (seed % kinds.len() as u64) as usize } else { below(kinds.len()) }];
+            let kind = kinds[if nth == 0 {
+                (seed % kinds.len() as u64) as usize
+            } else {
+                below(kinds.len())
+            }];
             let latest = if nth == 0 { 2 } else { [3, 8, 20][below(3)] };
             let at = 1 + below(latest) as u64;
             let choices = kind.durations_ms();
-            faults.push(Fault { kind, at, duration: Duration::from_millis(choices[below(choices.len())]) });
+            faults.push(Fault {
+                kind,
+                at,
+                duration: Duration::from_millis(choices[below(choices.len())]),
+            });
         }
         Self(faults)
     }
@@ -87,7 +96,12 @@ impl Plan {
 impl Fault {
     /// The same with each other duration that a seed can draw, longest first.
     pub(super) fn variants(self) -> Vec<Self> {
-        let all = BTreeSet::from_iter(self.kind.durations_ms().iter().map(|ms| Duration::from_millis(*ms)));
+        let all = BTreeSet::from_iter(
+            self.kind
+                .durations_ms()
+                .iter()
+                .map(|ms| Duration::from_millis(*ms)),
+        );
         all.into_iter()
             .rev()
             .filter(|it| *it != self.duration)
@@ -98,14 +112,24 @@ impl Fault {
 
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}@{}:{}ms", self.kind.name(), self.at, self.duration.as_millis())
+        write!(
+            f,
+            "{}@{}:{}ms",
+            self.kind.name(),
+            self.at,
+            self.duration.as_millis()
+        )
     }
 }
 
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let each = Vec::from_iter(self.0.iter().map(Fault::to_string));
-        f.write_str(&if each.is_empty() { "none".into() } else { each.join(",") })
+        f.write_str(&if each.is_empty() {
+            "none".into()
+        } else {
+            each.join(",")
+        })
     }
 }
 
@@ -113,14 +137,20 @@ impl FromStr for Fault {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let (rest, given) = text.split_once(':').map_or((text, None), |(rest, it)| (rest, Some(it)));
+        let (rest, given) = text
+            .split_once(':')
+            .map_or((text, None), |(rest, it)| (rest, Some(it)));
         let (name, at) = rest.split_once('@').unwrap_or((rest, "1"));
         let kind = Kind::from_str(name.trim(), false).map_err(|_| {
             let all = Vec::from_iter(Kind::value_variants().iter().map(|kind| kind.name()));
-            format!("there is no fault {name:?}; the faults are {}", all.join(", "))
+            format!(
+                "there is no fault {name:?}; the faults are {}",
+                all.join(", ")
+            )
         })?;
         let at = at.trim().parse().ok().filter(|at| *at > 0);
-        let at = at.ok_or_else(|| format!("in {text:?}, a number of at least 1 must follow the @"))?;
+        let at =
+            at.ok_or_else(|| format!("in {text:?}, a number of at least 1 must follow the @"))?;
         let default = Duration::from_millis(kind.durations_ms()[0]);
         match given.map_or(Ok(default), |given| duration(given.trim()))? {
             duration if duration <= DURATION_MAX => Ok(Self { kind, at, duration }),
@@ -167,7 +197,11 @@ mod tests {
             ("kill-leader@1:5", "a number with a unit"),
             ("kill-leader:2m", "at most 60s"),
         ] {
-            assert!(text.parse::<Plan>().is_err_and(|error| error.contains(cause)), "{text}");
+            assert!(
+                text.parse::<Plan>()
+                    .is_err_and(|error| error.contains(cause)),
+                "{text}"
+            );
         }
     }
 }

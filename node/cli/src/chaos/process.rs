@@ -48,26 +48,53 @@ pub(super) struct Group {
 
 impl Group {
     /// Without a log, the output goes to our standard error.
-    pub(super) fn start(command: &[OsString], env: &Environment, log: Option<&Path>) -> io::Result<Self> {
+    pub(super) fn start(
+        command: &[OsString],
+        env: &Environment,
+        log: Option<&Path>,
+    ) -> io::Result<Self> {
         let output = || -> io::Result<Stdio> {
             match log {
                 Some(log) => Ok(File::options().create(true).append(true).open(log)?.into()),
                 None => Ok(io::stderr().into()),
             }
         };
-        let mark = format!("QUORATE_CHAOS_PROCESS={}", quorate_raft::hex(&SystemRandom.id()));
+        let mark = format!(
+            "QUORATE_CHAOS_PROCESS={}",
+            quorate_raft::hex(&SystemRandom.id())
+        );
         let mut shell = Command::new("/bin/sh");
-        shell.args(["-c", WRAPPER, "quorate chaos", &mark]).args(command).process_group(0);
-        CLEARED.iter().fold(&mut shell, |shell, name| shell.env_remove(format!("QUORATE_{name}")));
-        shell.envs(env.iter().cloned()).stdin(Stdio::piped()).stdout(output()?).stderr(output()?);
-        Ok(Self { leader: shell.spawn()?, mark, has_ended: false })
+        shell
+            .args(["-c", WRAPPER, "quorate chaos", &mark])
+            .args(command)
+            .process_group(0);
+        CLEARED.iter().fold(&mut shell, |shell, name| {
+            shell.env_remove(format!("QUORATE_{name}"))
+        });
+        shell
+            .envs(env.iter().cloned())
+            .stdin(Stdio::piped())
+            .stdout(output()?)
+            .stderr(output()?);
+        Ok(Self {
+            leader: shell.spawn()?,
+            mark,
+            has_ended: false,
+        })
     }
 
     /// A signal fails only if its process has ended.
     pub(super) fn signal(&self, signal: Signal) {
         let group = Pid::from_child(&self.leader);
         // At once, because finding the others takes time, and stopped parents still lead to them.
-        let _ = kill_process_group(group, if signal == Signal::KILL { Signal::STOP } else { signal });
+        let _ = kill_process_group(
+            group,
+            if signal == Signal::KILL {
+                Signal::STOP
+            } else {
+                signal
+            },
+        );
         for other in self.escaped() {
             let _ = kill_process(other, signal);
         }
@@ -80,27 +107,46 @@ impl Group {
         let group = Pid::from_child(&self.leader).as_raw_pid();
         let is_marked = |pid| {
             let environment = fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
-            environment.split(|byte| *byte == 0).any(|entry| entry == self.mark.as_bytes())
+            environment
+                .split(|byte| *byte == 0)
+                .any(|entry| entry == self.mark.as_bytes())
         };
         // An orphan becomes our own child.
         let is_root = |pid: i32, its: &Process| {
             its.parent == getpid().as_raw_pid()
                 && (its.group == group || pid == group && !self.has_ended || is_marked(pid))
         };
-        let mut found = Vec::from_iter(all.iter().filter(|(pid, its)| is_root(**pid, its)).map(|it| *it.0));
+        let mut found = Vec::from_iter(
+            all.iter()
+                .filter(|(pid, its)| is_root(**pid, its))
+                .map(|it| *it.0),
+        );
         let mut next = 0;
         while let Some(parent) = found.get(next).copied() {
-            found.extend(all.iter().filter(|(_, its)| its.parent == parent).map(|it| *it.0));
+            found.extend(
+                all.iter()
+                    .filter(|(_, its)| its.parent == parent)
+                    .map(|it| *it.0),
+            );
             next += 1;
         }
-        found.into_iter().filter(|pid| all[pid].group != group).filter_map(Pid::from_raw).collect()
+        found
+            .into_iter()
+            .filter(|pid| all[pid].group != group)
+            .filter_map(Pid::from_raw)
+            .collect()
     }
 
     /// The exit status as a shell reports it, once the command has ended.
     pub(super) fn status(&mut self) -> Option<u8> {
         let status = self.leader.try_wait().ok().flatten()?;
         self.has_ended = true;
-        Some(status.code().or_else(|| Some(128 + status.signal()?)).unwrap_or(1) as u8)
+        Some(
+            status
+                .code()
+                .or_else(|| Some(128 + status.signal()?))
+                .unwrap_or(1) as u8,
+        )
     }
 }
 
@@ -120,11 +166,20 @@ pub(super) struct Workspace {
 
 impl Workspace {
     pub(super) fn new() -> io::Result<Self> {
-        let directory = tempfile::Builder::new().prefix("quorate-chaos-").tempdir()?;
+        let directory = tempfile::Builder::new()
+            .prefix("quorate-chaos-")
+            .tempdir()?;
         let mut shell = Command::new("/bin/sh");
         // The pause lets the watchdogs kill whatever still writes there.
-        shell.args(["-c", r#"read -r _; sleep 1; rm -rf "$0""#]).arg(directory.path()).process_group(0);
-        let janitor = shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
+        shell
+            .args(["-c", r#"read -r _; sleep 1; rm -rf "$0""#])
+            .arg(directory.path())
+            .process_group(0);
+        let janitor = shell
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn()?;
         Ok(Self { directory, janitor })
     }
 
@@ -163,7 +218,9 @@ pub(super) fn kill_orphans(spared: &[Pid]) {
 }
 
 pub(super) fn children() -> Vec<Pid> {
-    let own = processes().into_iter().filter(|(_, its)| its.parent == getpid().as_raw_pid());
+    let own = processes()
+        .into_iter()
+        .filter(|(_, its)| its.parent == getpid().as_raw_pid());
     own.filter_map(|(pid, _)| Pid::from_raw(pid)).collect()
 }
 
@@ -179,8 +236,23 @@ fn processes() -> BTreeMap<i32, Process> {
         let pid = entry.file_name().to_str()?.parse().ok()?;
         let stat = String::from_utf8_lossy(&fs::read(entry.path().join("stat")).ok()?).into_owned();
         // The command's name is followed by its state, its parent and its group.
-        let mut fields = stat.rsplit_once(") ")?.1.split(' ').skip(1).map(|field| field.parse().ok());
-        Some((pid, Process { parent: fields.next()??, group: fields.next()?? }))
+        let mut fields = stat
+            .rsplit_once(") ")?
+            .1
+            .split(' ')
+            .skip(1)
+            .map(|field| field.parse().ok());
+        Some((
+            pid,
+            Process {
+                parent: fields.next()??,
+                group: fields.next()??,
+            },
+        ))
     };
-    fs::read_dir("/proc").into_iter().flatten().filter_map(read).collect()
+    fs::read_dir("/proc")
+        .into_iter()
+        .flatten()
+        .filter_map(read)
+        .collect()
 }

@@ -37,12 +37,20 @@ impl<'a> Report<'a> {
         let affected = trial.timeline.affected();
         let output = trial.outputs.first().map_or("", |(_, output)| output);
         let followed = suspects::choose(&trial.timeline, &affected, output);
-        Self { seed, trial, command, affected, followed }
+        Self {
+            seed,
+            trial,
+            command,
+            affected,
+            followed,
+        }
     }
 
     pub(super) fn headline(&self) -> String {
-        let how =
-            self.trial.status.map_or_else(|| "timed out".into(), |it| format!("exited with status {it}"));
+        let how = self.trial.status.map_or_else(
+            || "timed out".into(),
+            |it| format!("exited with status {it}"),
+        );
         match self.trial.injected.0.len() {
             0 => format!("the check {how} without any fault"),
             count => format!("the check {how} under {}", many(count as u64, "fault")),
@@ -63,7 +71,10 @@ impl<'a> Report<'a> {
     /// many, the least telling are left out, and counted.
     fn short_timeline(&self) -> (Vec<&Event>, usize) {
         let rank = |event: &Event| {
-            let followed = self.followed.iter().position(|place| event.messages.contains(place));
+            let followed = self
+                .followed
+                .iter()
+                .position(|place| event.messages.contains(place));
             match (event.kind, followed) {
                 (Kind::Fault, _) => Some((0, 0)),
                 (Kind::Redelivered | Kind::Published, Some(nth)) => Some((1, nth)),
@@ -74,27 +85,41 @@ impl<'a> Report<'a> {
             }
         };
         let all = &self.trial.timeline.events;
-        let mut ranked = Vec::from_iter(all.iter().enumerate().filter_map(|(at, it)| Some((rank(it)?, at))));
+        let mut ranked = Vec::from_iter(
+            all.iter()
+                .enumerate()
+                .filter_map(|(at, it)| Some((rank(it)?, at))),
+        );
         ranked.sort_unstable();
         let omitted = ranked.drain(ranked.len().min(TEXT_EVENTS_MAX)..).count();
         ranked.sort_unstable_by_key(|(_, at)| *at);
-        (ranked.into_iter().map(|(_, at)| &all[at]).collect(), omitted)
+        (
+            ranked.into_iter().map(|(_, at)| &all[at]).collect(),
+            omitted,
+        )
     }
 
     fn content(&self, place: &Place) -> String {
         let Some(Content { id, key, body, .. }) = self.trial.timeline.contents.get(place) else {
             return String::new();
         };
-        let labels = [("id", id), ("key", key)].into_iter().filter(|(_, value)| !value.is_empty());
+        let labels = [("id", id), ("key", key)]
+            .into_iter()
+            .filter(|(_, value)| !value.is_empty());
         let short = |text: &String| printable(text.as_bytes(), 60);
-        labels.fold(short(body), |all, (name, value)| format!("{all}  {name}: {}", short(value)))
+        labels.fold(short(body), |all, (name, value)| {
+            format!("{all}  {name}: {}", short(value))
+        })
     }
 
     pub(super) fn text(&self) -> String {
         let mut text = String::new();
         let is_relevant = |name: &String| name == "check" || self.trial.exited.contains(name);
-        for (name, output) in
-            self.trial.outputs.iter().filter(|it| is_relevant(&it.0) && !it.1.trim().is_empty())
+        for (name, output) in self
+            .trial
+            .outputs
+            .iter()
+            .filter(|it| is_relevant(&it.0) && !it.1.trim().is_empty())
         {
             let lines = Vec::from_iter(output.lines());
             let _ = writeln!(text, "\nOutput of {name}:");
@@ -109,14 +134,25 @@ impl<'a> Report<'a> {
             let _ = writeln!(text, "  {place}  {}", self.content(place));
         }
         if self.affected.len() > self.followed.len() {
-            let _ = writeln!(text, "  and {} more in the report", self.affected.len() - self.followed.len());
+            let _ = writeln!(
+                text,
+                "  and {} more in the report",
+                self.affected.len() - self.followed.len()
+            );
         }
         let (events, omitted) = self.short_timeline();
         let rows = Vec::from_iter(events.into_iter().map(|event| cells(event, &self.followed)));
-        let width = rows.iter().map(|[_, messages, _]| messages.chars().count()).max();
+        let width = rows
+            .iter()
+            .map(|[_, messages, _]| messages.chars().count())
+            .max();
         text.push_str(width.map_or("", |_| "\nTimeline:\n"));
         for [time, messages, what] in &rows {
-            let _ = writeln!(text, "  {time:>9}  {messages:0$}  {what}", width.unwrap_or(0));
+            let _ = writeln!(
+                text,
+                "  {time:>9}  {messages:0$}  {what}",
+                width.unwrap_or(0)
+            );
         }
         if omitted > 0 {
             let _ = writeln!(text, "  and {omitted} more in the report");
@@ -129,7 +165,14 @@ impl<'a> Report<'a> {
     }
 
     pub(super) fn json(&self) -> Value {
-        let Trial { injected, status, timeline, outputs, exited, .. } = self.trial;
+        let Trial {
+            injected,
+            status,
+            timeline,
+            outputs,
+            exited,
+            ..
+        } = self.trial;
         let messages = self.affected.iter().map(|(place, reason)| {
             json!({"message": place, "reason": reason, "content": timeline.contents.get(*place)})
         });
@@ -157,13 +200,26 @@ impl<'a> Report<'a> {
              <h2>To repeat it</h2><pre>{command}</pre><p>{TIMING}</p>\n<h2>Timeline</h2>\n"
         );
         html += &self.table(self.events(|place| self.followed.contains(&place)));
-        let _ = writeln!(html, "<details><summary>All {} affected messages</summary>", self.affected.len());
+        let _ = writeln!(
+            html,
+            "<details><summary>All {} affected messages</summary>",
+            self.affected.len()
+        );
         html += &self.table(self.events(|place| self.affected.contains_key(place)));
         html += "</details>\n<details><summary>The first 10,000 events of all messages</summary>\n";
         html += &self.table(self.events(|_| true).take(10_000));
         html += "</details>\n";
-        for (name, output) in self.trial.outputs.iter().filter(|(_, output)| !output.is_empty()) {
-            let _ = writeln!(html, "<h2>Output of {name}</h2><pre>{}</pre>", escape(output));
+        for (name, output) in self
+            .trial
+            .outputs
+            .iter()
+            .filter(|(_, output)| !output.is_empty())
+        {
+            let _ = writeln!(
+                html,
+                "<h2>Output of {name}</h2><pre>{}</pre>",
+                escape(output)
+            );
         }
         html + "</html>\n"
     }
@@ -171,10 +227,19 @@ impl<'a> Report<'a> {
     fn table<'e>(&self, events: impl Iterator<Item = &'e Event>) -> String {
         let mut html = "<table><tr><th>Time<th>Message<th>Event<th>Content</tr>\n".to_owned();
         for event in events {
-            let class = if event.kind == Kind::Fault { " class=fault" } else { "" };
+            let class = if event.kind == Kind::Fault {
+                " class=fault"
+            } else {
+                ""
+            };
             let [time, messages, what] = cells(event, &self.followed).map(|cell| escape(&cell));
-            let content =
-                escape(&event.messages.first().map(|place| self.content(place)).unwrap_or_default());
+            let content = escape(
+                &event
+                    .messages
+                    .first()
+                    .map(|place| self.content(place))
+                    .unwrap_or_default(),
+            );
             let _ = writeln!(
                 html,
                 "<tr{class}><td>{time}<td>{messages}<td>{what}<td><code>{content}</code></tr>"
@@ -186,7 +251,10 @@ impl<'a> Report<'a> {
     /// Writes both files, and returns the path of the page.
     pub(super) fn write(&self, directory: &Path) -> io::Result<PathBuf> {
         std::fs::create_dir_all(directory)?;
-        std::fs::write(directory.join("report.json"), format!("{:#}\n", self.json()))?;
+        std::fs::write(
+            directory.join("report.json"),
+            format!("{:#}\n", self.json()),
+        )?;
         let page = directory.join("report.html");
         std::fs::write(&page, self.html()).map(|()| page)
     }
@@ -198,12 +266,19 @@ fn cells(event: &Event, followed: &[&Place]) -> [String; 3] {
         [] => String::new(),
         [only] => only.to_string(),
         [first, others @ ..] => {
-            let named =
-                followed.iter().copied().find(|place| event.messages.contains(place)).unwrap_or(first);
+            let named = followed
+                .iter()
+                .copied()
+                .find(|place| event.messages.contains(place))
+                .unwrap_or(first);
             format!("{named} and {} more", others.len())
         }
     };
-    let marker = if event.kind == Kind::Fault { "FAULT: " } else { "" };
+    let marker = if event.kind == Kind::Fault {
+        "FAULT: "
+    } else {
+        ""
+    };
     [
         format!("{}.{:03} s", event.at_ms / 1000, event.at_ms % 1000),
         messages,
@@ -212,7 +287,10 @@ fn cells(event: &Event, followed: &[&Place]) -> [String; 3] {
 }
 
 fn escape(text: &str) -> String {
-    masked(text).replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
+    masked(text)
+        .replace('&', "&amp;")
+        .replace('<', "&lt;")
+        .replace('>', "&gt;")
 }
 
 #[cfg(test)]
@@ -228,7 +306,13 @@ mod tests {
         let place = |position| Place::new("", "orders", position);
         for n in 1..=200 {
             let body = format!(r#"{{"order":"o-{n}"}}"#).into();
-            timeline.describe(&place(n), &Message { body, ..Message::default() });
+            timeline.describe(
+                &place(n),
+                &Message {
+                    body,
+                    ..Message::default()
+                },
+            );
             timeline.add(Kind::Delivered, "delivered", vec![place(n)]);
         }
         timeline.add(Kind::Fault, "workers killed", (1..=6).map(place).collect());
@@ -238,13 +322,22 @@ mod tests {
             status: Some(1),
             took: Default::default(),
             timeline,
-            outputs: vec![("check".into(), "AssertionError: order o-173 was charged twice".into())],
+            outputs: vec![(
+                "check".into(),
+                "AssertionError: order o-173 was charged twice".into(),
+            )],
             exited: Vec::new(),
         };
         let text = Report::new(None, &trial, String::new()).text();
         let rows = Vec::from_iter(text.lines().filter(|line| line.contains(" s  ")));
-        let has = |words: [&str; 2]| rows.iter().any(|row| words.iter().all(|word| row.contains(word)));
-        assert!(has(["orders #173 ", "delivered again"]) && has(["orders #1 ", "FAULT"]), "{text}");
+        let has = |words: [&str; 2]| {
+            rows.iter()
+                .any(|row| words.iter().all(|word| row.contains(word)))
+        };
+        assert!(
+            has(["orders #173 ", "delivered again"]) && has(["orders #1 ", "FAULT"]),
+            "{text}"
+        );
         assert_eq!(rows.len(), TEXT_EVENTS_MAX);
     }
 }

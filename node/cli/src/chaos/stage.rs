@@ -67,7 +67,11 @@ impl Stage {
 
     /// Kills the user's processes, and stops the cluster.
     pub(super) async fn stop(&self) {
-        drop((self.check.lock().take(), std::mem::take(&mut *self.workers.lock()), self.setup.lock().take()));
+        drop((
+            self.check.lock().take(),
+            std::mem::take(&mut *self.workers.lock()),
+            self.setup.lock().take(),
+        ));
         self.workers_gateway.kill();
         self.checks_gateway.kill();
         self.nodes.stop().await;
@@ -90,7 +94,10 @@ impl Stage {
         Group::start(
             command,
             &env,
-            self.logs.as_ref().map(|logs| logs.join(format!("{name}.log"))).as_deref(),
+            self.logs
+                .as_ref()
+                .map(|logs| logs.join(format!("{name}.log")))
+                .as_deref(),
         )
     }
 
@@ -99,10 +106,19 @@ impl Stage {
         self.workers_gateway.start()?;
         let mut workers = self.workers.lock();
         for (index, command) in self.commands.iter().enumerate() {
-            if as_replacements || workers.iter().all(|it| it.index != index || it.is_replacement) {
+            if as_replacements
+                || workers
+                    .iter()
+                    .all(|it| it.index != index || it.is_replacement)
+            {
                 let name = format!("worker-{}", index + 1);
-                let group = self.start_with(&self.workers_gateway, &name, &process::shell(command))?;
-                workers.push(Worker { index, group, is_replacement: as_replacements });
+                let group =
+                    self.start_with(&self.workers_gateway, &name, &process::shell(command))?;
+                workers.push(Worker {
+                    index,
+                    group,
+                    is_replacement: as_replacements,
+                });
             }
         }
         Ok(())
@@ -113,19 +129,33 @@ impl Stage {
     }
 
     pub(super) fn signal_workers(&self, signal: Signal) {
-        self.workers.lock().iter().for_each(|worker| worker.group.signal(signal));
+        self.workers
+            .lock()
+            .iter()
+            .for_each(|worker| worker.group.signal(signal));
     }
 
     pub(super) fn signal_check(&self, signal: Signal) {
-        self.check.lock().iter().for_each(|check| check.signal(signal));
+        self.check
+            .lock()
+            .iter()
+            .for_each(|check| check.signal(signal));
     }
 
     pub(super) fn sessions(&self) -> Sessions {
         let of_shard = |(_, shard): (usize, quorate_node::shards::Shard)| {
             let consumers = read::consumers(&shard.state().read()).unwrap_or_default();
-            consumers.into_iter().map(move |it| (shard.id(), it.consumer))
+            consumers
+                .into_iter()
+                .map(move |it| (shard.id(), it.consumer))
         };
-        Sessions(self.nodes.leaders().into_iter().flat_map(of_shard).collect())
+        Sessions(
+            self.nodes
+                .leaders()
+                .into_iter()
+                .flat_map(of_shard)
+                .collect(),
+        )
     }
 
     /// Ends those of these sessions that have lost their worker, as their timeout would do later. That costs
@@ -134,9 +164,16 @@ impl Stage {
         sleep(RECONNECT.saturating_sub(since.elapsed())).await;
         for (_, shard) in self.nodes.leaders() {
             let consumers = read::consumers(&shard.state().read()).unwrap_or_default();
-            for one in consumers.iter().filter(|it| sessions.0.contains(&(shard.id(), it.consumer))) {
+            for one in consumers
+                .iter()
+                .filter(|it| sessions.0.contains(&(shard.id(), it.consumer)))
+            {
                 if one.is_away {
-                    let detach = Detach { consumer: one.consumer, generation: one.generation, died: false };
+                    let detach = Detach {
+                        consumer: one.consumer,
+                        generation: one.generation,
+                        died: false,
+                    };
                     // If this fails, the session ends by its timeout.
                     drop(shard.proposer.propose(detach.into()).await);
                 }

@@ -19,25 +19,44 @@ pub(super) fn choose<'a>(
         let Some(Content { id, key, body, .. }) = timeline.contents.get(place) else {
             return BTreeSet::new();
         };
-        [id, key, body].into_iter().flat_map(|text| words(text)).filter(|word| said.contains(word)).collect()
+        [id, key, body]
+            .into_iter()
+            .flat_map(|text| words(text))
+            .filter(|word| said.contains(word))
+            .collect()
     };
     // A word that few messages have, such as an order number, says more than a field name.
     let mut counts = BTreeMap::<&str, usize>::new();
     for word in affected.keys().flat_map(|place| mentioned(place)) {
         *counts.entry(word).or_default() += 1;
     }
-    let rarity = |place| mentioned(place).iter().map(|word| counts[word]).min().unwrap_or(usize::MAX);
+    let rarity = |place| {
+        mentioned(place)
+            .iter()
+            .map(|word| counts[word])
+            .min()
+            .unwrap_or(usize::MAX)
+    };
     let mut all = Vec::from_iter(affected.keys().copied());
     all.sort_by_cached_key(|place| (rarity(place), affected[place]));
 
-    let again = timeline.events.iter().filter(|event| event.kind == Kind::Redelivered);
+    let again = timeline
+        .events
+        .iter()
+        .filter(|event| event.kind == Kind::Redelivered);
     let redelivered: BTreeSet<&Place> = again.flat_map(|event| &event.messages).collect();
-    let (repeated, others): (Vec<_>, Vec<_>) =
-        all.into_iter().partition(|place| affected[place] != Reason::Hit || redelivered.contains(place));
+    let (repeated, others): (Vec<_>, Vec<_>) = all
+        .into_iter()
+        .partition(|place| affected[place] != Reason::Hit || redelivered.contains(place));
     let others_max = OTHERS_MAX.max(REPEATED_MAX.saturating_sub(repeated.len()));
-    repeated.into_iter().take(REPEATED_MAX).chain(others.into_iter().take(others_max)).collect()
+    repeated
+        .into_iter()
+        .take(REPEATED_MAX)
+        .chain(others.into_iter().take(others_max))
+        .collect()
 }
 
 fn words(text: &str) -> impl Iterator<Item = &str> {
-    text.split(|it: char| !it.is_alphanumeric() && !"-_".contains(it)).filter(|word| !word.is_empty())
+    text.split(|it: char| !it.is_alphanumeric() && !"-_".contains(it))
+        .filter(|word| !word.is_empty())
 }

@@ -28,8 +28,18 @@ impl Place {
     /// `namespace` may name a partition.
     pub(super) fn new(namespace: &str, queue: &str, position: u64) -> Self {
         let (namespace, partition) = split(namespace);
-        let namespace = if namespace.is_empty() { "default" } else { namespace }.into();
-        Self { namespace, queue: queue.into(), partition: partition.unwrap_or(0), position }
+        let namespace = if namespace.is_empty() {
+            "default"
+        } else {
+            namespace
+        }
+        .into();
+        Self {
+            namespace,
+            queue: queue.into(),
+            partition: partition.unwrap_or(0),
+            position,
+        }
     }
 }
 
@@ -101,15 +111,32 @@ pub(super) struct Timeline {
 
 impl Timeline {
     pub(super) fn new() -> Self {
-        Self { began: Instant::now(), events: Vec::new(), contents: BTreeMap::new(), omitted: 0 }
+        Self {
+            began: Instant::now(),
+            events: Vec::new(),
+            contents: BTreeMap::new(),
+            omitted: 0,
+        }
     }
 
     pub(super) fn add(&mut self, kind: Kind, text: impl Into<String>, messages: Vec<Place>) {
         self.add_at(Instant::now(), kind, text, messages);
     }
 
-    pub(super) fn add_at(&mut self, at: Instant, kind: Kind, text: impl Into<String>, messages: Vec<Place>) {
-        let event = Event { at, at_ms: ms(at - self.began), kind, text: text.into(), messages };
+    pub(super) fn add_at(
+        &mut self,
+        at: Instant,
+        kind: Kind,
+        text: impl Into<String>,
+        messages: Vec<Place>,
+    ) {
+        let event = Event {
+            at,
+            at_ms: ms(at - self.began),
+            kind,
+            text: text.into(),
+            messages,
+        };
         // A client may repeat a request many times.
         if self
             .events
@@ -122,17 +149,29 @@ impl Timeline {
             self.omitted += 1;
             return;
         }
-        self.events.insert(self.events.partition_point(|earlier| earlier.at <= at), event);
+        self.events.insert(
+            self.events.partition_point(|earlier| earlier.at <= at),
+            event,
+        );
     }
 
     pub(super) fn describe(&mut self, place: &Place, message: &Message) {
         if self.contents.len() < EVENTS_MAX && !self.contents.contains_key(place) {
             let mut hasher = DefaultHasher::new();
             (&place.namespace, &place.queue, &message.key, &message.body).hash(&mut hasher);
-            let start =
-                |bytes: &[u8]| String::from_utf8_lossy(&bytes[..bytes.len().min(CONTENT_BYTES_MAX)]).into();
+            let start = |bytes: &[u8]| {
+                String::from_utf8_lossy(&bytes[..bytes.len().min(CONTENT_BYTES_MAX)]).into()
+            };
             let [id, key, body] = [message.id.as_bytes(), &message.key, &message.body].map(start);
-            self.contents.insert(place.clone(), Content { id, key, body, body_hash: hasher.finish() });
+            self.contents.insert(
+                place.clone(),
+                Content {
+                    id,
+                    key,
+                    body,
+                    body_hash: hasher.finish(),
+                },
+            );
         }
     }
 
@@ -141,7 +180,10 @@ impl Timeline {
         let mut first = BTreeMap::new();
         let mut is_after_fault = false;
         let mut mark = |place, reason: Reason| {
-            found.entry(place).and_modify(|known| *known = reason.min(*known)).or_insert(reason);
+            found
+                .entry(place)
+                .and_modify(|known| *known = reason.min(*known))
+                .or_insert(reason);
         };
         let mut last_settled = BTreeMap::<_, &Place>::new();
         for event in &self.events {
@@ -152,18 +194,34 @@ impl Timeline {
                     Kind::Redelivered => mark(place, Reason::Redelivered),
                     _ => {}
                 }
-                let Some(content) = self.contents.get(place) else { continue };
-                let lane = (&place.namespace, &place.queue, place.partition, &content.key);
-                match (event.kind, last_settled.get(&lane).filter(|later| later.position > place.position)) {
+                let Some(content) = self.contents.get(place) else {
+                    continue;
+                };
+                let lane = (
+                    &place.namespace,
+                    &place.queue,
+                    place.partition,
+                    &content.key,
+                );
+                match (
+                    event.kind,
+                    last_settled
+                        .get(&lane)
+                        .filter(|later| later.position > place.position),
+                ) {
                     (Kind::Settled, None) => drop(last_settled.insert(lane, place)),
                     (Kind::Redelivered, Some(later)) => {
-                        [place, later].into_iter().for_each(|place| mark(place, Reason::Reordered));
+                        [place, later]
+                            .into_iter()
+                            .for_each(|place| mark(place, Reason::Reordered));
                     }
                     _ => {}
                 }
                 let original = *first.entry(content.body_hash).or_insert(place);
                 if original != place && is_after_fault && event.kind == Kind::Published {
-                    [original, place].into_iter().for_each(|place| mark(place, Reason::Duplicate));
+                    [original, place]
+                        .into_iter()
+                        .for_each(|place| mark(place, Reason::Duplicate));
                 }
             }
         }

@@ -63,10 +63,25 @@ pub(super) async fn run(args: &Args, plan: &Plan, stop: &mut Stop) -> Result<Tri
     let logs = workspace.path();
     let scratch = workspace.path().join("user");
     std::fs::create_dir(&scratch).map_err(not_started)?;
-    let parts = Components { interceptor: Some(Arc::new(Hook(Arc::clone(&faults)))), ..components() };
-    let nodes = Nodes::start(NODES, parts, workspace.path().into()).await.map_err(not_started)?;
-    let stage = Stage::new(nodes, &args.worker, &scratch, Some(logs).filter(|_| !args.verbose));
-    let run = Run { args, stage: Arc::new(stage.map_err(not_started)?), faults, logs };
+    let parts = Components {
+        interceptor: Some(Arc::new(Hook(Arc::clone(&faults)))),
+        ..components()
+    };
+    let nodes = Nodes::start(NODES, parts, workspace.path().into())
+        .await
+        .map_err(not_started)?;
+    let stage = Stage::new(
+        nodes,
+        &args.worker,
+        &scratch,
+        Some(logs).filter(|_| !args.verbose),
+    );
+    let run = Run {
+        args,
+        stage: Arc::new(stage.map_err(not_started)?),
+        faults,
+        logs,
+    };
     let mut exited = Vec::new();
     let status = tokio::select! {
         biased;
@@ -78,19 +93,32 @@ pub(super) async fn run(args: &Args, plan: &Plan, stop: &mut Stop) -> Result<Tri
     let timeline = run.faults.timeline.lock().clone();
     run.stage.stop().await;
     process::kill_orphans(&spared);
-    let names =
-        std::iter::once("check".into()).chain((1..=args.worker.len()).map(|nth| format!("worker-{nth}")));
-    let outputs = names.map(|name| (name.clone(), run.output(&name))).collect();
+    let names = std::iter::once("check".into())
+        .chain((1..=args.worker.len()).map(|nth| format!("worker-{nth}")));
+    let outputs = names
+        .map(|name| (name.clone(), run.output(&name)))
+        .collect();
     exited.sort();
     exited.dedup();
-    Ok(Trial { injected, status: status?, took: began.elapsed(), timeline, outputs, exited })
+    Ok(Trial {
+        injected,
+        status: status?,
+        took: began.elapsed(),
+        timeline,
+        outputs,
+        exited,
+    })
 }
 
 impl Run<'_> {
     async fn supervise(&self, exited: &mut Vec<String>) -> Result<Option<u8>, Failure> {
-        let not_run = |error: io::Error| Failure::new(format!("failed to start a command: {error}"), "");
+        let not_run =
+            |error: io::Error| Failure::new(format!("failed to start a command: {error}"), "");
         if let Some(line) = &self.args.setup {
-            let mut setup = self.stage.start("setup", &process::shell(line)).map_err(not_run)?;
+            let mut setup = self
+                .stage
+                .start("setup", &process::shell(line))
+                .map_err(not_run)?;
             let ended = timeout(self.args.timeout, async {
                 loop {
                     match setup.status() {
@@ -101,9 +129,13 @@ impl Run<'_> {
             });
             match ended.await {
                 Ok(0) => {}
-                Ok(status) => return Err(self.unusable("setup", &format!("exited with status {status}"))),
+                Ok(status) => {
+                    return Err(self.unusable("setup", &format!("exited with status {status}")));
+                }
                 Err(_) => {
-                    return Err(self.unusable("setup", &format!("ran for over {}", age(self.args.timeout))));
+                    return Err(
+                        self.unusable("setup", &format!("ran for over {}", age(self.args.timeout)))
+                    );
                 }
             }
             // What it left running, such as a database, lives until the run ends.
@@ -111,7 +143,11 @@ impl Run<'_> {
         }
         self.faults.arm(&self.stage);
         self.stage.start_workers(false).map_err(not_run)?;
-        self.stage.check.lock().replace(self.stage.start("check", &self.args.check).map_err(not_run)?);
+        self.stage.check.lock().replace(
+            self.stage
+                .start("check", &self.args.check)
+                .map_err(not_run)?,
+        );
         let began = Instant::now();
         let mut restart_at = None;
         while began.elapsed() < self.args.timeout {
@@ -125,13 +161,22 @@ impl Run<'_> {
             if restart_at.take_if(|at| *at <= Instant::now()).is_some() {
                 self.stage.start_workers(false).map_err(not_run)?;
             }
-            let status = self.stage.check.lock().as_mut().and_then(process::Group::status);
+            let status = self
+                .stage
+                .check
+                .lock()
+                .as_mut()
+                .and_then(process::Group::status);
             match status {
                 Some(status) if NOT_EXECUTED.contains(&status) => {
-                    let mut failure = Failure { code: status, ..self.unusable("check", NOT_FOUND) };
+                    let mut failure = Failure {
+                        code: status,
+                        ..self.unusable("check", NOT_FOUND)
+                    };
                     if self.args.check[0].as_encoded_bytes().contains(&b' ') {
                         failure.action =
-                            "give the check and its arguments as separate words, without quotes".into();
+                            "give the check and its arguments as separate words, without quotes"
+                                .into();
                     }
                     return Err(failure);
                 }
@@ -144,8 +189,12 @@ impl Run<'_> {
 
     /// Removes the workers that have exited by themselves. Returns whether there were any.
     fn reap_workers(&self, exited: &mut Vec<String>) -> Result<bool, Failure> {
-        let ended =
-            Vec::from_iter(self.stage.workers.lock().extract_if(.., |it| it.group.status().is_some()));
+        let ended = Vec::from_iter(
+            self.stage
+                .workers
+                .lock()
+                .extract_if(.., |it| it.group.status().is_some()),
+        );
         let mut is_any = false;
         for mut worker in ended.into_iter().filter(|_| !self.faults.is_killing()) {
             let name = format!("worker-{}", worker.index + 1);
@@ -153,9 +202,16 @@ impl Run<'_> {
             if NOT_EXECUTED.contains(&status) {
                 return Err(self.unusable(&name, NOT_FOUND));
             }
-            self.faults.note(format!("{name} exited with status {status}"));
-            let is_delivered =
-                || self.faults.timeline.lock().events.iter().any(|it| it.kind == Kind::Delivered);
+            self.faults
+                .note(format!("{name} exited with status {status}"));
+            let is_delivered = || {
+                self.faults
+                    .timeline
+                    .lock()
+                    .events
+                    .iter()
+                    .any(|it| it.kind == Kind::Delivered)
+            };
             if status != 0
                 && exited.iter().filter(|it| **it == name).count() >= FAILED_STARTS_MAX
                 && !is_delivered()
@@ -170,15 +226,22 @@ impl Run<'_> {
 
     fn unusable(&self, name: &str, problem: &str) -> Failure {
         let what = format!("the {name} command {problem}\n{}", self.output(name));
-        Failure::usage(what.trim_end(), "correct the command; it runs in the current directory")
+        Failure::usage(
+            what.trim_end(),
+            "correct the command; it runs in the current directory",
+        )
     }
 
     fn output(&self, name: &str) -> String {
         let read = || {
             let mut file = std::fs::File::open(self.logs.join(format!("{name}.log")))?;
             let mut end = Vec::new();
-            file.seek(io::SeekFrom::Start(file.metadata()?.len().saturating_sub(OUTPUT_BYTES_MAX)))?;
-            file.take(OUTPUT_BYTES_MAX).read_to_end(&mut end).map(|_| end)
+            file.seek(io::SeekFrom::Start(
+                file.metadata()?.len().saturating_sub(OUTPUT_BYTES_MAX),
+            ))?;
+            file.take(OUTPUT_BYTES_MAX)
+                .read_to_end(&mut end)
+                .map(|_| end)
         };
         String::from_utf8_lossy(&read().unwrap_or_default()).into_owned()
     }

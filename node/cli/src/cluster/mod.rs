@@ -180,9 +180,17 @@ Examples:
 pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
     match subcommand {
         Cmd::Status { watch, options } => status::run(None, watch, &options).await,
-        Cmd::TransferLeader { name, shard, options } => {
+        Cmd::TransferLeader {
+            name,
+            shard,
+            options,
+        } => {
             let client = options.connect_to(Needs::Shard(shard)).await?;
-            let leader = client.cluster().shard(shard).transfer_leader(name.as_deref()).await?;
+            let leader = client
+                .cluster()
+                .shard(shard)
+                .transfer_leader(name.as_deref())
+                .await?;
             match options.output {
                 Format::Json => print_json(&json!({ "leader": leader })),
                 Format::Table => print_line(&format!("{leader} is the leader")),
@@ -191,8 +199,11 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
         Cmd::Drain { name, options } => {
             let cluster = options.client()?.cluster();
             cluster.drain(&name).await?;
-            let leads =
-                cluster.status().await?.iter().any(|one| one.role == Role::Leader && one.name == name);
+            let leads = cluster
+                .status()
+                .await?
+                .iter()
+                .any(|one| one.role == Role::Leader && one.name == name);
             match options.output {
                 Format::Json => print_json(&json!({ "drained": name, "leads": leads })),
                 Format::Table if leads => print_line(&format!(
@@ -205,7 +216,9 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
             options.client()?.cluster().undrain(&name).await?;
             match options.output {
                 Format::Json => print_json(&json!({ "undrained": name })),
-                Format::Table => print_line(&format!("{name} is no longer drained and can become leader")),
+                Format::Table => print_line(&format!(
+                    "{name} is no longer drained and can become leader"
+                )),
             }
         }
         Cmd::Recover(subcommand) => recover::run(subcommand).await,
@@ -219,11 +232,19 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
         Cmd::Scrub(args) => upkeep::scrub(args).await,
         Cmd::Upgrade(subcommand) => upgrade::run(subcommand).await,
         Cmd::Shrink { to, options } => shrink::run(to, &options).await,
-        Cmd::Remove { name, cancel, options } => shrink::remove(&name, cancel, &options).await,
+        Cmd::Remove {
+            name,
+            cancel,
+            options,
+        } => shrink::remove(&name, cancel, &options).await,
         Cmd::Rebalance(args) => rebalance::run(args).await,
         Cmd::Version { raise, options } => {
             let cluster = options.client()?.cluster();
-            let raised = if raise { cluster.raise_version(None).await? } else { 0 };
+            let raised = if raise {
+                cluster.raise_version(None).await?
+            } else {
+                0
+            };
             let mut seen = cluster.version().await?;
             seen.active = seen.active.max(raised); // another node may answer, which is a little behind
             version::print(&seen, options.output)

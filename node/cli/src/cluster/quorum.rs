@@ -22,8 +22,15 @@ impl Quorum {
         let ids: BTreeSet<u32> = replicas.iter().map(|replica| replica.shard).collect();
         let is_sharded = ids.iter().any(|id| *id != 0);
         let of_shard = |id: u32| {
-            let own: Vec<_> = replicas.iter().filter(|replica| replica.shard == id).cloned().collect();
-            Self { shard: is_sharded.then_some(id), ..Self::of_one(&own) }
+            let own: Vec<_> = replicas
+                .iter()
+                .filter(|replica| replica.shard == id)
+                .cloned()
+                .collect();
+            Self {
+                shard: is_sharded.then_some(id),
+                ..Self::of_one(&own)
+            }
         };
         let weakest = ids
             .into_iter()
@@ -33,9 +40,14 @@ impl Quorum {
     }
 
     fn of_one(replicas: &[ReplicaStatus]) -> Self {
-        let voters: BTreeMap<u64, &ReplicaStatus> =
-            replicas.iter().filter(|replica| replica.voter).map(|replica| (replica.id, replica)).collect();
-        let away = voters.values().filter(|voter| voter.role == Role::Unreachable);
+        let voters: BTreeMap<u64, &ReplicaStatus> = replicas
+            .iter()
+            .filter(|replica| replica.voter)
+            .map(|replica| (replica.id, replica))
+            .collect();
+        let away = voters
+            .values()
+            .filter(|voter| voter.role == Role::Unreachable);
         let leader = replicas.iter().find(|replica| replica.role == Role::Leader);
         Self {
             shard: None,
@@ -68,11 +80,19 @@ impl fmt::Display for Quorum {
             write!(f, "shard {id}: ")?;
         }
         match (self.may_fail(), &self.leader) {
-            (None, _) => write!(f, "NO quorum: {voters}; nothing can be published or acknowledged"),
+            (None, _) => write!(
+                f,
+                "NO quorum: {voters}; nothing can be published or acknowledged"
+            ),
             (Some(_), None) => write!(f, "no leader: {voters}; an election is in progress"),
-            (Some(0), Some(leader)) => write!(f, "quorum: {voters}, leader {leader}; failure tolerance 0"),
+            (Some(0), Some(leader)) => {
+                write!(f, "quorum: {voters}, leader {leader}; failure tolerance 0")
+            }
             (Some(more), Some(leader)) => {
-                write!(f, "quorum: {voters}, leader {leader}; failure tolerance {more}")
+                write!(
+                    f,
+                    "quorum: {voters}, leader {leader}; failure tolerance {more}"
+                )
             }
         }
     }
@@ -105,8 +125,14 @@ mod tests {
                 &[Follower, Leader, Unreachable],
                 "quorum: 2 of 3 voters reachable (unreachable: n3), leader n2; failure tolerance 0",
             ),
-            (&[Leader], "quorum: 1 of 1 voters reachable, leader n1; failure tolerance 0"),
-            (&[Leader, Learner], "quorum: 1 of 1 voters reachable, leader n1; failure tolerance 0"),
+            (
+                &[Leader],
+                "quorum: 1 of 1 voters reachable, leader n1; failure tolerance 0",
+            ),
+            (
+                &[Leader, Learner],
+                "quorum: 1 of 1 voters reachable, leader n1; failure tolerance 0",
+            ),
             (
                 &[Follower, Candidate, Follower],
                 "no leader: 3 of 3 voters reachable; an election is in progress",
@@ -124,6 +150,8 @@ mod tests {
         for (roles, line) in cases {
             assert_eq!(seen(roles).to_string(), line);
         }
-        assert!(!seen(&[Follower, Unreachable, Unreachable]).goes_on() && seen(&[Leader]).goes_on());
+        assert!(
+            !seen(&[Follower, Unreachable, Unreachable]).goes_on() && seen(&[Leader]).goes_on()
+        );
     }
 }

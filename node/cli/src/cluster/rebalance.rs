@@ -39,8 +39,11 @@ pub(crate) struct Args {
 
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let is_change = args.pause || args.resume;
-    let client =
-        if is_change { args.options.connect_to(Needs::Shard(0)).await? } else { args.options.client()? };
+    let client = if is_change {
+        args.options.connect_to(Needs::Shard(0)).await?
+    } else {
+        args.options.client()?
+    };
     let cluster = client.cluster();
     let mut layout = cluster.layout().await?;
     if is_change {
@@ -49,28 +52,41 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     }
     if args.wait {
         // An election hides a shard from the plan for a moment.
-        let is_calm = |now: &Layout| now.shards.iter().all(|it| !it.is_moving() && it.leader.is_some());
-        layout =
-            wait(&cluster, |now| !now.planned.iter().any(|it| will_run(now, it)) && is_calm(now)).await?;
+        let is_calm = |now: &Layout| {
+            now.shards
+                .iter()
+                .all(|it| !it.is_moving() && it.leader.is_some())
+        };
+        layout = wait(&cluster, |now| {
+            !now.planned.iter().any(|it| will_run(now, it)) && is_calm(now)
+        })
+        .await?;
     }
     print(&layout, args.options.output)
 }
 
 /// Missing replicas are added, and leaving nodes vacated, also while balancing is paused.
 fn will_run(layout: &Layout, planned: &PlannedMove) -> bool {
-    let is_leaving = |name: &String| layout.nodes.iter().any(|node| node.name == *name && node.leaving);
+    let is_leaving = |name: &String| {
+        layout
+            .nodes
+            .iter()
+            .any(|node| node.name == *name && node.leaving)
+    };
     !layout.paused || !planned.leadership && planned.from.as_ref().is_none_or(is_leaving)
 }
 
 fn print(layout: &Layout, format: Format) -> Result<(), Failure> {
     let moving = layout.shards.iter().filter(|shard| shard.is_moving());
     if format == Format::Json {
-        let moving: Vec<_> =
-            moving.map(|it| json!({ "shard": it.id, "from": it.from, "to": it.to })).collect();
+        let moving: Vec<_> = moving
+            .map(|it| json!({ "shard": it.id, "from": it.from, "to": it.to }))
+            .collect();
         let step = |it: &PlannedMove| json!({ "shard": it.shard, "from": it.from, "to": it.to, "leadership": it.leadership });
         let planned: Vec<_> = layout.planned.iter().map(step).collect();
         let mut object = json!({ "paused": layout.paused, "moving": moving, "planned": planned });
-        let reason = |it: &ShardInfo| Some(json!({ "shard": it.id, "reason": it.blocked.as_ref()? }));
+        let reason =
+            |it: &ShardInfo| Some(json!({ "shard": it.id, "reason": it.blocked.as_ref()? }));
         let reasons: Vec<_> = layout.shards.iter().filter_map(reason).collect();
         if !reasons.is_empty() {
             object["blocked"] = reasons.into();
@@ -84,18 +100,31 @@ fn print(layout: &Layout, format: Format) -> Result<(), Failure> {
             route(shard.from.as_deref(), shard.to.as_deref())
         ))?;
     }
-    for PlannedMove { shard, from, to, leadership, .. } in &layout.planned {
-        let what = if *leadership { "the leadership" } else { "a replica" };
+    for PlannedMove {
+        shard,
+        from,
+        to,
+        leadership,
+        ..
+    } in &layout.planned
+    {
+        let what = if *leadership {
+            "the leadership"
+        } else {
+            "a replica"
+        };
         print_line(&format!(
             "shard {shard}: planned to move {what}, {}",
             route(from.as_deref(), to.as_deref())
         ))?;
     }
     blocked(layout).try_for_each(|line| print_line(&line))?;
-    print_line(match (layout.paused, layout.planned.len() + moving.count()) {
-        (true, _) => "balancing is paused",
-        (false, 0) if blocked(layout).next().is_some() => "balancing is blocked",
-        (false, 0) => "the cluster is balanced",
-        (false, _) => "balancing is on",
-    })
+    print_line(
+        match (layout.paused, layout.planned.len() + moving.count()) {
+            (true, _) => "balancing is paused",
+            (false, 0) if blocked(layout).next().is_some() => "balancing is blocked",
+            (false, 0) => "the cluster is balanced",
+            (false, _) => "balancing is on",
+        },
+    )
 }

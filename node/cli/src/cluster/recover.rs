@@ -59,13 +59,17 @@ pub(crate) async fn run(subcommand: Cmd) -> Result<(), Failure> {
             let (cluster, layout) = reach(shard, &options).await?;
             plan(&cluster.survivors().await?, shard, &layout, options.output)
         }
-        Cmd::Apply { name, shard, options } => {
+        Cmd::Apply {
+            name,
+            shard,
+            options,
+        } => {
             apply(&name, shard, &options).await?;
             match options.output {
                 Format::Json => print_json(&json!({ "recovers": name })),
-                Format::Table => {
-                    print_line(&format!("{name} will continue as the only member in a few seconds"))
-                }
+                Format::Table => print_line(&format!(
+                    "{name} will continue as the only member in a few seconds"
+                )),
             }
         }
     }
@@ -73,7 +77,12 @@ pub(crate) async fn run(subcommand: Cmd) -> Result<(), Failure> {
 
 async fn apply(name: &str, shard: u32, options: &Options) -> Result<(), Failure> {
     let (cluster, layout) = reach(shard, options).await?;
-    if shard == 0 || layout.shards.iter().all(|it| it.id != shard || it.uses(name)) {
+    if shard == 0
+        || layout
+            .shards
+            .iter()
+            .all(|it| it.id != shard || it.uses(name))
+    {
         return Ok(cluster.recover(name).await?);
     }
     // A replaced replica must enter the catalogue at once, or its successors could serve beside it.
@@ -84,10 +93,17 @@ async fn apply(name: &str, shard: u32, options: &Options) -> Result<(), Failure>
         ));
     }
     cluster.recover(name).await?;
-    options.client()?.cluster().refound_shard(shard, name).await.map_err(|error| Failure {
-        action: format!("before you start another node, run `quorate shard refound {shard} --on {name}`"),
-        ..error.into()
-    })
+    options
+        .client()?
+        .cluster()
+        .refound_shard(shard, name)
+        .await
+        .map_err(|error| Failure {
+            action: format!(
+                "before you start another node, run `quorate shard refound {shard} --on {name}`"
+            ),
+            ..error.into()
+        })
 }
 
 /// Tries twice, because a node restarts when it is recovered for shard 0.
@@ -104,22 +120,42 @@ async fn reach(id: u32, options: &Options) -> Result<(Cluster, Layout), Failure>
 /// Only a node with a replica can answer for a shard, and the endpoints need not include one.
 async fn find_replicas(id: u32, options: &Options) -> Result<(Cluster, Layout), Failure> {
     let client = options.client()?;
-    let layout = match client.with_timeout(client.timeout().max(LAYOUT_TIMEOUT)).cluster().layout().await {
+    let layout = match client
+        .with_timeout(client.timeout().max(LAYOUT_TIMEOUT))
+        .cluster()
+        .layout()
+        .await
+    {
         Err(error) if error.is_no_leader() => return Err(error.into()),
         // An older server has no data shards.
         found => found.unwrap_or_default(),
     };
-    let Some(shard) = layout.shards.iter().find(|it| it.id == id && layout.shards.len() > 1) else {
+    let Some(shard) = layout
+        .shards
+        .iter()
+        .find(|it| it.id == id && layout.shards.len() > 1)
+    else {
         return Ok((client.cluster().shard(id), layout));
     };
     // An older server does not list replicas.
     let are_listed = layout.shards.iter().any(|it| !it.replicas.is_empty());
-    let has_replica =
-        |name: &String| if are_listed { shard.replicas.contains(name) } else { shard.uses(name) };
-    let hosts = layout.nodes.iter().filter(|node| node.reachable && has_replica(&node.name));
+    let has_replica = |name: &String| {
+        if are_listed {
+            shard.replicas.contains(name)
+        } else {
+            shard.uses(name)
+        }
+    };
+    let hosts = layout
+        .nodes
+        .iter()
+        .filter(|node| node.reachable && has_replica(&node.name));
     let hosts: Vec<&str> = hosts.map(|node| node.client_addr.as_str()).collect();
     if hosts.is_empty() {
-        let what = format!("no replica of shard {id} is reachable: it is on {}", shard.nodes.join(", "));
+        let what = format!(
+            "no replica of shard {id} is reachable: it is on {}",
+            shard.nodes.join(", ")
+        );
         let restore = if id == 0 {
             "quorate cluster restore".into()
         } else {
@@ -129,7 +165,11 @@ async fn find_replicas(id: u32, options: &Options) -> Result<(Cluster, Layout), 
             "start one of these nodes with its data; if it has a new directory, copy its former `shards/{id}` \
              there. Only if all their disks are lost, see `{restore}`"
         );
-        return Err(Failure { code: 4, retry: true, ..Failure::new(what, action) });
+        return Err(Failure {
+            code: 4,
+            retry: true,
+            ..Failure::new(what, action)
+        });
     }
     let cluster = options.client_with(&hosts)?.cluster().shard(id);
     Ok((cluster, layout))
@@ -137,8 +177,13 @@ async fn find_replicas(id: u32, options: &Options) -> Result<(Cluster, Layout), 
 
 /// What a recovery from `chosen` means for the other survivors, and for the data shards.
 fn consequences(survivors: &[Survivor], chosen: &str, id: u32, layout: &Layout) -> Vec<String> {
-    let others = survivors.iter().filter(|one| one.last.is_some() && one.name != chosen);
-    let others = others.map(|one| one.name.as_str()).collect::<Vec<_>>().join(", ");
+    let others = survivors
+        .iter()
+        .filter(|one| one.last.is_some() && one.name != chosen);
+    let others = others
+        .map(|one| one.name.as_str())
+        .collect::<Vec<_>>()
+        .join(", ");
     let mut lines = Vec::new();
     if !others.is_empty() {
         lines.push(format!(
@@ -146,14 +191,25 @@ fn consequences(survivors: &[Survivor], chosen: &str, id: u32, layout: &Layout) 
              keep their other shards: do not empty their directories"
         ));
     }
-    if id != 0 && layout.shards.iter().any(|it| it.id == id && !it.uses(chosen)) {
+    if id != 0
+        && layout
+            .shards
+            .iter()
+            .any(|it| it.id == id && !it.uses(chosen))
+    {
         lines.push(format!(
             "The replica of {chosen} had been replaced, so it may be much older than the lost ones"
         ));
     }
-    if id != 0 && layout.shards.first().is_some_and(|first| first.tolerance < 0) {
+    if id != 0
+        && layout
+            .shards
+            .first()
+            .is_some_and(|first| first.tolerance < 0)
+    {
         lines.push(
-            "Recover shard 0 first: this shard serves only after that has recorded its recovery".into(),
+            "Recover shard 0 first: this shard serves only after that has recorded its recovery"
+                .into(),
         );
     }
     if id == 0 {
@@ -166,8 +222,12 @@ fn consequences(survivors: &[Survivor], chosen: &str, id: u32, layout: &Layout) 
     let data_shards = || layout.shards.iter().filter(|it| id == 0 && it.id != 0);
     for shard in data_shards().filter(|it| it.tolerance < 0) {
         let away = unreachable(shard, layout);
-        let left: Vec<&str> =
-            shard.nodes.iter().map(String::as_str).filter(|it| !away.contains(it)).collect();
+        let left: Vec<&str> = shard
+            .nodes
+            .iter()
+            .map(String::as_str)
+            .filter(|it| !away.contains(it))
+            .collect();
         let id = shard.id;
         lines.push(match left[..] {
             [] => format!("Shard {id} has no reachable replica: start one of {}, or restore it", away.join(", ")),
@@ -178,19 +238,34 @@ fn consequences(survivors: &[Survivor], chosen: &str, id: u32, layout: &Layout) 
             ),
         });
     }
-    let healthy: Vec<String> =
-        data_shards().filter(|it| it.tolerance >= 0).map(|it| it.id.to_string()).collect();
+    let healthy: Vec<String> = data_shards()
+        .filter(|it| it.tolerance >= 0)
+        .map(|it| it.id.to_string())
+        .collect();
     if !healthy.is_empty() {
-        lines
-            .push(format!("Data shards that have a quorum, and keep all their data: {}", healthy.join(", ")));
+        lines.push(format!(
+            "Data shards that have a quorum, and keep all their data: {}",
+            healthy.join(", ")
+        ));
     }
     lines
 }
 
-fn plan(survivors: &[Survivor], shard: u32, layout: &Layout, output: Format) -> Result<(), Failure> {
-    let of_shard = if shard == 0 { String::new() } else { format!(" --shard {shard}") };
+fn plan(
+    survivors: &[Survivor],
+    shard: u32,
+    layout: &Layout,
+    output: Format,
+) -> Result<(), Failure> {
+    let of_shard = if shard == 0 {
+        String::new()
+    } else {
+        format!(" --shard {shard}")
+    };
     let longest = survivors.iter().filter_map(|one| one.last).max();
-    let chosen = survivors.iter().find(|one| one.last.is_some() && one.last == longest);
+    let chosen = survivors
+        .iter()
+        .find(|one| one.last.is_some() && one.last == longest);
     if output == Format::Json {
         return survivors.iter().try_for_each(|one| {
             print_json(&json!({
@@ -214,7 +289,11 @@ fn plan(survivors: &[Survivor], shard: u32, layout: &Layout, output: Format) -> 
                  recover"
             )
         }
-        Some(Survivor { name, last: Some((_, index)), .. }) => format!(
+        Some(Survivor {
+            name,
+            last: Some((_, index)),
+            ..
+        }) => format!(
             "{answering} of {count} voters reachable. If the others are permanently lost, run \
              `quorate cluster recover apply {name}{of_shard}`. That member has the log up to entry {index}; later \
              entries that only the others have would be lost"
@@ -228,11 +307,14 @@ fn plan(survivors: &[Survivor], shard: u32, layout: &Layout, output: Format) -> 
     }
     print_line(&line)?;
     if let Some(chosen) = chosen.filter(|_| answering <= count / 2) {
-        consequences(survivors, &chosen.name, shard, layout).iter().try_for_each(|line| print_line(line))?;
+        consequences(survivors, &chosen.name, shard, layout)
+            .iter()
+            .try_for_each(|line| print_line(line))?;
     }
     let mut out = table(&["NAME", "ID", "VOTER", "ANSWERS", "TERM", "LAST"]);
     for one in survivors {
-        let figure = |value: Option<u64>| value.map_or_else(|| "-".to_owned(), |value| value.to_string());
+        let figure =
+            |value: Option<u64>| value.map_or_else(|| "-".to_owned(), |value| value.to_string());
         let there = one.last.is_some();
         out.add_row(vec![
             one.name.clone().into(),

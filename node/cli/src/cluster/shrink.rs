@@ -18,7 +18,12 @@ pub(super) async fn remove(name: &str, cancel: bool, options: &Options) -> Resul
         ("kept", "stays in the cluster")
     } else {
         vacate(&cluster, &[name.to_owned()]).await?;
-        let was_member = cluster.members().await?.members.iter().any(|member| member.name == name);
+        let was_member = cluster
+            .members()
+            .await?
+            .members
+            .iter()
+            .any(|member| member.name == name);
         match cluster.remove(name).await {
             // An attempt whose answer was lost has removed it.
             Err(e)
@@ -38,14 +43,23 @@ pub(super) async fn remove(name: &str, cancel: bool, options: &Options) -> Resul
 /// Moves the replicas of data shards off these nodes. All are marked first, so that none gets another's.
 async fn vacate(cluster: &Cluster, names: &[String]) -> Result<(), Failure> {
     // An older server has no data shards, and does not know the calls below.
-    if cluster.status().await?.iter().all(|replica| replica.shard == 0) {
+    if cluster
+        .status()
+        .await?
+        .iter()
+        .all(|replica| replica.shard == 0)
+    {
         return Ok(());
     }
     for name in names {
         cluster.set_leaving(name, true).await?;
     }
-    let is_done =
-        |now: &Layout| now.shards.iter().skip(1).all(|shard| names.iter().all(|name| !shard.uses(name)));
+    let is_done = |now: &Layout| {
+        now.shards
+            .iter()
+            .skip(1)
+            .all(|shard| names.iter().all(|name| !shard.uses(name)))
+    };
     crate::shard::wait(cluster, is_done).await.map(drop)
 }
 
@@ -87,7 +101,10 @@ fn surplus(names: BTreeSet<String>, to: u64) -> Result<Vec<String>, Failure> {
             "member names have different prefixes ({}), so it is unclear which members to remove",
             sets.join(", ")
         );
-        return Err(Failure::new(what, "remove them by name: `quorate cluster remove NAME`"));
+        return Err(Failure::new(
+            what,
+            "remove them by name: `quorate cluster remove NAME`",
+        ));
     }
     let mut surplus: Vec<(u64, &String)> = numbered
         .iter()
@@ -104,7 +121,8 @@ mod tests {
 
     #[test]
     fn highest_numbered_members_are_removed_first() {
-        let of = |names: &[&str], to| surplus(names.iter().map(|name| (*name).to_owned()).collect(), to);
+        let of =
+            |names: &[&str], to| surplus(names.iter().map(|name| (*name).to_owned()).collect(), to);
         let names = ["q-0", "q-1", "q-2", "q-10", "q-9", "q-9", "n1", "q-x"];
         assert_eq!(of(&names, 3).expect("one set"), ["q-10", "q-9"]);
         assert_eq!(of(&["n1", "n2"], 1).expect("no set"), Vec::<String>::new());

@@ -17,7 +17,11 @@ const NO_QUORUM: u8 = 4;
 /// A smaller difference of a clock is shown in JSON only: the node that answers may lag by some of it.
 const CLOCK_SHOWN_MS: u64 = 5000;
 
-pub(crate) async fn run(shard: Option<u32>, watch: Watch, options: &Options) -> Result<(), Failure> {
+pub(crate) async fn run(
+    shard: Option<u32>,
+    watch: Watch,
+    options: &Options,
+) -> Result<(), Failure> {
     let cluster = watch.client(options)?.cluster();
     let mut is_lost = false;
     let mut lost_shard = None;
@@ -44,18 +48,33 @@ pub(crate) async fn run(shard: Option<u32>, watch: Watch, options: &Options) -> 
         None => "the cluster has no quorum".into(),
     };
     let action = "start the unreachable nodes, or check the network between the nodes";
-    Err(Failure { code: NO_QUORUM, ..Failure::new(what, action) })
+    Err(Failure {
+        code: NO_QUORUM,
+        ..Failure::new(what, action)
+    })
 }
 
 /// What `cluster status` shows: in a line whether the cluster goes on, then each replica.
 fn print(replicas: &[ReplicaStatus], frame: &mut Frame) -> Result<(), Failure> {
     if frame.format == Format::Json {
-        return replicas.iter().try_for_each(|replica| frame.json(&to_json(replica)));
+        return replicas
+            .iter()
+            .try_for_each(|replica| frame.json(&to_json(replica)));
     }
     frame.line(&Quorum::of(replicas).to_string())?;
     warnings(replicas, frame)?;
-    const SPARE: &[&str] =
-        &["SHARD", "RESERVE", "FLUSHED", "LAST", "COMMITTED", "TERM", "ID", "APPLIED", "CLIENT", "DISK FREE"];
+    const SPARE: &[&str] = &[
+        "SHARD",
+        "RESERVE",
+        "FLUSHED",
+        "LAST",
+        "COMMITTED",
+        "TERM",
+        "ID",
+        "APPLIED",
+        "CLIENT",
+        "DISK FREE",
+    ];
     let mut out = table(&[
         "NAME",
         "ID",
@@ -96,13 +115,20 @@ fn print(replicas: &[ReplicaStatus], frame: &mut Frame) -> Result<(), Failure> {
             row.push(replica.client_addr.clone().into());
             row.extend((0..3).map(|_| "".into()));
         } else {
-            let figures =
-                [replica.term, replica.last, replica.committed, replica.applied, replica.flushed, lag];
+            let figures = [
+                replica.term,
+                replica.last,
+                replica.committed,
+                replica.applied,
+                replica.flushed,
+                lag,
+            ];
             row.extend(figures.map(|figure| figure.to_string().into()));
             row.push(agrees(replica, replicas));
             row.push(replica.client_addr.clone().into());
             row.extend(
-                [replica.disk_free_bytes, replica.reserve_bytes].map(|bytes| bytes_for_people(bytes).into()),
+                [replica.disk_free_bytes, replica.reserve_bytes]
+                    .map(|bytes| bytes_for_people(bytes).into()),
             );
             row.push(verdict(&disk(replica), replica.disk == DiskState::Ok));
         }
@@ -121,10 +147,20 @@ fn warnings(replicas: &[ReplicaStatus], frame: &mut Frame) -> Result<(), Failure
             if times == 1 { "once".to_owned() } else { format!("{times} times") }
         ))?,
     }
-    for one in replicas.iter().filter(|one| one.clock_ahead_ms.unsigned_abs() > CLOCK_SHOWN_MS) {
-        let way = if one.clock_ahead_ms > 0 { "ahead of" } else { "behind" };
+    for one in replicas
+        .iter()
+        .filter(|one| one.clock_ahead_ms.unsigned_abs() > CLOCK_SHOWN_MS)
+    {
+        let way = if one.clock_ahead_ms > 0 {
+            "ahead of"
+        } else {
+            "behind"
+        };
         let seconds = one.clock_ahead_ms.unsigned_abs() / 1000;
-        frame.line(&format!("the clock of {} is {seconds}s {way} cluster time", one.name))?;
+        frame.line(&format!(
+            "the clock of {} is {seconds}s {way} cluster time",
+            one.name
+        ))?;
     }
     Ok(())
 }
@@ -132,9 +168,13 @@ fn warnings(replicas: &[ReplicaStatus], frame: &mut Frame) -> Result<(), Failure
 /// Whether the state is that of the others that were looked at after the same entry.
 fn agrees(replica: &ReplicaStatus, replicas: &[ReplicaStatus]) -> Cell {
     let is_comparable = |one: &&ReplicaStatus| {
-        (one.shard, one.digest_index) == (replica.shard, replica.digest_index) && one.id != replica.id
+        (one.shard, one.digest_index) == (replica.shard, replica.digest_index)
+            && one.id != replica.id
     };
-    let mut others = replicas.iter().filter(|one| one.role != Role::Unreachable).filter(is_comparable);
+    let mut others = replicas
+        .iter()
+        .filter(|one| one.role != Role::Unreachable)
+        .filter(is_comparable);
     match others.clone().count() {
         0 => "-".into(),
         _ if others.all(|one| one.digest == replica.digest) => verdict("same", true),

@@ -43,11 +43,15 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
         upgrade.target = upgrade.target.max(upgrade.active);
     }
     let (state, line) = upgrade.state();
-    let Upgrade { active, target, behind } = upgrade;
+    let Upgrade {
+        active,
+        target,
+        behind,
+    } = upgrade;
     match options.output {
-        Format::Json => {
-            print_json(&json!({ "state": state, "active": active, "target": target, "behind": behind }))
-        }
+        Format::Json => print_json(
+            &json!({ "state": state, "active": active, "target": target, "behind": behind }),
+        ),
         Format::Table => print_line(&line),
     }
 }
@@ -62,14 +66,26 @@ struct Upgrade {
 
 impl Upgrade {
     fn of(seen: &Versions) -> Self {
-        let target = seen.members.iter().map(|one| one.writes).fold(seen.active, u32::max);
+        let target = seen
+            .members
+            .iter()
+            .map(|one| one.writes)
+            .fold(seen.active, u32::max);
         let behind = seen.members.iter().filter(|one| one.reads_to < target);
-        Self { active: seen.active, target, behind: behind.map(|one| one.name.clone()).collect() }
+        Self {
+            active: seen.active,
+            target,
+            behind: behind.map(|one| one.name.clone()).collect(),
+        }
     }
 
     /// In a word, and in a sentence.
     fn state(&self) -> (&'static str, String) {
-        let Self { active, target, behind } = self;
+        let Self {
+            active,
+            target,
+            behind,
+        } = self;
         let (state, rest) = if active >= target {
             ("done", "no member supports a newer one".to_owned())
         } else if behind.is_empty() {
@@ -81,7 +97,10 @@ impl Upgrade {
                 ),
             )
         } else {
-            ("rolling", format!("version {target} requires upgrading {}", behind.join(", ")))
+            (
+                "rolling",
+                format!("version {target} requires upgrading {}", behind.join(", ")),
+            )
         };
         (state, format!("version {active} is active, and {rest}"))
     }
@@ -103,8 +122,10 @@ mod tests {
                 reads_to: to,
                 writes: to,
             };
-            let upgrade =
-                Upgrade::of(&Versions { active, members: (1..).zip(programs).map(member).collect() });
+            let upgrade = Upgrade::of(&Versions {
+                active,
+                members: (1..).zip(programs).map(member).collect(),
+            });
             (upgrade.state().0, upgrade.target, upgrade.behind.concat())
         };
         assert_eq!(state(1, [1, 1]), ("done", 1, String::new()));

@@ -47,34 +47,61 @@ pub(crate) struct Scrub {
     options: Options,
 }
 
-pub(super) async fn compact(Compact { name, shard, options }: Compact) -> Result<(), Failure> {
+pub(super) async fn compact(
+    Compact {
+        name,
+        shard,
+        options,
+    }: Compact,
+) -> Result<(), Failure> {
     let cluster = options.client()?.cluster();
     for (name, shard) in replicas(&cluster, name, shard).await? {
         let bytes = cluster.shard(shard).compact(&name).await?;
         match options.output {
-            Format::Json => print_json(&json!({ "name": name, "shard": shard, "freed_bytes": bytes })),
-            Format::Table => print_line(&format!("{name} released {}{}", bytes_for_people(bytes), of(shard))),
+            Format::Json => {
+                print_json(&json!({ "name": name, "shard": shard, "freed_bytes": bytes }))
+            }
+            Format::Table => print_line(&format!(
+                "{name} released {}{}",
+                bytes_for_people(bytes),
+                of(shard)
+            )),
         }?;
     }
     Ok(())
 }
 
-pub(super) async fn scrub(Scrub { name, shard, rate, options }: Scrub) -> Result<(), Failure> {
+pub(super) async fn scrub(
+    Scrub {
+        name,
+        shard,
+        rate,
+        options,
+    }: Scrub,
+) -> Result<(), Failure> {
     let cluster = options.client()?.cluster();
     for (name, shard) in replicas(&cluster, name, shard).await? {
         let bytes = cluster.shard(shard).scrub(&name, Some(rate)).await?;
         match options.output {
-            Format::Json => print_json(&json!({ "name": name, "shard": shard, "checked_bytes": bytes })),
-            Format::Table => {
-                print_line(&format!("{name} found no corruption in {}{}", bytes_for_people(bytes), of(shard)))
+            Format::Json => {
+                print_json(&json!({ "name": name, "shard": shard, "checked_bytes": bytes }))
             }
+            Format::Table => print_line(&format!(
+                "{name} found no corruption in {}{}",
+                bytes_for_people(bytes),
+                of(shard)
+            )),
         }?;
     }
     Ok(())
 }
 
 fn of(shard: u32) -> String {
-    if shard == 0 { String::new() } else { format!(" of shard {shard}") }
+    if shard == 0 {
+        String::new()
+    } else {
+        format!(" of shard {shard}")
+    }
 }
 
 /// Those of the named node, or all if all answer: the work takes a replica out of service, or may end it.
@@ -91,14 +118,20 @@ async fn replicas(
         // The server says what is wrong.
         return Ok(vec![(name.unwrap_or_default(), shard.unwrap_or(0))]);
     }
-    if let Some(away) = replicas.iter().find(|one| one.role == Role::Unreachable && name.is_none()) {
+    if let Some(away) = replicas
+        .iter()
+        .find(|one| one.role == Role::Unreachable && name.is_none())
+    {
         return Err(Failure::new(
             format!("{} is unreachable", away.name),
             "bring it back first, or specify a single member",
         ));
     }
     replicas.sort_by_key(|one| (one.shard, one.role == Role::Leader));
-    let mut found: Vec<_> = replicas.into_iter().map(|one| (one.name, one.shard)).collect();
+    let mut found: Vec<_> = replicas
+        .into_iter()
+        .map(|one| (one.name, one.shard))
+        .collect();
     found.dedup();
     Ok(found)
 }

@@ -13,7 +13,13 @@ use super::values::{Permission, Resource, Size, given, section};
 use crate::Failure;
 
 /// Every namespace has these exchanges.
-const BUILT_IN: [&str; 5] = ["amq.direct", "amq.fanout", "amq.headers", "amq.match", "amq.topic"];
+const BUILT_IN: [&str; 5] = [
+    "amq.direct",
+    "amq.fanout",
+    "amq.headers",
+    "amq.match",
+    "amq.topic",
+];
 
 section! {
     Document {
@@ -71,11 +77,19 @@ impl Document {
         let mut all = Self::default();
         for found in client.namespaces().list().await? {
             if like.is_none_or(|like| like.namespaces.contains_key(&found.name)) {
-                let quorate_client::NamespaceDetails { keys, shard, partition_shards, .. } =
-                    client.namespaces().details(&found.name).await?;
+                let quorate_client::NamespaceDetails {
+                    keys,
+                    shard,
+                    partition_shards,
+                    ..
+                } = client.namespaces().details(&found.name).await?;
                 let idempotency_keys = keys.idempotency_keys_max;
                 let keys = keys.keys_max;
-                let quotas = given(Quotas { keys, idempotency_keys, ..found.quotas.into() });
+                let quotas = given(Quotas {
+                    keys,
+                    idempotency_keys,
+                    ..found.quotas.into()
+                });
                 let count = partition_shards.len().max(1) as u32;
                 let mut namespace = Namespace {
                     partitions: (shard != 0 || count > 1).then_some(count),
@@ -90,7 +104,11 @@ impl Document {
         }
         if like.is_none_or(|like| !like.users.is_empty()) {
             for user in client.users().list().await? {
-                let grants = user.grants.into_iter().map(Grant::of).collect::<Result<_, _>>()?;
+                let grants = user
+                    .grants
+                    .into_iter()
+                    .map(Grant::of)
+                    .collect::<Result<_, _>>()?;
                 all.users.insert(user.name, User { grants });
             }
         }
@@ -101,7 +119,12 @@ impl Document {
 /// `None` for what was deleted meanwhile, or is unknown to an older server.
 fn found<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
     match result {
-        Err(error) if matches!(error.reason(), Some(Reason::UnknownQueue | Reason::UnknownExchange)) => {
+        Err(error)
+            if matches!(
+                error.reason(),
+                Some(Reason::UnknownQueue | Reason::UnknownExchange)
+            ) =>
+        {
             Ok(None)
         }
         Err(Error::Protocol(_)) => Ok(None),
@@ -113,14 +136,25 @@ impl Namespace {
     /// Leaves out the queues that end with an AMQP connection, and the bindings to them.
     async fn fetch(&mut self, client: &Client) -> Result<(), Failure> {
         let topology = client.topology();
-        for QueueDetails { queue: info, partitions, is_topic, compression, .. } in
-            client.queues().list_details().await?
+        for QueueDetails {
+            queue: info,
+            partitions,
+            is_topic,
+            compression,
+            ..
+        } in client.queues().list_details().await?
         {
-            let options = found(topology.queue(&info.name).await)?.map(|it| it.options).unwrap_or_default();
-            if options.labels.contains_key(AMQP_EXCLUSIVE_LABEL) || info.name.starts_with(AMQP_REPLY_TO) {
+            let options = found(topology.queue(&info.name).await)?
+                .map(|it| it.options)
+                .unwrap_or_default();
+            if options.labels.contains_key(AMQP_EXCLUSIVE_LABEL)
+                || info.name.starts_with(AMQP_REPLY_TO)
+            {
                 continue;
             }
-            let Some(subscriptions) = found(client.subscriptions(&info.name).list().await)? else { continue };
+            let Some(subscriptions) = found(client.subscriptions(&info.name).list().await)? else {
+                continue;
+            };
             let partitions = given(partitions);
             let options = given(options.into());
             let compression = given(compression.try_into()?);
@@ -131,24 +165,35 @@ impl Namespace {
                 compression,
                 ..Queue::of(info.settings)?
             };
-            let mut limits = found(client.subscriptions(&info.name).options().await)?.unwrap_or_default();
+            let mut limits =
+                found(client.subscriptions(&info.name).options().await)?.unwrap_or_default();
             for sub in subscriptions {
                 let limits = Limits::of(limits.remove(&sub.name).unwrap_or_default());
-                queue
-                    .subscriptions
-                    .insert(sub.name, Subscription { limits, ..Subscription::of(sub.settings)? });
+                queue.subscriptions.insert(
+                    sub.name,
+                    Subscription {
+                        limits,
+                        ..Subscription::of(sub.settings)?
+                    },
+                );
             }
             self.queues.insert(info.name, queue);
         }
         for exchange in found(topology.exchanges().await)?.unwrap_or_default() {
-            let bindings = found(topology.bindings_from(&exchange.name).await)?.into_iter().flatten();
-            let bindings = bindings.filter(|one| one.to_exchange || self.queues.contains_key(&one.target));
+            let bindings = found(topology.bindings_from(&exchange.name).await)?
+                .into_iter()
+                .flatten();
+            let bindings =
+                bindings.filter(|one| one.to_exchange || self.queues.contains_key(&one.target));
             self.bindings.extend(bindings.map(Binding::from));
             if !BUILT_IN.contains(&&*exchange.name) {
-                self.exchanges.insert(exchange.name.clone(), Exchange::of(exchange));
+                self.exchanges
+                    .insert(exchange.name.clone(), Exchange::of(exchange));
             }
         }
-        self.policies = policies(client).await.map_err(|why| crate::amqp::failed([why.to_string()]))?;
+        self.policies = policies(client)
+            .await
+            .map_err(|why| crate::amqp::failed([why.to_string()]))?;
         Ok(())
     }
 }
@@ -177,15 +222,33 @@ impl From<quorate_client::Quotas> for Quotas {
 
 impl From<Quotas> for quorate_client::Quotas {
     fn from(written: Quotas) -> Self {
-        let Quotas { queues, subscriptions, consumers, bytes, messages_per_second, connections, .. } =
-            written;
-        Self { queues, subscriptions, consumers, bytes: bytes.0, messages_per_second, connections }
+        let Quotas {
+            queues,
+            subscriptions,
+            consumers,
+            bytes,
+            messages_per_second,
+            connections,
+            ..
+        } = written;
+        Self {
+            queues,
+            subscriptions,
+            consumers,
+            bytes: bytes.0,
+            messages_per_second,
+            connections,
+        }
     }
 }
 
 impl Grant {
     fn of(told: quorate_client::Grant) -> Result<Self, Failure> {
-        let permissions = told.permissions.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?;
+        let permissions = told
+            .permissions
+            .into_iter()
+            .map(TryInto::try_into)
+            .collect::<Result<_, _>>()?;
         Ok(Self {
             namespace: told.namespace,
             resource: told.resource.try_into()?,
@@ -204,6 +267,9 @@ impl User {
             pattern: grant.pattern.clone(),
             permissions: vec![permission.into()],
         };
-        self.grants.iter().flat_map(|grant| grant.permissions.iter().map(|one| single(grant, *one))).collect()
+        self.grants
+            .iter()
+            .flat_map(|grant| grant.permissions.iter().map(|one| single(grant, *one)))
+            .collect()
     }
 }

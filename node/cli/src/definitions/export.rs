@@ -28,14 +28,19 @@ pub(crate) async fn run(Args { options }: Args) -> Result<(), Failure> {
     let client = options.connect_to(Needs::All).await?;
     let mut document = Document::fetch(&client, None).await?;
     drop_dead_rules(&client, &mut document).await;
-    if document.namespaces.values().flat_map(|it| it.queues.values()).any(|queue| queue.kafka_topic) {
+    if document
+        .namespaces
+        .values()
+        .flat_map(|it| it.queues.values())
+        .any(|queue| queue.kafka_topic)
+    {
         warn("the settings of Kafka topics are not exported; create the topics before an import");
     }
     if options.output == Format::Json {
         return print_json(&serde_json::json!(document));
     }
-    let text =
-        serde_saphyr::to_string(&document).map_err(|why| Failure::new(why.to_string(), "use -o json"))?;
+    let text = serde_saphyr::to_string(&document)
+        .map_err(|why| Failure::new(why.to_string(), "use -o json"))?;
     print_bytes_line(text.strip_suffix('\n').unwrap_or(&text).as_bytes())
 }
 
@@ -45,10 +50,16 @@ async fn drop_dead_rules(client: &Client, document: &mut Document) {
         let names: BTreeSet<String> = namespace.queues.keys().cloned().collect();
         for (name, queue) in &mut namespace.queues {
             for (sub, Subscription { forward, .. }) in &mut queue.subscriptions {
-                let rules =
-                    [&mut forward.exhausted, &mut forward.parked, &mut forward.expired, &mut forward.dropped];
+                let rules = [
+                    &mut forward.exhausted,
+                    &mut forward.parked,
+                    &mut forward.expired,
+                    &mut forward.dropped,
+                ];
                 for rule in rules {
-                    let Some(to) = rule.as_ref().filter(|to| !names.contains(*to)) else { continue };
+                    let Some(to) = rule.as_ref().filter(|to| !names.contains(*to)) else {
+                        continue;
+                    };
                     // It may also be hidden from this user.
                     let shown = client.in_namespace(space).queues().show(to).await;
                     if shown.is_err_and(|error| error.reason() == Some(&Reason::UnknownQueue)) {

@@ -38,7 +38,13 @@ pub(crate) struct Args {
     options: Options,
 }
 
-pub(crate) async fn run(Args { file, dry_run, options }: Args) -> Result<(), Failure> {
+pub(crate) async fn run(
+    Args {
+        file,
+        dry_run,
+        options,
+    }: Args,
+) -> Result<(), Failure> {
     let wanted = read(&file)?;
     let client = options.connect_to(Needs::Shard(0)).await?;
     if wanted == Document::default() {
@@ -56,10 +62,17 @@ pub(crate) async fn run(Args { file, dry_run, options }: Args) -> Result<(), Fai
     let mut quotas = Vec::new();
     let adds_partitions = steps.iter().any(|step| {
         use Action::{AddPartitions, CreateNamespace, CreatePartitionedQueue};
-        matches!(step.action, CreateNamespace(_, true) | AddPartitions(_) | CreatePartitionedQueue(..))
+        matches!(
+            step.action,
+            CreateNamespace(_, true) | AddPartitions(_) | CreatePartitionedQueue(..)
+        )
     });
     let applying = apply(&client, steps, &mut quotas, dry_run, options.output);
-    let applied = if adds_partitions { adding(&client, applying).await } else { applying.await };
+    let applied = if adds_partitions {
+        adding(&client, applying).await
+    } else {
+        applying.await
+    };
     for (namespace, quotas) in quotas {
         let set = client.namespaces().update(&namespace, quotas, None).await;
         set.map_err(|error| Failure::from(error).about(&format!("set the quotas of {namespace}")))?;
@@ -67,7 +80,10 @@ pub(crate) async fn run(Args { file, dry_run, options }: Args) -> Result<(), Fai
     applied?;
     match options.output {
         Format::Json => Ok(()),
-        Format::Table => print_line(&format!("{count} {}", if dry_run { "to make" } else { "made" })),
+        Format::Table => print_line(&format!(
+            "{count} {}",
+            if dry_run { "to make" } else { "made" }
+        )),
     }
 }
 
@@ -80,26 +96,39 @@ async fn apply(
     dry_run: bool,
     output: Format,
 ) -> Result<(), Failure> {
-    for Step { path, mut action, changes } in steps {
+    for Step {
+        path,
+        mut action,
+        changes,
+    } in steps
+    {
         let (subcommand, kind) = words(&action);
         let name = path.join("/");
         let title = format!("{subcommand} {kind} {name}");
         if !dry_run {
             let mut whole = None;
-            if let Action::CreateNamespace(quotas, _) | Action::UpdateNamespace(quotas) = &mut action {
-                whole =
-                    Some((name.clone(), *quotas)).filter(|_| quotas.queues != 0 || quotas.subscriptions != 0);
+            if let Action::CreateNamespace(quotas, _) | Action::UpdateNamespace(quotas) =
+                &mut action
+            {
+                whole = Some((name.clone(), *quotas))
+                    .filter(|_| quotas.queues != 0 || quotas.subscriptions != 0);
                 quotas.queues = 0;
                 quotas.subscriptions = 0;
             }
-            carry_out(client, &path, action).await.map_err(|failure| failure.about(&title))?;
+            carry_out(client, &path, action)
+                .await
+                .map_err(|failure| failure.about(&title))?;
             later.extend(whole);
         }
         match output {
             Format::Json => print_json(
                 &json!({ "action": subcommand, "kind": kind, "name": name, "changes": changes, "done": !dry_run }),
             ),
-            Format::Table => print_line(&changes.iter().fold(title, |text, line| text + "\n  " + line)),
+            Format::Table => print_line(
+                &changes
+                    .iter()
+                    .fold(title, |text, line| text + "\n  " + line),
+            ),
         }?;
     }
     Ok(())
@@ -111,15 +140,24 @@ const FILE_BYTES_MAX: u64 = 1 << 30;
 fn read(file: &str) -> Result<Document, Failure> {
     let text = match file {
         "-" => text::read(std::io::stdin(), FILE_BYTES_MAX),
-        _ => File::open(file).map_err(text::Error::Io).and_then(|file| text::read(file, FILE_BYTES_MAX)),
+        _ => File::open(file)
+            .map_err(text::Error::Io)
+            .and_then(|file| text::read(file, FILE_BYTES_MAX)),
     };
     let text = text.map_err(|why| {
-        let action = if matches!(why, text::Error::Io(_)) { "check the path" } else { "correct the file" };
+        let action = if matches!(why, text::Error::Io(_)) {
+            "check the path"
+        } else {
+            "correct the file"
+        };
         Failure::usage(format!("failed to read {file}: {why}"), action)
     })?;
     serde_saphyr::from_str_with_options(&text, limits(text.len())).map_err(|why| {
         let why = why.render_with_formatter(&serde_saphyr::UserMessageFormatter);
-        Failure::usage(format!("{file}: {why}"), "correct it; `quorate export` shows the format")
+        Failure::usage(
+            format!("{file}: {why}"),
+            "correct it; `quorate export` shows the format",
+        )
     })
 }
 
@@ -151,7 +189,9 @@ fn words(action: &Action) -> (&'static str, &'static str) {
             ("update", "namespace")
         }
         Action::CreateQueue(_) | Action::CreatePartitionedQueue(..) => ("create", "queue"),
-        Action::UpdateQueue(_) | Action::ReplaceOptions(_) | Action::SetCompression(_) => ("update", "queue"),
+        Action::UpdateQueue(_) | Action::ReplaceOptions(_) | Action::SetCompression(_) => {
+            ("update", "queue")
+        }
         Action::CreateExchange(_) => ("create", "exchange"),
         Action::UpdateExchange(_) => ("update", "exchange"),
         Action::Bind(_) => ("create", "binding"),
@@ -172,22 +212,37 @@ async fn carry_out(client: &Client, path: &[String], action: Action) -> Result<(
     let topology = || client.in_namespace(&path[0]).topology();
     let done = match action {
         Action::CreateNamespace(quotas, false) => client.namespaces().create(name, quotas).await,
-        Action::CreateNamespace(quotas, true) => {
-            client.namespaces().create_partitioned(name, quotas, 1).await.map(drop)
-        }
+        Action::CreateNamespace(quotas, true) => client
+            .namespaces()
+            .create_partitioned(name, quotas, 1)
+            .await
+            .map(drop),
         Action::AddPartitions(Spread { partitions, shards }) => {
-            client.namespaces().add_partitions(name, partitions, shards).await
+            client
+                .namespaces()
+                .add_partitions(name, partitions, shards)
+                .await
         }
         Action::CreatePartitionedQueue(new, Spread { partitions, shards }) => {
-            let NewQueue { settings, default_subscription } = *new;
+            let NewQueue {
+                settings,
+                default_subscription,
+            } = *new;
             queues()
                 .create_partitioned(name, partitions, shards, default_subscription, settings)
                 .await
                 .map(drop)
         }
-        Action::UpdateNamespace(quotas) => client.namespaces().update(name, quotas, None).await.map(drop),
+        Action::UpdateNamespace(quotas) => client
+            .namespaces()
+            .update(name, quotas, None)
+            .await
+            .map(drop),
         Action::SetKeyQuotas(keys, once) => {
-            client.namespaces().set_key_quotas(name, Some(keys), Some(once)).await
+            client
+                .namespaces()
+                .set_key_quotas(name, Some(keys), Some(once))
+                .await
         }
         Action::CreateQueue(new) if new.1 == Default::default() => {
             queues().create(name, new.0).await.map(drop)
@@ -199,14 +254,18 @@ async fn carry_out(client: &Client, path: &[String], action: Action) -> Result<(
         Action::UpdateExchange(exchange) => topology().replace_exchange(exchange).await,
         Action::Bind(binding) => topology().bind(binding).await,
         Action::SetPolicies(new) => {
-            let changed = quorate_amqp::declare::change_policies(&client.in_namespace(name), &[], &new).await;
+            let changed =
+                quorate_amqp::declare::change_policies(&client.in_namespace(name), &[], &new).await;
             return changed.map(drop).map_err(crate::amqp::failed);
         }
         Action::UpdateQueue(settings) => queues().update(name, &settings, 0).await.map(drop),
-        Action::CreateSubscription(settings) => {
-            subscriptions().create(name, &settings, Start::Earliest).await.map(drop)
+        Action::CreateSubscription(settings) => subscriptions()
+            .create(name, &settings, Start::Earliest)
+            .await
+            .map(drop),
+        Action::UpdateSubscription(settings) => {
+            subscriptions().update(name, &settings, 0).await.map(drop)
         }
-        Action::UpdateSubscription(settings) => subscriptions().update(name, &settings, 0).await.map(drop),
         Action::SetLimits(options) => subscriptions().set_options(name, &options).await,
         Action::DeleteSubscription => subscriptions().delete(name).await,
         Action::CreateUser => client.users().create(name, NewUser::default()).await,

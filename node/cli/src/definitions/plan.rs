@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use quorate_amqp::declare::{Policies, Policy};
 use quorate_client::{
-    Binding, Exchange, Forward, Grant, NewQueue, QueueOptions, QueueSettings, Quotas, SubscriptionSettings,
+    Binding, Exchange, Forward, Grant, NewQueue, QueueOptions, QueueSettings, Quotas,
+    SubscriptionSettings,
 };
 use quorate_terms::partitions::{PARTITIONS_MAX, SHARDS_MAX};
 use serde::Serialize;
@@ -78,7 +79,9 @@ pub(super) fn plan(there: &Document, wanted: &Document) -> Result<Vec<Step>, Fai
     for (name, user) in &wanted.users {
         plan.user(name, there.users.get(name), user);
     }
-    plan.0.iter().try_for_each(|step| check_targets(step, there, wanted))?;
+    plan.0
+        .iter()
+        .try_for_each(|step| check_targets(step, there, wanted))?;
     plan.0.sort_by_key(|step| match step.action {
         Action::CreateNamespace(..)
         | Action::UpdateNamespace(_)
@@ -102,9 +105,16 @@ fn check_targets(step: &Step, there: &Document, wanted: &Document) -> Result<(),
         return Ok(());
     };
     let has = |all: &Document, queue: &str| {
-        all.namespaces.get(&step.path[0]).is_some_and(|one| one.queues.contains_key(queue))
+        all.namespaces
+            .get(&step.path[0])
+            .is_some_and(|one| one.queues.contains_key(queue))
     };
-    let Forward { exhausted, parked, expired, dropped } = &new.forward;
+    let Forward {
+        exhausted,
+        parked,
+        expired,
+        dropped,
+    } = &new.forward;
     match [exhausted, parked, expired, dropped]
         .into_iter()
         .flatten()
@@ -125,7 +135,10 @@ fn check_range(field: &str, value: Option<u32>, most: u32) -> Result<(), Failure
     if value.is_none_or(|value| (1..=most).contains(&value)) {
         return Ok(());
     }
-    Err(Failure::new(format!("{field} must be 1 to {most}"), format!("correct or remove `{field}`")))
+    Err(Failure::new(
+        format!("{field} must be 1 to {most}"),
+        format!("correct or remove `{field}`"),
+    ))
 }
 
 fn check_spread(there: Option<&Namespace>, wanted: &Namespace) -> Result<(), Failure> {
@@ -142,7 +155,10 @@ fn check_spread(there: Option<&Namespace>, wanted: &Namespace) -> Result<(), Fai
 /// An import never remaps keys: that needs a drained queue, and a decision.
 fn check_count(there: Option<&Queue>, wanted: &Queue) -> Result<(), Failure> {
     check_range("partitions", wanted.partitions, PARTITIONS_MAX)?;
-    match (there.map(|there| there.partitions.unwrap_or(1)), wanted.partitions) {
+    match (
+        there.map(|there| there.partitions.unwrap_or(1)),
+        wanted.partitions,
+    ) {
         (Some(has), Some(count)) if has != count => Err(Failure::new(
             format!("an import cannot change the number of partitions from {has} to {count}"),
             "correct `partitions`, or raise the number first with `quorate queue update --partitions`",
@@ -155,11 +171,22 @@ fn check_count(there: Option<&Queue>, wanted: &Queue) -> Result<(), Failure> {
 pub(super) fn unlisted(there: &Document, wanted: &Document) -> Vec<String> {
     let mut found = Vec::new();
     for (space, namespace) in &wanted.namespaces {
-        for (name, queue) in namespace.queues.iter().filter(|(_, queue)| !queue.subscriptions.is_empty()) {
-            let Some(old) = there.namespaces.get(space).and_then(|old| old.queues.get(name)) else {
+        for (name, queue) in namespace
+            .queues
+            .iter()
+            .filter(|(_, queue)| !queue.subscriptions.is_empty())
+        {
+            let Some(old) = there
+                .namespaces
+                .get(space)
+                .and_then(|old| old.queues.get(name))
+            else {
                 continue;
             };
-            let others = old.subscriptions.keys().filter(|sub| !queue.subscriptions.contains_key(*sub));
+            let others = old
+                .subscriptions
+                .keys()
+                .filter(|sub| !queue.subscriptions.contains_key(*sub));
             found.extend(others.map(|sub| format!("{space}/{name}/{sub}")));
         }
     }
@@ -171,7 +198,11 @@ struct Plan(Vec<Step>);
 
 impl Plan {
     fn add(&mut self, path: &[&str], action: Action, changes: Vec<String>) {
-        self.0.push(Step { path: path.iter().map(|name| (*name).to_owned()).collect(), action, changes });
+        self.0.push(Step {
+            path: path.iter().map(|name| (*name).to_owned()).collect(),
+            action,
+            changes,
+        });
     }
 
     fn namespace(
@@ -180,29 +211,49 @@ impl Plan {
         there: Option<&Namespace>,
         wanted: &Namespace,
     ) -> Result<(), Failure> {
-        let old = there.and_then(|there| there.quotas.clone()).unwrap_or_default();
+        let old = there
+            .and_then(|there| there.quotas.clone())
+            .unwrap_or_default();
         let new = wanted.quotas.as_ref().unwrap_or(&old);
         check_namespace(name)?;
-        check_spread(there, wanted).map_err(|failure| failure.about(&format!("namespace {name}")))?;
+        check_spread(there, wanted)
+            .map_err(|failure| failure.about(&format!("namespace {name}")))?;
         let action = |quotas| match there {
             Some(_) => Action::UpdateNamespace(quotas),
-            None => Action::CreateNamespace(quotas, wanted.partitions.is_some() && !wanted.starts_in_shard_0),
+            None => Action::CreateNamespace(
+                quotas,
+                wanted.partitions.is_some() && !wanted.starts_in_shard_0,
+            ),
         };
         let keys = |of: &super::document::Quotas| (of.keys, of.idempotency_keys);
-        let between =
-            super::document::Quotas { keys: old.keys, idempotency_keys: old.idempotency_keys, ..new.clone() };
+        let between = super::document::Quotas {
+            keys: old.keys,
+            idempotency_keys: old.idempotency_keys,
+            ..new.clone()
+        };
         if there.is_none() || old != between {
             self.add(&[name], action(new.clone().into()), changes(&old, &between));
         }
         if keys(&old) != keys(new) {
-            self.add(&[name], Action::SetKeyQuotas(new.keys, new.idempotency_keys), changes(&between, new));
+            self.add(
+                &[name],
+                Action::SetKeyQuotas(new.keys, new.idempotency_keys),
+                changes(&between, new),
+            );
         }
         // The number is a minimum, because creating a queue adds partitions too.
         let has = there.and_then(|there| there.partitions).unwrap_or(1);
         let shards = wanted.shards.unwrap_or(0);
         if let Some(partitions) = wanted.partitions.filter(|count| *count > has) {
-            let changes = vec![format!("- partitions: {has}"), format!("+ partitions: {partitions}")];
-            self.add(&[name], Action::AddPartitions(Spread { partitions, shards }), changes);
+            let changes = vec![
+                format!("- partitions: {has}"),
+                format!("+ partitions: {partitions}"),
+            ];
+            self.add(
+                &[name],
+                Action::AddPartitions(Spread { partitions, shards }),
+                changes,
+            );
         }
         for (queue, wanted) in &wanted.queues {
             let there = there.and_then(|there| there.queues.get(queue));
@@ -213,12 +264,19 @@ impl Plan {
     }
 
     /// Exchanges, bindings and policies that the file lacks stay.
-    fn topology(&mut self, space: &str, there: &Namespace, wanted: &Namespace) -> Result<(), Failure> {
+    fn topology(
+        &mut self,
+        space: &str,
+        there: &Namespace,
+        wanted: &Namespace,
+    ) -> Result<(), Failure> {
         for (name, wanted) in &wanted.exchanges {
             let about = |failure: Failure| failure.about(&format!("exchange {space}/{name}"));
             let exchange = wanted.named(name).map_err(about)?;
             let new = topology::Exchange::of(exchange.clone());
-            let fixed = |of: &topology::Exchange| (of.r#type.clone(), of.auto_delete, of.internal, of.delays);
+            let fixed = |of: &topology::Exchange| {
+                (of.r#type.clone(), of.auto_delete, of.internal, of.delays)
+            };
             match there.exchanges.get(name) {
                 None => self.add(
                     &[space, name],
@@ -227,16 +285,25 @@ impl Plan {
                 ),
                 Some(old) if fixed(old) != fixed(&new) => {
                     let what = "only the alternate and the labels of an exchange can be changed";
-                    return Err(about(Failure::new(what, "keep the values that `quorate export` shows")));
+                    return Err(about(Failure::new(
+                        what,
+                        "keep the values that `quorate export` shows",
+                    )));
                 }
-                Some(old) if *old != new => {
-                    self.add(&[space, name], Action::UpdateExchange(exchange), changes(old, &new))
-                }
+                Some(old) if *old != new => self.add(
+                    &[space, name],
+                    Action::UpdateExchange(exchange),
+                    changes(old, &new),
+                ),
                 Some(_) => {}
             }
         }
         let mut known: BTreeSet<Binding> = there.bindings.iter().cloned().map(Into::into).collect();
-        for new in wanted.bindings.iter().filter(|new| known.insert((*new).clone().into())) {
+        for new in wanted
+            .bindings
+            .iter()
+            .filter(|new| known.insert((*new).clone().into()))
+        {
             self.add(
                 &[space, &new.source],
                 Action::Bind(new.clone().into()),
@@ -244,11 +311,17 @@ impl Plan {
             );
         }
         Policies::checked(&wanted.policies).map_err(|why| Failure::usage(why, "correct it"))?;
-        let policies =
-            wanted.policies.iter().map(Policy::for_storage).filter(|new| !there.policies.contains(new));
+        let policies = wanted
+            .policies
+            .iter()
+            .map(Policy::for_storage)
+            .filter(|new| !there.policies.contains(new));
         let policies: Vec<_> = policies.collect();
         if !policies.is_empty() {
-            let names = policies.iter().map(|new| format!("+ {}", new.name)).collect();
+            let names = policies
+                .iter()
+                .map(|new| format!("+ {}", new.name))
+                .collect();
             self.add(&[space], Action::SetPolicies(policies), names);
         }
         Ok(())
@@ -256,7 +329,9 @@ impl Plan {
 
     /// Without `options` in the file, they stay as they are.
     fn options(&mut self, path: [&str; 2], there: &Queue, wanted: &Queue) -> Result<(), Failure> {
-        let Some(options) = wanted.options.clone().map(QueueOptions::from) else { return Ok(()) };
+        let Some(options) = wanted.options.clone().map(QueueOptions::from) else {
+            return Ok(());
+        };
         let old = there.options.clone().unwrap_or_default();
         let new = Options::from(options.clone());
         if old.single_active != new.single_active {
@@ -272,11 +347,20 @@ impl Plan {
     }
 
     fn compression(&mut self, path: [&str; 2], there: Option<&Queue>, wanted: &Queue) {
-        let old = there.and_then(|there| there.compression).unwrap_or_default();
+        let old = there
+            .and_then(|there| there.compression)
+            .unwrap_or_default();
         let new = wanted.compression.unwrap_or_default();
         if new != old {
-            let [before, after] = [old, new].map(|one| Queue { compression: Some(one), ..Queue::default() });
-            self.add(&path, Action::SetCompression(new.into()), changes(&before, &after));
+            let [before, after] = [old, new].map(|one| Queue {
+                compression: Some(one),
+                ..Queue::default()
+            });
+            self.add(
+                &path,
+                Action::SetCompression(new.into()),
+                changes(&before, &after),
+            );
         }
     }
 
@@ -301,27 +385,57 @@ impl Plan {
             self.options(path, there, wanted)?;
             let old = Queue::of(there.settings())?;
             if old != new {
-                self.add(&path, Action::UpdateQueue(new.settings()), changes(&old, &new));
+                self.add(
+                    &path,
+                    Action::UpdateQueue(new.settings()),
+                    changes(&old, &new),
+                );
             }
             there.subscriptions.clone()
         } else {
-            let first = wanted.subscriptions.get(DEFAULT).cloned().unwrap_or_default().settings()?;
-            let default_subscription = SubscriptionSettings { forward: Forward::default(), ..first };
+            let first = wanted
+                .subscriptions
+                .get(DEFAULT)
+                .cloned()
+                .unwrap_or_default()
+                .settings()?;
+            let default_subscription = SubscriptionSettings {
+                forward: Forward::default(),
+                ..first
+            };
             let first = Subscription::of(default_subscription.clone())?;
             let partitions = wanted.partitions.filter(|count| *count > 1);
-            let options = wanted.options.clone().filter(|_| partitions.is_none()).unwrap_or_default();
+            let options = wanted
+                .options
+                .clone()
+                .filter(|_| partitions.is_none())
+                .unwrap_or_default();
             let changes = [
-                changes(&Queue::default(), &Queue { partitions, ..new.clone() }),
+                changes(
+                    &Queue::default(),
+                    &Queue {
+                        partitions,
+                        ..new.clone()
+                    },
+                ),
                 changes(&Options::default(), &options),
                 changes(&Subscription::default(), &first),
             ];
-            let queue = NewQueue { settings: new.settings(), default_subscription };
+            let queue = NewQueue {
+                settings: new.settings(),
+                default_subscription,
+            };
             if let Some(partitions) = partitions {
-                let create = Action::CreatePartitionedQueue(Box::new(queue), Spread { partitions, shards });
+                let create =
+                    Action::CreatePartitionedQueue(Box::new(queue), Spread { partitions, shards });
                 self.add(&path, create, changes.concat());
                 self.options(path, &Queue::default(), wanted)?;
             } else {
-                self.add(&path, Action::CreateQueue(Box::new((queue, options.into()))), changes.concat());
+                self.add(
+                    &path,
+                    Action::CreateQueue(Box::new((queue, options.into()))),
+                    changes.concat(),
+                );
             }
             [(DEFAULT.to_owned(), first)].into()
         };
@@ -331,7 +445,11 @@ impl Plan {
             self.subscription([path[0], path[1], name], subscriptions.get(name), wanted)?;
             // As early as possible: the queue may be at its limit of subscriptions.
             if std::mem::take(&mut has_spare) {
-                self.add(&[path[0], path[1], DEFAULT], Action::DeleteSubscription, Vec::new());
+                self.add(
+                    &[path[0], path[1], DEFAULT],
+                    Action::DeleteSubscription,
+                    Vec::new(),
+                );
             }
         }
         Ok(())
@@ -345,30 +463,45 @@ impl Plan {
     ) -> Result<(), Failure> {
         let new = Subscription::of(wanted.settings()?)?;
         let valid = wanted.limits.options().validate(wanted.settings()?.order);
-        valid.map_err(|error| Failure::new(error.to_string().replace('_', "-"), "correct the limits"))?;
-        let limits =
-            (there.map(|old| old.limits.clone()).unwrap_or_default(), Limits::of(wanted.limits.options()));
-        match &there.map(|old| Subscription { limits: Limits::default(), ..old.clone() }) {
+        valid.map_err(|error| {
+            Failure::new(error.to_string().replace('_', "-"), "correct the limits")
+        })?;
+        let limits = (
+            there.map(|old| old.limits.clone()).unwrap_or_default(),
+            Limits::of(wanted.limits.options()),
+        );
+        match &there.map(|old| Subscription {
+            limits: Limits::default(),
+            ..old.clone()
+        }) {
             None => self.add(
                 &path,
                 Action::CreateSubscription(new.settings()?),
                 changes(&Subscription::default(), &new),
             ),
             Some(old) if (old.order, old.per_key_inflight) != (new.order, new.per_key_inflight) => {
-                let what =
-                    format!("order and per-key-inflight of the subscription {} cannot be changed", path[2]);
+                let what = format!(
+                    "order and per-key-inflight of the subscription {} cannot be changed",
+                    path[2]
+                );
                 return Err(Failure::new(
                     what,
                     "keep the values that `quorate export` shows, or use a new subscription name",
                 ));
             }
-            Some(old) if *old != new => {
-                self.add(&path, Action::UpdateSubscription(new.settings()?), changes(old, &new))
-            }
+            Some(old) if *old != new => self.add(
+                &path,
+                Action::UpdateSubscription(new.settings()?),
+                changes(old, &new),
+            ),
             Some(_) => {}
         }
         if limits.0 != limits.1 {
-            self.add(&path, Action::SetLimits(limits.1.options()), changes(&limits.0, &limits.1));
+            self.add(
+                &path,
+                Action::SetLimits(limits.1.options()),
+                changes(&limits.0, &limits.1),
+            );
         }
         Ok(())
     }
@@ -380,10 +513,18 @@ impl Plan {
         let old = there.map(User::permissions).unwrap_or_default();
         let new = wanted.permissions();
         for more in new.iter().filter(|one| !old.contains(one)) {
-            self.add(&[name], Action::Grant(more.clone()), vec![format!("+ {}", grant::shown(more))]);
+            self.add(
+                &[name],
+                Action::Grant(more.clone()),
+                vec![format!("+ {}", grant::shown(more))],
+            );
         }
         for less in old.iter().filter(|one| !new.contains(one)) {
-            self.add(&[name], Action::Revoke(less.clone()), vec![format!("- {}", grant::shown(less))]);
+            self.add(
+                &[name],
+                Action::Revoke(less.clone()),
+                vec![format!("- {}", grant::shown(less))],
+            );
         }
     }
 }
@@ -391,12 +532,23 @@ impl Plan {
 /// The settings that differ, as the lines of a diff.
 fn changes<T: Serialize>(old: &T, new: &T) -> Vec<String> {
     let [old, new] = [old, new].map(|one| serde_json::json!(one));
-    let names: BTreeSet<&String> =
-        [&old, &new].into_iter().filter_map(Value::as_object).flat_map(|one| one.keys()).collect();
+    let names: BTreeSet<&String> = [&old, &new]
+        .into_iter()
+        .filter_map(Value::as_object)
+        .flat_map(|one| one.keys())
+        .collect();
     let line = |sign: char, name: &str, of: &Value| {
         let value = of.get(name)?;
-        Some(format!("{sign} {name}: {}", value.as_str().map_or_else(|| value.to_string(), str::to_owned)))
+        Some(format!(
+            "{sign} {name}: {}",
+            value
+                .as_str()
+                .map_or_else(|| value.to_string(), str::to_owned)
+        ))
     };
     let differing = names.into_iter().filter(|name| old[name] != new[name]);
-    differing.flat_map(|name| [line('-', name, &old), line('+', name, &new)]).flatten().collect()
+    differing
+        .flat_map(|name| [line('-', name, &old), line('+', name, &new)])
+        .flatten()
+        .collect()
 }

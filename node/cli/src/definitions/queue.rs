@@ -90,7 +90,9 @@ impl Queue {
                 return unsupported(format!("total order, as in the subscription {name}"));
             }
             if sub.limits.rate != 0 || sub.limits.max_concurrency != 0 {
-                return unsupported(format!("rate or max-concurrency limits, as in the subscription {name}"));
+                return unsupported(format!(
+                    "rate or max-concurrency limits, as in the subscription {name}"
+                ));
             }
         }
         let options = QueueOptions::from(self.options.clone().unwrap_or_default());

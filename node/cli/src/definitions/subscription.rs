@@ -44,8 +44,15 @@ section! {
 impl Limits {
     /// Without defaults, so that two which mean the same are equal.
     pub(super) fn of(options: SubscriptionOptions) -> Self {
-        let SubscriptionOptions { keep_status, rate, rate_period, burst, max_concurrency, limit_per, .. } =
-            options;
+        let SubscriptionOptions {
+            keep_status,
+            rate,
+            rate_period,
+            burst,
+            max_concurrency,
+            limit_per,
+            ..
+        } = options;
         let rate_period = given(rate_period).filter(|period| *period != Duration::from_secs(1));
         Self {
             keep_status: given(keep_status).map(Span),
@@ -89,11 +96,17 @@ impl Subscription {
         }
         let default = filled(SubscriptionSettings::default());
         let Filter { subject, headers } = settings.filter.unwrap_or_default();
-        let quorate_client::Forward { exhausted, parked, expired, dropped } = settings.forward;
+        let quorate_client::Forward {
+            exhausted,
+            parked,
+            expired,
+            dropped,
+        } = settings.forward;
         Ok(Self {
             order: settings.order.try_into()?,
             lease: unless(settings.lease, default.lease).map(Span),
-            backoff: unless(settings.backoff, default.backoff).map(|(first, last)| (Span(first), Span(last))),
+            backoff: unless(settings.backoff, default.backoff)
+                .map(|(first, last)| (Span(first), Span(last))),
             jitter: unless(settings.jitter_percent, default.jitter_percent),
             max_attempts: settings.max_attempts.unwrap_or(0),
             on_exhausted: settings.on_exhausted.unwrap_or_default().try_into()?,
@@ -105,16 +118,31 @@ impl Subscription {
             filter: subject,
             filter_headers: given(headers)
                 .map(|all| json::headers(all.iter().map(|(name, value)| (&name[..], &value[..])))),
-            forward: Forward { exhausted, parked, expired, dropped },
+            forward: Forward {
+                exhausted,
+                parked,
+                expired,
+                dropped,
+            },
             limits: Limits::default(),
         })
     }
 
     pub(super) fn settings(&self) -> Result<SubscriptionSettings, Failure> {
-        let headers = self.filter_headers.as_ref().map(json::read_headers).transpose();
-        let headers =
-            headers.map_err(|why| Failure::usage(why, "correct filter-headers"))?.unwrap_or_default();
-        let Forward { exhausted, parked, expired, dropped } = self.forward.clone();
+        let headers = self
+            .filter_headers
+            .as_ref()
+            .map(json::read_headers)
+            .transpose();
+        let headers = headers
+            .map_err(|why| Failure::usage(why, "correct filter-headers"))?
+            .unwrap_or_default();
+        let Forward {
+            exhausted,
+            parked,
+            expired,
+            dropped,
+        } = self.forward.clone();
         Ok(SubscriptionSettings {
             order: self.order.into(),
             lease: self.lease.map(|span| span.0),
@@ -127,8 +155,16 @@ impl Subscription {
             auto_ack: self.auto_ack,
             max_lag: given(self.max_lag),
             on_lag: given(self.on_lag).map(Into::into),
-            filter: given(Filter { subject: self.filter.clone(), headers }),
-            forward: quorate_client::Forward { exhausted, parked, expired, dropped },
+            filter: given(Filter {
+                subject: self.filter.clone(),
+                headers,
+            }),
+            forward: quorate_client::Forward {
+                exhausted,
+                parked,
+                expired,
+                dropped,
+            },
         })
     }
 }

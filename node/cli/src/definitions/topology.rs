@@ -52,16 +52,33 @@ section! {
 
 impl Exchange {
     pub(super) fn of(found: quorate_client::Exchange) -> Self {
-        let quorate_client::Exchange { kind, auto_delete, internal, alternate, delays, labels, .. } = found;
+        let quorate_client::Exchange {
+            kind,
+            auto_delete,
+            internal,
+            alternate,
+            delays,
+            labels,
+            ..
+        } = found;
         let r#type = kind.as_str().into();
         let alternate = alternate.unwrap_or_default();
-        Self { r#type, auto_delete, internal, alternate, delays, labels }
+        Self {
+            r#type,
+            auto_delete,
+            internal,
+            alternate,
+            delays,
+            labels,
+        }
     }
 
     pub(super) fn named(&self, name: &str) -> Result<quorate_client::Exchange, Failure> {
         let kind = given(self.r#type.as_str()).map_or(Ok(ExchangeKind::Direct), str::parse);
-        let mut new =
-            quorate_client::Exchange::new(name, kind.map_err(|why| Failure::usage(why, "correct it"))?);
+        let mut new = quorate_client::Exchange::new(
+            name,
+            kind.map_err(|why| Failure::usage(why, "correct it"))?,
+        );
         new.auto_delete = self.auto_delete;
         new.internal = self.internal;
         new.delays = self.delays;
@@ -73,9 +90,25 @@ impl Exchange {
 
 impl From<quorate_client::Binding> for Binding {
     fn from(found: quorate_client::Binding) -> Self {
-        let quorate_client::Binding { source, target, to_exchange, key, headers, match_any, labels, .. } =
-            found;
-        Self { source, target, to_exchange, key, headers, match_any, labels }
+        let quorate_client::Binding {
+            source,
+            target,
+            to_exchange,
+            key,
+            headers,
+            match_any,
+            labels,
+            ..
+        } = found;
+        Self {
+            source,
+            target,
+            to_exchange,
+            key,
+            headers,
+            match_any,
+            labels,
+        }
     }
 }
 
@@ -92,7 +125,10 @@ impl From<Binding> for quorate_client::Binding {
 
 impl From<QueueOptions> for Options {
     fn from(found: QueueOptions) -> Self {
-        let (exchange, key) = found.dead_letter.map(|to| (to.exchange, to.routing_key)).unzip();
+        let (exchange, key) = found
+            .dead_letter
+            .map(|to| (to.exchange, to.routing_key))
+            .unzip();
         let limit = found.ready_limit.unwrap_or_default();
         Self {
             labels: found.labels,
@@ -118,7 +154,10 @@ impl From<Options> for QueueOptions {
         let mut limit = ReadyLimit::default();
         limit.zero_length = written.zero_length;
         limit.zero_bytes = written.zero_bytes;
-        new.ready_limit = written.ready_limit.then_some(limit).or_else(|| given(limit));
+        new.ready_limit = written
+            .ready_limit
+            .then_some(limit)
+            .or_else(|| given(limit));
         new.labels = written.labels;
         new.auto_delete = written.auto_delete;
         new.expires = written.expires.and_then(|it| given(it.0));
@@ -129,8 +168,10 @@ impl From<Options> for QueueOptions {
         new.id_header = written.id_header;
         let exchange = written.dead_letter_exchange;
         let routing_key = written.dead_letter_routing_key;
-        new.dead_letter = (exchange.is_some() || routing_key.is_some())
-            .then(|| DeadLetter { exchange: exchange.unwrap_or_default(), routing_key });
+        new.dead_letter = (exchange.is_some() || routing_key.is_some()).then(|| DeadLetter {
+            exchange: exchange.unwrap_or_default(),
+            routing_key,
+        });
         new
     }
 }

@@ -24,7 +24,13 @@ impl From<Span> for String {
     fn from(Span(duration): Span) -> Self {
         exact(
             units::ms(duration),
-            &[(86_400_000, "d"), (3_600_000, "h"), (60_000, "m"), (1000, "s"), (1, "ms")],
+            &[
+                (86_400_000, "d"),
+                (3_600_000, "h"),
+                (60_000, "m"),
+                (1000, "s"),
+                (1, "ms"),
+            ],
         )
     }
 }
@@ -38,19 +44,33 @@ impl TryFrom<Value> for Size {
     type Error = String;
 
     fn try_from(value: Value) -> Result<Self, String> {
-        value.as_str().map_or_else(|| units::size(&value.to_string()), units::size).map(Self)
+        value
+            .as_str()
+            .map_or_else(|| units::size(&value.to_string()), units::size)
+            .map(Self)
     }
 }
 
 impl From<Size> for String {
     fn from(Size(bytes): Size) -> Self {
-        exact(bytes, &[(1 << 30, "GiB"), (1 << 20, "MiB"), (1 << 10, "KiB"), (1, "B")])
+        exact(
+            bytes,
+            &[
+                (1 << 30, "GiB"),
+                (1 << 20, "MiB"),
+                (1 << 10, "KiB"),
+                (1, "B"),
+            ],
+        )
     }
 }
 
 /// In the largest unit that loses nothing.
 fn exact(number: u64, units: &[(u64, &str)]) -> String {
-    let (factor, unit) = units.iter().find(|(factor, _)| number.is_multiple_of(*factor)).unwrap_or(&(1, ""));
+    let (factor, unit) = units
+        .iter()
+        .find(|(factor, _)| number.is_multiple_of(*factor))
+        .unwrap_or(&(1, ""));
     format!("{}{unit}", number / factor)
 }
 

@@ -35,7 +35,10 @@ pub(super) fn messages(
     }
     let page = |from: u64, count: u32| -> Result<(Vec<Stored>, Option<u64>), ReadError> {
         let Some(sub) = sub else {
-            let start = Start { kind: StartKind::Position.into(), at: from };
+            let start = Start {
+                kind: StartKind::Position.into(),
+                at: from,
+            };
             let page = read::messages(rows, namespace, queue, &start, count.into())?;
             return Ok((page.messages, (page.next < page.end).then_some(page.next)));
         };
@@ -46,7 +49,10 @@ pub(super) fn messages(
             due_ms: None,
             message: one.message,
         };
-        Ok((found.into_iter().map(stored).collect(), (next > 0).then_some(next)))
+        Ok((
+            found.into_iter().map(stored).collect(),
+            (next > 0).then_some(next),
+        ))
     };
     let mut next = Some(1);
     let mut in_a_row = 0;
@@ -54,7 +60,9 @@ pub(super) fn messages(
     while let Some(from) = next.filter(|_| in_a_row < UNREADABLE_MAX) {
         match page(from, PAGE_MAX).or_else(|_| page(from, 1)) {
             Ok((found, after)) => {
-                found.into_iter().try_for_each(|stored| print(split(namespace).1, stored))?;
+                found
+                    .into_iter()
+                    .try_for_each(|stored| print(split(namespace).1, stored))?;
                 next = after;
                 in_a_row = 0;
             }
@@ -66,18 +74,30 @@ pub(super) fn messages(
             Err(refused) => return Err(refused.into()),
         }
     }
-    let Some((from, why)) = damage else { return Ok(()) };
+    let Some((from, why)) = damage else {
+        return Ok(());
+    };
     Err(Failure::new(
-        format!("some messages are unreadable and were skipped, starting at position {from} or later: {why}"),
+        format!(
+            "some messages are unreadable and were skipped, starting at position {from} or later: {why}"
+        ),
         "read them from another node",
     ))
 }
 
 fn print(
     partition: Option<u32>,
-    Stored { position, published_at_ms, message, .. }: Stored,
+    Stored {
+        position,
+        published_at_ms,
+        message,
+        ..
+    }: Stored,
 ) -> Result<(), Failure> {
-    print_json(&labelled(partition, Value::Object(fields(position, published_at_ms, message)?)))
+    print_json(&labelled(
+        partition,
+        Value::Object(fields(position, published_at_ms, message)?),
+    ))
 }
 
 pub(super) fn fields(
@@ -86,10 +106,27 @@ pub(super) fn fields(
     message: Bytes,
 ) -> Result<Map<String, Value>, Failure> {
     let decoded = <Message as prost::Message>::decode(message);
-    let Message { id, key, subject, headers, body, priority, .. } =
-        decoded.map_err(|why| Failure::new(format!("message {position}: {why}"), ""))?;
-    let headers = headers.into_iter().map(|header| (header.name, header.value)).collect();
-    let meta = Meta { id, key, subject, headers, priority: priority as u8, ..Meta::default() };
+    let Message {
+        id,
+        key,
+        subject,
+        headers,
+        body,
+        priority,
+        ..
+    } = decoded.map_err(|why| Failure::new(format!("message {position}: {why}"), ""))?;
+    let headers = headers
+        .into_iter()
+        .map(|header| (header.name, header.value))
+        .collect();
+    let meta = Meta {
+        id,
+        key,
+        subject,
+        headers,
+        priority: priority as u8,
+        ..Meta::default()
+    };
     Ok(json::message(position, published_at_ms, &meta, &body))
 }
 
@@ -104,7 +141,9 @@ pub(super) fn kv(rows: &impl Read, namespace: &str) -> Result<(), Failure> {
             json::put_bytes(&mut object, "value", &entry.value);
             object.insert(
                 "expires_at".into(),
-                (entry.expires_ms > 0).then(|| rfc3339(entry.expires_ms)).into(),
+                (entry.expires_ms > 0)
+                    .then(|| rfc3339(entry.expires_ms))
+                    .into(),
             );
             print_json(&Value::Object(object))?;
             after = entry.key;

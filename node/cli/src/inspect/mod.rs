@@ -60,7 +60,9 @@ pub(super) struct Args {
 
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
     partition::check_namespace(&args.namespace)?;
-    let shard = DataDir::data_shard_at(&args.dir).filter(|_| args.shard == 0).unwrap_or(args.shard);
+    let shard = DataDir::data_shard_at(&args.dir)
+        .filter(|_| args.shard == 0)
+        .unwrap_or(args.shard);
     let node = stopped::open(&args.dir, shard).await?;
     if let Some(what) = DataDir::damage(&stopped::replica_path(&args.dir, shard)) {
         warn(&format!("the node detected corruption: {what}"));
@@ -68,12 +70,16 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let caught_up = node.catch_up();
     let shown = show(&node, &args);
     node.close().await;
-    caught_up.map_err(|why| Failure::new(format!("the end of the log was skipped: {why}"), "")).and(shown)
+    caught_up
+        .map_err(|why| Failure::new(format!("the end of the log was skipped: {why}"), ""))
+        .and(shown)
 }
 
 fn show(node: &Stopped, args: &Args) -> Result<(), Failure> {
-    let namespace =
-        args.partition.map_or_else(|| args.namespace.clone(), |number| bind(&args.namespace, number));
+    let namespace = args.partition.map_or_else(
+        || args.namespace.clone(),
+        |number| bind(&args.namespace, number),
+    );
     let rows = node.state.read();
     if args.in_transit {
         return transit::print(&rows, &args.namespace, args.queue.as_deref());
@@ -86,7 +92,10 @@ fn show(node: &Stopped, args: &Args) -> Result<(), Failure> {
             let count = read::partitions(&rows, &namespace, queue)?;
             if count > 0 && args.partition.is_none() {
                 let action = format!("give --partition, from 0 to {}", count - 1);
-                return Err(Failure::new(format!("queue {queue:?} has {count} partitions"), action));
+                return Err(Failure::new(
+                    format!("queue {queue:?} has {count} partitions"),
+                    action,
+                ));
             }
             contents::messages(&rows, &namespace, queue, args.sub.as_deref())
         }
@@ -98,7 +107,10 @@ fn show(node: &Stopped, args: &Args) -> Result<(), Failure> {
 /// Without `--partition`, a queue that is only in later partitions would seem not to exist.
 fn check_first_partition(rows: &impl Read, namespace: &str) -> Result<(), Failure> {
     let all = overview::namespaces(rows)?;
-    let own = all.iter().map(|name| split(name)).filter(|(name, _)| *name == namespace);
+    let own = all
+        .iter()
+        .map(|name| split(name))
+        .filter(|(name, _)| *name == namespace);
     let mut held = Vec::from_iter(own.map(|(_, number)| number.unwrap_or(0)));
     held.sort_unstable();
     // Every shard has a namespace called `default`, also one that does not hold its partition 0.
@@ -107,5 +119,8 @@ fn check_first_partition(rows: &impl Read, namespace: &str) -> Result<(), Failur
     if has_first || held.is_empty() {
         return Ok(());
     }
-    Err(Failure::new(format!("this shard holds {} of {namespace}", list_text(&held)), "give --partition"))
+    Err(Failure::new(
+        format!("this shard holds {} of {namespace}", list_text(&held)),
+        "give --partition",
+    ))
 }

@@ -23,7 +23,11 @@ pub(super) fn print(node: &Stopped, output: Format) -> Result<(), Failure> {
     let cluster_id = hex(&identity.cluster_id);
     let first = node.log.first();
     let last = node.log.last().unwrap_or_default();
-    let committed = node.log.committed().max(node.state.flushed()).map_or(0, |id| id.index);
+    let committed = node
+        .log
+        .committed()
+        .max(node.state.flushed())
+        .map_or(0, |id| id.index);
     let time = rfc3339(read::now_ms(&rows).map_err(ReadError::from)?);
     let mut in_transit = BTreeMap::<String, u64>::new();
     for outbox in super::transit::outboxes(&rows)? {
@@ -55,19 +59,38 @@ pub(super) fn print(node: &Stopped, output: Format) -> Result<(), Failure> {
             "subscriptions": subscriptions(&rows)?.into_iter().map(one).collect::<Vec<_>>(),
         }));
     }
-    print_line(&format!("{name}, member {id} of cluster {cluster_id}, as of {time}"))?;
+    print_line(&format!(
+        "{name}, member {id} of cluster {cluster_id}, as of {time}"
+    ))?;
     print_line(&format!(
         "its log has entries {first} to {} (term {}), committed at least up to {committed}",
         last.index, last.term
     ))?;
-    let mut out = table(&["NAMESPACE", "QUEUE", "SUBSCRIPTION", "LENGTH", "PARKED", "SIZE"]);
+    let mut out = table(&[
+        "NAMESPACE",
+        "QUEUE",
+        "SUBSCRIPTION",
+        "LENGTH",
+        "PARKED",
+        "SIZE",
+    ]);
     for ([namespace, queue, name], stat) in subscriptions(&rows)? {
-        let figures = [stat.length.to_string(), stat.parked.to_string(), bytes_for_people(stat.bytes)];
-        out.add_row([namespace_text(&namespace), queue, name].into_iter().chain(figures));
+        let figures = [
+            stat.length.to_string(),
+            stat.parked.to_string(),
+            bytes_for_people(stat.bytes),
+        ];
+        out.add_row(
+            [namespace_text(&namespace), queue, name]
+                .into_iter()
+                .chain(figures),
+        );
     }
     print_table(&out)?;
     in_transit.into_iter().try_for_each(|(namespace, count)| {
-        print_line(&format!("{count} in transit; --in-transit --namespace {namespace} prints them"))
+        print_line(&format!(
+            "{count} in transit; --in-transit --namespace {namespace} prints them"
+        ))
     })
 }
 
@@ -75,7 +98,10 @@ pub(super) fn print(node: &Stopped, output: Format) -> Result<(), Failure> {
 fn subscriptions(rows: &impl Read) -> Result<Vec<([String; 3], Stat)>, ReadError> {
     let mut found = Vec::new();
     for namespace in namespaces(rows)? {
-        for queue in names(|after| read::queues(rows, &namespace, after, 0), |one| one.name)? {
+        for queue in names(
+            |after| read::queues(rows, &namespace, after, 0),
+            |one| one.name,
+        )? {
             let namespace = match read::partitions(rows, &namespace, &queue)? {
                 0 => namespace.clone(),
                 _ => bind(&namespace, split(&namespace).1.unwrap_or(0)),

@@ -19,21 +19,33 @@ pub(super) fn outboxes(rows: &impl Read) -> Result<Vec<Outbound>, ReadError> {
 
 /// Prints everything of a namespace, or only the messages for one queue.
 pub(super) fn print(rows: &impl Read, namespace: &str, queue: Option<&str>) -> Result<(), Failure> {
-    let is_wanted =
-        |outbox: &Outbound| outbox.namespace == namespace && queue.is_none_or(|name| name == outbox.queue);
-    outboxes(rows)?.into_iter().filter(is_wanted).try_for_each(|outbox| print_outbox(rows, &outbox))
+    let is_wanted = |outbox: &Outbound| {
+        outbox.namespace == namespace && queue.is_none_or(|name| name == outbox.queue)
+    };
+    outboxes(rows)?
+        .into_iter()
+        .filter(is_wanted)
+        .try_for_each(|outbox| print_outbox(rows, &outbox))
 }
 
 fn print_outbox(rows: &impl Read, outbox: &Outbound) -> Result<(), Failure> {
     let mut next = 0;
     loop {
-        let numbers = read::parcel_numbers(rows, &outbox.key, next..u64::MAX).map_err(ReadError::from)?;
-        let parcels = read::relay(rows, outbox, outbox.target, &numbers).map_err(ReadError::from)?.parcels;
-        let Some(last) = parcels.last() else { return Ok(()) };
+        let numbers =
+            read::parcel_numbers(rows, &outbox.key, next..u64::MAX).map_err(ReadError::from)?;
+        let parcels = read::relay(rows, outbox, outbox.target, &numbers)
+            .map_err(ReadError::from)?
+            .parcels;
+        let Some(last) = parcels.last() else {
+            return Ok(());
+        };
         next = last.number + 1;
         for mut parcel in parcels {
             for length in parcel.lengths {
-                print_json(&Value::Object(describe(outbox, parcel.messages.split_to(length as usize))?))?;
+                print_json(&Value::Object(describe(
+                    outbox,
+                    parcel.messages.split_to(length as usize),
+                )?))?;
             }
         }
     }
@@ -45,7 +57,11 @@ fn describe(outbox: &Outbound, encoded: Bytes) -> Result<Map<String, Value>, Fai
     let (queue, message) = if outbox.cargo == Cargo::Joins {
         let join = <Join as prost::Message>::decode(encoded)
             .map_err(|why| Failure::new(format!("a step in transit: {why}"), ""))?;
-        let step = if join.removes { "removal".into() } else { format!("{:?}", join.kind()).to_lowercase() };
+        let step = if join.removes {
+            "removal".into()
+        } else {
+            format!("{:?}", join.kind()).to_lowercase()
+        };
         object.insert("step".into(), step.into());
         object.insert("name".into(), join.key.into());
         object.insert("index".into(), join.index.into());

@@ -49,7 +49,11 @@ pub(crate) struct Input {
 
 impl Input {
     /// An argument is one message, whatever is said of files.
-    pub(crate) async fn open(body: Option<&str>, file: Option<&Path>, form: Form) -> Result<Self, Failure> {
+    pub(crate) async fn open(
+        body: Option<&str>,
+        file: Option<&Path>,
+        form: Form,
+    ) -> Result<Self, Failure> {
         let reader: Box<dyn AsyncBufRead + Send + Unpin> = match (body, file) {
             (Some(body), _) => Box::new(std::io::Cursor::new(body.as_bytes().to_vec())),
             (None, Some(path)) if path != Path::new("-") => {
@@ -85,7 +89,12 @@ impl Input {
                 return Ok(Some(line));
             }
             let body = text::without_line_end(&line.body);
-            let body = if line.number == 1 { text::without_bom(body) } else { Ok(body) }.map_err(|why| {
+            let body = if line.number == 1 {
+                text::without_bom(body)
+            } else {
+                Ok(body)
+            }
+            .map_err(|why| {
                 let action = "convert the file, or publish it as one message with --format whole";
                 Failure::new(format!("failed to read {}: {why}", self.name), action)
             })?;
@@ -118,12 +127,24 @@ impl Input {
                 let last = !self.partial.is_empty() || (whole && self.lines == 0);
                 return Ok(last.then(|| self.line()));
             }
-            let end = if whole { None } else { chunk.iter().position(|byte| *byte == b'\n') };
+            let end = if whole {
+                None
+            } else {
+                chunk.iter().position(|byte| *byte == b'\n')
+            };
             let taken = end.unwrap_or(chunk.len());
             // What no cluster takes is refused before it is sent.
-            let most = if self.form == Form::Jsonl { OBJECT_BYTES_MAX } else { BODY_BYTES_MAX };
+            let most = if self.form == Form::Jsonl {
+                OBJECT_BYTES_MAX
+            } else {
+                BODY_BYTES_MAX
+            };
             if self.partial.len() + taken > most {
-                let place = if whole { self.name.clone() } else { format!("line {}", self.lines + 1) };
+                let place = if whole {
+                    self.name.clone()
+                } else {
+                    format!("line {}", self.lines + 1)
+                };
                 return Err(Failure::new(
                     format!("{place} exceeds the maximum body size of 16 MiB"),
                     "put the payload in an object store and publish a reference to it",
@@ -140,7 +161,10 @@ impl Input {
 
     fn line(&mut self) -> Line {
         self.lines += 1;
-        Line { number: self.lines, body: self.partial.split().freeze() }
+        Line {
+            number: self.lines,
+            body: self.partial.split().freeze(),
+        }
     }
 }
 
@@ -169,8 +193,14 @@ mod tests {
     #[tokio::test]
     async fn lines_are_read_as_bytes_without_terminators() {
         for capacity in [1, 2, 3, 64] {
-            assert_eq!(lines(b"a\n\n\xff\r\nlast", capacity).await, [&b"a"[..], b"", b"\xff", b"last"]);
-            assert_eq!(lines(b"\xef\xbb\xbfa\r\nb\rc\r\n", capacity).await, [&b"a"[..], b"b\rc"]);
+            assert_eq!(
+                lines(b"a\n\n\xff\r\nlast", capacity).await,
+                [&b"a"[..], b"", b"\xff", b"last"]
+            );
+            assert_eq!(
+                lines(b"\xef\xbb\xbfa\r\nb\rc\r\n", capacity).await,
+                [&b"a"[..], b"b\rc"]
+            );
             assert_eq!(lines(b"a\n", capacity).await, [&b"a"[..]]);
             assert!(lines(b"", capacity).await.is_empty());
         }

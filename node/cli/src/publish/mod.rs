@@ -103,15 +103,33 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         input.expect_json();
     }
     let mut stop = Stop::listen()?;
-    let needs = if is_one { Needs::Namespace } else { Needs::Partition(args.partition.unwrap_or(0)) };
+    let needs = if is_one {
+        Needs::Namespace
+    } else {
+        Needs::Partition(args.partition.unwrap_or(0))
+    };
     let client = args.options.connect_to(needs).await?;
-    let part = OfQueue { partition: args.partition }.bind(&client, &args.queue).await?;
+    let part = OfQueue {
+        partition: args.partition,
+    }
+    .bind(&client, &args.queue)
+    .await?;
     let queue = part.client.raw_queue(&args.queue);
     // Stopping at a refusal sends everything through one partition, which hides the positions in the others.
-    let producer = queue.producer().window(args.window).end_with_refusal(!is_one).open().await?;
+    let producer = queue
+        .producer()
+        .window(args.window)
+        .end_with_refusal(!is_one)
+        .open()
+        .await?;
     let started = Instant::now();
     let bar = progress(!is_one);
-    let mut run = Run { args: &args, pending: VecDeque::new(), report: Report::of(is_one), bar };
+    let mut run = Run {
+        args: &args,
+        pending: VecDeque::new(),
+        report: Report::of(is_one),
+        bar,
+    };
     let ended = run.send_all(&producer, input, &mut stop).await;
     run.take_rest().await;
     run.bar.finish_and_clear();
@@ -198,14 +216,18 @@ impl Run<'_> {
     /// Waits for the oldest receipt and takes all that are there; true if one brought an error. Waits for
     /// ever if none is to come. Cancel safe.
     async fn receipts(&mut self) -> bool {
-        let Some((number, pending)) = self.pending.front_mut() else { return std::future::pending().await };
+        let Some((number, pending)) = self.pending.front_mut() else {
+            return std::future::pending().await;
+        };
         let number = *number;
         let first = poll_fn(|cx| Pin::new(&mut *pending).poll_unpin(cx)).await;
         self.report.stored_in(pending.partition());
         self.pending.pop_front();
         self.take(number, first);
         while let Some((number, pending)) = self.pending.front_mut() {
-            let Some(result) = pending.now_or_never() else { break };
+            let Some(result) = pending.now_or_never() else {
+                break;
+            };
             let number = *number;
             self.pending.pop_front();
             self.take(number, result);
@@ -233,7 +255,11 @@ impl Run<'_> {
             id: args.id.clone().unwrap_or_default(),
             key: args.key.clone().unwrap_or_default().into(),
             subject: args.subject.clone().unwrap_or_default(),
-            headers: args.header.iter().map(|(name, value)| (name.clone(), value.clone().into())).collect(),
+            headers: args
+                .header
+                .iter()
+                .map(|(name, value)| (name.clone(), value.clone().into()))
+                .collect(),
             delay: args.delay.filter(|delay| !delay.is_zero()),
             deliver_at: args.at,
             ttl: args.ttl,
@@ -242,7 +268,10 @@ impl Run<'_> {
         if args.format == Form::Jsonl {
             return object::message(&line.body, meta).map_err(|problem| {
                 let what = format!("line {}: {problem}", line.number);
-                Failure::new(what, "correct the line; `quorate receive -o json` shows the format")
+                Failure::new(
+                    what,
+                    "correct the line; `quorate receive -o json` shows the format",
+                )
             });
         }
         if args.key_field.is_some() || args.id_field.is_some() {
@@ -259,7 +288,10 @@ impl Run<'_> {
                 meta.id = field(&value, pointer, line.number)?;
             }
         }
-        Ok(Message { value: line.body, meta })
+        Ok(Message {
+            value: line.body,
+            meta,
+        })
     }
 }
 
@@ -271,7 +303,9 @@ fn field(value: &serde_json::Value, pointer: &str, line: u64) -> Result<String, 
             format!("line {line} has a number at {pointer} that is not a 64-bit integer"),
             "write it as a string",
         )),
-        Some(scalar @ (serde_json::Value::Number(_) | serde_json::Value::Bool(_))) => Ok(scalar.to_string()),
+        Some(scalar @ (serde_json::Value::Number(_) | serde_json::Value::Bool(_))) => {
+            Ok(scalar.to_string())
+        }
         _ => Err(Failure::new(
             format!("line {line} has no string, number or boolean at {pointer}"),
             "correct the line or the pointer",
@@ -286,12 +320,21 @@ fn progress(lines: bool) -> ProgressBar {
     }
     // Draws nothing unless standard error is a terminal.
     let bar = ProgressBar::with_draw_target(None, ProgressDrawTarget::stderr());
-    let style = ProgressStyle::with_template("{spinner} {human_pos} messages stored, {per_sec}, {elapsed}");
-    if let Ok(style) = style { bar.with_style(style) } else { bar }
+    let style =
+        ProgressStyle::with_template("{spinner} {human_pos} messages stored, {per_sec}, {elapsed}");
+    if let Ok(style) = style {
+        bar.with_style(style)
+    } else {
+        bar
+    }
 }
 
 fn pointer(text: &str) -> Result<String, String> {
-    if text.starts_with('/') { Ok(text.into()) } else { Err("a JSON pointer must start with /".into()) }
+    if text.starts_with('/') {
+        Ok(text.into())
+    } else {
+        Err("a JSON pointer must start with /".into())
+    }
 }
 
 #[cfg(test)]
@@ -300,8 +343,8 @@ mod tests {
 
     #[test]
     fn fields_are_selected_by_json_pointer() {
-        let long =
-            serde_json::from_str(r#"[18446744073709551615, 18446744073709551617, 0.1]"#).expect("JSON");
+        let long = serde_json::from_str(r#"[18446744073709551615, 18446744073709551617, 0.1]"#)
+            .expect("JSON");
         assert_eq!(field(&long, "/0", 1), Ok("18446744073709551615".into()));
         assert!(field(&long, "/1", 1).is_err() && field(&long, "/2", 1).is_err());
         let value = serde_json::json!({"a": {"b": "x"}, "n": 7, "o": {}});

@@ -35,38 +35,62 @@ const FIELDS: &str =
 pub(super) fn message(line: &[u8], given: Meta) -> Result<Message<Bytes>, String> {
     let object: Map<String, Value> = serde_json::from_slice(line).map_err(|error| {
         let problem = error.to_string(); // it ends in a place, whose line is the first of this one
-        format!("not a JSON object: {}", problem.split(" at line ").next().unwrap_or_default())
+        format!(
+            "not a JSON object: {}",
+            problem.split(" at line ").next().unwrap_or_default()
+        )
     })?;
     let mut meta = given;
     let mut body = None;
-    let is_timed = ["delay", "at"].iter().any(|name| object.get(*name).is_some_and(|value| !value.is_null()));
+    let is_timed = ["delay", "at"]
+        .iter()
+        .any(|name| object.get(*name).is_some_and(|value| !value.is_null()));
     if is_timed {
         meta.delay = None;
         meta.deliver_at = None;
     }
     for (name, value) in &object {
-        let text = || value.as_str().ok_or_else(|| format!("{name:?} is not a string"));
+        let text = || {
+            value
+                .as_str()
+                .ok_or_else(|| format!("{name:?} is not a string"))
+        };
         let span = || duration(text()?).map_err(|problem| format!("{name:?}: {problem}"));
         match name.as_str() {
             name if OF_ITS_PLACE.contains(&name) => {}
             // Whoever has no key prints it like this.
-            "key" | "id" | "subject" | "headers" | "delay" | "at" | "ttl" | "priority" if value.is_null() => {
+            "key" | "id" | "subject" | "headers" | "delay" | "at" | "ttl" | "priority"
+                if value.is_null() => {}
+            "body" | "body_base64" if body.is_some() => {
+                return Err("the object has two bodies".into());
             }
-            "body" | "body_base64" if body.is_some() => return Err("the object has two bodies".into()),
             "body" | "body_base64" => body = Some(bytes(name, value)?),
             "key" | "key_base64" => meta.key = bytes(name, value)?,
             "id" => meta.id = text()?.into(),
             "subject" => meta.subject = text()?.into(),
             "headers" => meta.headers.extend(read_headers(value)?),
             "delay" => meta.delay = Some(span()?).filter(|delay| *delay > Duration::ZERO),
-            "at" => meta.deliver_at = Some(time(text()?).map_err(|problem| format!("{name:?}: {problem}"))?),
-            "ttl" => meta.ttl = Some(lifetime(text()?).map_err(|problem| format!("{name:?}: {problem}"))?),
-            "priority" => {
-                let priority = value.as_u64().and_then(|priority| u8::try_from(priority).ok());
-                meta.priority =
-                    priority.filter(|priority| *priority <= 127).ok_or("\"priority\" must be 0 to 127")?;
+            "at" => {
+                meta.deliver_at =
+                    Some(time(text()?).map_err(|problem| format!("{name:?}: {problem}"))?)
             }
-            _ => return Err(format!("{name:?} is not a message field; valid fields are {FIELDS}")),
+            "ttl" => {
+                meta.ttl =
+                    Some(lifetime(text()?).map_err(|problem| format!("{name:?}: {problem}"))?)
+            }
+            "priority" => {
+                let priority = value
+                    .as_u64()
+                    .and_then(|priority| u8::try_from(priority).ok());
+                meta.priority = priority
+                    .filter(|priority| *priority <= 127)
+                    .ok_or("\"priority\" must be 0 to 127")?;
+            }
+            _ => {
+                return Err(format!(
+                    "{name:?} is not a message field; valid fields are {FIELDS}"
+                ));
+            }
         }
     }
     if meta.delay.is_some() && meta.deliver_at.is_some() {
@@ -104,7 +128,13 @@ mod tests {
             let mut printed = crate::json::message(7, 1_700_000_000_000, &meta, body);
             printed.insert("token".into(), 3.into());
             let published = read(&Value::Object(printed).to_string()).unwrap();
-            assert_eq!(published, Message { value: Bytes::copy_from_slice(body), meta: meta.clone() });
+            assert_eq!(
+                published,
+                Message {
+                    value: Bytes::copy_from_slice(body),
+                    meta: meta.clone()
+                }
+            );
         }
     }
 
@@ -121,7 +151,10 @@ mod tests {
         assert_eq!(plain.meta, given);
         let line = br#"{"body":"x","key":"own","headers":{"b":"2"},"at":"1970-01-01T00:00:07Z","ttl":"5s"}"#;
         let own = message(line, given).unwrap().meta;
-        assert_eq!((&own.key[..], own.headers.len(), own.delay), (&b"own"[..], 2, None));
+        assert_eq!(
+            (&own.key[..], own.headers.len(), own.delay),
+            (&b"own"[..], 2, None)
+        );
         assert_eq!(own.deliver_at, Some(UNIX_EPOCH + Duration::from_secs(7)));
         assert_eq!(own.ttl, Some(Duration::from_secs(5)));
     }
@@ -137,15 +170,24 @@ mod tests {
             (r#"{"body":{"id":1}}"#, "\"body\" is not a string"),
             (r#"{"body":"a","body_base64":"AA=="}"#, "two bodies"),
             (r#"{"body_base64":"?"}"#, "not valid Base64"),
-            (r#"{"body":"a","colour":"red"}"#, "\"colour\" is not a message field"),
+            (
+                r#"{"body":"a","colour":"red"}"#,
+                "\"colour\" is not a message field",
+            ),
             (r#"{"body":"a","key":7}"#, "\"key\" is not a string"),
             (r#"{"body":"a","delay":"soon"}"#, "a number with a unit"),
-            (r#"{"body":"a","delay":"1s","at":"2026-12-24T18:00:00Z"}"#, "both"),
+            (
+                r#"{"body":"a","delay":"1s","at":"2026-12-24T18:00:00Z"}"#,
+                "both",
+            ),
             (r#"{"body":"a","priority":128}"#, "0 to 127"),
             (r#"{"body":"a","headers":["a"]}"#, "not an object"),
         ] {
             let problem = read(line).unwrap_err();
-            assert!(problem.contains(told) && !problem.contains(" at line "), "{line}: {problem}");
+            assert!(
+                problem.contains(told) && !problem.contains(" at line "),
+                "{line}: {problem}"
+            );
         }
     }
 }

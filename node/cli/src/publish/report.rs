@@ -44,7 +44,10 @@ pub(super) struct Report {
 impl Report {
     /// Of one message, or of one a line.
     pub(super) fn of(whole: bool) -> Self {
-        Self { whole, ..Self::default() }
+        Self {
+            whole,
+            ..Self::default()
+        }
     }
 
     /// Notes a message for a queue with so many partitions.
@@ -59,7 +62,9 @@ impl Report {
 
     /// A single message without a key may have moved away from a full partition.
     pub(super) fn stored_in(&mut self, partition: Option<u32>) {
-        if let (Target::Partition(_), Some(number)) = (self.target, partition.filter(|_| self.whole)) {
+        if let (Target::Partition(_), Some(number)) =
+            (self.target, partition.filter(|_| self.whole))
+        {
             self.target = Target::Partition(number);
         }
     }
@@ -104,7 +109,10 @@ impl Report {
         let progress = self.progress();
         match (self.failed, ended) {
             (None, Ok(())) => Ok(()),
-            (None, Err(failure)) => Err(Failure { what: format!("{}; {progress}", failure.what), ..failure }),
+            (None, Err(failure)) => Err(Failure {
+                what: format!("{}; {progress}", failure.what),
+                ..failure
+            }),
             (Some((line, error)), _) => {
                 let failure = Failure::from(error);
                 let what = format!("line {line}: {}; {progress}", failure.what);
@@ -119,7 +127,11 @@ impl Report {
             _ => None,
         };
         let has_positions = self.target != Target::Spread && !self.has_relayed;
-        let (first, last) = if has_positions { (self.first_position, self.last_position) } else { (0, 0) };
+        let (first, last) = if has_positions {
+            (self.first_position, self.last_position)
+        } else {
+            (0, 0)
+        };
         if format == Format::Json {
             let object = json!({
                 "published": self.published,
@@ -141,9 +153,9 @@ impl Report {
             (1, 0) => print_line(&format!("stored{place}")),
             (1, _) => print_line(&format!("duplicate: already stored{place}")),
             (n, 0) => print_line(&format!("{n} messages stored{place}")),
-            (n, known) => {
-                print_line(&format!("{n} messages stored{place}, {known} of them already stored earlier"))
-            }
+            (n, known) => print_line(&format!(
+                "{n} messages stored{place}, {known} of them already stored earlier"
+            )),
         }
     }
 
@@ -159,9 +171,9 @@ impl Report {
             text.push_str(&format!(", including all lines up to {}", self.complete_to));
         }
         match self.unknown_from {
-            Some(line) if self.is_in_transit => {
-                text.push_str(&format!("; line {line} is in transit, and later lines are not confirmed"))
-            }
+            Some(line) if self.is_in_transit => text.push_str(&format!(
+                "; line {line} is in transit, and later lines are not confirmed"
+            )),
             Some(line) => text.push_str(&format!("; the outcome is unknown from line {line} on")),
             None => text.push_str("; nothing else was stored"),
         }
@@ -177,20 +189,48 @@ mod tests {
     #[test]
     fn publish_error_reports_which_input_lines_were_confirmed_and_which_are_in_doubt() {
         let mut report = Report::default();
-        report.stored(1, Receipt { position: 7, duplicate: false });
-        let no_leader = Error::NoLeader { waited: Duration::from_secs(30), answers: Vec::new() };
+        report.stored(
+            1,
+            Receipt {
+                position: 7,
+                duplicate: false,
+            },
+        );
+        let no_leader = Error::NoLeader {
+            waited: Duration::from_secs(30),
+            answers: Vec::new(),
+        };
         report.not_sent(9, no_leader.clone());
-        report.stored(2, Receipt { position: 8, duplicate: true });
-        report.sent_and_failed(3, Error::Unknown { cause: Box::new(no_leader.clone()) });
+        report.stored(
+            2,
+            Receipt {
+                position: 8,
+                duplicate: true,
+            },
+        );
+        report.sent_and_failed(
+            3,
+            Error::Unknown {
+                cause: Box::new(no_leader.clone()),
+            },
+        );
         report.not_sent(4, no_leader);
         let failure = report.end(Ok(()), Format::Table).unwrap_err();
         assert_eq!(failure.code, 4);
         assert!(failure.what.starts_with("line 3: "), "{}", failure.what);
         assert!(
-            failure.what.contains("2 messages were confirmed, including all lines up to 2"),
+            failure
+                .what
+                .contains("2 messages were confirmed, including all lines up to 2"),
             "{}",
             failure.what
         );
-        assert!(failure.what.contains("the outcome is unknown from line 3 on"), "{}", failure.what);
+        assert!(
+            failure
+                .what
+                .contains("the outcome is unknown from line 3 on"),
+            "{}",
+            failure.what
+        );
     }
 }

@@ -9,7 +9,11 @@ use crate::partition::{LOOKUP_MAX, Part, ask_each, count_of, list_text};
 
 /// Prints them on standard error. They are advice, so a failure to get them is no error.
 pub(crate) async fn warn_about(client: &Client, name: &str) {
-    warnings(client, name).await.unwrap_or_default().iter().for_each(|warning| warn(warning));
+    warnings(client, name)
+        .await
+        .unwrap_or_default()
+        .iter()
+        .for_each(|warning| warn(warning));
 }
 
 /// The counts in a warning are those of one partition, so it names the partitions that have it.
@@ -21,15 +25,23 @@ pub(super) async fn warnings(client: &Client, name: &str) -> Result<Vec<String>,
     let parts = Part::all(client, partitions);
     let ask = async |client: &Client| match timeout(LOOKUP_MAX, client.queues().check(name)).await {
         Ok(Ok(check)) => Ok(check.warnings),
-        Ok(Err(error)) if restored::is_lacking(&error) => Ok(vec![restored::lacking(name, partitions)]),
-        _ => Ok(vec!["no answer; `quorate shard list` shows the state of the shards".to_owned()]),
+        Ok(Err(error)) if restored::is_lacking(&error) => {
+            Ok(vec![restored::lacking(name, partitions)])
+        }
+        _ => Ok(vec![
+            "no answer; `quorate shard list` shows the state of the shards".to_owned(),
+        ]),
     };
     let mut found: Vec<(String, Vec<u32>)> = Vec::new();
     for (number, warnings) in (0..).zip(ask_each(&parts, ask).await) {
         let own = format!("partition {number}: ");
-        for warning in warnings
-            .unwrap_or_else(|down| vec![format!("{}; {}", down.what.trim_start_matches(&own), down.action)])
-        {
+        for warning in warnings.unwrap_or_else(|down| {
+            vec![format!(
+                "{}; {}",
+                down.what.trim_start_matches(&own),
+                down.action
+            )]
+        }) {
             match found.iter_mut().find(|(known, _)| *known == warning) {
                 Some((_, numbers)) => numbers.push(number),
                 None => found.push((warning, vec![number])),
@@ -37,7 +49,11 @@ pub(super) async fn warnings(client: &Client, name: &str) -> Result<Vec<String>,
         }
     }
     let line = |(warning, numbers): (String, Vec<u32>)| {
-        format!("{}{}: {warning}", if numbers.len() > 1 { "each of " } else { "" }, list_text(&numbers))
+        format!(
+            "{}{}: {warning}",
+            if numbers.len() > 1 { "each of " } else { "" },
+            list_text(&numbers)
+        )
     };
     Ok(found.into_iter().map(line).collect())
 }

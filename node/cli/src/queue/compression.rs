@@ -44,8 +44,14 @@ pub(super) async fn on_create(
     if let Some(given) = given {
         let there = client.queues().details(queue).await?.compression;
         if ![Compression::default(), given.into()].contains(&there) {
-            let what = format!("queue {queue:?} already exists with compression {}", name(there));
-            return Err(Failure::new(what, "change it with `quorate queue update --compression`"));
+            let what = format!(
+                "queue {queue:?} already exists with compression {}",
+                name(there)
+            );
+            return Err(Failure::new(
+                what,
+                "change it with `quorate queue update --compression`",
+            ));
         }
     }
     apply(given, client, queue).await

@@ -100,21 +100,38 @@ impl Args {
 
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let default_subscription = args.default_subscription.settings(args.order)?;
-    args.default_subscription.limits.check(default_subscription.order)?;
+    args.default_subscription
+        .limits
+        .check(default_subscription.order)?;
     let partitions = args.partitions.filter(|count| *count > 1).unwrap_or(0);
     if partitions > 0 {
         args.default_subscription.limits.check_partitioned()?;
         args.queue_options.check_partitioned()?;
     }
-    let new = NewQueue { settings: args.settings()?, default_subscription };
+    let new = NewQueue {
+        settings: args.settings()?,
+        default_subscription,
+    };
     let client = args.options.connect().await?;
-    let is_declared = partitions == 0 && args.queue_options.declare(&client, &args.name, &new).await?;
+    let is_declared = partitions == 0
+        && args
+            .queue_options
+            .declare(&client, &args.name, &new)
+            .await?;
     let queues = client.queues();
     let created = if partitions > 0 {
-        let NewQueue { settings, default_subscription } = new.clone();
+        let NewQueue {
+            settings,
+            default_subscription,
+        } = new.clone();
         let shards = args.shards.unwrap_or(0);
-        let create =
-            queues.create_partitioned(&args.name, partitions, shards, default_subscription, settings);
+        let create = queues.create_partitioned(
+            &args.name,
+            partitions,
+            shards,
+            default_subscription,
+            settings,
+        );
         partition::adding(&client, create).await
     } else {
         queues.create(&args.name, new.clone()).await
@@ -126,7 +143,13 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
                 Ok(there) => differs::told(
                     failure,
                     to_json(&meant(new, &there.queue), partitions),
-                    to_json(&QueueInfo { stat: None, ..there.queue }, there.partitions),
+                    to_json(
+                        &QueueInfo {
+                            stat: None,
+                            ..there.queue
+                        },
+                        there.partitions,
+                    ),
                 ),
                 Err(_) => failure,
             });
@@ -136,7 +159,11 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     if partitions > 0 {
         args.queue_options.add_to(&client, &args.name).await?;
     }
-    let has_new_limits = args.default_subscription.limits.apply(&client, &args.name, "default").await?;
+    let has_new_limits = args
+        .default_subscription
+        .limits
+        .apply(&client, &args.name, "default")
+        .await?;
     let has_new_compression = compression::on_create(args.compression, &client, &args.name).await?;
     let updated = match (has_new_limits, has_new_compression) {
         (true, true) => Some("limits and compression were"),
@@ -156,7 +183,10 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     };
     if has > 0 && args.partitions == Some(1) {
         let what = format!("queue {:?} already exists with {has} partitions", args.name);
-        return Err(Failure::new(what, "omit --partitions, or choose another name"));
+        return Err(Failure::new(
+            what,
+            "omit --partitions, or choose another name",
+        ));
     }
     report(&answer, has, updated, args.options.output)
 }
@@ -174,25 +204,36 @@ fn report(
             object["created"] = answer.created.into();
             print_json(&object)
         }
-        Format::Table if answer.created && partitions > 0 => {
-            print_line(&format!("created {} with {partitions} partitions", queue.name))
-        }
+        Format::Table if answer.created && partitions > 0 => print_line(&format!(
+            "created {} with {partitions} partitions",
+            queue.name
+        )),
         Format::Table if answer.created => print_line(&format!("created {}", queue.name)),
-        Format::Table if let Some(what) = updated => {
-            print_line(&format!("{} already exists; its {what} updated", queue.name))
-        }
+        Format::Table if let Some(what) = updated => print_line(&format!(
+            "{} already exists; its {what} updated",
+            queue.name
+        )),
         Format::Table if partitions > 0 => print_line(&format!(
             "{} already exists with {partitions} partitions, and otherwise the same settings",
             queue.name
         )),
-        Format::Table => print_line(&format!("{} already exists with the same settings", queue.name)),
+        Format::Table => print_line(&format!(
+            "{} already exists with the same settings",
+            queue.name
+        )),
     }
 }
 
 /// The queue as it would be, if it were not there already.
 fn meant(new: NewQueue, there: &QueueInfo) -> QueueInfo {
-    let NewQueue { mut settings, default_subscription } = new;
-    let has_bounds = Retain { until_done: false, ..settings.retain } != Retain::default();
+    let NewQueue {
+        mut settings,
+        default_subscription,
+    } = new;
+    let has_bounds = Retain {
+        until_done: false,
+        ..settings.retain
+    } != Retain::default();
     settings.retain.until_done |= !has_bounds;
     QueueInfo {
         settings,

@@ -111,7 +111,11 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
             restored::warn_if_forgotten(&client, None).await;
             Ok(())
         }
-        Cmd::Show { name, watch, options } => {
+        Cmd::Show {
+            name,
+            watch,
+            options,
+        } => {
             let client = watch.connect(&options).await?;
             let draw = async |frame: &mut Frame| show(&client, &name, frame).await;
             watch.show(&options, draw).await?;
@@ -126,12 +130,27 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
 }
 
 fn list(queues: &[QueueDetails], frame: &mut Frame) -> Result<(), Failure> {
-    let mut names =
-        vec!["NAME", "ORDER", "LENGTH", "READY", "LEASED", "PARKED", "OLDEST", "CONSUMERS", "CREATED"];
+    let mut names = vec![
+        "NAME",
+        "ORDER",
+        "LENGTH",
+        "READY",
+        "LEASED",
+        "PARKED",
+        "OLDEST",
+        "CONSUMERS",
+        "CREATED",
+    ];
     let has_partitions = queues.iter().any(|one| one.partitions > 0);
     names.extend(has_partitions.then_some("PARTITIONS"));
     let mut out = table(&names).sparing(&["CREATED", "ORDER", "READY"]);
-    for QueueDetails { queue, partitions, unavailable, .. } in queues {
+    for QueueDetails {
+        queue,
+        partitions,
+        unavailable,
+        ..
+    } in queues
+    {
         let missing: Vec<u32> = unavailable.iter().map(|(number, _)| *number).collect();
         if frame.format == Format::Json {
             let mut object = to_json(queue, *partitions);
@@ -141,9 +160,16 @@ fn list(queues: &[QueueDetails], frame: &mut Frame) -> Result<(), Failure> {
             frame.json(&object)?;
             continue;
         }
-        let order = queue.default_subscription.as_ref().map_or("-", |sub| settings::order_name(sub.order));
+        let order = queue
+            .default_subscription
+            .as_ref()
+            .map_or("-", |sub| settings::order_name(sub.order));
         let mut row = vec![queue.name.clone(), order.to_owned()];
-        row.extend(if missing.is_empty() { stat::short(queue.stat) } else { ["?"; 6].map(str::to_owned) });
+        row.extend(if missing.is_empty() {
+            stat::short(queue.stat)
+        } else {
+            ["?"; 6].map(str::to_owned)
+        });
         row.push(rfc3339(queue.created_at_ms));
         row.extend(has_partitions.then(|| match partitions {
             0 => "-".to_owned(),
@@ -152,12 +178,21 @@ fn list(queues: &[QueueDetails], frame: &mut Frame) -> Result<(), Failure> {
         }));
         out.add_row(row);
     }
-    if frame.format == Format::Json { Ok(()) } else { frame.table(&out) }
+    if frame.format == Format::Json {
+        Ok(())
+    } else {
+        frame.table(&out)
+    }
 }
 
 async fn show(client: &Client, name: &str, frame: &mut Frame) -> Result<(), Failure> {
-    let QueueDetails { mut queue, partitions, unavailable, compression, .. } =
-        client.queues().details(name).await?;
+    let QueueDetails {
+        mut queue,
+        partitions,
+        unavailable,
+        compression,
+        ..
+    } = client.queues().details(name).await?;
     let missing: Vec<u32> = unavailable.iter().map(|(number, _)| *number).collect();
     let mut figures = None;
     if partitions > 0 && queue.default_subscription.is_some() {
@@ -168,13 +203,19 @@ async fn show(client: &Client, name: &str, frame: &mut Frame) -> Result<(), Fail
         queue.stat = missing.is_empty().then(|| found.total());
     }
     // Partition 0 has the whole definition, and answers while others are down.
-    let extras = Extras::of(&Part::new(client, (partitions > 0).then_some(0)).client, name).await;
+    let extras = Extras::of(
+        &Part::new(client, (partitions > 0).then_some(0)).client,
+        name,
+    )
+    .await;
     if frame.format == Format::Json {
         let mut object = to_json(&queue, partitions);
         object["compression"] = compression::name(compression).into();
         if missing.is_empty() {
             object["consumers"] = queue.stat.unwrap_or_default().consumers.into();
-            figures.iter().for_each(|figures| object["stat"] = figures.to_json());
+            figures
+                .iter()
+                .for_each(|figures| object["stat"] = figures.to_json());
         } else {
             object["unavailable_partitions"] = missing.into();
         }
@@ -190,7 +231,10 @@ async fn show(client: &Client, name: &str, frame: &mut Frame) -> Result<(), Fail
         None => {}
     }
     if !missing.is_empty() {
-        frame.line(&format!("unavailable: {} of {partitions}", list_text(&missing)))?;
+        frame.line(&format!(
+            "unavailable: {} of {partitions}",
+            list_text(&missing)
+        ))?;
     }
     extras.print(frame)
 }
@@ -222,7 +266,9 @@ fn summary(queue: &QueueInfo, is_complete: bool, frame: &mut Frame) -> Result<()
         known(bytes_for_people(stat.bytes)),
         known(stat.consumers.to_string()),
         rfc3339(queue.created_at_ms),
-        settings.max_attempts.map_or_else(|| "unlimited".into(), |most| most.to_string()),
+        settings
+            .max_attempts
+            .map_or_else(|| "unlimited".into(), |most| most.to_string()),
     ]);
     frame.table(&out)
 }
@@ -239,7 +285,9 @@ impl Destroy {
         };
         pending.retain(|warning| warning.contains(" has pending copies "));
         for warning in &pending {
-            let (what, _) = warning.rsplit_once(". They are retried").unwrap_or((warning, ""));
+            let (what, _) = warning
+                .rsplit_once(". They are retried")
+                .unwrap_or((warning, ""));
             crate::output::warn(&format!(
                 "{what}. A {action} discards them unless one more attempt succeeds"
             ));
@@ -248,25 +296,59 @@ impl Destroy {
             return Ok(client);
         }
         // If the user may not see the queue, or it is missing, the command itself reports that.
-        let subs = client.subscriptions(&self.name).list().await.unwrap_or_default();
+        let subs = client
+            .subscriptions(&self.name)
+            .list()
+            .await
+            .unwrap_or_default();
         // A Kafka topic has messages without a subscription.
-        let own = client.queues().show(&self.name).await.ok().and_then(|queue| queue.stat);
-        let length = subs.iter().map(|sub| sub.stat).chain(own).map(|stat| stat.length).max().unwrap_or(0);
+        let own = client
+            .queues()
+            .show(&self.name)
+            .await
+            .ok()
+            .and_then(|queue| queue.stat);
+        let length = subs
+            .iter()
+            .map(|sub| sub.stat)
+            .chain(own)
+            .map(|stat| stat.length)
+            .max()
+            .unwrap_or(0);
         if length == 0 && pending.is_empty() {
             return Ok(client);
         }
-        let more = if pending.is_empty() { "" } else { " and its pending copies" };
-        eprint!("{action} {} with {}{more}? [y/N] ", masked(&self.name), many(length, "message"));
+        let more = if pending.is_empty() {
+            ""
+        } else {
+            " and its pending copies"
+        };
+        eprint!(
+            "{action} {} with {}{more}? [y/N] ",
+            masked(&self.name),
+            many(length, "message")
+        );
         let mut answer = String::new();
-        match std::io::stdin().read_line(&mut answer).map(|_| answer.trim().to_lowercase()).as_deref() {
+        match std::io::stdin()
+            .read_line(&mut answer)
+            .map(|_| answer.trim().to_lowercase())
+            .as_deref()
+        {
             Ok("y" | "yes") => Ok(client),
-            _ => Err(Failure::new("cancelled; nothing was changed", "answer y, or pass --yes")),
+            _ => Err(Failure::new(
+                "cancelled; nothing was changed",
+                "answer y, or pass --yes",
+            )),
         }
     }
 }
 
 async fn purge(args: Destroy) -> Result<(), Failure> {
-    args.confirmed("purge").await?.queues().purge(&args.name).await?;
+    args.confirmed("purge")
+        .await?
+        .queues()
+        .purge(&args.name)
+        .await?;
     match args.options.output {
         Format::Json => print_json(&json!({ "name": args.name, "purged": true })),
         Format::Table => print_line(&format!("purged {}", args.name)),
@@ -275,7 +357,11 @@ async fn purge(args: Destroy) -> Result<(), Failure> {
 
 async fn delete(args: Destroy) -> Result<(), Failure> {
     let queues = args.confirmed("delete").await?.queues();
-    let sources = queues.check(&args.name).await.unwrap_or_default().forwarded_from;
+    let sources = queues
+        .check(&args.name)
+        .await
+        .unwrap_or_default()
+        .forwarded_from;
     queues.delete(&args.name).await?;
     for source in sources {
         crate::output::warn(&format!(

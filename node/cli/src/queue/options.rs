@@ -28,7 +28,9 @@ pub(super) struct OptionFlags {
 }
 
 fn label(text: &str) -> Result<(String, String), &'static str> {
-    text.split_once('=').map(|(name, value)| (name.into(), value.into())).ok_or("expected NAME=VALUE")
+    text.split_once('=')
+        .map(|(name, value)| (name.into(), value.into()))
+        .ok_or("expected NAME=VALUE")
 }
 
 fn other_options(name: &str) -> Failure {
@@ -55,8 +57,13 @@ impl OptionFlags {
         options.labels = self.label.iter().cloned().collect();
         options.auto_delete = self.auto_delete;
         options.expires = self.expires;
-        options.dead_letter =
-            self.dead_letter_exchange.clone().map(|exchange| DeadLetter { exchange, routing_key: None });
+        options.dead_letter = self
+            .dead_letter_exchange
+            .clone()
+            .map(|exchange| DeadLetter {
+                exchange,
+                routing_key: None,
+            });
         options
     }
 
@@ -69,25 +76,37 @@ impl OptionFlags {
         }
         match topology.queue(name).await?.options {
             there if there == options => Ok(()),
-            there if there == QueueOptions::default() => Ok(topology.replace_options(name, options).await?),
+            there if there == QueueOptions::default() => {
+                Ok(topology.replace_options(name, options).await?)
+            }
             _ => Err(other_options(name)),
         }
     }
 
     /// Creates the queue if options are given. Returns whether it is new.
-    pub(super) async fn declare(&self, client: &Client, name: &str, new: &NewQueue) -> Result<bool, Failure> {
+    pub(super) async fn declare(
+        &self,
+        client: &Client,
+        name: &str,
+        new: &NewQueue,
+    ) -> Result<bool, Failure> {
         let topology = client.topology();
         let options = self.options();
         if options == QueueOptions::default() {
             return Ok(false);
         }
         let is_new = topology.queue(name).await.is_err();
-        topology.declare_queue(name, new.clone(), options.clone()).await?;
+        topology
+            .declare_queue(name, new.clone(), options.clone())
+            .await?;
         if topology.queue(name).await?.options != options {
             return Err(other_options(name));
         }
-        crate::exchange::warn_if_missing(&topology, options.dead_letter.as_ref().map(|to| &*to.exchange))
-            .await;
+        crate::exchange::warn_if_missing(
+            &topology,
+            options.dead_letter.as_ref().map(|to| &*to.exchange),
+        )
+        .await;
         Ok(is_new)
     }
 }
@@ -101,13 +120,19 @@ impl Extras {
     pub(super) async fn of(client: &Client, name: &str) -> Self {
         let topology = client.topology();
         let found = tokio::try_join!(topology.queue(name), topology.bindings_to(name));
-        let limits = crate::sub::limits::shown(client, name, "default").await.unwrap_or_default();
-        found.map(|(queue, bindings)| Self(queue.options, bindings, limits)).unwrap_or_default()
+        let limits = crate::sub::limits::shown(client, name, "default")
+            .await
+            .unwrap_or_default();
+        found
+            .map(|(queue, bindings)| Self(queue.options, bindings, limits))
+            .unwrap_or_default()
     }
 
     pub(super) fn add_to(&self, mut queue: Value) -> Value {
         let Self(options, bindings, limits) = self;
-        limits.iter().for_each(|(name, value)| queue[name] = value.clone());
+        limits
+            .iter()
+            .for_each(|(name, value)| queue[name] = value.clone());
         if *options != QueueOptions::default() || !bindings.is_empty() {
             queue["options"] = json!({
                 "labels": options.labels,
@@ -126,19 +151,42 @@ impl Extras {
         let mut out = table(&["OPTION", "VALUE"]);
         let own = [
             ("auto-delete", options.auto_delete.then(|| "yes".into())),
-            ("expires", options.expires.map(|after| humantime::format_duration(after).to_string())),
-            ("dead-letter exchange", options.dead_letter.as_ref().map(|to| format!("{:?}", to.exchange))),
+            (
+                "expires",
+                options
+                    .expires
+                    .map(|after| humantime::format_duration(after).to_string()),
+            ),
+            (
+                "dead-letter exchange",
+                options
+                    .dead_letter
+                    .as_ref()
+                    .map(|to| format!("{:?}", to.exchange)),
+            ),
         ];
         own.into_iter()
             .filter_map(|(name, value)| Some([name.into(), value?]))
             .for_each(|row: [String; 2]| out.add_row(row));
-        options.labels.iter().for_each(|(name, value)| out.add_row([format!("label {name}"), value.clone()]));
+        options
+            .labels
+            .iter()
+            .for_each(|(name, value)| out.add_row([format!("label {name}"), value.clone()]));
         for (name, value) in limits {
-            out.add_row([name.clone(), value.as_str().map_or_else(|| value.to_string(), str::to_owned)]);
+            out.add_row([
+                name.clone(),
+                value
+                    .as_str()
+                    .map_or_else(|| value.to_string(), str::to_owned),
+            ]);
         }
         if *options != QueueOptions::default() || !limits.is_empty() {
             frame.table(&out)?;
         }
-        if bindings.is_empty() { Ok(()) } else { frame.table(&bindings_table(bindings)) }
+        if bindings.is_empty() {
+            Ok(())
+        } else {
+            frame.table(&bindings_table(bindings))
+        }
     }
 }

@@ -16,7 +16,10 @@ pub(super) fn is_lacking(error: &Error) -> bool {
 
 /// Follows the name of a partition that lacks a queue.
 pub(super) fn lacking(queue: &str, partitions: u32) -> String {
-    format!("lacks the queue {queue:?}. {CAUSE}: {}", repair(queue, Some(partitions)))
+    format!(
+        "lacks the queue {queue:?}. {CAUSE}: {}",
+        repair(queue, Some(partitions))
+    )
 }
 
 /// `partitions` is what partition 0 knows of the queue, if anything.
@@ -31,11 +34,25 @@ fn repair(queue: &str, partitions: Option<u32>) -> String {
 
 /// Warns about the listed queues that a partition lacks.
 pub(super) fn warn_if_lacking(queues: &[QueueDetails]) {
-    for QueueDetails { queue, partitions, unavailable, .. } in queues {
-        let without: Vec<u32> = unavailable.iter().filter(|it| is_lacking(&it.1)).map(|it| it.0).collect();
+    for QueueDetails {
+        queue,
+        partitions,
+        unavailable,
+        ..
+    } in queues
+    {
+        let without: Vec<u32> = unavailable
+            .iter()
+            .filter(|it| is_lacking(&it.1))
+            .map(|it| it.0)
+            .collect();
         if !without.is_empty() {
             let each = if without.len() > 1 { "each of " } else { "" };
-            warn(&format!("{each}{} {}", list_text(&without), lacking(&queue.name, *partitions)));
+            warn(&format!(
+                "{each}{} {}",
+                list_text(&without),
+                lacking(&queue.name, *partitions)
+            ));
         }
     }
 }
@@ -49,27 +66,46 @@ pub(super) async fn warn_if_forgotten(client: &Client, only: Option<&str>) {
 
 async fn forgotten(client: &Client, only: Option<&str>) -> Vec<(String, String)> {
     let look = async {
-        let shards = client.namespaces().details(&client.namespace()).await.ok()?.partition_shards;
+        let shards = client
+            .namespaces()
+            .details(&client.namespace())
+            .await
+            .ok()?
+            .partition_shards;
         let is_witness = |(number, shard): &(u32, &u32)| {
-            **shard != shards[0] && crate::outage::of_partition(&client.partition(*number)).is_none()
+            **shard != shards[0]
+                && crate::outage::of_partition(&client.partition(*number)).is_none()
         };
         let (number, _) = (0..).zip(&shards).find(is_witness)?;
-        let theirs = client.partition(number).queues().list_details().await.ok()?;
+        let theirs = client
+            .partition(number)
+            .queues()
+            .list_details()
+            .await
+            .ok()?;
         let ours = client.partition(0).queues().list_details().await.ok()?;
         let differing = |other: &QueueDetails| {
             let name = &other.queue.name;
-            let own = ours.iter().find(|it| it.queue.name == *name).map(|it| it.partitions);
+            let own = ours
+                .iter()
+                .find(|it| it.queue.name == *name)
+                .map(|it| it.partitions);
             let what = format!(
                 "queue {name:?} has {} partitions, but partition 0 knows {}, so nobody receives from the others",
                 other.partitions,
-                own.map_or_else(|| "none of them".into(), |count| format!("only {}", count.max(1)))
+                own.map_or_else(
+                    || "none of them".into(),
+                    |count| format!("only {}", count.max(1))
+                )
             );
             let is_wanted = only.is_none_or(|only| only == name);
             (is_wanted && own.unwrap_or(0) < other.partitions).then_some((what, own))
         };
         let mut found = Vec::new();
         for other in &theirs {
-            let Some((what, own)) = differing(other) else { continue };
+            let Some((what, own)) = differing(other) else {
+                continue;
+            };
             let name = &other.queue.name;
             let mut action = repair(name, own);
             // The repair adds a subscription, which would keep a topic's records for ever.
@@ -84,7 +120,11 @@ async fn forgotten(client: &Client, only: Option<&str>) -> Vec<(String, String)>
         }
         Some(found)
     };
-    timeout(LOOKUP_MAX, look).await.ok().flatten().unwrap_or_default()
+    timeout(LOOKUP_MAX, look)
+        .await
+        .ok()
+        .flatten()
+        .unwrap_or_default()
 }
 
 /// A better failure for an unknown queue or subscription, if only some partitions lack it.
@@ -95,11 +135,24 @@ pub(crate) async fn explained(failure: &Failure, client: &Client, queue: &str) -
         Ok(count) => {
             let is_of_sub = failure.reason.as_deref() == Some("UNKNOWN_SUBSCRIPTION");
             if let Some(name) = failure.details.get("subscription").filter(|_| is_of_sub) {
-                first.subscriptions(queue).list().await.ok()?.iter().find(|sub| sub.name == name)?;
+                first
+                    .subscriptions(queue)
+                    .list()
+                    .await
+                    .ok()?
+                    .iter()
+                    .find(|sub| sub.name == name)?;
             }
-            (format!("a partition lacks what partition 0 has: {}", failure.what), repair(queue, Some(count)))
+            (
+                format!("a partition lacks what partition 0 has: {}", failure.what),
+                repair(queue, Some(count)),
+            )
         }
         Err(_) => forgotten(client, Some(queue)).await.pop()?,
     };
-    Some(Failure { what, action: format!("{}: {action}", CAUSE.to_lowercase()), ..failure.clone() })
+    Some(Failure {
+        what,
+        action: format!("{}: {action}", CAUSE.to_lowercase()),
+        ..failure.clone()
+    })
 }

@@ -20,8 +20,11 @@ pub(super) enum Rule {
 
 /// Reads `until-done`, `for:7d`, `size:10GiB`, `count:1000000`, `latest-per-key`.
 pub(super) fn rule(text: &str) -> Result<Rule, String> {
-    let bad =
-        || format!("{text:?} is not one of until-done, for:7d, size:10GiB, count:1000000, latest-per-key");
+    let bad = || {
+        format!(
+            "{text:?} is not one of until-done, for:7d, size:10GiB, count:1000000, latest-per-key"
+        )
+    };
     let rule = match text.split_once(':') {
         None if text == "until-done" => Rule::UntilDone,
         None if text == "latest-per-key" => Rule::LatestPerKey,
@@ -31,9 +34,9 @@ pub(super) fn rule(text: &str) -> Result<Rule, String> {
         _ => return Err(bad()),
     };
     match rule {
-        Rule::For(Duration::ZERO) | Rule::Size(0) | Rule::Count(0) => {
-            Err(format!("{text:?} retains nothing; the value must be greater than 0"))
-        }
+        Rule::For(Duration::ZERO) | Rule::Size(0) | Rule::Count(0) => Err(format!(
+            "{text:?} retains nothing; the value must be greater than 0"
+        )),
         rule => Ok(rule),
     }
 }
@@ -74,8 +77,12 @@ pub(super) fn for_people(retain: Retain) -> String {
     let close = |text: String| text.replace(' ', "");
     let rules = [
         retain.until_done.then(|| "until-done".to_owned()),
-        retain.age.map(|age| format!("for:{}", close(humantime::format_duration(age).to_string()))),
-        retain.bytes.map(|bytes| format!("size:{}", close(bytes_for_people(bytes)))),
+        retain
+            .age
+            .map(|age| format!("for:{}", close(humantime::format_duration(age).to_string()))),
+        retain
+            .bytes
+            .map(|bytes| format!("size:{}", close(bytes_for_people(bytes)))),
         retain.count.map(|count| format!("count:{count}")),
         retain.latest_per_key.then(|| "latest-per-key".to_owned()),
     ];
@@ -92,12 +99,34 @@ mod tests {
             let rules: Result<Vec<Rule>, String> = texts.iter().map(|text| rule(text)).collect();
             super::all(&rules?).map_err(|_| "twice".to_owned())
         };
-        let retain =
-            all(&["until-done", "for:7d", "size:10GiB", "count:5", "latest-per-key"]).expect("all go");
-        assert_eq!(for_people(retain), "until-done for:7days size:10.0GiB count:5 latest-per-key");
-        assert_eq!(all(&["for:5s"]), Ok(Retain::for_time(Duration::from_secs(5))));
+        let retain = all(&[
+            "until-done",
+            "for:7d",
+            "size:10GiB",
+            "count:5",
+            "latest-per-key",
+        ])
+        .expect("all go");
+        assert_eq!(
+            for_people(retain),
+            "until-done for:7days size:10.0GiB count:5 latest-per-key"
+        );
+        assert_eq!(
+            all(&["for:5s"]),
+            Ok(Retain::for_time(Duration::from_secs(5)))
+        );
         assert_eq!(all(&["count:1", "count:1"]), Err("twice".into()));
-        for bad in ["", "for", "for:", "for:0", "size:0", "count:0", "count:-1", "until-done:1", "never"] {
+        for bad in [
+            "",
+            "for",
+            "for:",
+            "for:0",
+            "size:0",
+            "count:0",
+            "count:-1",
+            "until-done:1",
+            "never",
+        ] {
             assert!(rule(bad).is_err(), "{bad}");
         }
     }

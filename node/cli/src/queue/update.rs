@@ -92,13 +92,26 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let routes = args.no_routes || !args.route.is_empty();
     let others = args.ttl.is_some() || args.priorities.is_some() || args.trace.is_some();
     if others || limits || !args.retain.is_empty() || routes {
-        let QueueInfo { mut settings, revision, .. } = client.queues().show(&args.name).await?;
+        let QueueInfo {
+            mut settings,
+            revision,
+            ..
+        } = client.queues().show(&args.name).await?;
         // A zero takes away what there was.
         settings.ttl = args.ttl.or(settings.ttl).filter(|ttl| !ttl.is_zero());
         settings.priorities = args.priorities.unwrap_or(settings.priorities);
-        settings.max_length = args.max_length.or(settings.max_length).filter(|most| *most != 0);
-        settings.max_bytes = args.max_bytes.or(settings.max_bytes).filter(|most| *most != 0);
-        settings.trace_bytes = args.trace.or(settings.trace_bytes).filter(|most| *most != 0);
+        settings.max_length = args
+            .max_length
+            .or(settings.max_length)
+            .filter(|most| *most != 0);
+        settings.max_bytes = args
+            .max_bytes
+            .or(settings.max_bytes)
+            .filter(|most| *most != 0);
+        settings.trace_bytes = args
+            .trace
+            .or(settings.trace_bytes)
+            .filter(|most| *most != 0);
         let limited = settings.max_length.is_some() || settings.max_bytes.is_some();
         settings.on_full = FullArg::changed(args.on_full, limited, settings.on_full);
         if !args.retain.is_empty() {
@@ -109,7 +122,10 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         if routes {
             settings.routes = args.route;
         }
-        client.queues().update(&args.name, &settings, revision).await?;
+        client
+            .queues()
+            .update(&args.name, &settings, revision)
+            .await?;
     }
     compression::apply(args.compression, &client, &args.name).await?;
     if args.default_subscription.is_given() {
@@ -119,8 +135,11 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     if let Some(partitions) = args.partitions.filter(|count| *count > 1) {
         let queues = client.queues();
         let shards = args.shards.unwrap_or(0);
-        partition::adding(&client, queues.repartition(&args.name, partitions, shards, args.remap_keys))
-            .await?;
+        partition::adding(
+            &client,
+            queues.repartition(&args.name, partitions, shards, args.remap_keys),
+        )
+        .await?;
     }
     if remaps {
         warn(REMAPPING);
@@ -134,7 +153,9 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
 
 /// Whether the number of partitions rises. Refuses what is not allowed before anything is changed.
 async fn remaps(client: &Client, args: &Args) -> Result<bool, Failure> {
-    let Some(wanted) = args.partitions else { return Ok(false) };
+    let Some(wanted) = args.partitions else {
+        return Ok(false);
+    };
     let name = &args.name;
     let now = client.queues().partitions(&args.name).await?.max(1);
     if wanted < now {

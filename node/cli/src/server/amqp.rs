@@ -25,7 +25,11 @@ impl Connector for ThisNode {
     fn connect(&self, host: &str, _: u16) -> BoxFuture<'static, io::Result<BoxedIo>> {
         let node = (host == HOST).then(|| self.0.clone());
         Box::pin(async move {
-            Ok(Box::new(node.ok_or(io::ErrorKind::HostUnreachable)?.connect().await?) as BoxedIo)
+            Ok(Box::new(
+                node.ok_or(io::ErrorKind::HostUnreachable)?
+                    .connect()
+                    .await?,
+            ) as BoxedIo)
         })
     }
 
@@ -37,15 +41,26 @@ impl Connector for ThisNode {
 impl Settings {
     pub(super) fn amqp(&self) -> Result<Config, Invalid> {
         let connections_max: std::num::NonZero<usize> =
-            number("amqp-connections-max", self.text("amqp-connections-max"))
-                .map_err(|invalid| Invalid { problem: "must be a number of at least 1".into(), ..invalid })?;
+            number("amqp-connections-max", self.text("amqp-connections-max")).map_err(
+                |invalid| Invalid {
+                    problem: "must be a number of at least 1".into(),
+                    ..invalid
+                },
+            )?;
         let policies = match self.text("amqp-policy") {
             "" => Ok(Default::default()),
             _ if self.text("amqp-addr").is_empty() => Err("requires --amqp-addr".into()),
             file => crate::amqp::read(file).and_then(|definitions| definitions.policies()),
         };
-        let policies = Arc::new(policies.map_err(|problem| Invalid { key: "amqp-policy", problem })?);
-        Ok(Config { connections_max: connections_max.get(), policies, ..Config::default() })
+        let policies = Arc::new(policies.map_err(|problem| Invalid {
+            key: "amqp-policy",
+            problem,
+        })?);
+        Ok(Config {
+            connections_max: connections_max.get(),
+            policies,
+            ..Config::default()
+        })
     }
 }
 
@@ -54,24 +69,34 @@ pub(super) struct Amqp(Option<(Arc<Gateway>, AbortOnDropHandle<()>)>);
 
 impl Amqp {
     pub(super) fn start(node: &Node, name: &str, config: &Config) -> Self {
-        let config = Config { node: name.into(), ..config.clone() };
-        Self(node.take_amqp_port().map(|GatewayPort { mut listener, node }| {
-            let builder = move || Client::builder().endpoints([HOST]).connector(ThisNode(node.clone()));
-            let gateway = Arc::new(Gateway::new(config, Arc::new(SystemRandom), builder));
-            let serving = Arc::clone(&gateway);
-            let accepting = tokio::spawn(async move {
-                loop {
-                    match listener.accept().await {
-                        Ok(io) => serving.serve(Box::new(io)),
-                        Err(error) => {
-                            tracing::warn!(%error, "failed to accept an AMQP connection");
-                            tokio::time::sleep(ACCEPT_RETRY).await;
+        let config = Config {
+            node: name.into(),
+            ..config.clone()
+        };
+        Self(
+            node.take_amqp_port()
+                .map(|GatewayPort { mut listener, node }| {
+                    let builder = move || {
+                        Client::builder()
+                            .endpoints([HOST])
+                            .connector(ThisNode(node.clone()))
+                    };
+                    let gateway = Arc::new(Gateway::new(config, Arc::new(SystemRandom), builder));
+                    let serving = Arc::clone(&gateway);
+                    let accepting = tokio::spawn(async move {
+                        loop {
+                            match listener.accept().await {
+                                Ok(io) => serving.serve(Box::new(io)),
+                                Err(error) => {
+                                    tracing::warn!(%error, "failed to accept an AMQP connection");
+                                    tokio::time::sleep(ACCEPT_RETRY).await;
+                                }
+                            }
                         }
-                    }
-                }
-            });
-            (gateway, AbortOnDropHandle::new(accepting))
-        }))
+                    });
+                    (gateway, AbortOnDropHandle::new(accepting))
+                }),
+        )
     }
 
     /// Call while the node still serves.

@@ -87,7 +87,10 @@ fn ip(text: &str) -> Result<IpAddr, &'static str> {
     if text == "localhost" {
         Ok(LOOPBACK)
     } else {
-        text.trim_matches(['[', ']']).parse().map(|ip: IpAddr| ip.to_canonical()).or(Err(problem))
+        text.trim_matches(['[', ']'])
+            .parse()
+            .map(|ip: IpAddr| ip.to_canonical())
+            .or(Err(problem))
     }
 }
 
@@ -95,7 +98,10 @@ impl Args {
     fn check_listen(&self) -> Result<(), Failure> {
         if !self.listen.is_loopback() && !self.secure && !self.insecure {
             return Err(Failure::usage(
-                format!("refusing to listen on {} without TLS and authentication", self.listen),
+                format!(
+                    "refusing to listen on {} without TLS and authentication",
+                    self.listen
+                ),
                 "add --secure for TLS and an administrator, or --insecure on a trusted network",
             ));
         }
@@ -106,7 +112,10 @@ impl Args {
             ));
         }
         if self.insecure && !self.listen.is_loopback() {
-            warn(&format!("listening on {} without TLS; until there are users, access is open", self.listen));
+            warn(&format!(
+                "listening on {} without TLS; until there are users, access is open",
+                self.listen
+            ));
         }
         if self.secure && self.listen.is_unspecified() {
             warn(
@@ -118,7 +127,9 @@ impl Args {
 
     fn check_data_dir(&self) -> Result<(), Failure> {
         let dir = self.data_dir.display();
-        let stored = (1..=9).rfind(|node| self.data_dir.join(format!("n{node}")).exists()).unwrap_or(0);
+        let stored = (1..=9)
+            .rfind(|node| self.data_dir.join(format!("n{node}")).exists())
+            .unwrap_or(0);
         // A new, empty cluster beside a restored node would look like an empty backup.
         if !self.ephemeral && stored == 0 && DataDir::is_at(&self.data_dir) {
             return Err(Failure::usage(
@@ -139,7 +150,11 @@ impl Args {
 
     /// Where a client on this host connects.
     fn host(&self) -> IpAddr {
-        if self.listen.is_unspecified() { LOOPBACK } else { self.listen }
+        if self.listen.is_unspecified() {
+            LOOPBACK
+        } else {
+            self.listen
+        }
     }
 }
 
@@ -160,7 +175,10 @@ impl Drop for Ephemeral {
 pub async fn run(args: Args) -> Result<(), Failure> {
     args.check_listen()?;
     args.check_data_dir()?;
-    let log = Log { levels: log::levels(LOG).map_err(wrong_log)?, is_json: false };
+    let log = Log {
+        levels: log::levels(LOG).map_err(wrong_log)?,
+        is_json: false,
+    };
     log::to_stderr(log);
     let mut parts = Components {
         http_api: Some(quorate_http::routes),
@@ -171,24 +189,35 @@ pub async fn run(args: Args) -> Result<(), Failure> {
     let is_new = !dir.join("n1").exists();
     let ports = ports(&args, &mut parts).await?;
     let mut configs = configs(&args, &ports, &dir);
-    configs.iter_mut().for_each(|config| fit_descriptors(config, args.nodes.into()));
+    configs
+        .iter_mut()
+        .for_each(|config| fit_descriptors(config, args.nodes.into()));
     add_gateways(&args, &mut configs);
     let secured = args.secure.then(|| secure(&dir, &parts)).transpose()?;
     for config in &mut configs {
-        secured.as_ref().map_or(Ok(()), |secured| secured.apply(config, args.host()))?;
+        secured
+            .as_ref()
+            .map_or(Ok(()), |secured| secured.apply(config, args.host()))?;
     }
     let local = |port| SocketAddr::new(args.host(), port).to_string();
-    let health: Vec<String> = ports.chunks_exact(PORTS_USED).map(|ports| local(ports[2])).collect();
+    let health: Vec<String> = ports
+        .chunks_exact(PORTS_USED)
+        .map(|ports| local(ports[2]))
+        .collect();
     let mut stop = Stop::with_hangup()?;
-    let starting = futures::future::try_join_all(configs.into_iter().map(|c| Node::start(c, parts.clone())));
+    let starting =
+        futures::future::try_join_all(configs.into_iter().map(|c| Node::start(c, parts.clone())));
     let nodes = tokio::select! {
         biased;
         () = stop.asked() => return Ok(()),
         nodes = starting => nodes.map_err(|e| dev_not_started(&e))?,
     };
     let amqp = Amqp::start(&nodes[0], "dev", &quorate_amqp::Config::default());
-    let kafka =
-        Vec::from_iter(nodes.iter().filter_map(|it| quorate_kafka::Gateway::start(it, Default::default())));
+    let kafka = Vec::from_iter(
+        nodes
+            .iter()
+            .filter_map(|it| quorate_kafka::Gateway::start(it, Default::default())),
+    );
     let mut leadership = nodes[0].shard().leadership.clone();
     // The value is released inside: kept, it would block everybody who reads the leadership.
     let led = async { leadership.wait_for(|l| l.leader.is_some()).await.is_ok() };
@@ -238,9 +267,13 @@ fn data_dir(args: &Args, parts: &Components) -> (PathBuf, Option<Ephemeral>) {
 }
 
 fn warn_if_old_format(nodes: &[Node], is_new: bool) {
-    let replicas = nodes.iter().flat_map(|node| node.service().directory().replicas());
+    let replicas = nodes
+        .iter()
+        .flat_map(|node| node.service().directory().replicas());
     let active = replicas.map(|shard| shard.replica.written_version()).max();
-    if let Some(version) = active.filter(|version| !is_new && *version < quorate_machine::FORMAT_VERSION) {
+    if let Some(version) =
+        active.filter(|version| !is_new && *version < quorate_machine::FORMAT_VERSION)
+    {
         warn(&format!(
             "the data has the older format version {version}; run `quorate cluster upgrade finalize`"
         ));
@@ -255,14 +288,20 @@ async fn spread_partitions(nodes: &[Node]) {
         for service in nodes.iter().map(Node::service).cycle() {
             if let Ok(context) = service.admit_node(String::new())
                 && nodes.iter().all(|node| node.service().is_member())
-                && service.add_partitions(&context, "", count, count).await.is_ok_and(|it| it >= count)
+                && service
+                    .add_partitions(&context, "", count, count)
+                    .await
+                    .is_ok_and(|it| it >= count)
             {
                 return;
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    if tokio::time::timeout(SPREAD_TIMEOUT, Box::pin(spread)).await.is_err() {
+    if tokio::time::timeout(SPREAD_TIMEOUT, Box::pin(spread))
+        .await
+        .is_err()
+    {
         warn(&format!(
             "topics may have one leader; run `quorate namespace update default --partitions {count}`"
         ));
@@ -270,18 +309,32 @@ async fn spread_partitions(nodes: &[Node]) {
 }
 
 fn add_gateways(args: &Args, configs: &mut [Config]) {
-    configs[0].amqp_addr = args.amqp.map(|port| SocketAddr::new(args.listen, port).to_string());
+    configs[0].amqp_addr = args
+        .amqp
+        .map(|port| SocketAddr::new(args.listen, port).to_string());
     for (nth, config) in (0..).zip(configs) {
-        let port = args.kafka.map(|first| if first == 0 { 0 } else { first + nth });
-        config.kafka.addrs.extend(port.map(|port| SocketAddr::new(args.listen, port).to_string()));
+        let port = args
+            .kafka
+            .map(|first| if first == 0 { 0 } else { first + nth });
+        config
+            .kafka
+            .addrs
+            .extend(port.map(|port| SocketAddr::new(args.listen, port).to_string()));
     }
 }
 
 fn secure(dir: &Path, parts: &Components) -> Result<Secured, Failure> {
     let [first, second] = [parts.random.id(), parts.random.id()];
-    std::fs::create_dir_all(dir)
-        .map_err(|e| Failure::new(format!("{}: {e}", dir.display()), "choose another --data-dir"))?;
-    Secured::prepare(dir, std::array::from_fn(|at| if at < 16 { first[at] } else { second[at - 16] }))
+    std::fs::create_dir_all(dir).map_err(|e| {
+        Failure::new(
+            format!("{}: {e}", dir.display()),
+            "choose another --data-dir",
+        )
+    })?;
+    Secured::prepare(
+        dir,
+        std::array::from_fn(|at| if at < 16 { first[at] } else { second[at - 16] }),
+    )
 }
 
 /// Three for each node: those that the flag says, or any that are free.
@@ -298,7 +351,10 @@ async fn ports(args: &Args, parts: &mut Components) -> Result<Vec<u16>, Failure>
     for _ in 0..usize::from(args.nodes) * PORTS_USED {
         let addr = reserved.reserve().await;
         let addr = addr.map_err(|e| {
-            Failure::new(format!("there are no free ports: {e}"), "choose ports with --port-base")
+            Failure::new(
+                format!("there are no free ports: {e}"),
+                "choose ports with --port-base",
+            )
         })?;
         ports.push(addr.port());
     }
@@ -313,7 +369,9 @@ fn wrong_log(e: Invalid) -> Failure {
 /// As for `serve`, but the advice names the ports, since no addresses were given.
 fn dev_not_started(e: &StartError) -> Failure {
     match e {
-        StartError::Listen { addr, source, .. } if source.kind() == std::io::ErrorKind::AddrNotAvailable => {
+        StartError::Listen { addr, source, .. }
+            if source.kind() == std::io::ErrorKind::AddrNotAvailable =>
+        {
             Failure::new(
                 format!("cannot listen on {addr}: {source}"),
                 "give --listen an address of this host",
@@ -339,9 +397,15 @@ fn dev_not_started(e: &StartError) -> Failure {
 /// The nodes listen on these ports: each for clients, for its peers and for health.
 fn configs(args: &Args, ports: &[u16], dir: &Path) -> Vec<Config> {
     let addr = |ip, port| SocketAddr::new(ip, port).to_string();
-    let nodes =
-        || ports.chunks_exact(PORTS_USED).zip(1..).map(|(ports, number)| (format!("n{number}"), ports));
-    let bootstrap: Vec<_> = nodes().map(|(name, ports)| (name, addr(LOOPBACK, ports[1]))).collect();
+    let nodes = || {
+        ports
+            .chunks_exact(PORTS_USED)
+            .zip(1..)
+            .map(|(ports, number)| (format!("n{number}"), ports))
+    };
+    let bootstrap: Vec<_> = nodes()
+        .map(|(name, ports)| (name, addr(LOOPBACK, ports[1])))
+        .collect();
     let config = |(name, ports): (String, &[u16])| {
         let mut config = Config::new(&name, dir.join(&name));
         config.client_addr = addr(args.listen, ports[0]);

@@ -24,23 +24,34 @@ impl Settings {
     /// The node's network.
     pub(super) fn transport(&self) -> Result<Arc<dyn Transport>, Invalid> {
         let key = "peer-fallback-host";
-        let is_host = |part: &str| part.bytes().all(|b| b.is_ascii_alphanumeric() || b".-_".contains(&b));
+        let is_host = |part: &str| {
+            part.bytes()
+                .all(|b| b.is_ascii_alphanumeric() || b".-_".contains(&b))
+        };
         match self.text(key) {
             "" => Ok(Arc::new(Tcp)),
             template if template.contains("{}") && template.split("{}").all(is_host) => {
-                Ok(Arc::new(Fallback { inner: Arc::new(Tcp), template: template.into() }))
+                Ok(Arc::new(Fallback {
+                    inner: Arc::new(Tcp),
+                    template: template.into(),
+                }))
             }
-            _ => {
-                Err(Invalid { key, problem: "must be a host name with {} in it, and without a port".into() })
-            }
+            _ => Err(Invalid {
+                key,
+                problem: "must be a host name with {} in it, and without a port".into(),
+            }),
         }
     }
 }
 
 impl Fallback {
     fn of(&self, addr: &str) -> Option<String> {
-        let (host, port) = split_addr(addr).filter(|_| addr.parse::<std::net::SocketAddr>().is_err())?;
-        Some(format!("{}:{port}", self.template.replace("{}", host.split('.').next()?)))
+        let (host, port) =
+            split_addr(addr).filter(|_| addr.parse::<std::net::SocketAddr>().is_err())?;
+        Some(format!(
+            "{}:{port}",
+            self.template.replace("{}", host.split('.').next()?)
+        ))
     }
 }
 
@@ -59,7 +70,8 @@ impl Transport for Fallback {
                 }
                 Ok(result) => result,
                 Err(_) => {
-                    let second = async move { inner.connect(fallback).await.map_err(io::Error::other) };
+                    let second =
+                        async move { inner.connect(fallback).await.map_err(io::Error::other) };
                     Ok(select_ok([own, Box::pin(second)]).await?.0)
                 }
             }
@@ -100,7 +112,10 @@ mod tests {
 
     #[tokio::test]
     async fn fallback_peer_hostname_is_used_only_if_the_primary_is_missing_or_stale() {
-        let transport = Fallback { inner: Arc::new(Network), template: "{}-peer".into() };
+        let transport = Fallback {
+            inner: Arc::new(Network),
+            template: "{}-peer".into(),
+        };
         for (addr, error) in [
             ("up.pods:1", None),
             ("new.pods:1", None),
@@ -109,7 +124,11 @@ mod tests {
             ("gone.pods:1", Some(NotFound)),
             ("10.0.0.1:1", Some(NotFound)),
         ] {
-            assert_eq!(transport.connect(addr.into()).await.err().map(|e| e.kind()), error, "{addr}");
+            assert_eq!(
+                transport.connect(addr.into()).await.err().map(|e| e.kind()),
+                error,
+                "{addr}"
+            );
         }
     }
 }

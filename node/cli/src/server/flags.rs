@@ -246,7 +246,9 @@ pub struct Args {
 impl Args {
     /// The runtime that the settings ask for. [`super::serve::run`] reports what is wrong with them.
     pub fn runtime(&mut self) -> std::io::Result<Runtime> {
-        let settings = self.first.insert(Settings::gather(self.flags(), self.config.as_deref()));
+        let settings = self
+            .first
+            .insert(Settings::gather(self.flags(), self.config.as_deref()));
         let threads = settings.as_ref().map_or(Ok(0), Settings::threads);
         let mut runtime = Builder::new_multi_thread();
         match threads {
@@ -324,6 +326,9 @@ impl Args {
             ("log-format", &self.log_format),
             ("otlp-endpoint", &self.otlp_endpoint),
         ];
-        given.into_iter().filter_map(|(key, value)| Some((key, value.clone()?))).collect()
+        given
+            .into_iter()
+            .filter_map(|(key, value)| Some((key, value.clone()?)))
+            .collect()
     }
 }

@@ -14,7 +14,10 @@ impl Settings {
     pub(super) fn http(&self) -> Result<http::Settings, Invalid> {
         let window_ms = millis("idempotency-window", self.text("idempotency-window"))?;
         if !WINDOW_MS.contains(&window_ms) {
-            return Err(Invalid { key: "idempotency-window", problem: "must be from 1s to 14d".into() });
+            return Err(Invalid {
+                key: "idempotency-window",
+                problem: "must be from 1s to 14d".into(),
+            });
         }
         Ok(http::Settings {
             is_enabled: !self.is_on("no-http-api")?,
@@ -34,22 +37,34 @@ impl Settings {
         what: &str,
         is_valid: fn(&str) -> bool,
     ) -> Result<Vec<String>, Invalid> {
-        let items = self.text(key).split(',').map(str::trim).filter(|item| !item.is_empty());
+        let items = self
+            .text(key)
+            .split(',')
+            .map(str::trim)
+            .filter(|item| !item.is_empty());
         let check = |item: &str| match is_valid(item) {
             true => Ok(item.to_ascii_lowercase()),
-            false => Err(Invalid { key, problem: format!("{item:?} is not {what}") }),
+            false => Err(Invalid {
+                key,
+                problem: format!("{item:?} is not {what}"),
+            }),
         };
         items.map(check).collect()
     }
 }
 
 fn is_host(text: &str) -> bool {
-    text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte))
+    text.bytes()
+        .all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte))
 }
 
 /// As browsers send it, or it would never match.
 fn is_origin(text: &str) -> bool {
-    reqwest::Url::parse(text).is_ok_and(|url| url.origin().ascii_serialization().eq_ignore_ascii_case(text))
+    reqwest::Url::parse(text).is_ok_and(|url| {
+        url.origin()
+            .ascii_serialization()
+            .eq_ignore_ascii_case(text)
+    })
 }
 
 #[cfg(test)]
@@ -59,9 +74,13 @@ mod tests {
     #[test]
     fn cors_origin_must_not_contain_a_path_or_a_wildcard_or_a_default_port() {
         assert!(is_origin("https://app.example.com") && is_origin("http://localhost:3000"));
-        for text in
-            ["*", "null", "app.example.com", "https://app.example.com/", "https://app.example.com:443"]
-        {
+        for text in [
+            "*",
+            "null",
+            "app.example.com",
+            "https://app.example.com/",
+            "https://app.example.com:443",
+        ] {
             assert!(!is_origin(text), "{text}");
         }
     }

@@ -10,15 +10,23 @@ const BYTES_MAX: usize = 1 << 20;
 
 pub(super) fn fetch(url: &str) -> BoxFuture<'static, Result<Bytes, String>> {
     let url = url.to_owned();
-    Box::pin(
-        async move { get(&url).await.map_err(describe)?.ok_or_else(|| "the response exceeds 1 MiB".into()) },
-    )
+    Box::pin(async move {
+        get(&url)
+            .await
+            .map_err(describe)?
+            .ok_or_else(|| "the response exceeds 1 MiB".into())
+    })
 }
 
 async fn get(url: &str) -> reqwest::Result<Option<Bytes>> {
     crate::backup::install_crypto();
     let client = reqwest::Client::builder().https_only(true).build()?;
-    let mut response = client.get(url).header(ACCEPT, TYPES).send().await?.error_for_status()?;
+    let mut response = client
+        .get(url)
+        .header(ACCEPT, TYPES)
+        .send()
+        .await?
+        .error_for_status()?;
     let mut body = BytesMut::new();
     while let Some(chunk) = response.chunk().await? {
         if body.len() + chunk.len() > BYTES_MAX {
@@ -32,6 +40,11 @@ async fn get(url: &str) -> reqwest::Result<Option<Bytes>> {
 /// With its causes, and without the URL, which may hold a password.
 fn describe(error: reqwest::Error) -> String {
     let error = error.without_url();
-    let causes = std::iter::successors(Some(&error as &dyn std::error::Error), |error| error.source());
-    causes.map(ToString::to_string).collect::<Vec<_>>().join(": ")
+    let causes = std::iter::successors(Some(&error as &dyn std::error::Error), |error| {
+        error.source()
+    });
+    causes
+        .map(ToString::to_string)
+        .collect::<Vec<_>>()
+        .join(": ")
 }

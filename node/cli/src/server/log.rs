@@ -34,26 +34,40 @@ impl Levels {
 
 /// The levels that the setting `log` names. `RUST_LOG` goes before it, as in other programs.
 pub(super) fn levels(text: &str) -> Result<Targets, Invalid> {
-    let wrong = |text: &str, why: &str| Invalid { key: "log", problem: format!("{text:?}: {why}") };
+    let wrong = |text: &str, why: &str| Invalid {
+        key: "log",
+        problem: format!("{text:?}: {why}"),
+    };
     if let Some(text) = by_variable() {
         return parse(&text).map_err(|e| wrong(&text, &format!("invalid RUST_LOG: {e}")));
     }
     // A word that is no level would be taken for the name of a module, and nothing else be logged.
     let is_level = |part: &str| part.contains('=') || part.trim().parse::<LevelFilter>().is_ok();
     if let Some(part) = text.split(',').find(|part| !is_level(part)) {
-        return Err(wrong(part, "is not one of error, warn, info, debug, trace, off"));
+        return Err(wrong(
+            part,
+            "is not one of error, warn, info, debug, trace, off",
+        ));
     }
     parse(&format!("{LIBRARIES},{text}")).map_err(|e| wrong(text, &e.to_string()))
 }
 
 fn parse(levels: &str) -> Result<Targets, ParseError> {
     // An empty part would be taken for the level `error`.
-    levels.split(',').map(str::trim).filter(|part| !part.is_empty()).collect::<Vec<_>>().join(",").parse()
+    levels
+        .split(',')
+        .map(str::trim)
+        .filter(|part| !part.is_empty())
+        .collect::<Vec<_>>()
+        .join(",")
+        .parse()
 }
 
 /// What `RUST_LOG` says, if anything.
 pub(super) fn by_variable() -> Option<String> {
-    std::env::var("RUST_LOG").ok().filter(|levels| !levels.is_empty())
+    std::env::var("RUST_LOG")
+        .ok()
+        .filter(|levels| !levels.is_empty())
 }
 
 /// Whether the setting `log-format` asks for JSON.
@@ -61,7 +75,10 @@ pub(super) fn is_json(text: &str) -> Result<bool, Invalid> {
     match text {
         "text" => Ok(false),
         "json" => Ok(true),
-        other => Err(Invalid { key: "log-format", problem: format!("{other:?} is neither text nor json") }),
+        other => Err(Invalid {
+            key: "log-format",
+            problem: format!("{other:?} is neither text nor json"),
+        }),
     }
 }
 
@@ -71,12 +88,20 @@ pub(super) fn to_stderr(log: Log) -> Levels {
     let lines = fmt::layer().with_writer(std::io::stderr);
     let lines = match log.is_json {
         true => lines.json().flatten_event(true).boxed(),
-        false => lines.with_ansi(crate::terminal::errors_are_coloured()).boxed(),
+        false => lines
+            .with_ansi(crate::terminal::errors_are_coloured())
+            .boxed(),
     };
     // At lower levels libraries log what they send, and so credentials.
-    let recent = fmt::layer().with_ansi(false).with_writer((|| Lines).with_max_level(tracing::Level::INFO));
+    let recent = fmt::layer()
+        .with_ansi(false)
+        .with_writer((|| Lines).with_max_level(tracing::Level::INFO));
     // A second call in one process changes nothing.
-    let _ = tracing_subscriber::registry().with(levels).with(recent).with(lines).try_init();
+    let _ = tracing_subscriber::registry()
+        .with(levels)
+        .with(recent)
+        .with(lines)
+        .try_init();
     Levels(handle)
 }
 

@@ -13,18 +13,28 @@ use crate::backup::place::Place;
 impl Settings {
     /// What is logged, and how.
     pub fn log(&self) -> Result<Log, Error> {
-        Ok(Log { levels: log::levels(self.text("log"))?, is_json: log::is_json(self.text("log-format"))? })
+        Ok(Log {
+            levels: log::levels(self.text("log"))?,
+            is_json: log::is_json(self.text("log-format"))?,
+        })
     }
 
     /// The backups that the node makes by itself, if any.
     pub fn backups(&self) -> Result<Option<Schedule>, Error> {
         let every = Duration::from_millis(millis("backup-every", self.text("backup-every"))?);
         if every.as_secs() == 0 {
-            return Err(Invalid { key: "backup-every", problem: "must be 1s or more".into() }.into());
+            return Err(Invalid {
+                key: "backup-every",
+                problem: "must be 1s or more".into(),
+            }
+            .into());
         }
         let keep = number("backup-keep", self.text("backup-keep"))?;
         let rate = crate::units::rate(self.text("backup-rate"));
-        let bytes_per_second = rate.map_err(|problem| Invalid { key: "backup-rate", problem })?;
+        let bytes_per_second = rate.map_err(|problem| Invalid {
+            key: "backup-rate",
+            problem,
+        })?;
         Ok(self.place("backup-to")?.map(|folder| Schedule {
             store: Arc::new(folder),
             every,
@@ -37,10 +47,16 @@ impl Settings {
     pub fn place(&self, key: &'static str) -> Result<Option<Place>, Error> {
         match self.text(key) {
             "" => Ok(None),
-            "-" => Err(Invalid { key, problem: "must be a path or s3://BUCKET/KEY".into() }.into()),
-            text => {
-                Ok(Some(text.parse().and_then(Place::checked).map_err(|problem| Invalid { key, problem })?))
+            "-" => Err(Invalid {
+                key,
+                problem: "must be a path or s3://BUCKET/KEY".into(),
             }
+            .into()),
+            text => Ok(Some(
+                text.parse()
+                    .and_then(Place::checked)
+                    .map_err(|problem| Invalid { key, problem })?,
+            )),
         }
     }
 }

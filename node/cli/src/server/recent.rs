@@ -53,12 +53,20 @@ fn without_credentials(text: &str) -> String {
     let mut clean = String::with_capacity(text.len());
     let mut rest = text;
     while let Some((before, after)) = rest.split_once("://") {
-        let end = after.find(|c: char| c.is_whitespace() || c == '"').unwrap_or(after.len());
+        let end = after
+            .find(|c: char| c.is_whitespace() || c == '"')
+            .unwrap_or(after.len());
         let url = &after[..end];
         let from = url.rfind('@').unwrap_or(0);
         let to = url.find('?').map_or(end, |at| at + 1);
         let hidden = |is_hidden| if is_hidden { "***" } else { "" };
-        clean.extend([before, "://", hidden(from > 0), url.get(from..to).unwrap_or(""), hidden(to < end)]);
+        clean.extend([
+            before,
+            "://",
+            hidden(from > 0),
+            url.get(from..to).unwrap_or(""),
+            hidden(to < end),
+        ]);
         rest = &after[end..];
     }
     clean + rest
@@ -74,7 +82,10 @@ mod tests {
     fn url_credentials_and_queries_are_redacted() {
         for (text, clean) in [
             ("a@b? s3://b/c\n", "a@b? s3://b/c\n"),
-            ("x = \"https://u:p@w@h/p?k=s\" http://t@h", "x = \"https://***@h/p?***\" http://***@h"),
+            (
+                "x = \"https://u:p@w@h/p?k=s\" http://t@h",
+                "x = \"https://***@h/p?***\" http://***@h",
+            ),
             ("http://u:p?w@h ä", "http://****** ä"),
         ] {
             assert_eq!(without_credentials(text), clean);
@@ -84,9 +95,14 @@ mod tests {
     #[test]
     fn oldest_log_lines_are_evicted_whole() {
         for number in 0..3000 {
-            Lines.write_all(format!("{number:999}\n").as_bytes()).expect("memory");
+            Lines
+                .write_all(format!("{number:999}\n").as_bytes())
+                .expect("memory");
         }
-        let log = Recent { settings: String::new() }.log();
+        let log = Recent {
+            settings: String::new(),
+        }
+        .log();
         assert!(log.len() == LOG_BYTES_MAX / 1000 * 1000 && log.ends_with("2999\n"));
     }
 }

@@ -39,15 +39,27 @@ impl Secured {
             true => Token::from(secret::read(&token_file)?),
             false => {
                 let token = Token::new(ADMIN, secret);
-                let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&token_file);
+                let file = OpenOptions::new()
+                    .write(true)
+                    .create_new(true)
+                    .mode(0o600)
+                    .open(&token_file);
                 let written = file.and_then(|mut file| file.write_all(token.as_str().as_bytes()));
-                let unwritten =
-                    |e| Failure::new(format!("{}: {e}", token_file.display()), "choose another --data-dir");
+                let unwritten = |e| {
+                    Failure::new(
+                        format!("{}: {e}", token_file.display()),
+                        "choose another --data-dir",
+                    )
+                };
                 written.map_err(unwritten)?;
                 token
             }
         };
-        Ok(Self { certificates, token_file, token })
+        Ok(Self {
+            certificates,
+            token_file,
+            token,
+        })
     }
 
     /// Has a node encrypt its connections, and admit nobody but the administrator.
@@ -63,10 +75,20 @@ impl Secured {
         let cert = file(&format!("{stem}.crt"));
         let key = file(&format!("{stem}.key"));
         if !cert.exists() {
-            tls::sign(&self.certificates, &stem, std::slice::from_ref(&config.name), Some(&hosts), DAYS)?;
+            tls::sign(
+                &self.certificates,
+                &stem,
+                std::slice::from_ref(&config.name),
+                Some(&hosts),
+                DAYS,
+            )?;
         }
         let identity = Identity { cert, key };
-        config.tls = Some(config::Tls { identity, client_ca: None, peer_ca: file("ca.crt") });
+        config.tls = Some(config::Tls {
+            identity,
+            client_ca: None,
+            peer_ca: file("ca.crt"),
+        });
         config.first_token = Some(Secret::new(self.token.as_str().to_owned()).hash());
         Ok(())
     }
@@ -74,25 +96,38 @@ impl Secured {
     /// Makes the administrator, unless it is there. Returns the commands that use the cluster.
     pub(super) async fn open(&self, endpoints: &[String]) -> Result<[String; 3], Failure> {
         let ca = self.certificates.join("ca.crt");
-        let client =
-            Client::builder().endpoints(endpoints).tls(Tls::new().ca(&ca)).token(self.token.as_str());
+        let client = Client::builder()
+            .endpoints(endpoints)
+            .tls(Tls::new().ca(&ca))
+            .token(self.token.as_str());
         let token = Some(("dev".to_owned(), self.token.clone()));
-        let admin = NewUser { token, grants: vec![Grant::admin()], password: None };
+        let admin = NewUser {
+            token,
+            grants: vec![Grant::admin()],
+            password: None,
+        };
         let users = client.build()?.users();
         // The file may hold the token of an administrator who was created by hand.
         let is_ours = self.token.as_str().splitn(3, '_').nth(2) == Some(ADMIN);
-        match if is_ours { users.create(ADMIN, admin).await } else { users.list().await.map(drop) } {
+        match if is_ours {
+            users.create(ADMIN, admin).await
+        } else {
+            users.list().await.map(drop)
+        } {
             Err(Error::Refused(refusal)) if refusal.reason == Reason::UserExists => {}
             Err(Error::Refused(refusal)) if refusal.reason == Reason::Unauthenticated => {
                 let file = self.token_file.display();
                 return Err(Failure::new(
                     format!("the cluster already has users, and {file} is not a token of theirs"),
-                    format!("write an administrator's token to {file}, or choose another --data-dir"),
+                    format!(
+                        "write an administrator's token to {file}, or choose another --data-dir"
+                    ),
                 ));
             }
             done => done?,
         }
-        let [ca, token] = [&ca, &self.token_file].map(|path| quoted(&path.to_string_lossy()).into_owned());
+        let [ca, token] =
+            [&ca, &self.token_file].map(|path| quoted(&path.to_string_lossy()).into_owned());
         Ok([
             format!(
                 "export QUORATE_ENDPOINT={} QUORATE_CA_CERT={ca} QUORATE_TOKEN_FILE={token}",

@@ -51,12 +51,19 @@ pub async fn run(mut args: Args) -> Result<(), Failure> {
     drop(Threads.run("quorate-tables", Box::pin(tables)));
     let backups = settings.backups().map_err(wrong)?;
     let first_backup = settings.place("restore-from").map_err(wrong)?;
-    let collector = settings.otlp_endpoint().map(|endpoint| Collector::at(endpoint, &config.name));
-    let collector = collector.transpose().map_err(|e| wrong(e.into()))?.map(Arc::new);
+    let collector = settings
+        .otlp_endpoint()
+        .map(|endpoint| Collector::at(endpoint, &config.name));
+    let collector = collector
+        .transpose()
+        .map_err(|e| wrong(e.into()))?
+        .map(Arc::new);
     let levels = log::to_stderr(settings.log().map_err(wrong)?);
     warn_of_dev_directory(&config);
     fit_descriptors(&mut config, 1);
-    amqp.connections_max = amqp.connections_max.min(config.client_connections_max.div_ceil(2));
+    amqp.connections_max = amqp
+        .connections_max
+        .min(config.client_connections_max.div_ceil(2));
     let name = config.name.clone();
     let stop = NodeStop::listen(move || match gather().and_then(|settings| settings.log()) {
         Ok(_) if log::by_variable().is_some() => {
@@ -69,7 +76,9 @@ pub async fn run(mut args: Args) -> Result<(), Failure> {
         Err(e) => tracing::warn!("SIGHUP: failed to reload the log levels: {e}"),
     })
     .await?;
-    let traces = collector.clone().map(|collector| collector as Arc<dyn Traces>);
+    let traces = collector
+        .clone()
+        .map(|collector| collector as Arc<dyn Traces>);
     let first_backup = first_backup.map(|place| Arc::new(move || place.read()) as _);
     let fetch_keys = Some(Arc::new(super::jwks::fetch) as _);
     let http_api = Some(quorate_http::routes as _);
@@ -83,20 +92,32 @@ pub async fn run(mut args: Args) -> Result<(), Failure> {
         commit: crate::build_info::COMMIT,
         ..Components::system()
     };
-    let recent = Arc::new(Recent { settings: settings.print() });
+    let recent = Arc::new(Recent {
+        settings: settings.print(),
+    });
     let _watchdog = systemd::watchdog();
     let ended = loop {
         let ended = serve(&config, &parts, &amqp, &kafka, recent.clone(), &stop).await?;
         if ended.as_ref().is_err_and(|why| rejoins(why, &config)) {
-            once_let_go(async || DataDir::open(&config.data_dir).map(drop).map_err(StartError::from)).await?;
+            once_let_go(async || {
+                DataDir::open(&config.data_dir)
+                    .map(drop)
+                    .map_err(StartError::from)
+            })
+            .await?;
             continue;
         }
-        let Err(Fatal::Recovers { .. }) = &ended else { break ended };
+        let Err(Fatal::Recovers { .. }) = &ended else {
+            break ended;
+        };
         once_let_go(|| quorate_node::offline::recover(&config, &parts)).await?;
         tracing::warn!("{name} is now the only member, recovered from its own log");
     };
     if let Some(collector) = collector {
-        Threads.run("quorate-traces", Box::pin(async move { collector.flush() })).join().await;
+        Threads
+            .run("quorate-traces", Box::pin(async move { collector.flush() }))
+            .join()
+            .await;
     }
     match ended {
         Ok(()) => Ok(()),
@@ -125,7 +146,9 @@ fn warn_of_dev_directory(config: &Config) {
     let first = config.data_dir.join("n1");
     if DataDir::is_at(&first) && !DataDir::is_at(&config.data_dir) {
         let first = first.display();
-        tracing::warn!("starting without data; to use the data in {first}, run `quorate dev` instead");
+        tracing::warn!(
+            "starting without data; to use the data in {first}, run `quorate dev` instead"
+        );
     }
 }
 
@@ -146,7 +169,11 @@ async fn serve(
     node.service().runs_in(recent);
     let amqp = Amqp::start(&node, &config.name, amqp);
     let _kafka = quorate_kafka::Gateway::start(&node, kafka.clone());
-    print_line(&format!("ready {} serves clients on {}", config.name, node.client_addr()))?;
+    print_line(&format!(
+        "ready {} serves clients on {}",
+        config.name,
+        node.client_addr()
+    ))?;
     systemd::ready();
     let ended = tokio::select! {
         biased;
@@ -154,7 +181,8 @@ async fn serve(
         why = node.ended() => Err(why),
     };
     // Whoever is to go on needs the time to close its files.
-    if matches!(&ended, Err(why) if !matches!(why, Fatal::Recovers { .. }) && !rejoins(why, config)) {
+    if matches!(&ended, Err(why) if !matches!(why, Fatal::Recovers { .. }) && !rejoins(why, config))
+    {
         end_in_time();
     }
     tracing::info!("stopping");
@@ -173,7 +201,9 @@ async fn once_let_go<T>(attempt: impl AsyncFn() -> Result<T, StartError>) -> Res
     let until = Instant::now() + LETS_GO_WITHIN;
     loop {
         match attempt().await {
-            Err(StartError::Storage(quorate_storage::Error::InUse { .. })) if Instant::now() < until => {
+            Err(StartError::Storage(quorate_storage::Error::InUse { .. }))
+                if Instant::now() < until =>
+            {
                 tokio::time::sleep(LETS_GO_WITHIN / 100).await;
             }
             done => return done.map_err(|e| not_started(&e)),
@@ -188,7 +218,8 @@ pub(super) fn fit_descriptors(config: &mut Config, nodes: u64) {
     let all = descriptors::raise();
     config.client_connections_max = descriptors::for_clients(wanted, all, nodes);
     let client_connections_max = config.client_connections_max;
-    config.spare_descriptors = descriptors::for_clients(usize::MAX, all, nodes) - client_connections_max;
+    config.spare_descriptors =
+        descriptors::for_clients(usize::MAX, all, nodes) - client_connections_max;
     if client_connections_max < wanted {
         tracing::warn!(
             client_connections_max,
@@ -242,16 +273,27 @@ fn after_removal(config: &Config) -> String {
 fn failed(config: &Config, why: &Fatal) -> Failure {
     let name = &config.name;
     if let Fatal::Removed { .. } = why {
-        return Failure { code: REMOVED, ..Failure::new(why.to_string(), after_removal(config)) };
+        return Failure {
+            code: REMOVED,
+            ..Failure::new(why.to_string(), after_removal(config))
+        };
     }
     if let Fatal::Unreadable { .. } = why {
-        let action = "restart the node with the version that the other nodes run; its data is unchanged";
-        return Failure { code: UNREADABLE, ..Failure::new(format!("{name} has stopped: {why}"), action) };
+        let action =
+            "restart the node with the version that the other nodes run; its data is unchanged";
+        return Failure {
+            code: UNREADABLE,
+            ..Failure::new(format!("{name} has stopped: {why}"), action)
+        };
     }
     if let Fatal::Differs { .. } = why {
-        let action =
-            format!("check its memory and disk, then start it with another, empty data directory. {KEEP}");
-        return Failure { code: DIFFERS, ..Failure::new(format!("{name} has stopped: {why}"), action) };
+        let action = format!(
+            "check its memory and disk, then start it with another, empty data directory. {KEEP}"
+        );
+        return Failure {
+            code: DIFFERS,
+            ..Failure::new(format!("{name} has stopped: {why}"), action)
+        };
     }
     if let Fatal::TooLarge { .. } = why {
         let action = "restart it: it will follow the newly elected leader. Report this as a bug, since no \
@@ -271,16 +313,21 @@ pub(super) fn not_started(e: &StartError) -> Failure {
             e.to_string(),
             "check that the backup exists and is readable; for S3, also check the AWS_… variables",
         ),
-        StartError::OtherName { .. } => {
-            Failure::new(e.to_string(), "use the original --name, or another --data-dir")
-        }
-        StartError::Storage(quorate_storage::Error::Disk { .. }) => {
-            Failure::new(e.to_string(), "check that --data-dir is a writable directory on a working disk")
-        }
+        StartError::OtherName { .. } => Failure::new(
+            e.to_string(),
+            "use the original --name, or another --data-dir",
+        ),
+        StartError::Storage(quorate_storage::Error::Disk { .. }) => Failure::new(
+            e.to_string(),
+            "check that --data-dir is a writable directory on a working disk",
+        ),
         StartError::Storage(quorate_storage::Error::NewerFormat { .. })
-        | StartError::Raft(quorate_raft::Error::NewerState { .. } | quorate_raft::Error::Unreadable(_)) => {
-            Failure { code: UNREADABLE, ..Failure::new(e.to_string(), "") }
-        }
+        | StartError::Raft(
+            quorate_raft::Error::NewerState { .. } | quorate_raft::Error::Unreadable(_),
+        ) => Failure {
+            code: UNREADABLE,
+            ..Failure::new(e.to_string(), "")
+        },
         _ => Failure::new(e.to_string(), ""),
     }
 }

@@ -113,14 +113,20 @@ pub enum Error {
 
 impl Settings {
     /// Gathers the settings. `flags` are those that were given on the command line.
-    pub fn gather(flags: BTreeMap<&'static str, String>, file: Option<&Path>) -> Result<Self, Error> {
+    pub fn gather(
+        flags: BTreeMap<&'static str, String>,
+        file: Option<&Path>,
+    ) -> Result<Self, Error> {
         let in_file = file.map(read_file).transpose()?.unwrap_or_default();
         let mut all = BTreeMap::new();
         for key in KEYS {
             let variable = variable(key);
             let value = if let Some(flag) = flags.get(key) {
                 Some((flag.clone(), Source::Flag))
-            } else if let Some(value) = std::env::var(&variable).ok().filter(|value| !value.is_empty()) {
+            } else if let Some(value) = std::env::var(&variable)
+                .ok()
+                .filter(|value| !value.is_empty())
+            {
                 Some((value, Source::Variable(variable)))
             } else {
                 file.and_then(|file| Some((in_file.get(key)?.clone(), Source::File(file.into()))))
@@ -152,7 +158,10 @@ impl Settings {
     /// The settings as a node takes them.
     pub fn config(&self) -> Result<Config, Error> {
         let text = |key: &'static str| self.0.get(key).map(|(value, _)| value.as_str());
-        let missing = |key| Invalid { key, problem: "is required".into() };
+        let missing = |key| Invalid {
+            key,
+            problem: "is required".into(),
+        };
         let name = text("name").ok_or_else(|| missing("name"))?;
         let mut config = Config::new(name, text("data-dir").ok_or_else(|| missing("data-dir"))?);
         if let Some(addr) = text("client-addr") {
@@ -165,15 +174,22 @@ impl Settings {
             config.http_addr = addr.into();
         }
         config.kafka = self.kafka_listeners();
-        config.amqp_addr = text("amqp-addr").filter(|addr| !addr.is_empty()).map(str::to_owned);
+        config.amqp_addr = text("amqp-addr")
+            .filter(|addr| !addr.is_empty())
+            .map(str::to_owned);
         config.http = self.http()?;
         config.advertise_client_addr = text("advertise-client-addr").map(str::to_owned);
         config.advertise_peer_addr = text("advertise-peer-addr").map(str::to_owned);
         config.bootstrap = bootstrap(text("bootstrap").unwrap_or_default())?;
         let join = text("join").unwrap_or_default().split(',').map(str::trim);
-        config.join = join.filter(|addr| !addr.is_empty()).map(str::to_owned).collect();
+        config.join = join
+            .filter(|addr| !addr.is_empty())
+            .map(str::to_owned)
+            .collect();
         config.rejoin = self.is_on("rejoin")?;
-        config.pod_uid = text("pod-uid").filter(|uid| !uid.is_empty()).map(str::to_owned);
+        config.pod_uid = text("pod-uid")
+            .filter(|uid| !uid.is_empty())
+            .map(str::to_owned);
         config.insecure = self.is_on("insecure")?;
         config.tls = self.tls()?;
         config.first_token = self.first_token()?;
@@ -220,13 +236,20 @@ impl Settings {
     pub fn threads(&self) -> Result<usize, Error> {
         match number("threads", self.text("threads"))? {
             threads @ 0..=1024 => Ok(threads),
-            _ => Err(Invalid { key: "threads", problem: "must be 0 to 1024".into() }.into()),
+            _ => Err(Invalid {
+                key: "threads",
+                problem: "must be 0 to 1024".into(),
+            }
+            .into()),
         }
     }
 
     /// Where spans of messages go, if anywhere.
     pub fn otlp_endpoint(&self) -> Option<&str> {
-        self.0.get("otlp-endpoint").map(|(value, _)| value.as_str()).filter(|value| !value.is_empty())
+        self.0
+            .get("otlp-endpoint")
+            .map(|(value, _)| value.as_str())
+            .filter(|value| !value.is_empty())
     }
 
     /// Empty if it is not given and has no default.
@@ -238,7 +261,10 @@ impl Settings {
         match self.0.get(key).map_or("false", |(value, _)| value.as_str()) {
             "true" => Ok(true),
             "false" => Ok(false),
-            other => Err(Invalid { key, problem: format!("{other:?} is neither true nor false") }),
+            other => Err(Invalid {
+                key,
+                problem: format!("{other:?} is neither true nor false"),
+            }),
         }
     }
 
@@ -246,13 +272,20 @@ impl Settings {
     /// of this hash.
     fn first_token(&self) -> Result<Option<[u8; 32]>, Invalid> {
         let key = "first-token-file";
-        let Some((path, _)) = self.0.get(key) else { return Ok(None) };
+        let Some((path, _)) = self.0.get(key) else {
+            return Ok(None);
+        };
         let path = Path::new(path);
         if !path.exists() {
             return Ok(Some(quorate_node::config::MISSING_TOKEN));
         }
-        let text = quorate_tls::secret(path).map_err(|e| Invalid { key, problem: e.to_string() })?;
-        let token = quorate_terms::text::first_line(&text).unwrap_or_default().trim();
+        let text = quorate_tls::secret(path).map_err(|e| Invalid {
+            key,
+            problem: e.to_string(),
+        })?;
+        let token = quorate_terms::text::first_line(&text)
+            .unwrap_or_default()
+            .trim();
         if token.len() < FIRST_TOKEN_BYTES_MIN {
             let problem = format!(
                 "the first line of {} has fewer than {FIRST_TOKEN_BYTES_MIN} characters",
@@ -275,16 +308,30 @@ impl Settings {
                     Some(_) => {
                         let problem = "must be a file or an https:// URL: anyone who can tamper with the \
                                        keys can forge tokens";
-                        return Err(Invalid { key: "jwt-keys", problem: problem.into() });
+                        return Err(Invalid {
+                            key: "jwt-keys",
+                            problem: problem.into(),
+                        });
                     }
                 };
                 let user_claim = text("jwt-user-claim").unwrap_or_else(|| "sub".into());
-                Ok(Some(Issuer { name, audience, keys, user_claim }))
+                Ok(Some(Issuer {
+                    name,
+                    audience,
+                    keys,
+                    user_claim,
+                }))
             }
             [None, None, None] => Ok(None),
             _ => {
-                let key = keys.into_iter().find(|key| !self.0.contains_key(key)).unwrap_or(keys[0]);
-                Err(Invalid { key, problem: "is required when other JWT settings are set".into() })
+                let key = keys
+                    .into_iter()
+                    .find(|key| !self.0.contains_key(key))
+                    .unwrap_or(keys[0]);
+                Err(Invalid {
+                    key,
+                    problem: "is required when other JWT settings are set".into(),
+                })
             }
         }
     }
@@ -296,20 +343,31 @@ impl Settings {
         let [cert, key, peer_ca] = keys.map(path);
         let client_ca = path("tls-client-ca");
         match (cert, key, peer_ca) {
-            (Some(cert), Some(key), Some(peer_ca)) => {
-                Ok(Some(Tls { identity: Identity { cert, key }, client_ca, peer_ca }))
-            }
+            (Some(cert), Some(key), Some(peer_ca)) => Ok(Some(Tls {
+                identity: Identity { cert, key },
+                client_ca,
+                peer_ca,
+            })),
             (None, None, None) if client_ca.is_none() => Ok(None),
             _ => {
-                let key = keys.into_iter().find(|key| !self.0.contains_key(key)).unwrap_or(keys[0]);
-                Err(Invalid { key, problem: "is required when other TLS settings are set".into() })
+                let key = keys
+                    .into_iter()
+                    .find(|key| !self.0.contains_key(key))
+                    .unwrap_or(keys[0]);
+                Err(Invalid {
+                    key,
+                    problem: "is required when other TLS settings are set".into(),
+                })
             }
         }
     }
 }
 
 pub(super) fn number<T: std::str::FromStr>(key: &'static str, value: &str) -> Result<T, Invalid> {
-    value.parse().map_err(|_| Invalid { key, problem: format!("{value:?} is not a number") })
+    value.parse().map_err(|_| Invalid {
+        key,
+        problem: format!("{value:?} is not a number"),
+    })
 }
 
 /// The variable that says the same as a key.
@@ -323,7 +381,10 @@ fn default(key: &str) -> Option<String> {
         "client-addr" => Some(config.client_addr),
         "peer-addr" => Some(config.peer_addr),
         "http-addr" => Some(config.http_addr),
-        "idempotency-window" => Some(format!("{}h", config.http.idempotency_window.as_secs() / 3600)),
+        "idempotency-window" => Some(format!(
+            "{}h",
+            config.http.idempotency_window.as_secs() / 3600
+        )),
         "log-bytes-max" => Some(format!("{}MiB", config.raft.log_bytes_max >> 20)),
         "map-bytes-max" => Some(format!("{}GiB", config.map_bytes_max >> 30)),
         "client-connections-max" => Some(config.client_connections_max.to_string()),
@@ -357,17 +418,27 @@ fn default(key: &str) -> Option<String> {
 
 /// Keys and values of a TOML file, values as texts.
 fn read_file(path: &Path) -> Result<BTreeMap<String, String>, Error> {
-    let failed = |problem: String| Error::File { path: path.into(), problem };
+    let failed = |problem: String| Error::File {
+        path: path.into(),
+        problem,
+    };
     let text = quorate_tls::text_file(path).map_err(|e| failed(e.problem))?;
-    let table: toml::Table = text.parse().map_err(|e: toml::de::Error| failed(e.to_string()))?;
+    let table: toml::Table = text
+        .parse()
+        .map_err(|e: toml::de::Error| failed(e.to_string()))?;
     let mut seen = BTreeSet::new();
     let pairs = table.into_iter().map(|(key, value)| {
         let key = key.replace('_', "-");
         if !seen.insert(key.clone()) {
-            return Err(failed(format!("{key} is set twice, once spelled with _ instead of -")));
+            return Err(failed(format!(
+                "{key} is set twice, once spelled with _ instead of -"
+            )));
         }
         if !KEYS.contains(&key.as_str()) {
-            return Err(failed(format!("{key} is not a setting; valid settings are {}", KEYS.join(", "))));
+            return Err(failed(format!(
+                "{key} is not a setting; valid settings are {}",
+                KEYS.join(", ")
+            )));
         }
         match value {
             toml::Value::String(text) => Ok((key, text)),
@@ -380,7 +451,10 @@ fn read_file(path: &Path) -> Result<BTreeMap<String, String>, Error> {
                     key if is_counted(key) => "a string or a number",
                     _ => "a string",
                 };
-                Err(failed(format!("{key} must be {what}, not a value of type {}", other.type_str())))
+                Err(failed(format!(
+                    "{key} must be {what}, not a value of type {}",
+                    other.type_str()
+                )))
             }
         }
     });
@@ -388,7 +462,8 @@ fn read_file(path: &Path) -> Result<BTreeMap<String, String>, Error> {
 }
 
 fn is_switch(key: &str) -> bool {
-    ["rejoin", "insecure", "no-http-api"].contains(&key) || default(key).is_some_and(|it| it == "true")
+    ["rejoin", "insecure", "no-http-api"].contains(&key)
+        || default(key).is_some_and(|it| it == "true")
 }
 
 /// Whether a setting may be a plain number: of things, or of bytes.
@@ -402,10 +477,16 @@ fn is_duration(key: &str) -> bool {
 
 /// `n1=host:7401,n2=host:7401`.
 fn bootstrap(list: &str) -> Result<Vec<(String, String)>, Invalid> {
-    let members = list.split(',').map(str::trim).filter(|member| !member.is_empty());
+    let members = list
+        .split(',')
+        .map(str::trim)
+        .filter(|member| !member.is_empty());
     let pair = |member: &str| match member.split_once('=') {
         Some((name, addr)) => Ok((name.to_owned(), addr.to_owned())),
-        None => Err(Invalid { key: "bootstrap", problem: format!("{member:?} is not name=host:port") }),
+        None => Err(Invalid {
+            key: "bootstrap",
+            problem: format!("{member:?} is not name=host:port"),
+        }),
     };
     members.map(pair).collect()
 }

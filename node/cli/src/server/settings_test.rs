@@ -10,20 +10,36 @@ fn table() -> String {
     let command = crate::help::command();
     let serve = command.find_subcommand("serve").expect("the subcommand");
     let row = |key: &&str| {
-        let flag = serve.get_arguments().find(|arg| arg.get_long() == Some(key)).expect("a flag");
-        let help = flag.get_help().expect("its help").to_string().replace('\n', " ");
-        let help = help.split(" [default:").next().unwrap_or_default().replace('|', "\\|");
+        let flag = serve
+            .get_arguments()
+            .find(|arg| arg.get_long() == Some(key))
+            .expect("a flag");
+        let help = flag
+            .get_help()
+            .expect("its help")
+            .to_string()
+            .replace('\n', " ");
+        let help = help
+            .split(" [default:")
+            .next()
+            .unwrap_or_default()
+            .replace('|', "\\|");
         let default = default(key).map_or_else(String::new, |default| format!("`{default}`"));
         format!("| `{key}` | `{}` | {default} | {help} |\n", variable(key))
     };
-    KEYS.iter().map(row).fold(TABLE.to_owned(), |page, row| page + &row)
+    KEYS.iter()
+        .map(row)
+        .fold(TABLE.to_owned(), |page, row| page + &row)
 }
 
 /// `QUORATE_GOLDEN=write` writes the page.
 #[test]
 fn every_setting_is_documented() {
     let written = std::fs::read_to_string(PAGE).expect("the page");
-    let text = written.split("| setting |").next().expect("what stands before the table");
+    let text = written
+        .split("| setting |")
+        .next()
+        .expect("what stands before the table");
     let expected = format!("{text}{}", table());
     if std::env::var("QUORATE_GOLDEN").is_ok_and(|what| what == "write") {
         std::fs::write(PAGE, &expected).expect("the page is written");
@@ -42,9 +58,16 @@ fn of_file(text: &str) -> Result<Config, Error> {
 #[test]
 fn documented_config_file_parses() {
     let page = std::fs::read_to_string(PAGE).expect("the page");
-    let file = page.split("```toml\n").nth(1).and_then(|rest| rest.split("```").next()).expect("a file");
+    let file = page
+        .split("```toml\n")
+        .nth(1)
+        .and_then(|rest| rest.split("```").next())
+        .expect("a file");
     let config = of_file(file).expect("settings");
-    assert_eq!((config.client_connections_max, config.disk_reserve_bytes), (1000, 1 << 30));
+    assert_eq!(
+        (config.client_connections_max, config.disk_reserve_bytes),
+        (1000, 1 << 30)
+    );
 }
 
 #[test]
@@ -55,9 +78,18 @@ fn config_file_with_a_duplicate_setting_or_a_wrong_value_type_is_rejected() {
         assert!(error.contains(says), "{line}: {error}");
     };
     wrong("data-dir = 5", "data-dir must be a string");
-    wrong("data-dir = \"d\"\ndata_dir = \"e\"", "data-dir is set twice");
-    wrong("data-dir = \"d\"\ninsecure = 1", "insecure must be true or false");
-    wrong("data-dir = \"d\"\nheartbeat = 100", "heartbeat must be a string");
+    wrong(
+        "data-dir = \"d\"\ndata_dir = \"e\"",
+        "data-dir is set twice",
+    );
+    wrong(
+        "data-dir = \"d\"\ninsecure = 1",
+        "insecure must be true or false",
+    );
+    wrong(
+        "data-dir = \"d\"\nheartbeat = 100",
+        "heartbeat must be a string",
+    );
 }
 
 #[test]
@@ -69,8 +101,16 @@ fn booleans_and_numbers_need_no_quotes() {
         map-bytes-max client-connections-max user-connections-max user-requests-per-second disk-reserve threads \
         metrics-subscriptions-max snapshot-rate compact-above backup-keep backup-rate";
     let durations = "catalogue-max-age replace-after idempotency-window";
-    for (keys, value) in [(switches, "true"), (switches, "false"), (numbers, "3"), (durations, "0")] {
-        for key in KEYS.into_iter().filter(|key| keys.split_whitespace().any(|one| one == *key)) {
+    for (keys, value) in [
+        (switches, "true"),
+        (switches, "false"),
+        (numbers, "3"),
+        (durations, "0"),
+    ] {
+        for key in KEYS
+            .into_iter()
+            .filter(|key| keys.split_whitespace().any(|one| one == *key))
+        {
             std::fs::write(&file, format!("{key} = {value}")).expect("a file");
             let settings = Settings::gather(BTreeMap::new(), Some(&file)).expect(key);
             assert_eq!(settings.text(key), value, "{key}");

@@ -28,12 +28,16 @@ impl NodeStop {
     pub(super) async fn listen(reload: impl Fn() + Send + Sync + 'static) -> Result<Self, Failure> {
         let asked = CancellationToken::new();
         let (report, listening) = oneshot::channel();
-        let stop = Self { asked: asked.clone() };
+        let stop = Self {
+            asked: asked.clone(),
+        };
         let hear = async move {
             match Stop::listen().and_then(|stop| Ok((stop, listen(SignalKind::hangup())?))) {
                 Ok((stop, hangup)) => {
                     let _ = report.send(Ok(()));
-                    asked.run_until_cancelled(until_stop(stop, hangup, reload)).await;
+                    asked
+                        .run_until_cancelled(until_stop(stop, hangup, reload))
+                        .await;
                     asked.cancel();
                 }
                 Err(failure) => _ = report.send(Err(failure)),
@@ -42,12 +46,16 @@ impl NodeStop {
         let thread = async move {
             match Builder::new_current_thread().enable_io().build() {
                 Ok(runtime) => runtime.block_on(hear),
-                Err(error) => tracing::error!(%error, "failed to start the signal handling runtime"),
+                Err(error) => {
+                    tracing::error!(%error, "failed to start the signal handling runtime")
+                }
             }
         };
         // It ends with the token, or with the process.
         drop(Threads.run("quorate-signals", Box::pin(thread)));
-        listening.await.map_err(|_| Failure::new("failed to start the signal handling thread", ""))??;
+        listening
+            .await
+            .map_err(|_| Failure::new("failed to start the signal handling thread", ""))??;
         Ok(stop)
     }
 

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use opentelemetry::trace::{
-    Span as _, SpanContext, SpanId, SpanKind, TraceContextExt as _, TraceFlags, TraceId, TraceState,
-    Tracer as _, TracerProvider as _,
+    Span as _, SpanContext, SpanId, SpanKind, TraceContextExt as _, TraceFlags, TraceId,
+    TraceState, Tracer as _, TracerProvider as _,
 };
 use opentelemetry::{Context, KeyValue};
 use opentelemetry_otlp::{SpanExporter, WithExportConfig as _};
@@ -28,17 +28,31 @@ pub(super) struct Collector {
 impl Collector {
     /// Sends to this address, such as `http://127.0.0.1:4317`. `name` is the node's.
     pub(super) fn at(endpoint: &str, name: &str) -> Result<Self, Invalid> {
-        let wrong = |problem| Invalid { key: "otlp-endpoint", problem };
+        let wrong = |problem| Invalid {
+            key: "otlp-endpoint",
+            problem,
+        };
         if !endpoint.starts_with("http://") {
             return Err(wrong(format!("{endpoint:?} does not begin with http://")));
         }
-        let exporter = SpanExporter::builder().with_tonic().with_endpoint(endpoint).build();
+        let exporter = SpanExporter::builder()
+            .with_tonic()
+            .with_endpoint(endpoint)
+            .build();
         let exporter = exporter.map_err(|e| wrong(format!("{endpoint:?}: {e}")))?;
         let node = KeyValue::new("service.instance.id", name.to_owned());
-        let resource = Resource::builder().with_service_name("quorate").with_attribute(node).build();
-        let provider =
-            SdkTracerProvider::builder().with_resource(resource).with_batch_exporter(exporter).build();
-        Ok(Self { tracer: provider.tracer("quorate"), provider })
+        let resource = Resource::builder()
+            .with_service_name("quorate")
+            .with_attribute(node)
+            .build();
+        let provider = SdkTracerProvider::builder()
+            .with_resource(resource)
+            .with_batch_exporter(exporter)
+            .build();
+        Ok(Self {
+            tracer: provider.tracer("quorate"),
+            provider,
+        })
     }
 
     /// Sends what is left. It blocks.
@@ -51,7 +65,9 @@ impl Collector {
 
 impl Traces for Collector {
     fn ended(&self, span: Span) {
-        let Ok(parent) = span.parent.parse::<TraceContext>() else { return };
+        let Ok(parent) = span.parent.parse::<TraceContext>() else {
+            return;
+        };
         let parent = SpanContext::new(
             TraceId::from(parent.trace_id),
             SpanId::from(parent.span_id),
@@ -68,10 +84,16 @@ impl Traces for Collector {
             KeyValue::new("quorate.position", position),
             KeyValue::new("quorate.outcome", span.outcome),
         ];
-        let builder = self.tracer.span_builder(format!("{} {}", span.name, span.queue));
-        let builder = builder.with_kind(SpanKind::Server).with_attributes(attributes);
+        let builder = self
+            .tracer
+            .span_builder(format!("{} {}", span.name, span.queue));
+        let builder = builder
+            .with_kind(SpanKind::Server)
+            .with_attributes(attributes);
         let builder = builder.with_start_time(end.checked_sub(span.took).unwrap_or(end));
         let context = Context::new().with_remote_span_context(parent);
-        self.tracer.build_with_context(builder, &context).end_with_timestamp(end);
+        self.tracer
+            .build_with_context(builder, &context)
+            .end_with_timestamp(end);
     }
 }

@@ -41,7 +41,9 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let settings = args.flags.settings(args.order)?;
     args.flags.limits.check(settings.order)?;
     let client = args.options.connect().await?;
-    if args.flags.limits.limit_deliveries() && crate::partition::count_of(&client, &args.queue).await? > 0 {
+    if args.flags.limits.limit_deliveries()
+        && crate::partition::count_of(&client, &args.queue).await? > 0
+    {
         args.flags.limits.check_partitioned()?;
     }
     let subs = client.subscriptions(&args.queue);
@@ -51,13 +53,21 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
             let listed = subs.list().await.unwrap_or_default();
             let there = listed.into_iter().find(|sub| sub.name == args.name);
             return Err(match there {
-                Some(there) => differs::told(failure, to_json(&filled(settings)), to_json(&there.settings)),
+                Some(there) => differs::told(
+                    failure,
+                    to_json(&filled(settings)),
+                    to_json(&there.settings),
+                ),
                 None => failure,
             });
         }
         answer => answer?,
     };
-    let has_new_limits = args.flags.limits.apply(&client, &args.queue, &args.name).await?;
+    let has_new_limits = args
+        .flags
+        .limits
+        .apply(&client, &args.queue, &args.name)
+        .await?;
     if answer.settings.forward != quorate_client::Forward::default() {
         crate::queue::check::warn_about(&client, &args.queue).await;
     }
@@ -69,10 +79,16 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
             object["created"] = answer.created.into();
             print_json(&object)
         }
-        Format::Table if answer.created => print_line(&format!("created {} of {}", args.name, args.queue)),
-        Format::Table if has_new_limits => {
-            print_line(&format!("{} already exists; its limits were updated", args.name))
+        Format::Table if answer.created => {
+            print_line(&format!("created {} of {}", args.name, args.queue))
         }
-        Format::Table => print_line(&format!("{} already exists with the same settings", args.name)),
+        Format::Table if has_new_limits => print_line(&format!(
+            "{} already exists; its limits were updated",
+            args.name
+        )),
+        Format::Table => print_line(&format!(
+            "{} already exists with the same settings",
+            args.name
+        )),
     }
 }

@@ -21,14 +21,22 @@ pub(super) fn rule(text: &str) -> Result<Rule, String> {
         known.ok_or_else(|| format!("{event:?} is not one of {}", EVENTS.join(", ")))
     };
     let events = events.split(',').map(number).collect::<Result<_, _>>()?;
-    Ok(Rule { events, to: Some(to.to_owned()).filter(|to| !to.is_empty()) })
+    Ok(Rule {
+        events,
+        to: Some(to.to_owned()).filter(|to| !to.is_empty()),
+    })
 }
 
 /// The rules after those that were named were replaced.
 pub(super) fn changed(named: &[Rule], mut rules: Forward) -> Forward {
     for rule in named {
         for event in &rule.events {
-            let all = [&mut rules.exhausted, &mut rules.parked, &mut rules.expired, &mut rules.dropped];
+            let all = [
+                &mut rules.exhausted,
+                &mut rules.parked,
+                &mut rules.expired,
+                &mut rules.dropped,
+            ];
             if let Some(queue) = all.into_iter().nth(*event) {
                 queue.clone_from(&rule.to);
             }
@@ -39,16 +47,30 @@ pub(super) fn changed(named: &[Rule], mut rules: Forward) -> Forward {
 
 /// Each event that has a queue.
 fn each(rules: &Forward) -> impl Iterator<Item = (&'static str, &str)> {
-    let all = [&rules.exhausted, &rules.parked, &rules.expired, &rules.dropped];
-    EVENTS.into_iter().zip(all).filter_map(|(event, to)| Some((event, to.as_deref()?)))
+    let all = [
+        &rules.exhausted,
+        &rules.parked,
+        &rules.expired,
+        &rules.dropped,
+    ];
+    EVENTS
+        .into_iter()
+        .zip(all)
+        .filter_map(|(event, to)| Some((event, to.as_deref()?)))
 }
 
 pub(super) fn to_json(rules: &Forward) -> Value {
-    each(rules).map(|(event, to)| (event.to_owned(), json!(to))).collect::<serde_json::Map<_, _>>().into()
+    each(rules)
+        .map(|(event, to)| (event.to_owned(), json!(to)))
+        .collect::<serde_json::Map<_, _>>()
+        .into()
 }
 
 pub(super) fn text(rules: &Forward) -> String {
-    each(rules).map(|(event, to)| format!("{event}={to}")).collect::<Vec<_>>().join(" ")
+    each(rules)
+        .map(|(event, to)| format!("{event}={to}"))
+        .collect::<Vec<_>>()
+        .join(" ")
 }
 
 #[cfg(test)]
@@ -58,20 +80,35 @@ mod tests {
     #[test]
     fn new_dead_letter_rule_replaces_only_the_rule_for_the_same_event() {
         let to = |queue: &str| Some(queue.to_owned());
-        let given =
-            ["exhausted,parked=dead", "expired=late", "parked="].map(|text| rule(text).expect("a rule"));
-        let before = Forward { parked: to("old"), dropped: to("kept"), ..Forward::default() };
+        let given = ["exhausted,parked=dead", "expired=late", "parked="]
+            .map(|text| rule(text).expect("a rule"));
+        let before = Forward {
+            parked: to("old"),
+            dropped: to("kept"),
+            ..Forward::default()
+        };
         let after = changed(&given, before);
-        let expected =
-            Forward { exhausted: to("dead"), parked: None, expired: to("late"), dropped: to("kept") };
+        let expected = Forward {
+            exhausted: to("dead"),
+            parked: None,
+            expired: to("late"),
+            dropped: to("kept"),
+        };
         assert_eq!(after, expected);
         assert_eq!(text(&after), "exhausted=dead expired=late dropped=kept");
-        assert_eq!(to_json(&after), json!({"exhausted": "dead", "expired": "late", "dropped": "kept"}));
+        assert_eq!(
+            to_json(&after),
+            json!({"exhausted": "dead", "expired": "late", "dropped": "kept"})
+        );
     }
 
     #[test]
     fn invalid_dead_letter_rule_error_shows_the_syntax_or_the_unknown_event() {
-        for (text, says) in [("dead", "exhausted,parked"), ("lost=dead", "\"lost\""), ("=dead", "\"\"")] {
+        for (text, says) in [
+            ("dead", "exhausted,parked"),
+            ("lost=dead", "\"lost\""),
+            ("=dead", "\"\""),
+        ] {
             assert!(rule(text).expect_err("it is none").contains(says), "{text}");
         }
     }

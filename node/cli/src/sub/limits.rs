@@ -31,14 +31,16 @@ pub(crate) struct LimitFlags {
 
 fn rate(text: &str) -> Result<(u32, Duration), String> {
     let (count, period) = text.split_once('/').unwrap_or((text, "1s"));
-    let period =
-        duration(period).or_else(|_| duration(&format!("1{period}"))).ok().filter(|it| !it.is_zero());
+    let period = duration(period)
+        .or_else(|_| duration(&format!("1{period}")))
+        .ok()
+        .filter(|it| !it.is_zero());
     match (count.parse(), period) {
         (Ok(0), _) => Ok((0, Duration::ZERO)),
         (Ok(count), Some(period)) => Ok((count, period)),
-        _ => {
-            Err(format!("a rate is a number with an optional period, such as 50 or 100/1m; {text:?} is not"))
-        }
+        _ => Err(format!(
+            "a rate is a number with an optional period, such as 50 or 100/1m; {text:?} is not"
+        )),
     }
 }
 
@@ -50,12 +52,15 @@ impl LimitFlags {
     /// Refuses what a new subscription cannot have, so that it is not created without its limits.
     pub(crate) fn check(&self, order: DeliveryOrder) -> Result<(), Failure> {
         let valid = self.changed(SubscriptionOptions::default()).validate(order);
-        valid.map_err(|error| Failure::usage(error.to_string().replace('_', "-"), "correct the options"))
+        valid.map_err(|error| {
+            Failure::usage(error.to_string().replace('_', "-"), "correct the options")
+        })
     }
 
     /// Whether they limit deliveries across all consumers.
     pub(crate) fn limit_deliveries(&self) -> bool {
-        self.rate.is_some_and(|(rate, _)| rate > 0) || self.max_concurrency.is_some_and(|most| most > 0)
+        self.rate.is_some_and(|(rate, _)| rate > 0)
+            || self.max_concurrency.is_some_and(|most| most > 0)
     }
 
     /// Like [`Self::check`], for a partitioned queue.
@@ -84,7 +89,12 @@ impl LimitFlags {
     }
 
     /// Changes the options that were named, and keeps the others. Returns whether that made a difference.
-    pub(crate) async fn apply(&self, client: &Client, queue: &str, name: &str) -> Result<bool, Failure> {
+    pub(crate) async fn apply(
+        &self,
+        client: &Client,
+        queue: &str,
+        name: &str,
+    ) -> Result<bool, Failure> {
         if !self.is_given() {
             return Ok(false);
         }
@@ -99,9 +109,25 @@ impl LimitFlags {
 }
 
 /// The options that are set, by their names in JSON.
-pub(crate) async fn shown(client: &Client, queue: &str, name: &str) -> Result<Map<String, Value>, Failure> {
-    let SubscriptionOptions { keep_status, rate, rate_period, burst, max_concurrency, limit_per, .. } =
-        client.subscriptions(queue).options().await?.remove(name).unwrap_or_default();
+pub(crate) async fn shown(
+    client: &Client,
+    queue: &str,
+    name: &str,
+) -> Result<Map<String, Value>, Failure> {
+    let SubscriptionOptions {
+        keep_status,
+        rate,
+        rate_period,
+        burst,
+        max_concurrency,
+        limit_per,
+        ..
+    } = client
+        .subscriptions(queue)
+        .options()
+        .await?
+        .remove(name)
+        .unwrap_or_default();
     let all: [(&str, Value); 6] = [
         ("keep_status_ms", ms(keep_status).into()),
         ("rate", rate.into()),
@@ -110,7 +136,9 @@ pub(crate) async fn shown(client: &Client, queue: &str, name: &str) -> Result<Ma
         ("max_concurrency", max_concurrency.into()),
         ("limit_per", limit_per.into()),
     ];
-    let set = all.into_iter().filter(|(_, value)| *value != 0 && *value != "");
+    let set = all
+        .into_iter()
+        .filter(|(_, value)| *value != 0 && *value != "");
     Ok(set.map(|(name, value)| (name.into(), value)).collect())
 }
 
@@ -125,6 +153,11 @@ mod tests {
             ["50", "100/m", "3/10s", "0/1h"].map(rate),
             [per(50, 1), per(100, 60), per(3, 10), per(0, 0)]
         );
-        assert!(["", "1.5", "5/0", "5/week s"].map(rate).iter().all(Result::is_err));
+        assert!(
+            ["", "1.5", "5/0", "5/week s"]
+                .map(rate)
+                .iter()
+                .all(Result::is_err)
+        );
     }
 }

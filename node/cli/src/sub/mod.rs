@@ -102,17 +102,39 @@ pub(super) struct Named {
 pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
     match subcommand {
         Cmd::Create(args) => create::run(args).await,
-        Cmd::List { queue, watch, options } => {
+        Cmd::List {
+            queue,
+            watch,
+            options,
+        } => {
             let subs = watch.connect(&options).await?.subscriptions(queue);
-            watch.show(&options, async |frame: &mut Frame| list(&subs.list().await?, frame)).await
+            watch
+                .show(&options, async |frame: &mut Frame| {
+                    list(&subs.list().await?, frame)
+                })
+                .await
         }
-        Cmd::Show { queue, name, watch, options } => {
+        Cmd::Show {
+            queue,
+            name,
+            watch,
+            options,
+        } => {
             let client = watch.connect(&options).await?;
             let look = async |frame: &mut Frame| {
                 let sub = find(&client, &queue, &name).await?;
-                let figures =
-                    Figures::of(crate::partition::all_of(&client, &queue).await?, &queue, &sub.name).await?;
-                show(&sub, &figures, limits::shown(&client, &queue, &sub.name).await?, frame)
+                let figures = Figures::of(
+                    crate::partition::all_of(&client, &queue).await?,
+                    &queue,
+                    &sub.name,
+                )
+                .await?;
+                show(
+                    &sub,
+                    &figures,
+                    limits::shown(&client, &queue, &sub.name).await?,
+                    frame,
+                )
             };
             watch.show(&options, look).await?;
             crate::queue::check::warn_about(&client, &queue).await;
@@ -120,15 +142,33 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
         }
         Cmd::Update(args) => update::run(args).await,
         Cmd::Delete(named) => {
-            named.options.connect().await?.subscriptions(&named.queue).delete(&named.name).await?;
+            named
+                .options
+                .connect()
+                .await?
+                .subscriptions(&named.queue)
+                .delete(&named.name)
+                .await?;
             done(&named, "deleted")
         }
         Cmd::Pause(named) => {
-            named.options.connect().await?.subscriptions(&named.queue).pause(&named.name).await?;
+            named
+                .options
+                .connect()
+                .await?
+                .subscriptions(&named.queue)
+                .pause(&named.name)
+                .await?;
             done(&named, "paused")
         }
         Cmd::Resume(named) => {
-            named.options.connect().await?.subscriptions(&named.queue).resume(&named.name).await?;
+            named
+                .options
+                .connect()
+                .await?
+                .subscriptions(&named.queue)
+                .resume(&named.name)
+                .await?;
             done(&named, "resumed")
         }
         Cmd::Seek(args) => seek::run(args).await,
@@ -150,18 +190,38 @@ fn list(subs: &[SubscriptionInfo], frame: &mut Frame) -> Result<(), Failure> {
     if frame.format == Format::Json {
         return subs.iter().try_for_each(|sub| frame.json(&to_json(sub)));
     }
-    let names =
-        ["NAME", "ORDER", "FILTER", "LENGTH", "READY", "LEASED", "PARKED", "OLDEST", "CONSUMERS", "PAUSED"];
+    let names = [
+        "NAME",
+        "ORDER",
+        "FILTER",
+        "LENGTH",
+        "READY",
+        "LEASED",
+        "PARKED",
+        "OLDEST",
+        "CONSUMERS",
+        "PAUSED",
+    ];
     let mut out = table(&names).sparing(&["READY", "ORDER", "FILTER"]);
     for sub in subs {
         let settings = &sub.settings;
         let about = [
             sub.name.clone(),
             settings::order_name(settings.order).to_owned(),
-            settings.filter.as_ref().map_or_else(|| "-".into(), settings::filter_text),
+            settings
+                .filter
+                .as_ref()
+                .map_or_else(|| "-".into(), settings::filter_text),
         ];
         let paused = if sub.paused { "yes" } else { "no" };
-        out.add_row([&about[..], &stat::short(Some(sub.stat)), &[paused.to_owned()]].concat());
+        out.add_row(
+            [
+                &about[..],
+                &stat::short(Some(sub.stat)),
+                &[paused.to_owned()],
+            ]
+            .concat(),
+        );
     }
     frame.table(&out)
 }
@@ -175,9 +235,13 @@ fn show(
     let stat = &figures.total();
     let mut all = to_json(sub);
     all["stat"] = figures.to_json();
-    limits.into_iter().for_each(|(name, value)| all[name] = value);
+    limits
+        .into_iter()
+        .for_each(|(name, value)| all[name] = value);
     if frame.format == Format::Json {
-        counts(stat).into_iter().for_each(|(name, count)| all[name] = count.into());
+        counts(stat)
+            .into_iter()
+            .for_each(|(name, count)| all[name] = count.into());
         all["consumers"] = stat.consumers.into();
         return frame.json(&all);
     }
@@ -188,10 +252,17 @@ fn show(
             all["forward"] = forward::text(&sub.settings.forward).into();
         }
     }
-    counts(stat).into_iter().for_each(|(name, count)| all[format!("{name} so far")] = count.into());
+    counts(stat)
+        .into_iter()
+        .for_each(|(name, count)| all[format!("{name} so far")] = count.into());
     if let Value::Object(settings) = all {
         for (name, value) in settings {
-            out.add_row([name, value.as_str().map_or_else(|| value.to_string(), str::to_owned)]);
+            out.add_row([
+                name,
+                value
+                    .as_str()
+                    .map_or_else(|| value.to_string(), str::to_owned),
+            ]);
         }
     }
     frame.table(&out)?;
@@ -220,10 +291,16 @@ pub(super) async fn find(
 ) -> Result<SubscriptionInfo, Failure> {
     let listed = client.subscriptions(queue).list().await?;
     let name = if name.is_empty() { "default" } else { name };
-    listed.into_iter().find(|sub| sub.name == name).ok_or_else(|| {
-        Failure::new(format!("subscription {name:?} does not exist"), "create the subscription first")
+    listed
+        .into_iter()
+        .find(|sub| sub.name == name)
+        .ok_or_else(|| {
+            Failure::new(
+                format!("subscription {name:?} does not exist"),
+                "create the subscription first",
+            )
             .because("UNKNOWN_SUBSCRIPTION", "subscription", name)
-    })
+        })
 }
 
 fn to_json(sub: &SubscriptionInfo) -> Value {

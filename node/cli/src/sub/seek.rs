@@ -32,10 +32,29 @@ pub(crate) struct Args {
     options: Options,
 }
 
-pub(super) async fn run(Args { queue, name, to, part, options }: Args) -> Result<(), Failure> {
-    for part in part.each(&options.connect().await?, &queue, matches!(to, Start::Position(_))).await? {
-        let position =
-            part.client.subscriptions(&queue).seek(&name, to).await.map_err(|why| part.failed(why))?;
+pub(super) async fn run(
+    Args {
+        queue,
+        name,
+        to,
+        part,
+        options,
+    }: Args,
+) -> Result<(), Failure> {
+    for part in part
+        .each(
+            &options.connect().await?,
+            &queue,
+            matches!(to, Start::Position(_)),
+        )
+        .await?
+    {
+        let position = part
+            .client
+            .subscriptions(&queue)
+            .seek(&name, to)
+            .await
+            .map_err(|why| part.failed(why))?;
         match options.output {
             Format::Json => print_json(&labelled(
                 part.number,

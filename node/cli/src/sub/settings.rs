@@ -54,8 +54,14 @@ impl FullArg {
     }
 
     /// What applies after a change: without a limit there is nothing to say about it.
-    pub(crate) fn changed(named: Option<Self>, limited: bool, before: Option<OnFull>) -> Option<OnFull> {
-        named.map(Self::setting).or_else(|| before.filter(|_| limited))
+    pub(crate) fn changed(
+        named: Option<Self>,
+        limited: bool,
+        before: Option<OnFull>,
+    ) -> Option<OnFull> {
+        named
+            .map(Self::setting)
+            .or_else(|| before.filter(|_| limited))
     }
 }
 
@@ -127,7 +133,9 @@ impl SubFlags {
         let headers = self.filter_header.iter();
         Filter {
             subject: self.filter.clone().unwrap_or_default(),
-            headers: headers.map(|(name, value)| (name.clone(), value.clone().into())).collect(),
+            headers: headers
+                .map(|(name, value)| (name.clone(), value.clone().into()))
+                .collect(),
         }
     }
 
@@ -183,12 +191,16 @@ impl SubFlags {
             settings.max_attempts = Some(most).filter(|most| *most != 0);
             settings.on_exhausted = settings.on_exhausted.filter(|_| most != 0);
         }
-        settings.on_exhausted = self.on_exhausted.map(ExhaustedArg::setting).or(settings.on_exhausted);
+        settings.on_exhausted = self
+            .on_exhausted
+            .map(ExhaustedArg::setting)
+            .or(settings.on_exhausted);
         settings.max_deaths = self.max_deaths.or(settings.max_deaths);
         settings.per_key_inflight = self.per_key_inflight.or(settings.per_key_inflight);
         settings.auto_ack = self.auto_ack.unwrap_or(settings.auto_ack);
         settings.max_lag = self.max_lag.or(settings.max_lag).filter(|most| *most != 0);
-        settings.on_lag = FullArg::changed(self.on_lag, settings.max_lag.is_some(), settings.on_lag);
+        settings.on_lag =
+            FullArg::changed(self.on_lag, settings.max_lag.is_some(), settings.on_lag);
         settings.forward = forward::changed(&self.forward, std::mem::take(&mut settings.forward));
         if self.filter.is_some() || !self.filter_header.is_empty() {
             settings.filter = Some(self.filter()); // an empty one ends the filtering
@@ -200,8 +212,12 @@ impl SubFlags {
 pub(crate) fn filled(mut settings: SubscriptionSettings) -> SubscriptionSettings {
     let ms = Duration::from_millis;
     settings.lease.get_or_insert_with(|| ms(LEASE_MS_DEFAULT));
-    settings.backoff.get_or_insert_with(|| (ms(BACKOFF_FIRST_MS_DEFAULT), ms(BACKOFF_LAST_MS_DEFAULT)));
-    settings.jitter_percent.get_or_insert(JITTER_PERCENT_DEFAULT as u8);
+    settings
+        .backoff
+        .get_or_insert_with(|| (ms(BACKOFF_FIRST_MS_DEFAULT), ms(BACKOFF_LAST_MS_DEFAULT)));
+    settings
+        .jitter_percent
+        .get_or_insert(JITTER_PERCENT_DEFAULT as u8);
     settings.max_deaths.get_or_insert(DEATHS_DEFAULT);
     settings.per_key_inflight.get_or_insert(1);
     settings
@@ -231,7 +247,10 @@ pub(crate) fn to_json(settings: &SubscriptionSettings) -> Value {
     }
     if let Some(filter) = &settings.filter {
         object["filter"] = filter.subject.clone().into();
-        let headers = filter.headers.iter().map(|(name, value)| (name.as_str(), &value[..]));
+        let headers = filter
+            .headers
+            .iter()
+            .map(|(name, value)| (name.as_str(), &value[..]));
         object["filter_headers"] = crate::json::headers(headers);
     }
     if settings.forward != Forward::default() {
@@ -249,8 +268,10 @@ pub(crate) fn full_name(on_full: OnFull) -> &'static str {
 }
 
 pub(crate) fn filter_text(filter: &Filter) -> String {
-    let headers =
-        filter.headers.iter().map(|(name, value)| format!("{name}={}", String::from_utf8_lossy(value)));
+    let headers = filter
+        .headers
+        .iter()
+        .map(|(name, value)| format!("{name}={}", String::from_utf8_lossy(value)));
     std::iter::once(filter.subject.clone())
         .filter(|s| !s.is_empty())
         .chain(headers)
@@ -264,7 +285,11 @@ pub(crate) fn lease(settings: &SubscriptionSettings) -> String {
 
 pub(crate) fn backoff(settings: &SubscriptionSettings) -> String {
     let (first, last) = settings.backoff.unwrap_or_default();
-    format!("{}..{}", humantime::format_duration(first), humantime::format_duration(last))
+    format!(
+        "{}..{}",
+        humantime::format_duration(first),
+        humantime::format_duration(last)
+    )
 }
 
 pub(crate) fn order_name(order: DeliveryOrder) -> &'static str {

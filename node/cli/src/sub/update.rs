@@ -38,7 +38,9 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let revision = update_sub(&client, &args.queue, &args.name, &args.flags).await?;
     crate::queue::check::warn_about(&client, &args.queue).await;
     match args.options.output {
-        Format::Json => print_json(&json!({ "queue": args.queue, "name": args.name, "revision": revision })),
+        Format::Json => {
+            print_json(&json!({ "queue": args.queue, "name": args.name, "revision": revision }))
+        }
         Format::Table => print_line(&format!("updated {} of {}", args.name, args.queue)),
     }
 }
@@ -53,7 +55,10 @@ pub(crate) async fn update_sub(
     let sub = find(client, queue, name).await?;
     let mut settings = sub.settings;
     flags.change(&mut settings);
-    let revision = client.subscriptions(queue).update(&sub.name, &settings, sub.revision).await?;
+    let revision = client
+        .subscriptions(queue)
+        .update(&sub.name, &settings, sub.revision)
+        .await?;
     flags.limits.apply(client, queue, &sub.name).await?;
     Ok(revision)
 }

@@ -38,7 +38,11 @@ pub struct Exception {
 
 impl Code {
     pub(crate) fn with(self, text: impl Into<String>) -> Exception {
-        Exception { code: self, text: text.into(), cause: None }
+        Exception {
+            code: self,
+            text: text.into(),
+            cause: None,
+        }
     }
 }
 
@@ -52,8 +56,14 @@ pub(crate) fn ids(method: &AMQPClass) -> (u16, u16) {
 impl Exception {
     /// Translates an error of the cluster.
     pub(crate) fn of(error: &Error, vhost: &str) -> Self {
-        let detail = |name| error.details().and_then(|details| details.get(name)).unwrap_or_default();
-        let missing = |what| NOT_FOUND.with(format!("no {what} '{}' in vhost '{vhost}'", detail(what)));
+        let detail = |name| {
+            error
+                .details()
+                .and_then(|details| details.get(name))
+                .unwrap_or_default()
+        };
+        let missing =
+            |what| NOT_FOUND.with(format!("no {what} '{}' in vhost '{vhost}'", detail(what)));
         let code = match error.reason() {
             Some(Reason::UnknownQueue) => return missing("queue"),
             Some(Reason::UnknownExchange) => return missing("exchange"),
@@ -70,11 +80,17 @@ impl Exception {
     }
 
     pub(crate) fn noting(self, note: &str) -> Self {
-        Self { text: format!("{}{note}", self.text), ..self }
+        Self {
+            text: format!("{}{note}", self.text),
+            ..self
+        }
     }
 
     pub(crate) fn during(self, method: (u16, u16)) -> Self {
-        Self { cause: self.cause.or(Some(method)), ..self }
+        Self {
+            cause: self.cause.or(Some(method)),
+            ..self
+        }
     }
 
     pub(crate) fn closes_connection(&self) -> bool {

@@ -28,7 +28,11 @@ pub struct Config {
 
 impl Default for Config {
     fn default() -> Self {
-        Self { connections_max: CONNECTIONS_DEFAULT, policies: Arc::default(), node: String::new() }
+        Self {
+            connections_max: CONNECTIONS_DEFAULT,
+            policies: Arc::default(),
+            node: String::new(),
+        }
     }
 }
 
@@ -66,18 +70,25 @@ impl Gateway {
     /// Serves a connection in a task of its own, or refuses it at once.
     pub fn serve(&self, mut io: BoxedIo) {
         if self.connections.len() < self.connections_max {
-            return drop(self.connections.spawn(connection::serve(Arc::clone(&self.host), io)));
+            return drop(
+                self.connections
+                    .spawn(connection::serve(Arc::clone(&self.host), io)),
+            );
         }
-        let why = format!("node connection limit ({}) is reached", self.connections_max);
+        let why = format!(
+            "node connection limit ({}) is reached",
+            self.connections_max
+        );
         let mut refusal = Vec::new();
         frame::put_method(&mut refusal, 0, &NOT_ALLOWED.with(why).close(0));
         // Closing a socket with unread bytes would discard the refusal.
         if self.refusals.len() < REFUSALS_MAX {
-            self.refusals.spawn(tokio::time::timeout(REFUSAL_TIMEOUT, async move {
-                io.read_u64().await?;
-                io.write_all(&refusal).await?;
-                io.shutdown().await
-            }));
+            self.refusals
+                .spawn(tokio::time::timeout(REFUSAL_TIMEOUT, async move {
+                    io.read_u64().await?;
+                    io.write_all(&refusal).await?;
+                    io.shutdown().await
+                }));
         }
     }
 

@@ -22,14 +22,21 @@ impl Credentials {
         match mechanism {
             "PLAIN" => {
                 let mut parts = response.split(|byte| *byte == 0).skip(1);
-                Some(Self { user: text(parts.next()?)?, secret: text(parts.next()?)? })
+                Some(Self {
+                    user: text(parts.next()?)?,
+                    secret: text(parts.next()?)?,
+                })
             }
             "AMQPLAIN" => {
                 // A table without its length. Some clients send that too.
-                let fields = table::parse(&[&(response.len() as u32).to_be_bytes(), response].concat())
-                    .or_else(|| table::parse(response))?;
+                let fields =
+                    table::parse(&[&(response.len() as u32).to_be_bytes(), response].concat())
+                        .or_else(|| table::parse(response))?;
                 let field = |name| text(&table::scalar(fields.inner().get(name)?)?);
-                Some(Self { user: field("LOGIN")?, secret: field("PASSWORD")? })
+                Some(Self {
+                    user: field("LOGIN")?,
+                    secret: field("PASSWORD")?,
+                })
             }
             _ => None,
         }
@@ -53,11 +60,17 @@ pub(crate) struct Logins {
 
 impl Logins {
     pub(crate) fn new(builder: Box<dyn Fn() -> ClientBuilder + Send + Sync>) -> Self {
-        Self { builder, publishers: Mutex::default() }
+        Self {
+            builder,
+            publishers: Mutex::default(),
+        }
     }
 
     /// A client, and its user unless the cluster has no users.
-    pub(crate) async fn authenticate(&self, credentials: &Credentials) -> Result<(Client, Option<String>)> {
+    pub(crate) async fn authenticate(
+        &self,
+        credentials: &Credentials,
+    ) -> Result<(Client, Option<String>)> {
         let client = self.builder(credentials).build().map_err(|_| refused())?;
         match client.users().who_am_i().await {
             Ok(me) => Ok((client, me.map(|(user, _)| user.name))),
@@ -69,18 +82,27 @@ impl Logins {
     fn builder(&self, credentials: &Credentials) -> ClientBuilder {
         let Credentials { user, secret } = credentials;
         let builder = (self.builder)().timeout(CLUSTER_TIMEOUT);
-        if credentials.is_token() { builder.token(secret) } else { builder.password(user, secret) }
+        if credentials.is_token() {
+            builder.token(secret)
+        } else {
+            builder.password(user, secret)
+        }
     }
 
     /// The client that commits for all connections with these credentials. With its one session, a new
     /// connection costs no log entry, and its first message is not overtaken while a session opens.
     pub(crate) fn publisher(&self, credentials: &Credentials, namespace: &str) -> Result<Client> {
         let mut all = self.publishers.lock();
-        let at =
-            all.iter().position(|(known, client)| known == credentials && client.namespace() == namespace);
+        let at = all
+            .iter()
+            .position(|(known, client)| known == credentials && client.namespace() == namespace);
         let client = match at.and_then(|at| all.remove(at)) {
             Some((_, client)) => client,
-            None => self.builder(credentials).namespace(namespace).build().map_err(|_| refused())?,
+            None => self
+                .builder(credentials)
+                .namespace(namespace)
+                .build()
+                .map_err(|_| refused())?,
         };
         all.push_front((credentials.clone(), client.clone()));
         all.truncate(PUBLISHERS_MAX);

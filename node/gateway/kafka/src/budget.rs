@@ -15,7 +15,8 @@ use crate::caller::Caller;
 use crate::connection::dispatch::Response;
 use crate::fault::Fault;
 use crate::limits::{
-    ITEM_BYTES, REQUEST_STEPS_MAX, REQUEST_TIME_MAX, RESPONSE_BYTES_MAX, SMALL_BYTES_MAX, THROTTLE_MAX,
+    ITEM_BYTES, REQUEST_STEPS_MAX, REQUEST_TIME_MAX, RESPONSE_BYTES_MAX, SMALL_BYTES_MAX,
+    THROTTLE_MAX,
 };
 
 /// With its admission, a change takes 16 steps.
@@ -68,14 +69,26 @@ impl Caller {
         if usage.began.get_or_insert_with(Instant::now).elapsed() > REQUEST_TIME_MAX {
             return Err(Code::RequestTimedOut.into());
         }
-        if usage.steps > REQUEST_STEPS_MAX { Err(too_much()) } else { Ok(()) }
+        if usage.steps > REQUEST_STEPS_MAX {
+            Err(too_much())
+        } else {
+            Ok(())
+        }
     }
 
     /// Counts a change. As in Kafka, a request may not change the same thing twice.
     pub(crate) async fn spend_on_change(&self, kind: i8, name: &str) -> Result<(), Fault> {
         self.spend(1).await?;
-        if !self.usage.lock().changed.insert(XxHash3_128::oneshot_with_seed(kind as u64, name.as_bytes())) {
-            return Err(Fault::new(Code::InvalidRequest, "the request names it twice"));
+        if !self
+            .usage
+            .lock()
+            .changed
+            .insert(XxHash3_128::oneshot_with_seed(kind as u64, name.as_bytes()))
+        {
+            return Err(Fault::new(
+                Code::InvalidRequest,
+                "the request names it twice",
+            ));
         }
         self.spend(CHANGE_STEPS).await
     }
@@ -87,10 +100,15 @@ impl Caller {
         if total > RESPONSE_BYTES_MAX {
             return Err(too_much());
         }
-        let missing =
-            total.saturating_sub(usage.covered_bytes + SMALL_BYTES_MAX).next_multiple_of(SMALL_BYTES_MAX);
+        let missing = total
+            .saturating_sub(usage.covered_bytes + SMALL_BYTES_MAX)
+            .next_multiple_of(SMALL_BYTES_MAX);
         if missing > 0 {
-            let permit = self.gateway.responses.share(&*self.owner).try_acquire(missing);
+            let permit = self
+                .gateway
+                .responses
+                .share(&*self.owner)
+                .try_acquire(missing);
             usage.memory.push(permit.ok_or(Code::RequestTimedOut)?);
             usage.covered_bytes += missing;
         }
@@ -118,17 +136,33 @@ impl Caller {
     }
 
     /// Steps and memory for topics with their numbers of partitions, each of which may repeat the name.
-    pub(crate) async fn spend_on_partitions(&self, topics: Vec<(&str, usize)>) -> Result<(), Fault> {
-        self.spend(topics.iter().map(|(_, count)| count.max(&1)).sum()).await?;
-        self.reserve(topics.iter().map(|(name, count)| count * 2 * (name.len() + ITEM_BYTES)).sum())
+    pub(crate) async fn spend_on_partitions(
+        &self,
+        topics: Vec<(&str, usize)>,
+    ) -> Result<(), Fault> {
+        self.spend(topics.iter().map(|(_, count)| count.max(&1)).sum())
+            .await?;
+        self.reserve(
+            topics
+                .iter()
+                .map(|(name, count)| count * 2 * (name.len() + ITEM_BYTES))
+                .sum(),
+        )
     }
 
     /// Moves the request to the budget for waiting, so that it keeps no other from being read. Returns false
     /// if that is used up.
     pub(crate) fn park(&self) -> bool {
         let mut usage = self.usage.lock();
-        let Some((permit, bytes)) = &mut usage.request else { return true };
-        self.gateway.waiting.share(&*self.owner).try_acquire(*bytes).map(|parked| *permit = parked).is_some()
+        let Some((permit, bytes)) = &mut usage.request else {
+            return true;
+        };
+        self.gateway
+            .waiting
+            .share(&*self.owner)
+            .try_acquire(*bytes)
+            .map(|parked| *permit = parked)
+            .is_some()
     }
 
     /// Pauses the connection after this request. Returns the response's `throttle_time_ms`.

@@ -66,7 +66,18 @@ impl Caller {
     pub(crate) fn new(gateway: Arc<Shared>, login: Arc<Login>, peer: Arc<Peer>) -> Self {
         let owner = login.namespace.clone();
         let (client_id, usage, permits, announcement, closes) = Default::default();
-        Self { gateway, login, version: 0, client_id, peer, owner, usage, permits, announcement, closes }
+        Self {
+            gateway,
+            login,
+            version: 0,
+            client_id,
+            peer,
+            owner,
+            usage,
+            permits,
+            announcement,
+            closes,
+        }
     }
 
     pub(crate) fn service(&self) -> &Service {
@@ -84,13 +95,19 @@ impl Caller {
 
     /// For a request that any node answers.
     pub(crate) async fn anywhere(&self) -> Result<Context, Fault> {
-        Ok(self.service().admit_anywhere(&self.login.credentials, &self.login.namespace).await?)
+        Ok(self
+            .service()
+            .admit_anywhere(&self.login.credentials, &self.login.namespace)
+            .await?)
     }
 
     /// For a request to the namespace's home. It may not have applied everything yet.
     pub(crate) async fn admit(&self) -> Result<Context, Fault> {
         self.spend(ADMISSION_STEPS).await?;
-        Ok(self.service().admit(&self.login.credentials, self.login.namespace.clone()).await?)
+        Ok(self
+            .service()
+            .admit(&self.login.credentials, self.login.namespace.clone())
+            .await?)
     }
 
     /// The same, with everything applied that was confirmed before.
@@ -111,14 +128,18 @@ impl Caller {
 
     /// The node's own access to its replica of a partition, which may lag. It checks no permission.
     pub(crate) fn replica(&self, partition: i32) -> Result<Context, Fault> {
-        let partition = u32::try_from(partition).ok().filter(|it| *it < PARTITIONS_MAX);
-        Ok(self
-            .service()
-            .admit_node(bind(&self.login.namespace, partition.ok_or(Code::UnknownTopicOrPartition)?))?)
+        let partition = u32::try_from(partition)
+            .ok()
+            .filter(|it| *it < PARTITIONS_MAX);
+        Ok(self.service().admit_node(bind(
+            &self.login.namespace,
+            partition.ok_or(Code::UnknownTopicOrPartition)?,
+        ))?)
     }
 
     pub(crate) fn home_shard(&self) -> u32 {
-        self.service().shard_for(&Target::Namespace(self.login.namespace.clone()))
+        self.service()
+            .shard_for(&Target::Namespace(self.login.namespace.clone()))
     }
 
     /// Admits the partitions of a request. With `catches_up`, reads in them are linearizable.
@@ -160,15 +181,27 @@ impl Partitions<'_> {
     }
 
     /// A partition of a topic that this node leads.
-    pub(crate) async fn find(&mut self, topic: &str, partition: i32) -> Result<(Context, LogInfo), Fault> {
+    pub(crate) async fn find(
+        &mut self,
+        topic: &str,
+        partition: i32,
+    ) -> Result<(Context, LogInfo), Fault> {
         self.caller.spend(1).await?;
         let service = self.caller.service();
-        let Login { namespace, credentials, .. } = &*self.caller.login;
-        let partition =
-            u32::try_from(partition).ok().filter(|it| *it < PARTITIONS_MAX && crate::topics::is_name(topic));
+        let Login {
+            namespace,
+            credentials,
+            ..
+        } = &*self.caller.login;
+        let partition = u32::try_from(partition)
+            .ok()
+            .filter(|it| *it < PARTITIONS_MAX && crate::topics::is_name(topic));
         let partition = partition.ok_or(Code::UnknownTopicOrPartition)?;
         let bound = bind(namespace, partition);
-        let admitted = match self.shards.entry(service.shard_for(&Target::Namespace(bound.clone()))) {
+        let admitted = match self
+            .shards
+            .entry(service.shard_for(&Target::Namespace(bound.clone())))
+        {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(new) => {
                 let admit = async {
@@ -182,7 +215,9 @@ impl Partitions<'_> {
             }
         };
         let context = admitted.as_ref().map_err(Clone::clone)?;
-        let context = service.in_partition(context, partition).ok_or(Code::NotLeaderOrFollower)?;
+        let context = service
+            .in_partition(context, partition)
+            .ok_or(Code::NotLeaderOrFollower)?;
         let mut found = service.log(&context, topic);
         if found.is_err() && !self.catches_up && !self.current.contains(&context.shard()) {
             service.catch_up(&context).await?;
@@ -195,12 +230,17 @@ impl Partitions<'_> {
 
 /// Checks that the caller has some grant on a topic.
 pub(crate) fn permit_any(context: &Context, topic: &str) -> Result<(), Fault> {
-    Ok(context.principal().permit(context.namespace(), Need::Any(topic))?)
+    Ok(context
+        .principal()
+        .permit(context.namespace(), Need::Any(topic))?)
 }
 
 /// Checks a permission on a topic.
 pub(crate) fn permit(context: &Context, permission: Permission, topic: &str) -> Result<(), Fault> {
-    Ok(context.principal().permit(context.namespace(), Need::To(permission, Subject::Queue(topic)))?)
+    Ok(context.principal().permit(
+        context.namespace(),
+        Need::To(permission, Subject::Queue(topic)),
+    )?)
 }
 
 /// Checks that the caller has one of some permissions on a key, which stands for a group or transactional id.
@@ -210,10 +250,20 @@ pub(crate) fn permit_key(
     key: &str,
     code: Code,
 ) -> Result<(), Fault> {
-    let may =
-        |it: &Permission| context.principal().permit(context.namespace(), Need::To(*it, Subject::Key(key)));
-    match any_of.iter().map(may).reduce(|first, other| first.or_else(|denied| other.map_err(|_| denied))) {
-        Some(Err(denied)) => Err(Fault { code, ..denied.into() }),
+    let may = |it: &Permission| {
+        context
+            .principal()
+            .permit(context.namespace(), Need::To(*it, Subject::Key(key)))
+    };
+    match any_of
+        .iter()
+        .map(may)
+        .reduce(|first, other| first.or_else(|denied| other.map_err(|_| denied)))
+    {
+        Some(Err(denied)) => Err(Fault {
+            code,
+            ..denied.into()
+        }),
         _ => Ok(()),
     }
 }

@@ -24,7 +24,12 @@ pub struct Fault {
 
 impl Fault {
     pub(crate) fn new(code: Code, message: impl Into<String>) -> Self {
-        Self { code, message: message.into(), records: Vec::new(), lacks_namespace: false }
+        Self {
+            code,
+            message: message.into(),
+            records: Vec::new(),
+            lacks_namespace: false,
+        }
     }
 
     /// Whether nothing was done because this node cannot serve the request now.
@@ -66,7 +71,10 @@ impl Fault {
     /// As clients expect it from a read, for which they retry few codes.
     pub(crate) fn of_read(self) -> Self {
         match self.code {
-            Code::RequestTimedOut | Code::NotEnoughReplicas => Self { code: Code::KafkaStorageError, ..self },
+            Code::RequestTimedOut | Code::NotEnoughReplicas => Self {
+                code: Code::KafkaStorageError,
+                ..self
+            },
             _ => self,
         }
     }
@@ -100,7 +108,10 @@ impl Fault {
         };
         // It may quote a name, which a response could repeat for each partition.
         let message = &told.message[..told.message.floor_char_boundary(MESSAGE_BYTES_MAX)];
-        Self { lacks_namespace: told.reason == Reason::UnknownNamespace, ..Self::new(code, message) }
+        Self {
+            lacks_namespace: told.reason == Reason::UnknownNamespace,
+            ..Self::new(code, message)
+        }
     }
 }
 

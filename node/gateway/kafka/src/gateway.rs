@@ -30,7 +30,11 @@ pub struct Config {
 
 impl Default for Config {
     fn default() -> Self {
-        Self { namespace: "default".into(), partitions: 1, auto_creates: true }
+        Self {
+            namespace: "default".into(),
+            partitions: 1,
+            auto_creates: true,
+        }
     }
 }
 
@@ -81,7 +85,12 @@ impl Gateway {
             waiting: Budget::new(WAITING_BUDGET_BYTES),
             read_ahead: Budget::new(READ_AHEAD_BUDGET_BYTES),
             responses: Budget::new(RESPONSE_BUDGET_BYTES),
-            threads: Budget::new(tokio::runtime::Handle::current().metrics().num_workers().max(2)),
+            threads: Budget::new(
+                tokio::runtime::Handle::current()
+                    .metrics()
+                    .num_workers()
+                    .max(2),
+            ),
             pattern_threads: Budget::new(PATTERN_THREADS),
             withheld: Default::default(),
             brokers: brokers::Brokers::default(),
@@ -92,7 +101,9 @@ impl Gateway {
             unsupported: Default::default(),
             stop: stop.clone(),
         });
-        shared.service.set_gateway(Arc::downgrade(&(Arc::clone(&shared) as Arc<dyn Callable>)));
+        shared
+            .service
+            .set_gateway(Arc::downgrade(&(Arc::clone(&shared) as Arc<dyn Callable>)));
         for (listener, mut port) in ports.into_iter().enumerate() {
             let own = Arc::clone(&shared);
             shared.spawn(async move {
@@ -106,7 +117,10 @@ impl Gateway {
         shared.spawn(transactions::keep_deadlines(Arc::clone(&shared)));
         shared.spawn(transactions::orphans::keep_resolving(Arc::clone(&shared)));
         shared.spawn(groups::keep_expiring(Arc::clone(&shared)));
-        Some(Self { addr, _stop: stop.drop_guard() })
+        Some(Self {
+            addr,
+            _stop: stop.drop_guard(),
+        })
     }
 
     /// The advertised address of its first listener.
@@ -118,6 +132,7 @@ impl Gateway {
 impl Shared {
     /// Runs a task until the gateway stops.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        self.service.spawn_for_gateway(self.stop.clone().run_until_cancelled_owned(Box::pin(task)));
+        self.service
+            .spawn_for_gateway(self.stop.clone().run_until_cancelled_owned(Box::pin(task)));
     }
 }

@@ -46,7 +46,11 @@ pub(crate) async fn scan(
     let mut after = String::new();
     loop {
         let page = service.ledger(context, prefix, &after)?;
-        after = page.entries.last().map(|last| last.key.clone()).unwrap_or_default();
+        after = page
+            .entries
+            .last()
+            .map(|last| last.key.clone())
+            .unwrap_or_default();
         page.entries.into_iter().for_each(&mut each);
         if !page.has_more {
             return Ok(page.data_loss_epoch);
@@ -65,21 +69,37 @@ pub(crate) async fn states<T: prost::Message + Default>(
     let mut place = Place::default();
     let mut bytes = Vec::new();
     let mut missing = 0;
-    scan(service, context, prefix, |KvEntry { key, version, value, .. }| {
-        let Some((parts, part)) = value.split_first() else { return };
-        if let Some(prefix) = key.strip_suffix("00") {
-            place = Place { prefix: prefix.into(), version, parts: usize::from(*parts) };
-            bytes = Vec::new();
-            missing = place.parts;
-        }
-        bytes.extend_from_slice(part);
-        missing = missing.wrapping_sub(1);
-        if missing == 0
-            && let Ok(state) = T::decode(Bytes::from(std::mem::take(&mut bytes)))
-        {
-            each(place.clone(), state);
-        }
-    })
+    scan(
+        service,
+        context,
+        prefix,
+        |KvEntry {
+             key,
+             version,
+             value,
+             ..
+         }| {
+            let Some((parts, part)) = value.split_first() else {
+                return;
+            };
+            if let Some(prefix) = key.strip_suffix("00") {
+                place = Place {
+                    prefix: prefix.into(),
+                    version,
+                    parts: usize::from(*parts),
+                };
+                bytes = Vec::new();
+                missing = place.parts;
+            }
+            bytes.extend_from_slice(part);
+            missing = missing.wrapping_sub(1);
+            if missing == 0
+                && let Ok(state) = T::decode(Bytes::from(std::mem::take(&mut bytes)))
+            {
+                each(place.clone(), state);
+            }
+        },
+    )
     .await
 }
 
@@ -99,8 +119,17 @@ pub(crate) async fn load<T: prost::Message + Default>(
     name: &str,
 ) -> Result<(Place, T, u64), Fault> {
     let own = format!("{}{}/", prefix(kind), hashed(name));
-    let mut found = (Place { prefix: own.clone(), ..Place::default() }, T::default());
-    let data_loss_epoch = states(service, context, &own, |place, state| found = (place, state)).await?;
+    let mut found = (
+        Place {
+            prefix: own.clone(),
+            ..Place::default()
+        },
+        T::default(),
+    );
+    let data_loss_epoch = states(service, context, &own, |place, state| {
+        found = (place, state)
+    })
+    .await?;
     Ok((found.0, found.1, data_loss_epoch))
 }
 
@@ -126,15 +155,24 @@ impl Place {
         }
         let count = state.len().div_ceil(PART_BYTES);
         let mut parts = state.chunks(PART_BYTES);
-        write.puts.extend((0..count.max(self.parts).max(1)).map(|nth| {
-            let key = format!("{}{nth:02}", self.prefix);
-            match parts.next() {
-                Some(part) => {
-                    Put { key, value: [&[count as u8], part].concat().into(), ttl_ms, delete: false }
+        write
+            .puts
+            .extend((0..count.max(self.parts).max(1)).map(|nth| {
+                let key = format!("{}{nth:02}", self.prefix);
+                match parts.next() {
+                    Some(part) => Put {
+                        key,
+                        value: [&[count as u8], part].concat().into(),
+                        ttl_ms,
+                        delete: false,
+                    },
+                    None => Put {
+                        key,
+                        delete: true,
+                        ..Put::default()
+                    },
                 }
-                None => Put { key, delete: true, ..Put::default() },
-            }
-        }));
+            }));
         write.requires.push(self.unchanged());
         write.needs_space = self.version == 0;
         let version = service.write_ledger(context, write).await?;

@@ -34,7 +34,8 @@ pub(crate) fn on_topic(context: &Context, topic: &str) -> i32 {
 
 /// On a group that the caller may see.
 pub(crate) fn on_group(context: &Context, group: &str) -> i32 {
-    let granted = |permission, bits| groups::permit(context, &[permission], group).map_or(0, |()| bits);
+    let granted =
+        |permission, bits| groups::permit(context, &[permission], group).map_or(0, |()| bits);
     DESCRIBE | granted(Permission::Consume, READ | DELETE) | granted(Permission::Manage, DELETE)
 }
 

@@ -47,8 +47,17 @@ pub type MessagesBody = RawBody<MESSAGES_BYTES_MAX>;
 impl<const MAX: usize> RawBody<MAX> {
     /// The content type without its parameters, in lower case.
     pub fn media_type(&self) -> String {
-        let value = self.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
-        value.split(';').next().unwrap_or_default().trim().to_ascii_lowercase()
+        let value = self
+            .headers
+            .get(CONTENT_TYPE)
+            .and_then(|value| value.to_str().ok())
+            .unwrap_or_default();
+        value
+            .split(';')
+            .next()
+            .unwrap_or_default()
+            .trim()
+            .to_ascii_lowercase()
     }
 }
 
@@ -57,8 +66,15 @@ impl<const MAX: usize> FromRequest<Node> for RawBody<MAX> {
 
     async fn from_request(request: Request, node: &Node) -> Result<Self> {
         let (head, body) = request.into_parts();
-        if head.headers.get(CONTENT_ENCODING).is_some_and(|coding| coding != "identity") {
-            let problem = Problem::field("Content-Encoding", "is not supported; send the body uncompressed");
+        if head
+            .headers
+            .get(CONTENT_ENCODING)
+            .is_some_and(|coding| coding != "identity")
+        {
+            let problem = Problem::field(
+                "Content-Encoding",
+                "is not supported; send the body uncompressed",
+            );
             return Err(problem.status(StatusCode::UNSUPPORTED_MEDIA_TYPE));
         }
         let too_large = || {
@@ -68,33 +84,53 @@ impl<const MAX: usize> FromRequest<Node> for RawBody<MAX> {
         let owner = head.extensions.get().map_or("", |Owner(name)| name);
         let reserve = async |bytes| {
             let message = "this node's memory limit for partially received requests is reached";
-            node.reserve(owner, bytes).await.ok_or_else(|| Problem::new(Reason::Overloaded, message))
+            node.reserve(owner, bytes)
+                .await
+                .ok_or_else(|| Problem::new(Reason::Overloaded, message))
         };
-        let length = body.size_hint().exact().map(|length| usize::try_from(length).unwrap_or(usize::MAX));
+        let length = body
+            .size_hint()
+            .exact()
+            .map(|length| usize::try_from(length).unwrap_or(usize::MAX));
         if length.is_some_and(|length| length > MAX) {
             return Err(too_large());
         }
         let mut reserved = length.unwrap_or(SHORT_BYTES_MAX);
-        let mut memory = if reserved > 0 { Some(reserve(reserved).await?) } else { None };
+        let mut memory = if reserved > 0 {
+            Some(reserve(reserved).await?)
+        } else {
+            None
+        };
         let mut bytes = BytesMut::with_capacity(length.unwrap_or(0));
         let mut chunks = body.into_data_stream();
         let begun = Instant::now();
         loop {
             // Only bytes that have arrived earn time, so a stalled sender is cut off early.
-            let deadline =
-                begun + MESSAGE_TIMEOUT + Duration::from_secs((bytes.len() / BYTES_PER_SECOND_MIN) as u64);
-            let Some(chunk) = timeout_at(deadline, chunks.next()).await.map_err(|_| too_slow(bytes.len()))?
+            let deadline = begun
+                + MESSAGE_TIMEOUT
+                + Duration::from_secs((bytes.len() / BYTES_PER_SECOND_MIN) as u64);
+            let Some(chunk) = timeout_at(deadline, chunks.next())
+                .await
+                .map_err(|_| too_slow(bytes.len()))?
             else {
-                return Ok(Self { headers: head.headers, bytes: bytes.freeze(), _memory: memory });
+                return Ok(Self {
+                    headers: head.headers,
+                    bytes: bytes.freeze(),
+                    _memory: memory,
+                });
             };
-            let chunk =
-                chunk.map_err(|error| Problem::invalid(format!("failed to read the body: {error}")))?;
+            let chunk = chunk
+                .map_err(|error| Problem::invalid(format!("failed to read the body: {error}")))?;
             if bytes.len() + chunk.len() > MAX {
                 return Err(too_large());
             }
             let needed = bytes.len() + chunk.len();
             if needed > reserved {
-                reserved = if needed <= GROWING_BYTES_MAX { needed.next_power_of_two() } else { MAX };
+                reserved = if needed <= GROWING_BYTES_MAX {
+                    needed.next_power_of_two()
+                } else {
+                    MAX
+                };
                 memory = Some(reserve(reserved).await?);
             }
             bytes.extend_from_slice(&chunk);
@@ -117,7 +153,9 @@ impl<T: DeserializeOwned> FromRequest<Node> for JsonBody<T> {
     async fn from_request(request: Request, node: &Node) -> Result<Self> {
         let body = SettingsBody::from_request(request, node).await?;
         // serde would take an array for a struct's fields, so `[]` would mean "no conditions".
-        if text::without_bom(&body.bytes).is_ok_and(|bytes| bytes.trim_ascii_start().starts_with(b"[")) {
+        if text::without_bom(&body.bytes)
+            .is_ok_and(|bytes| bytes.trim_ascii_start().starts_with(b"["))
+        {
             return Err(Problem::field("body", "must be a JSON object"));
         }
         parse_naming_fields(&body.bytes).map(Self)
@@ -132,15 +170,22 @@ pub fn parse_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
 /// For types that borrow from the body, and have no integers.
 pub fn parse_borrowed<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T> {
     let bytes = text::without_bom(bytes).map_err(|error| Problem::field("body", error))?;
-    let mut json =
-        serde_json::Deserializer::from_slice(if bytes.trim_ascii().is_empty() { b"{}" } else { bytes });
+    let mut json = serde_json::Deserializer::from_slice(if bytes.trim_ascii().is_empty() {
+        b"{}"
+    } else {
+        bytes
+    });
     let value = serde_path_to_error::deserialize(&mut json).map_err(unparsed)?;
     json.end().map(|()| value).map_err(not_json)
 }
 
 fn parse_naming_fields<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
     let bytes = text::without_bom(bytes).map_err(|error| Problem::field("body", error))?;
-    let mut bytes = Cow::from(if bytes.trim_ascii().is_empty() { b"{}" } else { bytes });
+    let mut bytes = Cow::from(if bytes.trim_ascii().is_empty() {
+        b"{}"
+    } else {
+        bytes
+    });
     let mut passes_left = REPARSED_BYTES_MAX / bytes.len();
     loop {
         let mut json = serde_json::Deserializer::from_slice(&bytes);
@@ -159,7 +204,9 @@ fn parse_naming_fields<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
 /// Where the `.0` is, if the error is about a whole number written as `600000.0`. Only numbers that the
 /// parser rejects are rewritten, so that a JSON body stays as it was sent.
 fn zero_fraction(bytes: &[u8], error: &serde_json::Error) -> Option<Range<usize>> {
-    let lines = bytes.split_inclusive(|byte| *byte == b'\n').take(error.line().checked_sub(1)?);
+    let lines = bytes
+        .split_inclusive(|byte| *byte == b'\n')
+        .take(error.line().checked_sub(1)?);
     let end = lines.map(<[u8]>::len).sum::<usize>() + error.column();
     let point = bytes.get(..end)?.iter().rposition(|byte| *byte != b'0')?;
     (error.is_data() && bytes[point] == b'.').then_some(point..end)
@@ -167,7 +214,9 @@ fn zero_fraction(bytes: &[u8], error: &serde_json::Error) -> Option<Range<usize>
 
 fn unparsed(error: serde_path_to_error::Error<serde_json::Error>) -> Problem {
     match error.inner().is_data() {
-        true if error.path().iter().len() > 0 => Problem::field(&error.path().to_string(), error.inner()),
+        true if error.path().iter().len() > 0 => {
+            Problem::field(&error.path().to_string(), error.inner())
+        }
         true => Problem::field("body", error.inner()),
         false => not_json(error.into_inner()),
     }

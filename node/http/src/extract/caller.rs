@@ -41,10 +41,18 @@ impl FromRequestParts<Node> for Caller {
 
     async fn from_request_parts(parts: &mut Parts, node: &Node) -> Result<Self> {
         let connection = parts.extensions.get::<Connection>();
-        let certificate = || Some(Credentials::Certificate(connection?.user.as_deref()?.into()));
-        let credentials = given(&parts.headers).or_else(certificate).unwrap_or_default();
+        let certificate = || {
+            Some(Credentials::Certificate(
+                connection?.user.as_deref()?.into(),
+            ))
+        };
+        let credentials = given(&parts.headers)
+            .or_else(certificate)
+            .unwrap_or_default();
         let mut query = form_urlencoded::parse(parts.uri.query().unwrap_or_default().as_bytes());
-        let namespace = query.find(|(name, _)| name == "namespace").map(|(_, value)| value.into_owned());
+        let namespace = query
+            .find(|(name, _)| name == "namespace")
+            .map(|(_, value)| value.into_owned());
         // An unset shell variable must not select the default namespace.
         if namespace.as_ref().is_some_and(String::is_empty) {
             return Err(Problem::field("namespace", "must not be empty"));
@@ -57,7 +65,13 @@ impl FromRequestParts<Node> for Caller {
         let context = node.service.admit_for(&credentials, target).await?;
         let connection = connection.map(|connection| connection.slot.id());
         parts.extensions.insert(Owner(context.owner().into()));
-        Ok(Self { node: node.clone(), context, credentials, origin: Origin::of(parts), connection })
+        Ok(Self {
+            node: node.clone(),
+            context,
+            credentials,
+            origin: Origin::of(parts),
+            connection,
+        })
     }
 }
 
@@ -85,13 +99,32 @@ impl Caller {
 
 fn given(headers: &HeaderMap) -> Option<Credentials> {
     if let Some(value) = headers.get(AUTHORIZATION) {
-        return Some(value.to_str().ok().and_then(read_credentials).unwrap_or(Credentials::Unreadable));
+        return Some(
+            value
+                .to_str()
+                .ok()
+                .and_then(read_credentials)
+                .unwrap_or(Credentials::Unreadable),
+        );
     }
     headers.get(CSRF_HEADER)?;
-    let cookies = headers.get_all(COOKIE).iter().flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
+    let cookies = headers
+        .get_all(COOKIE)
+        .iter()
+        .flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
     let value = cookies
-        .filter_map(|cookie| cookie.trim_ascii().strip_prefix(SESSION_COOKIE.as_bytes())?.strip_prefix(b"="))
+        .filter_map(|cookie| {
+            cookie
+                .trim_ascii()
+                .strip_prefix(SESSION_COOKIE.as_bytes())?
+                .strip_prefix(b"=")
+        })
         .next()?;
-    let token = URL_SAFE_NO_PAD.decode(value).ok().and_then(|bytes| String::from_utf8(bytes).ok());
-    Some(token.map_or(Credentials::Unreadable, |token| Credentials::Token(Secret::new(token))))
+    let token = URL_SAFE_NO_PAD
+        .decode(value)
+        .ok()
+        .and_then(|bytes| String::from_utf8(bytes).ok());
+    Some(token.map_or(Credentials::Unreadable, |token| {
+        Credentials::Token(Secret::new(token))
+    }))
 }

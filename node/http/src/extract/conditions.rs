@@ -21,26 +21,38 @@ pub fn single<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a [u8]>
 }
 
 pub fn single_text<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a str>> {
-    let text = |bytes| std::str::from_utf8(bytes).map_err(|_| Problem::field(name, "is not valid UTF-8"));
+    let text =
+        |bytes| std::str::from_utf8(bytes).map_err(|_| Problem::field(name, "is not valid UTF-8"));
     single(headers, name)?.map(text).transpose()
 }
 
 fn unquoted(value: &str) -> &str {
-    value.strip_prefix('"').and_then(|value| value.strip_suffix('"')).unwrap_or(value)
+    value
+        .strip_prefix('"')
+        .and_then(|value| value.strip_suffix('"'))
+        .unwrap_or(value)
 }
 
 /// The entity tags of a conditional header, without quotes; `None` if it is absent.
 pub fn tags<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<Vec<&'a str>>> {
     let mut all = Vec::new();
     for line in headers.get_all(name) {
-        let line = line.to_str().map_err(|_| Problem::field(name, "is not ASCII"))?;
+        let line = line
+            .to_str()
+            .map_err(|_| Problem::field(name, "is not ASCII"))?;
         // A proxy that compresses responses weakens their tags.
-        all.extend(line.split(',').map(|tag| unquoted(tag.trim().trim_start_matches("W/"))));
+        all.extend(
+            line.split(',')
+                .map(|tag| unquoted(tag.trim().trim_start_matches("W/"))),
+        );
     }
     match all.len() {
         0 => Ok(None),
         1..=TAGS_MAX => Ok(Some(all)),
-        _ => Err(Problem::field(name, format!("has more than {TAGS_MAX} tags"))),
+        _ => Err(Problem::field(
+            name,
+            format!("has more than {TAGS_MAX} tags"),
+        )),
     }
 }
 
@@ -55,13 +67,30 @@ pub struct Tag {
 
 pub fn if_match(headers: &HeaderMap) -> Result<Option<Vec<Tag>>> {
     let parse = |text: &str| {
-        let (number, created) = text.split_once('-').map_or((text, None), |(one, other)| (one, Some(other)));
-        let number = if text == "*" { 0 } else { number.parse().ok().filter(|number| *number != 0)? };
-        Some(Tag { number, created_at_ms: created.map(str::parse).transpose().ok()? })
+        let (number, created) = text
+            .split_once('-')
+            .map_or((text, None), |(one, other)| (one, Some(other)));
+        let number = if text == "*" {
+            0
+        } else {
+            number.parse().ok().filter(|number| *number != 0)?
+        };
+        Some(Tag {
+            number,
+            created_at_ms: created.map(str::parse).transpose().ok()?,
+        })
     };
-    let invalid =
-        || Problem::field("If-Match", "must be the ETag of an earlier response, such as \"3\", or *");
-    let parse_all = |all: Vec<&str>| all.into_iter().map(|text| parse(text).ok_or_else(invalid)).collect();
+    let invalid = || {
+        Problem::field(
+            "If-Match",
+            "must be the ETag of an earlier response, such as \"3\", or *",
+        )
+    };
+    let parse_all = |all: Vec<&str>| {
+        all.into_iter()
+            .map(|text| parse(text).ok_or_else(invalid))
+            .collect()
+    };
     tags(headers, "If-Match")?.map(parse_all).transpose()
 }
 
@@ -73,8 +102,12 @@ pub async fn with_any<T, F: Future<Output = Result<T>>>(
     let mut result = Err(Problem::field("If-Match", "must not be empty"));
     for tag in tags {
         result = write(tag).await;
-        let is_stale =
-            |why: &Problem| matches!(why.reason(), Reason::RevisionChanged | Reason::PreconditionFailed);
+        let is_stale = |why: &Problem| {
+            matches!(
+                why.reason(),
+                Reason::RevisionChanged | Reason::PreconditionFailed
+            )
+        };
         if !result.as_ref().is_err_and(is_stale) {
             break;
         }
@@ -92,9 +125,13 @@ pub fn idempotency<'a>(
     headers: &HeaderMap,
     parts: impl IntoIterator<Item = &'a [u8]>,
 ) -> Result<Option<Idempotency>> {
-    let Some(key) = single_text(headers, "Idempotency-Key")? else { return Ok(None) };
-    let add =
-        |hash: Sha256, part: &[u8]| hash.chain_update((part.len() as u64).to_be_bytes()).chain_update(part);
+    let Some(key) = single_text(headers, "Idempotency-Key")? else {
+        return Ok(None);
+    };
+    let add = |hash: Sha256, part: &[u8]| {
+        hash.chain_update((part.len() as u64).to_be_bytes())
+            .chain_update(part)
+    };
     Ok(Some(Idempotency {
         key: unquoted(key).to_owned(),
         fingerprint: parts.into_iter().fold(Sha256::new(), add).finalize().into(),
@@ -114,7 +151,12 @@ pub fn replayed(is_replayed: bool) -> Option<[(&'static str, &'static str); 1]> 
 #[expect(dead_code, reason = "only its description is used")]
 pub struct IdempotencyKey {
     /// Up to 255 bytes. A repeat with the same key has no effect and returns the first response.
-    #[param(rename = "Idempotency-Key", nullable = false, min_length = 1, max_length = 255)]
+    #[param(
+        rename = "Idempotency-Key",
+        nullable = false,
+        min_length = 1,
+        max_length = 255
+    )]
     key: Option<String>,
 }
 

@@ -21,7 +21,9 @@ impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for Path<T>
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self> {
         let found = axum::extract::Path::from_request_parts(parts, state).await;
-        found.map(|path| Self(path.0)).map_err(|rejection| Problem::invalid(rejection.body_text()))
+        found
+            .map(|path| Self(path.0))
+            .map_err(|rejection| Problem::invalid(rejection.body_text()))
     }
 }
 
@@ -33,12 +35,17 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Query<T> {
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self> {
         let query = parts.uri.query().unwrap_or_default();
-        if percent_encoding::percent_decode_str(query).decode_utf8().is_err() {
+        if percent_encoding::percent_decode_str(query)
+            .decode_utf8()
+            .is_err()
+        {
             return Err(Problem::invalid("the query string is not valid UTF-8"));
         }
         let pairs = serde_urlencoded::Deserializer::new(form_urlencoded::parse(query.as_bytes()));
         let found = serde_path_to_error::deserialize(pairs);
-        found.map(Self).map_err(|error| Problem::field(&error.path().to_string(), error.inner()))
+        found
+            .map(Self)
+            .map_err(|error| Problem::field(&error.path().to_string(), error.inner()))
     }
 }
 

@@ -11,8 +11,17 @@ use crate::json::values::{Time, from_base64};
 use crate::problem::{Problem, Result};
 
 const PREFIX: &str = "quorate-";
-const FIELDS: [&str; 9] =
-    ["key", "key-base64", "id", "subject", "delay-ms", "deliver-at", "ttl-ms", "priority", "partition"];
+const FIELDS: [&str; 9] = [
+    "key",
+    "key-base64",
+    "id",
+    "subject",
+    "delay-ms",
+    "deliver-at",
+    "ttl-ms",
+    "priority",
+    "partition",
+];
 
 /// For a raw body. `Quorate-Header-NAME` adds a message header.
 #[cfg(test)]
@@ -52,7 +61,11 @@ pub struct MessageHeaders {
 pub fn read(headers: &HeaderMap, body: Bytes) -> Result<Message> {
     let mut own = Vec::new();
     for (name, value) in headers {
-        let Some(field) = name.as_str().strip_prefix(PREFIX).filter(|field| !FIELDS.contains(field)) else {
+        let Some(field) = name
+            .as_str()
+            .strip_prefix(PREFIX)
+            .filter(|field| !FIELDS.contains(field))
+        else {
             continue;
         };
         let value = str::from_utf8(value.as_bytes()).map_err(|_| not_utf8(name.as_str()))?;
@@ -63,18 +76,28 @@ pub fn read(headers: &HeaderMap, body: Bytes) -> Result<Message> {
                 format!("unknown header; Quorate- is followed by one of {known}"),
             ));
         };
-        own.push(Header { name: name.into(), value: value.to_owned().into() });
+        own.push(Header {
+            name: name.into(),
+            value: value.to_owned().into(),
+        });
     }
     // A proxy may reorder headers, which must not turn a repeated request into a different one.
     own.sort_by(|one, other| one.name.cmp(&other.name));
-    let key = match (single(headers, "Quorate-Key")?, single_text(headers, "Quorate-Key-Base64")?) {
+    let key = match (
+        single(headers, "Quorate-Key")?,
+        single_text(headers, "Quorate-Key-Base64")?,
+    ) {
         (Some(_), Some(_)) => {
-            return Err(Problem::field("Quorate-Key", "cannot be combined with Quorate-Key-Base64"));
+            return Err(Problem::field(
+                "Quorate-Key",
+                "cannot be combined with Quorate-Key-Base64",
+            ));
         }
         (None, Some(encoded)) => from_base64("Quorate-Key-Base64", encoded)?,
-        (key, None) => {
-            str::from_utf8(key.unwrap_or_default()).map_err(|_| not_utf8("Quorate-Key"))?.to_owned().into()
-        }
+        (key, None) => str::from_utf8(key.unwrap_or_default())
+            .map_err(|_| not_utf8("Quorate-Key"))?
+            .to_owned()
+            .into(),
     };
     Ok(Message {
         id: parsed(headers, "Quorate-Id")?.unwrap_or_default(),
@@ -100,27 +123,42 @@ fn not_utf8(header: &str) -> Problem {
 /// Adds the request's W3C trace context to a message that has none. Returns whether it did.
 pub fn add_trace_context(headers: &HeaderMap, message: &mut Message) -> bool {
     const BYTES_MAX: usize = 512;
-    if !headers.contains_key("traceparent") || message.headers.iter().any(|own| own.name == "traceparent") {
+    if !headers.contains_key("traceparent")
+        || message.headers.iter().any(|own| own.name == "traceparent")
+    {
         return false;
     }
     for name in ["traceparent", "tracestate"] {
-        let value = headers.get(name).map(|value| value.as_bytes()).filter(|value| value.len() <= BYTES_MAX);
-        message
-            .headers
-            .extend(value.map(|value| Header { name: name.into(), value: Bytes::copy_from_slice(value) }));
+        let value = headers
+            .get(name)
+            .map(|value| value.as_bytes())
+            .filter(|value| value.len() <= BYTES_MAX);
+        message.headers.extend(value.map(|value| Header {
+            name: name.into(),
+            value: Bytes::copy_from_slice(value),
+        }));
     }
     true
 }
 
 /// Where the body describes the messages, such headers would be ignored.
 pub fn reject_headers(headers: &HeaderMap) -> Result<()> {
-    match headers.keys().find(|name| name.as_str().starts_with(PREFIX)) {
-        Some(name) => Err(Problem::field(name.as_str(), "applies only to a raw body that is published")),
+    match headers
+        .keys()
+        .find(|name| name.as_str().starts_with(PREFIX))
+    {
+        Some(name) => Err(Problem::field(
+            name.as_str(),
+            "applies only to a raw body that is published",
+        )),
         None => Ok(()),
     }
 }
 
-fn parsed<T: FromStr<Err: std::fmt::Display>>(headers: &HeaderMap, name: &str) -> Result<Option<T>> {
+fn parsed<T: FromStr<Err: std::fmt::Display>>(
+    headers: &HeaderMap,
+    name: &str,
+) -> Result<Option<T>> {
     let parse = |text: &str| text.parse().map_err(|error| Problem::field(name, error));
     single_text(headers, name)?.map(parse).transpose()
 }

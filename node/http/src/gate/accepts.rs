@@ -21,9 +21,15 @@ pub struct Accepts {
 impl Accepts {
     pub(super) fn check(&self, request: &Request) -> Result<()> {
         let mut seen = Vec::new();
-        for (name, _) in form_urlencoded::parse(request.uri().query().unwrap_or_default().as_bytes()) {
+        for (name, _) in
+            form_urlencoded::parse(request.uri().query().unwrap_or_default().as_bytes())
+        {
             if !self.query.iter().any(|known| *known == name) {
-                let known = if self.query.is_empty() { "none".into() } else { self.query.join(", ") };
+                let known = if self.query.is_empty() {
+                    "none".into()
+                } else {
+                    self.query.join(", ")
+                };
                 return Err(Problem::field(
                     &name,
                     format!("unknown query parameter; this route has: {known}"),
@@ -43,7 +49,11 @@ impl Accepts {
         if let Some(name) = CONDITIONS.into_iter().find(is_ignored) {
             return Err(Problem::field(name, "is not supported by this route"));
         }
-        if !self.headers.iter().any(|known| known.starts_with("Quorate-")) {
+        if !self
+            .headers
+            .iter()
+            .any(|known| known.starts_with("Quorate-"))
+        {
             raw_message::reject_headers(request.headers())?;
         }
         Ok(())
@@ -60,6 +70,10 @@ impl Accepts {
                 matches!(tokio::time::timeout(MESSAGE_TIMEOUT, read).await, Ok(Ok(_)))
             }
         };
-        if is_ignored { Ok(()) } else { Err(Problem::invalid("this route takes no body")) }
+        if is_ignored {
+            Ok(())
+        } else {
+            Err(Problem::invalid("this route takes no body"))
+        }
     }
 }

@@ -11,8 +11,8 @@ use std::sync::Arc;
 use axum::body::{Body, HttpBody as _};
 use axum::extract::{MatchedPath, Request, State};
 use axum::http::header::{
-    ACCEPT, CACHE_CONTROL, CONNECTION, CONTENT_LENGTH, CONTENT_SECURITY_POLICY, CONTENT_TYPE, EXPECT,
-    X_CONTENT_TYPE_OPTIONS,
+    ACCEPT, CACHE_CONTROL, CONNECTION, CONTENT_LENGTH, CONTENT_SECURITY_POLICY, CONTENT_TYPE,
+    EXPECT, X_CONTENT_TYPE_OPTIONS,
 };
 use axum::http::{HeaderValue, Method};
 use axum::middleware::Next;
@@ -37,13 +37,22 @@ pub struct Gate {
 pub async fn pass(State(gate): State<Gate>, mut request: Request, next: Next) -> Response {
     let connection = request.extensions_mut().get_mut::<Connection>();
     let Some(call) = connection.and_then(|connection| gate.node.begin_call(connection)) else {
-        let problem = Problem::new(Reason::Overloaded, "this node's limit of client connections is reached");
+        let problem = Problem::new(
+            Reason::Overloaded,
+            "this node's limit of client connections is reached",
+        );
         return ([(CONNECTION, "close")], problem).into_response();
     };
-    let accept = request.headers().get(ACCEPT).filter(|_| request.method() == Method::GET);
+    let accept = request
+        .headers()
+        .get(ACCEPT)
+        .filter(|_| request.method() == Method::GET);
     let wants_events = accept.is_some_and(|accept| accept == EVENT_STREAM);
     let mut response = match gate.check_access(&request) {
-        Ok(()) => gate.serve(request, next).await.unwrap_or_else(Problem::into_response),
+        Ok(()) => gate
+            .serve(request, next)
+            .await
+            .unwrap_or_else(Problem::into_response),
         Err(problem) => problem.into_response(),
     };
     if let Some(reason) = response.extensions().get::<Reason>() {
@@ -56,7 +65,10 @@ pub async fn pass(State(gate): State<Gate>, mut request: Request, next: Next) ->
     let headers = response.headers_mut();
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-    headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static("sandbox; default-src 'none'"));
+    headers.insert(
+        CONTENT_SECURITY_POLICY,
+        HeaderValue::from_static("sandbox; default-src 'none'"),
+    );
     match response.body().size_hint().exact() {
         Some(bytes) if bytes <= SHORT_BYTES_MAX as u64 => response,
         _ => gate.node.end_call(response, call),
@@ -65,7 +77,9 @@ pub async fn pass(State(gate): State<Gate>, mut request: Request, next: Next) ->
 
 /// For what a handler asks of a partition, after its own request has passed.
 pub async fn pass_inner(State(gate): State<Gate>, request: Request, next: Next) -> Response {
-    gate.serve(request, next).await.unwrap_or_else(Problem::into_response)
+    gate.serve(request, next)
+        .await
+        .unwrap_or_else(Problem::into_response)
 }
 
 impl Gate {
@@ -74,9 +88,19 @@ impl Gate {
     }
 
     async fn serve(&self, mut request: Request, next: Next) -> Result<Response> {
-        let path = request.extensions().get::<MatchedPath>().map_or("", MatchedPath::as_str);
-        let method = if request.method() == Method::HEAD { "GET" } else { request.method().as_str() };
-        let accepts = self.operations.get(path).and_then(|all| all.get(&method.to_ascii_lowercase()));
+        let path = request
+            .extensions()
+            .get::<MatchedPath>()
+            .map_or("", MatchedPath::as_str);
+        let method = if request.method() == Method::HEAD {
+            "GET"
+        } else {
+            request.method().as_str()
+        };
+        let accepts = self
+            .operations
+            .get(path)
+            .and_then(|all| all.get(&method.to_ascii_lowercase()));
         let target = target::of(path, request.uri())?;
         let is_local = target == Target::Node;
         let shard = self.node.service.shard_for(&target);
@@ -90,7 +114,10 @@ impl Gate {
         }
         if is_local {
             let (head, _) = request.into_parts();
-            let response = next.clone().run(Request::from_parts(head.clone(), Body::empty())).await;
+            let response = next
+                .clone()
+                .run(Request::from_parts(head.clone(), Body::empty()))
+                .await;
             // Only the leader can say that credentials are invalid.
             if response.extensions().get() != Some(&Reason::NotLeader) {
                 return Ok(response);
@@ -112,7 +139,9 @@ impl Gate {
         if connection.is_some_and(|connection| connection.is_forwarded) {
             return Ok(());
         }
-        if self.node.needs_certificate && !connection.is_some_and(|connection| connection.has_certificate) {
+        if self.node.needs_certificate
+            && !connection.is_some_and(|connection| connection.has_certificate)
+        {
             let problem = Problem::new(Reason::Unauthenticated, "a client certificate is required");
             return Err(problem.action("present a certificate that --tls-client-ca has signed"));
         }
@@ -123,18 +152,30 @@ impl Gate {
 
 /// `EventSource` reconnects after the end of a stream, but never after an error status.
 async fn as_event(problem: Response) -> Response {
-    let data = axum::body::to_bytes(problem.into_body(), SHORT_BYTES_MAX).await.unwrap_or_default();
-    let event = [b"retry: 1000\nevent: problem\ndata: ", data.trim_ascii(), b"\n\n"].concat();
+    let data = axum::body::to_bytes(problem.into_body(), SHORT_BYTES_MAX)
+        .await
+        .unwrap_or_default();
+    let event = [
+        b"retry: 1000\nevent: problem\ndata: ",
+        data.trim_ascii(),
+        b"\n\n",
+    ]
+    .concat();
     ([(CONTENT_TYPE, EVENT_STREAM)], event).into_response()
 }
 
 /// A short response is read whole, so that a leader that dies halfway gives a problem and not half a body.
 async fn relay(response: Response) -> Result<Response> {
-    let length = response.headers().get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse().ok());
+    let length = response
+        .headers()
+        .get(CONTENT_LENGTH)
+        .and_then(|value| value.to_str().ok()?.parse().ok());
     if length.is_none_or(|length: usize| length > SHORT_BYTES_MAX) {
         return Ok(response);
     }
     let (head, body) = response.into_parts();
-    let body = axum::body::to_bytes(body, SHORT_BYTES_MAX).await.map_err(|_| quorate_node::http::Lost)?;
+    let body = axum::body::to_bytes(body, SHORT_BYTES_MAX)
+        .await
+        .map_err(|_| quorate_node::http::Lost)?;
     Ok(Response::from_parts(head, body.into()))
 }

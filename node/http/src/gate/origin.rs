@@ -13,12 +13,18 @@ use crate::problem::{Problem, Result};
 
 /// `None` unless origins are configured. Cookies are never allowed across origins.
 pub fn cors(origins: &[String]) -> Option<CorsLayer> {
-    let allowed = origins.iter().filter_map(|origin| HeaderValue::from_str(origin).ok());
+    let allowed = origins
+        .iter()
+        .filter_map(|origin| HeaderValue::from_str(origin).ok());
     let layer = CorsLayer::new()
         .allow_origin(AllowOrigin::list(allowed))
         .allow_methods(AllowMethods::mirror_request())
         .allow_headers(AllowHeaders::mirror_request())
-        .expose_headers([ETAG, RETRY_AFTER, HeaderName::from_static("idempotency-replayed")])
+        .expose_headers([
+            ETAG,
+            RETRY_AFTER,
+            HeaderName::from_static("idempotency-replayed"),
+        ])
         .max_age(Duration::from_secs(600));
     (!origins.is_empty()).then_some(layer)
 }
@@ -28,7 +34,10 @@ pub fn cors(origins: &[String]) -> Option<CorsLayer> {
 /// unless they are configured.
 pub(super) fn check_host(port: &Port, headers: &HeaderMap) -> Result<()> {
     let hosts = &port.settings.hosts;
-    let Some(host) = headers.get(HOST).filter(|_| port.is_loopback || !hosts.is_empty()) else {
+    let Some(host) = headers
+        .get(HOST)
+        .filter(|_| port.is_loopback || !hosts.is_empty())
+    else {
         return Ok(());
     };
     let host = String::from_utf8_lossy(host.as_bytes());
@@ -42,7 +51,10 @@ pub(super) fn check_host(port: &Port, headers: &HeaderMap) -> Result<()> {
 
 /// An address or a name under `localhost` does not come from anybody's DNS.
 fn is_known(host: &str, hosts: &[String]) -> bool {
-    let name = host.rsplit_once(':').filter(|(_, port)| !port.contains(']')).map_or(host, |(name, _)| name);
+    let name = host
+        .rsplit_once(':')
+        .filter(|(_, port)| !port.contains(']'))
+        .map_or(host, |(name, _)| name);
     let name = name.to_ascii_lowercase();
     name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
         || name == "localhost"
@@ -52,10 +64,17 @@ fn is_known(host: &str, hosts: &[String]) -> bool {
 
 /// Browsers say where a request comes from; other clients send neither header.
 pub(super) fn check_origin(allowed: &[String], headers: &HeaderMap) -> Result<()> {
-    let text = |name: &str| headers.get(name).map(|value| value.to_str().unwrap_or("null"));
+    let text = |name: &str| {
+        headers
+            .get(name)
+            .map(|value| value.to_str().unwrap_or("null"))
+    };
     let origin = text(ORIGIN.as_str());
     let is_own_host = |origin: &str| {
-        let host = origin.split_once("://").map(|(_, host)| host).zip(text(HOST.as_str()));
+        let host = origin
+            .split_once("://")
+            .map(|(_, host)| host)
+            .zip(text(HOST.as_str()));
         host.is_some_and(|(one, other)| one.eq_ignore_ascii_case(other))
     };
     let is_own = match text("sec-fetch-site") {
@@ -67,7 +86,10 @@ pub(super) fn check_origin(allowed: &[String], headers: &HeaderMap) -> Result<()
     if is_own || origin.is_some_and(|origin| allowed.iter().any(|one| one == origin)) {
         return Ok(());
     }
-    let problem = Problem::new(Reason::PermissionDenied, "requests from other web sites are not allowed");
+    let problem = Problem::new(
+        Reason::PermissionDenied,
+        "requests from other web sites are not allowed",
+    );
     Err(problem.action("add the site's origin to --http-cors-origins"))
 }
 
@@ -89,7 +111,13 @@ mod tests {
         ] {
             assert!(is_known(host, &hosts), "{host}");
         }
-        for host in ["", "other.test:7402", "localhost.other.test", "127.0.0.1.other.test", "notlocalhost"] {
+        for host in [
+            "",
+            "other.test:7402",
+            "localhost.other.test",
+            "127.0.0.1.other.test",
+            "notlocalhost",
+        ] {
             assert!(!is_known(host, &hosts), "{host}");
         }
     }
@@ -97,12 +125,22 @@ mod tests {
     #[test]
     fn only_same_origin_and_configured_origins_are_accepted() {
         let passes = |origin: Option<&'static str>, site: Option<&'static str>| {
-            let given = [("host", Some("localhost:7402")), ("origin", origin), ("sec-fetch-site", site)];
+            let given = [
+                ("host", Some("localhost:7402")),
+                ("origin", origin),
+                ("sec-fetch-site", site),
+            ];
             let header = |(name, value): (_, Option<_>)| {
-                Some((HeaderName::from_static(name), HeaderValue::from_static(value?)))
+                Some((
+                    HeaderName::from_static(name),
+                    HeaderValue::from_static(value?),
+                ))
             };
-            check_origin(&["https://app.test".into()], &given.into_iter().filter_map(header).collect())
-                .is_ok()
+            check_origin(
+                &["https://app.test".into()],
+                &given.into_iter().filter_map(header).collect(),
+            )
+            .is_ok()
         };
         assert!(passes(None, None) && passes(None, Some("none")));
         assert!(passes(Some("http://localhost:7402"), None));

@@ -11,8 +11,14 @@ use crate::problem::{Problem, Result};
 /// Every node serves these itself, so they work without a leader.
 const OF_NODE: [&str; 3] = ["/v1/cluster", "/v1/shards", "/v1/openapi.json"];
 /// These change or read the catalogue, whichever namespace they name.
-const OF_CATALOGUE: [&str; 6] =
-    ["/v1/cluster/", "/v1/shards/", "/v1/users", "/v1/namespaces", "/v1/session", "/api/"];
+const OF_CATALOGUE: [&str; 6] = [
+    "/v1/cluster/",
+    "/v1/shards/",
+    "/v1/users",
+    "/v1/namespaces",
+    "/v1/session",
+    "/api/",
+];
 /// These concern the shard in the parameter `shard`.
 const OF_SHARD: [&str; 2] = ["/v1/audit", "/v1/cluster/leader"];
 
@@ -20,21 +26,37 @@ const OF_SHARD: [&str; 2] = ["/v1/audit", "/v1/cluster/leader"];
 pub fn of(route: &str, uri: &Uri) -> Result<Target> {
     let parameter = |wanted: &str| {
         let mut query = form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes());
-        query.find(|(name, _)| name == wanted).map(|(_, value)| value.into_owned())
+        query
+            .find(|(name, _)| name == wanted)
+            .map(|(_, value)| value.into_owned())
     };
     Ok(if OF_NODE.contains(&route) {
         Target::Node
     } else if OF_SHARD.contains(&route) {
         // The handler rejects a value that is no number.
-        Target::Shard(parameter("shard").and_then(|id| id.parse().ok()).unwrap_or(FIRST))
+        Target::Shard(
+            parameter("shard")
+                .and_then(|id| id.parse().ok())
+                .unwrap_or(FIRST),
+        )
     } else if route.starts_with("/api/queues/{vhost}") {
-        let vhost = percent_decode_str(uri.path().split('/').nth(3).unwrap_or_default()).decode_utf8_lossy();
+        let vhost = percent_decode_str(uri.path().split('/').nth(3).unwrap_or_default())
+            .decode_utf8_lossy();
         Target::Namespace(namespace_of_vhost(&vhost).into())
     } else if OF_CATALOGUE.iter().any(|prefix| route.starts_with(prefix)) {
         Target::Shard(FIRST)
     } else if let Some(partition) = parameter("partition") {
-        let invalid = || Problem::field("partition", format!("must be a number below {PARTITIONS_MAX}"));
-        let partition = partition.parse().ok().filter(|it| *it < PARTITIONS_MAX).ok_or_else(invalid)?;
+        let invalid = || {
+            Problem::field(
+                "partition",
+                format!("must be a number below {PARTITIONS_MAX}"),
+            )
+        };
+        let partition = partition
+            .parse()
+            .ok()
+            .filter(|it| *it < PARTITIONS_MAX)
+            .ok_or_else(invalid)?;
         Target::Namespace(bind(&parameter("namespace").unwrap_or_default(), partition))
     } else {
         Target::Namespace(parameter("namespace").unwrap_or_default())

@@ -72,7 +72,10 @@ impl<'de> Deserialize<'de> for Headers {
                         "exceeds {HEADER_BYTES_MAX} bytes including names"
                     )));
                 }
-                headers.push(Header { name: name.into(), value: Bytes::from(value) });
+                headers.push(Header {
+                    name: name.into(),
+                    value: Bytes::from(value),
+                });
             }
         }
         Ok(Self(headers))
@@ -115,15 +118,33 @@ mod tests {
             serde_json::from_str::<Headers>(&json.to_string()).map(|headers| headers.0.len())
         };
         assert_eq!(parse(2).unwrap(), 2);
-        assert!(parse(3).unwrap_err().to_string().contains("exceeds 65536 bytes"));
+        assert!(
+            parse(3)
+                .unwrap_err()
+                .to_string()
+                .contains("exceeds 65536 bytes")
+        );
     }
 
     #[test]
     fn any_headers_survive_a_round_trip() {
-        let pairs: [(&str, &[u8]); 4] = [("a", b"1"), ("a", b"2"), ("b", b"\xff"), ("c_base64", b"text")];
-        let headers = pairs.map(|(name, value)| Header { name: name.into(), value: value.into() }).to_vec();
+        let pairs: [(&str, &[u8]); 4] = [
+            ("a", b"1"),
+            ("a", b"2"),
+            ("b", b"\xff"),
+            ("c_base64", b"text"),
+        ];
+        let headers = pairs
+            .map(|(name, value)| Header {
+                name: name.into(),
+                value: value.into(),
+            })
+            .to_vec();
         let text = serde_json::to_string(&Headers(headers.clone())).unwrap();
-        assert_eq!(text, r#"{"a":["1","2"],"b_base64":"/w==","c_base64_base64":"dGV4dA=="}"#);
+        assert_eq!(
+            text,
+            r#"{"a":["1","2"],"b_base64":"/w==","c_base64_base64":"dGV4dA=="}"#
+        );
         assert_eq!(serde_json::from_str::<Headers>(&text).unwrap().0, headers);
     }
 }

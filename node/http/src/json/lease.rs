@@ -43,7 +43,13 @@ impl Lease {
         let (subscription, partition) = partitions::split(subscription);
         let position = position.parse().ok()?;
         let token = token.parse().ok()?;
-        Some(Self { queue: queue.into(), subscription: subscription.into(), partition, position, token })
+        Some(Self {
+            queue: queue.into(),
+            subscription: subscription.into(),
+            partition,
+            position,
+            token,
+        })
     }
 }
 
@@ -53,17 +59,22 @@ impl ToSchema for Lease {}
 #[cfg(test)]
 impl PartialSchema for Lease {
     fn schema() -> RefOr<Schema> {
-        let text = ObjectBuilder::new().schema_type(Type::String).pattern(Some("^.+:[0-9]+:[0-9]+$"));
+        let text = ObjectBuilder::new()
+            .schema_type(Type::String)
+            .pattern(Some("^.+:[0-9]+:[0-9]+$"));
         let description = "Names a lease, as `QUEUE/SUBSCRIPTION:POSITION:TOKEN`. In a partition, the \
                            subscription is followed by `@PARTITION`.";
-        text.description(Some(description)).examples(["orders/default:1:1"]).into()
+        text.description(Some(description))
+            .examples(["orders/default:1:1"])
+            .into()
     }
 }
 
 impl fmt::Display for Lease {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}", self.queue, self.subscription)?;
-        self.partition.map_or(Ok(()), |partition| write!(f, "@{partition}"))?;
+        self.partition
+            .map_or(Ok(()), |partition| write!(f, "@{partition}"))?;
         write!(f, ":{}:{}", self.position, self.token)
     }
 }
@@ -125,10 +136,14 @@ impl Settlement {
             (Outcome::Ack, Some(result), None) => Some(json_body("result", result)?),
             (Outcome::Extend, None, Some(progress)) => Some(json_body("progress", progress)?),
             _ => {
-                return Err(Problem::field("outcome", "must be ack with a result, and extend with progress"));
+                return Err(Problem::field(
+                    "outcome",
+                    "must be ack with a result, and extend with progress",
+                ));
             }
         };
-        let [reason, stack] = [&self.reason, &self.stack].map(|text| text.as_deref().unwrap_or_default());
+        let [reason, stack] =
+            [&self.reason, &self.stack].map(|text| text.as_deref().unwrap_or_default());
         let outcome = match self.outcome {
             Outcome::Ack => command::Outcome::Ack,
             Outcome::Retry => command::Outcome::Retry,

@@ -56,11 +56,14 @@ fn even_null<'de, D: Deserializer<'de>>(input: D) -> Result<Option<Box<RawValue>
 
 impl NewMessage {
     pub fn into_stored(self) -> Result<message::Message> {
-        let (body, content_type) = match (bytes_in("body", self.body, self.body_base64)?, self.json) {
+        let (body, content_type) = match (bytes_in("body", self.body, self.body_base64)?, self.json)
+        {
             (Some(body), None) => (body, self.content_type.unwrap_or_default()),
-            (None, Some(json)) => {
-                (json_body("json", &json)?, self.content_type.unwrap_or_else(|| "application/json".into()))
-            }
+            (None, Some(json)) => (
+                json_body("json", &json)?,
+                self.content_type
+                    .unwrap_or_else(|| "application/json".into()),
+            ),
             _ => {
                 return Err(Problem::field(
                     "body",
@@ -99,7 +102,10 @@ pub fn json_body(field: &str, json: &RawValue) -> Result<Bytes> {
             _ => {}
         }
         if depth > NESTING_MAX {
-            return Err(Problem::field(field, format!("is nested more than {NESTING_MAX} levels deep")));
+            return Err(Problem::field(
+                field,
+                format!("is nested more than {NESTING_MAX} levels deep"),
+            ));
         }
     }
     Ok(Bytes::copy_from_slice(json.get().as_bytes()))
@@ -110,8 +116,12 @@ pub fn encode(message: &message::Message) -> Bytes {
 }
 
 pub fn decode(stored: Bytes) -> Result<message::Message> {
-    let failed =
-        |error| Problem::new(Reason::Internal, format!("failed to decode a stored message: {error}"));
+    let failed = |error| {
+        Problem::new(
+            Reason::Internal,
+            format!("failed to decode a stored message: {error}"),
+        )
+    };
     message::Message::decode(stored).map_err(failed)
 }
 
@@ -176,14 +186,19 @@ pub struct Message {
 
 impl Message {
     pub fn new(position: u64, published_at_ms: u64, message: message::Message) -> Self {
-        Self { position, published_at: Time(published_at_ms), content: message.into() }
+        Self {
+            position,
+            published_at: Time(published_at_ms),
+            content: message.into(),
+        }
     }
 }
 
 /// Cuts a body to at most `bytes_max`, and text between two characters.
 pub fn shorten(body: &mut Bytes, bytes_max: usize) {
     if body.len() > bytes_max {
-        let end = std::str::from_utf8(body).map_or(bytes_max, |text| text.floor_char_boundary(bytes_max));
+        let end =
+            std::str::from_utf8(body).map_or(bytes_max, |text| text.floor_char_boundary(bytes_max));
         body.truncate(end);
     }
 }

@@ -54,7 +54,13 @@ pub struct Progress {
 pub fn progress(source: (&str, &str), partition: Option<u32>, peeked: Peeked) -> Progress {
     let queue = source.0.into();
     let subscription = source.1.into();
-    let lease = Lease { queue, subscription, partition, position: peeked.position, token: peeked.token };
+    let lease = Lease {
+        queue,
+        subscription,
+        partition,
+        position: peeked.position,
+        token: peeked.token,
+    };
     let failures = peeked.failures.into_iter();
     Progress {
         subscription: source.1.into(),

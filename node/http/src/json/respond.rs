@@ -14,9 +14,13 @@ use serde::Serialize;
 
 use crate::problem::{Problem, Result};
 
-pub fn large_json(service: &Service, context: &Context, value: &impl Serialize) -> Result<Response> {
-    let bytes =
-        serde_json::to_vec(value).map_err(|error| Problem::new(Reason::Internal, error.to_string()))?;
+pub fn large_json(
+    service: &Service,
+    context: &Context,
+    value: &impl Serialize,
+) -> Result<Response> {
+    let bytes = serde_json::to_vec(value)
+        .map_err(|error| Problem::new(Reason::Internal, error.to_string()))?;
     large(service, context, "application/json", bytes.into())
 }
 
@@ -50,14 +54,20 @@ impl AsRef<[u8]> for Reserved {
 
 /// A response that already has its share of the budget.
 pub fn reserved(content_type: &'static str, bytes: Bytes, permit: Option<Permit>) -> Response {
-    let head = [(CONTENT_TYPE, content_type.to_owned()), (CONTENT_LENGTH, bytes.len().to_string())];
+    let head = [
+        (CONTENT_TYPE, content_type.to_owned()),
+        (CONTENT_LENGTH, bytes.len().to_string()),
+    ];
     if bytes.len() <= SHORT_BYTES_MAX {
         return (head, bytes).into_response();
     }
     // In pieces, because the server takes the next one only when the client keeps up.
-    let bytes = Bytes::from_owner(Reserved { bytes, _permit: permit });
-    let pieces = (0..bytes.len())
-        .step_by(SHORT_BYTES_MAX)
-        .map(move |from| Ok::<_, Infallible>(bytes.slice(from..bytes.len().min(from + SHORT_BYTES_MAX))));
+    let bytes = Bytes::from_owner(Reserved {
+        bytes,
+        _permit: permit,
+    });
+    let pieces = (0..bytes.len()).step_by(SHORT_BYTES_MAX).map(move |from| {
+        Ok::<_, Infallible>(bytes.slice(from..bytes.len().min(from + SHORT_BYTES_MAX)))
+    });
     (head, Body::from_stream(futures::stream::iter(pieces))).into_response()
 }

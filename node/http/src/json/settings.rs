@@ -223,14 +223,26 @@ with_delivery! {
 
 impl QueueSettings {
     pub fn of(stored: &command::QueueSettings, routes: Vec<String>, partitions: u32) -> Self {
-        let command::Retain { until_done, for_ms, bytes, count, latest_per_key } = stored.retain;
+        let command::Retain {
+            until_done,
+            for_ms,
+            bytes,
+            count,
+            latest_per_key,
+        } = stored.retain;
         Self {
             ttl_ms: unless_default(stored.ttl_ms),
             priorities: Some(stored.priorities),
             max_length: unless_default(stored.max_length),
             max_bytes: unless_default(stored.max_bytes),
             on_full: OnFull::of(stored.on_full()),
-            retain: Some(Retain { until_done, for_ms, bytes, count, latest_per_key }),
+            retain: Some(Retain {
+                until_done,
+                for_ms,
+                bytes,
+                count,
+                latest_per_key,
+            }),
             routes: Some(routes),
             trace_bytes: unless_default(stored.trace_bytes),
             compression: Compression::of(stored.compression()),
@@ -241,14 +253,26 @@ impl QueueSettings {
 
     /// The queue's own settings, and its routes.
     pub fn queue(self) -> (command::QueueSettings, Vec<String>) {
-        let Retain { until_done, for_ms, bytes, count, latest_per_key } = self.retain.unwrap_or_default();
+        let Retain {
+            until_done,
+            for_ms,
+            bytes,
+            count,
+            latest_per_key,
+        } = self.retain.unwrap_or_default();
         let settings = command::QueueSettings {
             ttl_ms: self.ttl_ms.unwrap_or(0),
             priorities: self.priorities.unwrap_or(false),
             max_length: self.max_length.unwrap_or(0),
             max_bytes: self.max_bytes.unwrap_or(0),
             on_full: OnFull::number(self.on_full),
-            retain: command::Retain { until_done, for_ms, bytes, count, latest_per_key },
+            retain: command::Retain {
+                until_done,
+                for_ms,
+                bytes,
+                count,
+                latest_per_key,
+            },
             trace_bytes: self.trace_bytes.unwrap_or(0),
             compression: Compression::number(self.compression),
         };
@@ -258,13 +282,19 @@ impl QueueSettings {
 
 impl SubscriptionSettings {
     pub fn of((stored, filter, forward): Delivery) -> Self {
-        let forward =
-            unless_default(forward).map(|command::Forward { exhausted, parked, expired, dropped }| Forward {
+        let forward = unless_default(forward).map(
+            |command::Forward {
+                 exhausted,
+                 parked,
+                 expired,
+                 dropped,
+             }| Forward {
                 exhausted,
                 parked,
                 expired,
                 dropped,
-            });
+            },
+        );
         Self {
             start: None,
             order: Order::of(stored.order()),
@@ -279,7 +309,10 @@ impl SubscriptionSettings {
             auto_ack: Some(stored.auto_ack),
             max_lag: unless_default(stored.max_lag),
             on_lag: OnFull::of(stored.on_lag()),
-            filter: filter.map(|filter| Filter { subject: filter.subject, headers: Headers(filter.headers) }),
+            filter: filter.map(|filter| Filter {
+                subject: filter.subject,
+                headers: Headers(filter.headers),
+            }),
             forward,
         }
     }

@@ -84,9 +84,15 @@ impl Stats {
             acknowledged: self.acknowledged + other.acknowledged,
             failed: self.failed + other.failed,
             published_per_second: rounded(self.published_per_second + other.published_per_second),
-            acknowledged_per_second: rounded(self.acknowledged_per_second + other.acknowledged_per_second),
+            acknowledged_per_second: rounded(
+                self.acknowledged_per_second + other.acknowledged_per_second,
+            ),
             failed_per_second: rounded(self.failed_per_second + other.failed_per_second),
-            in_transit: self.in_transit.into_iter().chain(other.in_transit).reduce(|one, other| one + other),
+            in_transit: self
+                .in_transit
+                .into_iter()
+                .chain(other.in_transit)
+                .reduce(|one, other| one + other),
         }
     }
 

@@ -31,22 +31,31 @@ impl FromStr for Time {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let ms = text.parse::<Timestamp>().ok().and_then(|time| u64::try_from(time.as_millisecond()).ok());
-        let wrong = || format!("{text:?} is not a time after 1970 with a zone, such as 2026-12-24T18:00:00Z");
+        let ms = text
+            .parse::<Timestamp>()
+            .ok()
+            .and_then(|time| u64::try_from(time.as_millisecond()).ok());
+        let wrong = || {
+            format!("{text:?} is not a time after 1970 with a zone, such as 2026-12-24T18:00:00Z")
+        };
         ms.and_then(Self::unless_zero).ok_or_else(wrong)
     }
 }
 
 impl Serialize for Time {
     fn serialize<S: Serializer>(&self, output: S) -> Result<S::Ok, S::Error> {
-        let time = i64::try_from(self.0).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
+        let time = i64::try_from(self.0)
+            .ok()
+            .and_then(|ms| Timestamp::from_millisecond(ms).ok());
         output.collect_str(&format_args!("{:.3}", time.unwrap_or(Timestamp::MAX)))
     }
 }
 
 impl<'de> Deserialize<'de> for Time {
     fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Self, D::Error> {
-        String::deserialize(input)?.parse().map_err(de::Error::custom)
+        String::deserialize(input)?
+            .parse()
+            .map_err(de::Error::custom)
     }
 }
 
@@ -58,7 +67,10 @@ pub struct Start(pub command::Start);
 
 impl Start {
     pub fn position(at: u64) -> Self {
-        Self(command::Start { kind: StartKind::Position.into(), at })
+        Self(command::Start {
+            kind: StartKind::Position.into(),
+            at,
+        })
     }
 }
 
@@ -98,7 +110,10 @@ impl Visitor<'_> for Start {
             (_, _, Ok(Time(ms))) => (StartKind::Time, ms),
             _ => return Err(E::invalid_value(de::Unexpected::Str(text), &self)),
         };
-        Ok(Self(command::Start { kind: kind.into(), at }))
+        Ok(Self(command::Start {
+            kind: kind.into(),
+            at,
+        }))
     }
 }
 
@@ -112,7 +127,11 @@ pub fn text_or_base64(bytes: &[u8]) -> (Option<String>, Option<String>) {
 
 /// Like [`text_or_base64`], but neither is set for no bytes.
 pub fn key_out(key: &[u8]) -> (Option<String>, Option<String>) {
-    if key.is_empty() { (None, None) } else { text_or_base64(key) }
+    if key.is_empty() {
+        (None, None)
+    } else {
+        text_or_base64(key)
+    }
 }
 
 /// Bytes as a JSON value, or else in Base64. Neither is set for no bytes.
@@ -124,9 +143,16 @@ pub fn json_or_base64(bytes: &[u8]) -> (Option<Box<RawValue>>, Option<String>) {
 }
 
 /// The bytes in a field or its `_base64` twin.
-pub fn bytes_in(field: &str, text: Option<String>, base64: Option<String>) -> Result<Option<Bytes>> {
+pub fn bytes_in(
+    field: &str,
+    text: Option<String>,
+    base64: Option<String>,
+) -> Result<Option<Bytes>> {
     match (text, base64) {
-        (Some(_), Some(_)) => Err(Problem::field(field, format!("cannot be combined with {field}_base64"))),
+        (Some(_), Some(_)) => Err(Problem::field(
+            field,
+            format!("cannot be combined with {field}_base64"),
+        )),
         (None, Some(encoded)) => from_base64(&format!("{field}_base64"), &encoded).map(Some),
         (text, None) => Ok(text.map(Bytes::from)),
     }

@@ -50,9 +50,21 @@ impl Origin {
         }
         // The request may have used its one hop to get here. What it asks of a partition has a hop of its
         // own, which forms no loop because it names that partition, and so is not spread again.
-        let connection = parts.extensions.get().cloned().map(|it| Connection { is_forwarded: false, ..it });
-        let method = if parts.method == Method::HEAD { Method::GET } else { parts.method.clone() };
-        Self { method, uri: parts.uri.clone(), credentials, connection }
+        let connection = parts.extensions.get().cloned().map(|it| Connection {
+            is_forwarded: false,
+            ..it
+        });
+        let method = if parts.method == Method::HEAD {
+            Method::GET
+        } else {
+            parts.method.clone()
+        };
+        Self {
+            method,
+            uri: parts.uri.clone(),
+            credentials,
+            connection,
+        }
     }
 }
 
@@ -93,8 +105,13 @@ impl Caller {
     /// The caller's own request, without its body.
     pub fn again(&self) -> Ask {
         let Origin { method, uri, .. } = &self.origin;
-        let query = form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes()).into_owned().collect();
-        Ask { query, ..self.ask(method.clone(), uri.path().into()) }
+        let query = form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes())
+            .into_owned()
+            .collect();
+        Ask {
+            query,
+            ..self.ask(method.clone(), uri.path().into())
+        }
     }
 }
 
@@ -116,13 +133,19 @@ impl Ask {
 
     /// Passes on a header of the caller's request.
     pub fn header(mut self, name: &'static str, of: &HeaderMap) -> Self {
-        self.headers.extend(of.get(name).map(|value| (HeaderName::from_static(name), value.clone())));
+        self.headers.extend(
+            of.get(name)
+                .map(|value| (HeaderName::from_static(name), value.clone())),
+        );
         self
     }
 
     /// Sets the deadline to so long from now.
     pub fn within(self, time: Duration) -> Self {
-        Self { deadline: Instant::now() + time, ..self }
+        Self {
+            deadline: Instant::now() + time,
+            ..self
+        }
     }
 
     /// Extends the deadline of a request that waits.
@@ -132,13 +155,22 @@ impl Ask {
 
     /// Sends it to a route outside of the namespaces.
     pub async fn send_global(self) -> Result<Response> {
-        Self { query: Vec::new(), ..self }.dispatch().await
+        Self {
+            query: Vec::new(),
+            ..self
+        }
+        .dispatch()
+        .await
     }
 
     /// A partition's response, whose body may still be on its way.
     pub fn send(&self, partition: u32) -> BoxFuture<'static, Result<Response>> {
         let ask = self.clone().with("partition", partition);
-        Box::pin(async move { ask.dispatch().await.map_err(|problem| problem.in_partition(partition)) })
+        Box::pin(async move {
+            ask.dispatch()
+                .await
+                .map_err(|problem| problem.in_partition(partition))
+        })
     }
 
     /// A partition's answer. No content is `null`.
@@ -165,19 +197,34 @@ impl Ask {
             let answer = ask(partition);
             async move { (partition, answer.await) }
         };
-        stream::iter(partitions).map(one).buffered(CONCURRENCY).boxed()
+        stream::iter(partitions)
+            .map(one)
+            .buffered(CONCURRENCY)
+            .boxed()
     }
 
     async fn dispatch(self) -> Result<Response> {
-        let router =
-            self.router.ok_or_else(|| Problem::internal("a request to one partition was spread again"))?;
+        let router = self
+            .router
+            .ok_or_else(|| Problem::internal("a request to one partition was spread again"))?;
         if Instant::now() >= self.deadline {
-            return Err(Problem::new(Reason::NoQuorum, "other partitions took too long to answer"));
+            return Err(Problem::new(
+                Reason::NoQuorum,
+                "other partitions took too long to answer",
+            ));
         }
-        let query = form_urlencoded::Serializer::new(String::new()).extend_pairs(&self.query).finish();
-        let late = if self.method == Method::GET { Reason::NoQuorum } else { Reason::Unknown };
+        let query = form_urlencoded::Serializer::new(String::new())
+            .extend_pairs(&self.query)
+            .finish();
+        let late = if self.method == Method::GET {
+            Reason::NoQuorum
+        } else {
+            Reason::Unknown
+        };
         let mut request = Request::new(Body::from(self.body));
-        *request.uri_mut() = format!("{}?{query}", self.path).parse().map_err(Problem::internal)?;
+        *request.uri_mut() = format!("{}?{query}", self.path)
+            .parse()
+            .map_err(Problem::internal)?;
         *request.method_mut() = self.method;
         *request.headers_mut() = self.headers;
         if let Some(connection) = self.connection {
@@ -187,8 +234,15 @@ impl Ask {
             return Err(Problem::new(late, "its leader did not answer in time"));
         };
         let status = response.status();
-        if response.headers().get(CONTENT_TYPE).is_some_and(|kind| kind == MEDIA_TYPE) {
-            return Err(Problem::relayed(status, read(response, self.deadline).await?));
+        if response
+            .headers()
+            .get(CONTENT_TYPE)
+            .is_some_and(|kind| kind == MEDIA_TYPE)
+        {
+            return Err(Problem::relayed(
+                status,
+                read(response, self.deadline).await?,
+            ));
         }
         if status.is_success() {
             Ok(response)
@@ -199,8 +253,18 @@ impl Ask {
 }
 
 async fn read<T: DeserializeOwned>(response: Response, deadline: Instant) -> Result<T> {
-    let Ok(Ok(bytes)) = timeout_at(deadline, to_bytes(response.into_body(), ANSWER_BYTES_MAX)).await else {
-        return Err(Problem::new(Reason::Unknown, "the answer of a partition's leader was cut short"));
+    let Ok(Ok(bytes)) =
+        timeout_at(deadline, to_bytes(response.into_body(), ANSWER_BYTES_MAX)).await
+    else {
+        return Err(Problem::new(
+            Reason::Unknown,
+            "the answer of a partition's leader was cut short",
+        ));
     };
-    serde_json::from_slice(if bytes.is_empty() { b"null" } else { &bytes[..] }).map_err(Problem::internal)
+    serde_json::from_slice(if bytes.is_empty() {
+        b"null"
+    } else {
+        &bytes[..]
+    })
+    .map_err(Problem::internal)
 }

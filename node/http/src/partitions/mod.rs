@@ -39,8 +39,11 @@ pub enum Outcome<T> {
 
 impl<T> Outcome<T> {
     pub fn of(result: Result<T, impl Into<Problem>>) -> Result<Self> {
-        let partitioned = |problem: Problem| problem.partitions().map(Self::Partitioned).ok_or(problem);
-        result.map(Self::Done).or_else(|error| partitioned(error.into()))
+        let partitioned =
+            |problem: Problem| problem.partitions().map(Self::Partitioned).ok_or(problem);
+        result
+            .map(Self::Done)
+            .or_else(|error| partitioned(error.into()))
     }
 }
 
@@ -55,7 +58,9 @@ pub struct Partial {
 }
 
 impl Partial {
-    pub const YES: Self = Self { partial: Some(true) };
+    pub const YES: Self = Self {
+        partial: Some(true),
+    };
     pub const NO: Self = Self { partial: None };
 
     /// `None` for an unavailable partition, if the caller accepts that.
@@ -90,7 +95,9 @@ pub async fn declared(caller: &Caller, context: &Context, queue: &str) -> Result
     if let Outcome::Done((found, _)) = Outcome::of(service.declared_queue(context, queue).await)? {
         return Ok(found);
     }
-    let first = service.admit_another(context, bind(context.namespace(), 0)).await?;
+    let first = service
+        .admit_another(context, bind(context.namespace(), 0))
+        .await?;
     Ok(service.declared_queue(&first, queue).await?.0)
 }
 

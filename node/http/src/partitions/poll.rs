@@ -86,24 +86,51 @@ pub async fn receive(
     partitions: u32,
     wait: Duration,
 ) -> Result<Result<Response, Vec<u32>>> {
-    let path = format!("/internal/ready/{}/{}", escape(&queue), escape(&subscription));
-    let look = caller.ask(Method::GET, path).with("interval_ms", partitions.max(INTERVAL_MS_MIN));
+    let path = format!(
+        "/internal/ready/{}/{}",
+        escape(&queue),
+        escape(&subscription)
+    );
+    let look = caller
+        .ask(Method::GET, path)
+        .with("interval_ms", partitions.max(INTERVAL_MS_MIN));
     let deadline = Instant::now() + wait;
-    let mut poll =
-        Poll { look, take, partitions, deadline, tried: BTreeMap::new(), unavailable: BTreeSet::new() };
+    let mut poll = Poll {
+        look,
+        take,
+        partitions,
+        deadline,
+        tried: BTreeMap::new(),
+        unavailable: BTreeSet::new(),
+    };
     // Hashed, because callers that take turns between queues would keep meeting the same partition.
-    let first = of_key(&caller.node.polls.count.fetch_add(1, Ordering::Relaxed).to_le_bytes(), partitions);
+    let first = of_key(
+        &caller
+            .node
+            .polls
+            .count
+            .fetch_add(1, Ordering::Relaxed)
+            .to_le_bytes(),
+        partitions,
+    );
     let found = async {
         if let Some(response) = poll.sweep(first).await? {
             return Ok(Some(response));
         }
-        let line = caller.node.polls.line([caller.context.namespace().into(), queue, subscription]);
+        let line = caller
+            .node
+            .polls
+            .line([caller.context.namespace().into(), queue, subscription]);
         match timeout_at(deadline, line.lock()).await {
             Ok(_turn) if Instant::now() < deadline => poll.watch().await,
             _ => Ok(None),
         }
     };
-    let found = caller.service().until_stopping().run_until_cancelled_owned(found).await;
+    let found = caller
+        .service()
+        .until_stopping()
+        .run_until_cancelled_owned(found)
+        .await;
     let found = found.ok_or(STOPPING)??;
     Ok(found.ok_or_else(|| poll.unavailable.into_iter().collect()))
 }
@@ -117,10 +144,17 @@ impl Poll {
         // Tasks, because a look that is not polled could hold up the link that the receive needs.
         let start = move |step| {
             let partition = (first + step) % partitions;
-            let task = tokio::spawn(look.clone().within(LOOK_TIMEOUT).get::<Option<Mark>>(partition));
+            let task = tokio::spawn(
+                look.clone()
+                    .within(LOOK_TIMEOUT)
+                    .get::<Option<Mark>>(partition),
+            );
             std::future::ready((partition, Instant::now() + PATIENCE, task))
         };
-        let mut looks = stream::iter(0..partitions).map(start).buffered(LOOK_AHEAD).boxed();
+        let mut looks = stream::iter(0..partitions)
+            .map(start)
+            .buffered(LOOK_AHEAD)
+            .boxed();
         while let Some((partition, patience, mut task)) = looks.next().await {
             match timeout_at(patience, &mut task).await {
                 Ok(looked) => match self.take_if(partition, looked.unwrap_or(Ok(None))).await? {
@@ -148,37 +182,65 @@ impl Poll {
         let deadline = self.deadline;
         let mut looks = JoinSet::new();
         let wait = move |partition, pause: Duration, tried: Option<Mark>| {
-            let look = tried.into_iter().fold(look.clone(), |look, mark| look.with("tried", mark));
+            let look = tried
+                .into_iter()
+                .fold(look.clone(), |look, mark| look.with("tried", mark));
             async move {
                 sleep(pause).await;
                 let left = deadline.saturating_duration_since(Instant::now());
-                let looked = look.with("wait_ms", left.as_millis()).waiting(left).get(partition).await;
+                let looked = look
+                    .with("wait_ms", left.as_millis())
+                    .waiting(left)
+                    .get(partition)
+                    .await;
                 (partition, looked)
             }
         };
         for partition in 0..self.partitions {
-            looks.spawn(wait(partition, Duration::ZERO, self.tried.get(&partition).copied()));
+            looks.spawn(wait(
+                partition,
+                Duration::ZERO,
+                self.tried.get(&partition).copied(),
+            ));
         }
-        while let Ok(Some(Ok((partition, looked)))) = timeout_at(deadline, looks.join_next()).await {
+        while let Ok(Some(Ok((partition, looked)))) = timeout_at(deadline, looks.join_next()).await
+        {
             if let Some(response) = self.take_if(partition, looked).await? {
                 return Ok(Some(response));
             }
-            let pause = if self.unavailable.contains(&partition) { PAUSE_FAILED } else { PAUSE_EMPTY };
+            let pause = if self.unavailable.contains(&partition) {
+                PAUSE_FAILED
+            } else {
+                PAUSE_EMPTY
+            };
             looks.spawn(wait(partition, pause, self.tried.get(&partition).copied()));
         }
         Ok(None)
     }
 
-    async fn take_if(&mut self, partition: u32, looked: Result<Option<Mark>>) -> Result<Option<Response>> {
+    async fn take_if(
+        &mut self,
+        partition: u32,
+        looked: Result<Option<Mark>>,
+    ) -> Result<Option<Response>> {
         let taken = match looked {
             Ok(Some(mark)) => {
                 self.tried.insert(partition, mark);
-                self.take.clone().waiting(Duration::ZERO).send(partition).await.map(Some)
+                self.take
+                    .clone()
+                    .waiting(Duration::ZERO)
+                    .send(partition)
+                    .await
+                    .map(Some)
             }
             other => other.map(|_| None),
         };
-        let is_missing =
-            |it: &Problem| matches!(it.reason(), Reason::UnknownQueue | Reason::UnknownSubscription);
+        let is_missing = |it: &Problem| {
+            matches!(
+                it.reason(),
+                Reason::UnknownQueue | Reason::UnknownSubscription
+            )
+        };
         let taken = match taken {
             // A limit of the caller's is no fault of the partition.
             Err(problem) if problem.reason() == Reason::Overloaded => return Err(problem),
@@ -191,9 +253,11 @@ impl Poll {
             Some(_) => self.unavailable.remove(&partition),
         };
         let empty = NO_MESSAGES.len().to_string();
-        Ok(taken
-            .flatten()
-            .filter(|it| it.headers().get(CONTENT_LENGTH).is_none_or(|length| *length != *empty)))
+        Ok(taken.flatten().filter(|it| {
+            it.headers()
+                .get(CONTENT_LENGTH)
+                .is_none_or(|length| *length != *empty)
+        }))
     }
 }
 
@@ -210,10 +274,18 @@ pub(super) struct Waiting {
 pub(super) async fn ready(
     caller: Caller,
     Path((queue, name)): Path<(String, String)>,
-    Query(Waiting { wait_ms, interval_ms, tried }): Query<Waiting>,
+    Query(Waiting {
+        wait_ms,
+        interval_ms,
+        tried,
+    }): Query<Waiting>,
 ) -> Result<Json<Option<Mark>>> {
     Refusal::unless_at_most("wait_ms", wait_ms, WAIT_MS_MAX, "ms")?;
-    let _counted = if wait_ms > 0 { caller.count_connection()? } else { Vec::new() };
+    let _counted = if wait_ms > 0 {
+        caller.count_connection()?
+    } else {
+        Vec::new()
+    };
     let service = caller.service();
     let context = &caller.context;
     let begun = Instant::now();
@@ -221,11 +293,24 @@ pub(super) async fn ready(
     let deadline = begun + Duration::from_millis(wait_ms);
     loop {
         let (stat, _) = service.stat(context, &queue, name.clone()).await?;
-        let counts = [stat.ready, stat.leased, stat.length, stat.published, stat.counts.failed];
-        let mark = counts.into_iter().fold(0, |mark: Mark, count| mark.rotate_left(13) ^ count);
+        let counts = [
+            stat.ready,
+            stat.leased,
+            stat.length,
+            stat.published,
+            stat.counts.failed,
+        ];
+        let mark = counts
+            .into_iter()
+            .fold(0, |mark: Mark, count| mark.rotate_left(13) ^ count);
         if stat.ready > 0
             && (tried != Some(mark) || begun.elapsed() >= RETRY_UNCHANGED)
-            && service.subs(context, &queue).await?.0.iter().any(|sub| sub.name == name && !sub.paused)
+            && service
+                .subs(context, &queue)
+                .await?
+                .0
+                .iter()
+                .any(|sub| sub.name == name && !sub.paused)
         {
             return Ok(Json(Some(mark)));
         }
@@ -233,6 +318,9 @@ pub(super) async fn ready(
             return Ok(Json(None));
         }
         let next = Instant::now() + Duration::from_millis(interval_ms.max(INTERVAL_MS_MIN).into());
-        stopping.run_until_cancelled(sleep_until(next.min(deadline))).await.ok_or(STOPPING)?;
+        stopping
+            .run_until_cancelled(sleep_until(next.min(deadline)))
+            .await
+            .ok_or(STOPPING)?;
     }
 }

@@ -52,7 +52,11 @@ pub struct Selection<'a> {
 
 impl Selection<'_> {
     pub fn after(after: String) -> Self {
-        Self { after, names: &|_| true, at_once: usize::MAX }
+        Self {
+            after,
+            names: &|_| true,
+            at_once: usize::MAX,
+        }
     }
 }
 
@@ -79,21 +83,34 @@ pub async fn walk(
 
 /// The visible partitioned queues in a range of names, with their numbers of partitions. None if the request
 /// names a partition.
-pub async fn partitioned(caller: &Caller, after: &str, last: Option<&str>) -> Result<BTreeMap<String, u32>> {
+pub async fn partitioned(
+    caller: &Caller,
+    after: &str,
+    last: Option<&str>,
+) -> Result<BTreeMap<String, u32>> {
     let mut found = BTreeMap::new();
-    let add = |QueueSummary { name, partitions, .. }| {
+    let add = |QueueSummary {
+                   name, partitions, ..
+               }| {
         let is_within = last.is_none_or(|last| *name <= *last);
         found.extend((is_within && partitions > 0).then_some((name, partitions)));
         is_within
     };
     if caller.partition().is_none() {
-        caller.service().summaries(&caller.context, after, add).await?;
+        caller
+            .service()
+            .summaries(&caller.context, after, add)
+            .await?;
     }
     Ok(found)
 }
 
 /// With the statistics of the context's partition. Also returns whether there may be more.
-async fn page(caller: &Caller, context: &Context, wanted: &Selection<'_>) -> Result<(Vec<Summary>, bool)> {
+async fn page(
+    caller: &Caller,
+    context: &Context,
+    wanted: &Selection<'_>,
+) -> Result<(Vec<Summary>, bool)> {
     let rates = caller.service().current_rates(context);
     let mut page = Vec::new();
     let mut count = 0;
@@ -117,7 +134,10 @@ async fn page(caller: &Caller, context: &Context, wanted: &Selection<'_>) -> Res
         }
         count < PAGE_SUBSCRIPTIONS && page.len() < wanted.at_once
     };
-    caller.service().summaries(context, &wanted.after, add).await?;
+    caller
+        .service()
+        .summaries(context, &wanted.after, add)
+        .await?;
     let more = count >= PAGE_SUBSCRIPTIONS || page.len() >= wanted.at_once;
     Ok((page, more))
 }
@@ -130,7 +150,10 @@ async fn add_in_transit(caller: &Caller, context: &Context, page: &mut [Summary]
                 Err(QueryError::Refused(_)) => 0, // deleted meanwhile
                 count => count?,
             };
-            queue.subs.iter_mut().for_each(|sub| sub.stats.in_transit = Some(count));
+            queue
+                .subs
+                .iter_mut()
+                .for_each(|sub| sub.stats.in_transit = Some(count));
             Ok(())
         });
     }
@@ -144,15 +167,30 @@ async fn add_other_partitions(
     page: &mut [Summary],
     partial: Partial,
 ) -> Result<()> {
-    let mut queues: Vec<_> = page.iter_mut().filter(|queue| queue.partitions > 0).collect();
-    let Some(last) = queues.last().map(|queue| queue.name.clone()) else { return Ok(()) };
-    let partitions = queues.iter().map(|queue| queue.partitions).max().unwrap_or(0);
+    let mut queues: Vec<_> = page
+        .iter_mut()
+        .filter(|queue| queue.partitions > 0)
+        .collect();
+    let Some(last) = queues.last().map(|queue| queue.name.clone()) else {
+        return Ok(());
+    };
+    let partitions = queues
+        .iter()
+        .map(|queue| queue.partitions)
+        .max()
+        .unwrap_or(0);
     let ask = caller.ask(Method::GET, "/internal/summaries".into());
-    let ask = ask.with("namespace", context.namespace()).with("after", after).with("last", last);
+    let ask = ask
+        .with("namespace", context.namespace())
+        .with("after", after)
+        .with("last", last);
     let mut answers = ask.each::<Vec<Summary>>(1..partitions);
     while let Some((partition, answer)) = answers.next().await {
         let answer = partial.accept(answer)?;
-        for queue in queues.iter_mut().filter(|queue| partition < queue.partitions) {
+        for queue in queues
+            .iter_mut()
+            .filter(|queue| partition < queue.partitions)
+        {
             match &answer {
                 None => queue.unavailable.push(partition),
                 Some(found) => match found.binary_search_by(|it| it.name.cmp(&queue.name)) {
@@ -192,7 +230,11 @@ pub(super) async fn of_partition(
         found.push(queue);
         true
     };
-    let wanted = Selection { after, names: &|name| *name <= *last, at_once: usize::MAX };
+    let wanted = Selection {
+        after,
+        names: &|name| *name <= *last,
+        at_once: usize::MAX,
+    };
     walk(&caller, &caller.context, wanted, Partial::NO, &mut add).await?;
     caller.large(&found)
 }

@@ -45,13 +45,19 @@ struct CloudEvent {
 
 #[derive(Deserialize)]
 struct Structured<'a>(
-    #[serde(borrow, deserialize_with = "bounded::members::<_, _, HEADERS_PARSED_MAX>")]
+    #[serde(
+        borrow,
+        deserialize_with = "bounded::members::<_, _, HEADERS_PARSED_MAX>"
+    )]
     Vec<(String, &'a RawValue)>,
 );
 
 #[derive(Deserialize)]
 struct Batched<'a>(
-    #[serde(borrow, deserialize_with = "bounded::list::<_, _, TRANSACTION_MESSAGES_MAX>")]
+    #[serde(
+        borrow,
+        deserialize_with = "bounded::list::<_, _, TRANSACTION_MESSAGES_MAX>"
+    )]
     Vec<Structured<'a>>,
 );
 
@@ -66,19 +72,31 @@ struct Batched<'a>(
         (Raw = "application/octet-stream"), (Raw = "*/*"))),
     responses((status = CREATED, description = "Stored.", body = Published),
         (status = OK, description = "The batch was empty.", body = Published))))]
-async fn publish_events(caller: Caller, Path(queue): Path<String>, body: MessagesBody) -> Result<Response> {
+async fn publish_events(
+    caller: Caller,
+    Path(queue): Path<String>,
+    body: MessagesBody,
+) -> Result<Response> {
     let messages = match body.media_type().as_str() {
         "application/cloudevents+json" => (vec![structured(parse_borrowed(&body.bytes)?)?], false),
         "application/cloudevents-batch+json" => {
             let Batched(events) = parse_borrowed(&body.bytes)?;
             if events.is_empty() {
                 declared(&caller, &caller.context, &queue).await?;
-                return caller.large(&Published::Batch { receipts: Vec::new() });
+                return caller.large(&Published::Batch {
+                    receipts: Vec::new(),
+                });
             }
-            (events.into_iter().map(structured).collect::<Result<_>>()?, true)
+            (
+                events.into_iter().map(structured).collect::<Result<_>>()?,
+                true,
+            )
         }
         other if other.starts_with("application/cloudevents") => {
-            return Err(Problem::field("Content-Type", "only the JSON event format is supported"));
+            return Err(Problem::field(
+                "Content-Type",
+                "only the JSON event format is supported",
+            ));
         }
         _ => (vec![binary(&body)?], false),
     };
@@ -88,10 +106,14 @@ async fn publish_events(caller: Caller, Path(queue): Path<String>, body: Message
 fn binary(body: &MessagesBody) -> Result<Message> {
     let mut attributes = BTreeMap::new();
     for header in body.headers.keys().map(|name| name.as_str()) {
-        let Some(name) = header.strip_prefix("ce-") else { continue };
+        let Some(name) = header.strip_prefix("ce-") else {
+            continue;
+        };
         let value = unquoted(single(&body.headers, header)?.unwrap_or_default());
         let value = percent_encoding::percent_decode(&value);
-        let value = value.decode_utf8().map_err(|_| Problem::field(header, "is not valid UTF-8"))?;
+        let value = value
+            .decode_utf8()
+            .map_err(|_| Problem::field(header, "is not valid UTF-8"))?;
         attributes.insert(name.to_owned(), value.into_owned());
     }
     let content_type = single_text(&body.headers, "Content-Type")?.unwrap_or_default();
@@ -100,10 +122,16 @@ fn binary(body: &MessagesBody) -> Result<Message> {
 
 /// The content of a quoted string (RFC 9110), or any other value as it is.
 fn unquoted(value: &[u8]) -> Vec<u8> {
-    let [b'"', inner @ .., b'"'] = value else { return value.into() };
+    let [b'"', inner @ .., b'"'] = value else {
+        return value.into();
+    };
     let mut bytes = inner.iter().copied();
-    std::iter::from_fn(|| bytes.next().and_then(|it| if it == b'\\' { bytes.next() } else { Some(it) }))
-        .collect()
+    std::iter::from_fn(|| {
+        bytes
+            .next()
+            .and_then(|it| if it == b'\\' { bytes.next() } else { Some(it) })
+    })
+    .collect()
 }
 
 fn structured(Structured(members): Structured<'_>) -> Result<Message> {
@@ -117,7 +145,10 @@ fn structured(Structured(members): Structured<'_>) -> Result<Message> {
             }
             Some(b'n') => continue,
             Some(b'[' | b'{') => {
-                return Err(Problem::field(&name, "must be a string, a number or a boolean"));
+                return Err(Problem::field(
+                    &name,
+                    "must be a string, a number or a boolean",
+                ));
             }
             Some(b'"') => parse_borrowed(value.get().as_bytes())?,
             _ => value.get().to_owned(),
@@ -126,44 +157,90 @@ fn structured(Structured(members): Structured<'_>) -> Result<Message> {
     }
     let content_type = attributes.remove("datacontenttype");
     let (body, content_type) = match (attributes.remove("data_base64"), data) {
-        (Some(_), Some(_)) => return Err(Problem::field("data", "cannot be combined with data_base64")),
+        (Some(_), Some(_)) => {
+            return Err(Problem::field(
+                "data",
+                "cannot be combined with data_base64",
+            ));
+        }
         (Some(encoded), None) => (from_base64("data_base64", &encoded)?, content_type),
         (None, None) => (Bytes::new(), content_type),
-        (None, Some(data)) if data.get().starts_with('"') && !content_type.as_deref().is_none_or(is_json) => {
-            (parse_borrowed::<String>(data.get().as_bytes())?.into(), content_type)
+        (None, Some(data))
+            if data.get().starts_with('"') && !content_type.as_deref().is_none_or(is_json) =>
+        {
+            (
+                parse_borrowed::<String>(data.get().as_bytes())?.into(),
+                content_type,
+            )
         }
-        (None, Some(data)) => {
-            (json_body("data", data)?, content_type.or_else(|| Some("application/json".into())))
-        }
+        (None, Some(data)) => (
+            json_body("data", data)?,
+            content_type.or_else(|| Some("application/json".into())),
+        ),
     };
     message(attributes, content_type.unwrap_or_default(), body)
 }
 
 fn is_json(content_type: &str) -> bool {
-    let media_type = content_type.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
+    let media_type = content_type
+        .split(';')
+        .next()
+        .unwrap_or_default()
+        .trim()
+        .to_ascii_lowercase();
     media_type.ends_with("/json") || media_type.ends_with("+json")
 }
 
-fn message(attributes: BTreeMap<String, String>, content_type: String, body: Bytes) -> Result<Message> {
+fn message(
+    attributes: BTreeMap<String, String>,
+    content_type: String,
+    body: Bytes,
+) -> Result<Message> {
     let required = |name: &str| {
         let value = attributes.get(name).filter(|value| !value.is_empty());
         value.ok_or_else(|| {
-            Problem::field(name, format!("a CloudEvent needs this attribute (header ce-{name})"))
+            Problem::field(
+                name,
+                format!("a CloudEvent needs this attribute (header ce-{name})"),
+            )
         })
     };
     if required("specversion")? != "1.0" {
         return Err(Problem::field("specversion", "must be 1.0"));
     }
     // With its spaces escaped, as a URI reference has them, the source ends at the first space.
-    let mut id = format!("{} {}", required("source")?.replace(' ', "%20"), required("id")?);
+    let mut id = format!(
+        "{} {}",
+        required("source")?.replace(' ', "%20"),
+        required("id")?
+    );
     if id.len() > MESSAGE_ID_BYTES_MAX {
         id = quorate_raft::hex(&Sha256::digest(&id));
     }
     let kind = required("type")?;
     let is_subject = kind.len() <= SUBJECT_BYTES_MAX && check_subject(kind).is_ok();
-    let subject = if is_subject { kind.clone() } else { String::new() };
-    let key = attributes.get("partitionkey").cloned().unwrap_or_default().into();
-    let header = |(name, value): (String, String)| Header { name: format!("ce-{name}"), value: value.into() };
+    let subject = if is_subject {
+        kind.clone()
+    } else {
+        String::new()
+    };
+    let key = attributes
+        .get("partitionkey")
+        .cloned()
+        .unwrap_or_default()
+        .into();
+    let header = |(name, value): (String, String)| Header {
+        name: format!("ce-{name}"),
+        value: value.into(),
+    };
     let headers = attributes.into_iter().map(header).collect();
-    Ok(Message { id, key, subject, headers, body, content_type, ..Message::default() })
+    Ok(Message {
+        id,
+        key,
+        subject,
+        headers,
+        body,
+        content_type,
+        ..Message::default()
+    })
 }

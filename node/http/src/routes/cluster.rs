@@ -14,7 +14,13 @@ use crate::json::values::{Time, kebab_case, unless_default};
 use crate::problem::Result;
 use crate::route::{Route, routes};
 
-pub const ROUTES: &[Route] = routes![cluster_status, transfer_leader, drain, remove_member, audit_log];
+pub const ROUTES: &[Route] = routes![
+    cluster_status,
+    transfer_leader,
+    drain,
+    remove_member,
+    audit_log
+];
 
 /// What a member reports about itself.
 #[derive(Serialize)]
@@ -70,7 +76,15 @@ struct Cluster {
 }
 
 fn member(
-    NodeStatus { id, name, client_addr, voter, is_data_node, clock_ahead_ms, replicas }: NodeStatus,
+    NodeStatus {
+        id,
+        name,
+        client_addr,
+        voter,
+        is_data_node,
+        clock_ahead_ms,
+        replicas,
+    }: NodeStatus,
 ) -> Member {
     let report = |it: ReplicaStatus| MemberReport {
         role: it.role,
@@ -87,12 +101,32 @@ fn member(
     let first = |all: Vec<ReplicaStatus>| match all.into_iter().next() {
         Some(it) if it.shard == FIRST => it,
         other => {
-            let ReplicaStatus { disk, disk_free, drained, .. } =
-                other.unwrap_or_else(|| ReplicaStatus { disk: "ok".into(), ..Default::default() });
-            ReplicaStatus { role: "data".into(), disk, disk_free, drained, ..Default::default() }
+            let ReplicaStatus {
+                disk,
+                disk_free,
+                drained,
+                ..
+            } = other.unwrap_or_else(|| ReplicaStatus {
+                disk: "ok".into(),
+                ..Default::default()
+            });
+            ReplicaStatus {
+                role: "data".into(),
+                disk,
+                disk_free,
+                drained,
+                ..Default::default()
+            }
         }
     };
-    Member { id, name, client_addr, voter, data_node: is_data_node, report: replicas.map(first).map(report) }
+    Member {
+        id,
+        name,
+        client_addr,
+        voter,
+        data_node: is_data_node,
+        report: replicas.map(first).map(report),
+    }
 }
 
 /// Show the cluster's members
@@ -103,12 +137,25 @@ fn member(
 async fn cluster_status(caller: Caller) -> Result<Json<Cluster>> {
     let service = caller.service();
     let context = &caller.context;
-    let members: Vec<Member> = service.accounts(context).await?.into_iter().map(member).collect();
+    let members: Vec<Member> = service
+        .accounts(context)
+        .await?
+        .into_iter()
+        .map(member)
+        .collect();
     let known = service.members(context, FIRST).await?;
-    let name_of = |id| members.iter().find(|member| member.id == id).map(|member| member.name.clone());
+    let name_of = |id| {
+        members
+            .iter()
+            .find(|member| member.id == id)
+            .map(|member| member.name.clone())
+    };
     Ok(Json(Cluster {
         id: hex(&known.cluster_id),
-        node: service.member_id().and_then(|me| name_of(me.node_id)).unwrap_or_default(),
+        node: service
+            .member_id()
+            .and_then(|me| name_of(me.node_id))
+            .unwrap_or_default(),
         leader: name_of(known.leader),
         release: env!("CARGO_PKG_VERSION"),
         format_version: service.active_version(context)?,
@@ -151,7 +198,12 @@ async fn transfer_leader(
     _: Query<OfShard>,
     JsonBody(given): JsonBody<Transfer>,
 ) -> Result<Json<NewLeader>> {
-    Ok(Json(NewLeader { leader: caller.service().transfer_leader(&caller.context, &given.to, "").await? }))
+    Ok(Json(NewLeader {
+        leader: caller
+            .service()
+            .transfer_leader(&caller.context, &given.to, "")
+            .await?,
+    }))
 }
 
 #[derive(Deserialize)]
@@ -170,7 +222,10 @@ async fn drain(
     Path(name): Path<String>,
     JsonBody(given): JsonBody<Drain>,
 ) -> Result<StatusCode> {
-    caller.service().drain(&caller.context, &name, given.drained).await?;
+    caller
+        .service()
+        .drain(&caller.context, &name, given.drained)
+        .await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -180,7 +235,10 @@ async fn drain(
 #[cfg_attr(test, utoipa::path(delete, path = "/v1/cluster/members/{member}", tag = "cluster",
     responses((status = NO_CONTENT, description = "Removed."))))]
 async fn remove_member(caller: Caller, Path(name): Path<String>) -> Result<StatusCode> {
-    caller.service().remove_member(&caller.context, name).await?;
+    caller
+        .service()
+        .remove_member(&caller.context, name)
+        .await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -231,15 +289,29 @@ struct AuditLog {
 /// Each shard has its own. Shard 0 records the changes of users, namespaces and members.
 #[cfg_attr(test, utoipa::path(get, path = "/v1/audit", tag = "users", params(AuditQuery, OfShard),
     responses((status = OK, description = "Oldest first.", body = AuditLog))))]
-async fn audit_log(caller: Caller, _: Query<OfShard>, Query(query): Query<AuditQuery>) -> Result<Response> {
+async fn audit_log(
+    caller: Caller,
+    _: Query<OfShard>,
+    Query(query): Query<AuditQuery>,
+) -> Result<Response> {
     let since_ms = query.since.map_or(0, |time| time.0);
     let user = query.user.unwrap_or_default();
     let from = query.from.unwrap_or(0);
     let limit = query.limit.unwrap_or(0);
-    let found = caller.service().acts(&caller.context, since_ms, &user, from, limit).await?;
+    let found = caller
+        .service()
+        .acts(&caller.context, since_ms, &user, from, limit)
+        .await?;
     let shown = |(number, recorded): (u64, Recorded)| {
         let action = kebab_case(recorded.act());
-        let Recorded { time_ms, by, namespace, subject, done, .. } = recorded;
+        let Recorded {
+            time_ms,
+            by,
+            namespace,
+            subject,
+            done,
+            ..
+        } = recorded;
         AuditRecord {
             number,
             at: Time(time_ms),

@@ -59,13 +59,23 @@ async fn of(caller: &Caller, queue: &str, subscription: &str) -> Result<Vec<Cons
         leased_bytes: one.outstanding_bytes,
         credit: one.credit,
     };
-    let partitions =
-        match Outcome::of(caller.service().consumers(&caller.context, queue, subscription).await)? {
-            Outcome::Done((found, _)) => return Ok(found.into_iter().map(shown).collect()),
-            Outcome::Partitioned(partitions) => partitions,
-        };
-    let path = format!("/v1/queues/{}/subscriptions/{}/consumers", escape(queue), escape(subscription));
-    let mut answers = caller.ask(Method::GET, path).each::<Consumers>(0..partitions);
+    let partitions = match Outcome::of(
+        caller
+            .service()
+            .consumers(&caller.context, queue, subscription)
+            .await,
+    )? {
+        Outcome::Done((found, _)) => return Ok(found.into_iter().map(shown).collect()),
+        Outcome::Partitioned(partitions) => partitions,
+    };
+    let path = format!(
+        "/v1/queues/{}/subscriptions/{}/consumers",
+        escape(queue),
+        escape(subscription)
+    );
+    let mut answers = caller
+        .ask(Method::GET, path)
+        .each::<Consumers>(0..partitions);
     let mut all = Vec::new();
     while let Some((_, answer)) = answers.next().await {
         all.extend(answer?.consumers);
@@ -97,11 +107,16 @@ async fn list_consumers(caller: Caller, Query(After { after }): Query<After>) ->
     )
     .await?;
     let mut consumers = Vec::new();
-    for found in futures::future::join_all(sources.iter().map(|(queue, sub)| of(&caller, queue, sub))).await {
+    for found in
+        futures::future::join_all(sources.iter().map(|(queue, sub)| of(&caller, queue, sub))).await
+    {
         match found {
             // It was deleted meanwhile.
             Err(problem)
-                if matches!(problem.reason(), Reason::UnknownQueue | Reason::UnknownSubscription) => {}
+                if matches!(
+                    problem.reason(),
+                    Reason::UnknownQueue | Reason::UnknownSubscription
+                ) => {}
             found => consumers.extend(found?),
         }
     }
@@ -111,8 +126,14 @@ async fn list_consumers(caller: Caller, Query(After { after }): Query<After>) ->
 /// List a subscription's consumers
 #[cfg_attr(test, utoipa::path(get, path = "/v1/queues/{queue}/subscriptions/{subscription}/consumers", tag = "subscriptions",
     responses((status = OK, description = "In the order in which they attached.", body = Consumers))))]
-async fn subscription_consumers(caller: Caller, Path((queue, subscription)): Source) -> Result<Response> {
-    caller.large(&Consumers { consumers: of(&caller, &queue, &subscription).await?, next: None })
+async fn subscription_consumers(
+    caller: Caller,
+    Path((queue, subscription)): Source,
+) -> Result<Response> {
+    caller.large(&Consumers {
+        consumers: of(&caller, &queue, &subscription).await?,
+        next: None,
+    })
 }
 
 #[derive(Serialize)]
@@ -142,14 +163,26 @@ struct Producers {
 #[cfg_attr(test, utoipa::path(get, path = "/v1/producers", tag = "messages", params(After),
     responses((status = OK, description = "Sorted by name.", body = Producers))))]
 async fn list_producers(caller: Caller, Query(After { after }): Query<After>) -> Result<Response> {
-    let ((found, more), _) =
-        caller.service().producers(&caller.context, &after.unwrap_or_default(), 0).await?;
-    let shown = |ProducerInfo { name, epoch, last_seq, used_at_ms, ttl_ms, .. }| Producer {
+    let ((found, more), _) = caller
+        .service()
+        .producers(&caller.context, &after.unwrap_or_default(), 0)
+        .await?;
+    let shown = |ProducerInfo {
+                     name,
+                     epoch,
+                     last_seq,
+                     used_at_ms,
+                     ttl_ms,
+                     ..
+                 }| Producer {
         name,
         epoch,
         last_seq,
         used_at: Time(used_at_ms),
         ttl_ms,
     };
-    caller.large(&Producers { producers: found.into_iter().map(shown).collect(), more })
+    caller.large(&Producers {
+        producers: found.into_iter().map(shown).collect(),
+        more,
+    })
 }

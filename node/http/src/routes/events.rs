@@ -51,16 +51,31 @@ async fn signal(
     Path(name): Path<String>,
     body: RawBody<EVENT_BYTES_MAX>,
 ) -> Result<impl IntoResponse> {
-    let event: Box<RawValue> = parse_json(if body.bytes.is_empty() { b"null" } else { &body.bytes })?;
+    let event: Box<RawValue> = parse_json(if body.bytes.is_empty() {
+        b"null"
+    } else {
+        &body.bytes
+    })?;
     let join = Join {
         key: format!("{EVENT_PREFIX}{name}"),
         kind: JoinKind::Signal.into(),
         event: event.get().into(),
         ..Join::default()
     };
-    let transaction = Transaction { joins: vec![join], bytes: body.bytes.len(), ..Transaction::default() };
-    let once = idempotency(&caller, &body.headers, [b"signal", name.as_bytes(), &body.bytes])?;
-    let done = caller.service().transact_once(&caller.context, transaction, once.as_ref()).await?;
+    let transaction = Transaction {
+        joins: vec![join],
+        bytes: body.bytes.len(),
+        ..Transaction::default()
+    };
+    let once = idempotency(
+        &caller,
+        &body.headers,
+        [b"signal", name.as_bytes(), &body.bytes],
+    )?;
+    let done = caller
+        .service()
+        .transact_once(&caller.context, transaction, once.as_ref())
+        .await?;
     let outcome = match done.outcomes().next() {
         Some(JoinOutcome::Delivered) => SignalOutcome::Delivered,
         Some(JoinOutcome::Kept) => SignalOutcome::Kept,

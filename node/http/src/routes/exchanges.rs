@@ -83,24 +83,55 @@ struct QueueOptions {
 }
 
 fn labels(labels: Vec<Label>) -> BTreeMap<String, String> {
-    labels.into_iter().map(|label| (label.name, label.value)).collect()
+    labels
+        .into_iter()
+        .map(|label| (label.name, label.value))
+        .collect()
 }
 
 async fn bindings(caller: &Caller, which: Which<'_>) -> Result<Bindings> {
-    let (mut found, cursor) = caller.service().bindings(&caller.context, which, &[]).await?;
+    let (mut found, cursor) = caller
+        .service()
+        .bindings(&caller.context, which, &[])
+        .await?;
     found.sort_by(|a, b| (&a.source, &a.target, &a.key).cmp(&(&b.source, &b.target, &b.key)));
-    let shown = |command::Binding { source, target, to_exchange, key, headers, match_any, labels: own }| {
-        let headers = headers.into_iter().map(|rule| (rule.name, rule.value)).collect();
-        Binding { source, target, to_exchange, key, headers, match_any, labels: labels(own) }
+    let shown = |command::Binding {
+                     source,
+                     target,
+                     to_exchange,
+                     key,
+                     headers,
+                     match_any,
+                     labels: own,
+                 }| {
+        let headers = headers
+            .into_iter()
+            .map(|rule| (rule.name, rule.value))
+            .collect();
+        Binding {
+            source,
+            target,
+            to_exchange,
+            key,
+            headers,
+            match_any,
+            labels: labels(own),
+        }
     };
-    Ok(Bindings { bindings: found.into_iter().map(shown).collect(), more: !cursor.is_empty() })
+    Ok(Bindings {
+        bindings: found.into_iter().map(shown).collect(),
+        more: !cursor.is_empty(),
+    })
 }
 
 /// List exchanges
 #[cfg_attr(test, utoipa::path(get, path = "/v1/exchanges", tag = "queues", params(After),
     responses((status = OK, description = "Sorted by name.", body = Exchanges))))]
 async fn list_exchanges(caller: Caller, Query(After { after }): Query<After>) -> Result<Response> {
-    let (found, more) = caller.service().exchanges(&caller.context, after.unwrap_or_default()).await?;
+    let (found, more) = caller
+        .service()
+        .exchanges(&caller.context, after.unwrap_or_default())
+        .await?;
     let shown = |(name, one): (String, command::Exchange)| Exchange {
         name,
         kind: format!("{:?}", one.kind()).to_lowercase(),
@@ -110,7 +141,10 @@ async fn list_exchanges(caller: Caller, Query(After { after }): Query<After>) ->
         alternate: unless_default(one.alternate),
         labels: labels(one.labels),
     };
-    caller.large(&Exchanges { exchanges: found.into_iter().map(shown).collect(), more })
+    caller.large(&Exchanges {
+        exchanges: found.into_iter().map(shown).collect(),
+        more,
+    })
 }
 
 /// List the bindings of an exchange
@@ -125,7 +159,10 @@ async fn list_bindings(caller: Caller, Path(exchange): Path<String>) -> Result<R
     responses((status = OK, description = "The options.", body = QueueOptions))))]
 async fn get_queue_options(caller: Caller, Path(queue): Path<String>) -> Result<Response> {
     let options = declared(&caller, &caller.context, &queue).await?.options;
-    let (dead_letter_exchange, key) = options.dead_letter.map(|to| (to.exchange, to.routing_key)).unzip();
+    let (dead_letter_exchange, key) = options
+        .dead_letter
+        .map(|to| (to.exchange, to.routing_key))
+        .unzip();
     caller.large(&QueueOptions {
         labels: labels(options.labels),
         auto_delete: options.auto_delete,

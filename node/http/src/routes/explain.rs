@@ -123,53 +123,113 @@ impl Obstacle {
     }
 
     fn by(self, consumer: String) -> Self {
-        Self { consumer: unless_default(consumer), ..self }
+        Self {
+            consumer: unless_default(consumer),
+            ..self
+        }
     }
 }
 
 fn obstacle(found: Found) -> Obstacle {
     use ObstacleKind as Kind;
-    let of = |kind, count| Obstacle { kind, count, ..Obstacle::default() };
+    let of = |kind, count| Obstacle {
+        kind,
+        count,
+        ..Obstacle::default()
+    };
     match found {
-        Found::Paused { since_ms } => Obstacle { since: Time::unless_zero(since_ms), ..of(Kind::Paused, 0) },
-        Found::NoConsumer { since_ms } => {
-            Obstacle { since: Time::unless_zero(since_ms), ..of(Kind::NoConsumer, 0) }
-        }
+        Found::Paused { since_ms } => Obstacle {
+            since: Time::unless_zero(since_ms),
+            ..of(Kind::Paused, 0)
+        },
+        Found::NoConsumer { since_ms } => Obstacle {
+            since: Time::unless_zero(since_ms),
+            ..of(Kind::NoConsumer, 0)
+        },
         Found::Away { consumer, messages } => of(Kind::Away, messages).by(consumer),
         Found::Active { consumer, messages } => of(Kind::Active, messages).by(consumer),
         Found::NoCredit { consumers } => of(Kind::NoCredit, consumers.into()),
-        Found::RateLimit { header, tenant, until_ms, messages } => Obstacle {
+        Found::RateLimit {
+            header,
+            tenant,
+            until_ms,
+            messages,
+        } => Obstacle {
             header: unless_default(header),
             ..of(Kind::RateLimit, messages).at(0, &tenant, until_ms)
         },
-        Found::ConcurrencyLimit { header, tenant, limit, messages } => {
+        Found::ConcurrencyLimit {
+            header,
+            tenant,
+            limit,
+            messages,
+        } => {
             let found = of(Kind::ConcurrencyLimit, messages).at(0, &tenant, 0);
-            Obstacle { header: unless_default(header), limit: Some(limit), ..found }
+            Obstacle {
+                header: unless_default(header),
+                limit: Some(limit),
+                ..found
+            }
         }
-        Found::FanIn { name, done, of: children, missing, until_ms } => {
+        Found::FanIn {
+            name,
+            done,
+            of: children,
+            missing,
+            until_ms,
+        } => {
             let found = of(Kind::FanIn, done.into()).at(0, &[], until_ms);
-            Obstacle { name: Some(name), of: Some(children), missing: Some(missing), ..found }
+            Obstacle {
+                name: Some(name),
+                of: Some(children),
+                missing: Some(missing),
+                ..found
+            }
         }
-        Found::StepRejected { name, reason, steps } => {
-            Obstacle { name: Some(name), reason: Some(reason), ..of(Kind::StepRejected, steps) }
-        }
+        Found::StepRejected {
+            name,
+            reason,
+            steps,
+        } => Obstacle {
+            name: Some(name),
+            reason: Some(reason),
+            ..of(Kind::StepRejected, steps)
+        },
         Found::Empty => of(Kind::Empty, 0),
         Found::Looking { positions } => of(Kind::Looking, positions),
         Found::Delayed { messages } => of(Kind::Delayed, messages),
         Found::Alone { position, messages } => of(Kind::Alone, messages).at(position, &[], 0),
-        Found::Retrying { position, key, until_ms, behind } => {
-            of(Kind::Retrying, behind).at(position, &key, until_ms)
-        }
-        Found::Blocked { position, key, behind } => of(Kind::Blocked, behind).at(position, &key, 0),
+        Found::Retrying {
+            position,
+            key,
+            until_ms,
+            behind,
+        } => of(Kind::Retrying, behind).at(position, &key, until_ms),
+        Found::Blocked {
+            position,
+            key,
+            behind,
+        } => of(Kind::Blocked, behind).at(position, &key, 0),
         Found::KeyParked { key, messages } => of(Kind::KeyParked, messages).at(0, &key, 0),
-        Found::Held { key, position, consumer, until_ms, behind } => {
-            of(Kind::Held, behind).at(position, &key, until_ms).by(consumer)
-        }
+        Found::Held {
+            key,
+            position,
+            consumer,
+            until_ms,
+            behind,
+        } => of(Kind::Held, behind)
+            .at(position, &key, until_ms)
+            .by(consumer),
         Found::Failed { messages } => of(Kind::Failed, messages),
         Found::Parked { messages } => of(Kind::Parked, messages),
-        Found::Leased { messages, consumer, position, until_ms } => {
-            of(Kind::Leased, messages).at(position, &[], until_ms).by(consumer)
-        }
+        Found::Leased {
+            messages,
+            consumer,
+            position,
+            until_ms,
+        } => of(Kind::Leased, messages)
+            .at(position, &[], until_ms)
+            .by(consumer),
     }
 }
 
@@ -181,7 +241,9 @@ async fn explain(caller: Caller, Path((queue, subscription)): Source) -> Result<
     let context = &caller.context;
     let mut obstacles = match Outcome::of(service.explain(context, &queue, &subscription).await)? {
         Outcome::Done((found, _)) => found.into_iter().map(obstacle).collect(),
-        Outcome::Partitioned(partitions) => Box::pin(of_all_partitions(&caller, partitions)).await?,
+        Outcome::Partitioned(partitions) => {
+            Box::pin(of_all_partitions(&caller, partitions)).await?
+        }
     };
     if let Some(partition) = caller.partition() {
         let count = service.in_transit(context, &queue).await?;
@@ -190,7 +252,9 @@ async fn explain(caller: Caller, Path((queue, subscription)): Source) -> Result<
             count,
             ..Obstacle::default()
         }));
-        obstacles.iter_mut().for_each(|one| one.partition = Some(partition));
+        obstacles
+            .iter_mut()
+            .for_each(|one| one.partition = Some(partition));
     }
     caller.large(&Explanation { obstacles })
 }
@@ -207,7 +271,11 @@ async fn of_all_partitions(caller: &Caller, partitions: u32) -> Result<Vec<Obsta
         let Some(Explanation { obstacles }) = Partial::YES.accept(answer)? else {
             ranked.push((
                 0,
-                Obstacle { kind: Kind::Unavailable, partition: Some(partition), ..Obstacle::default() },
+                Obstacle {
+                    kind: Kind::Unavailable,
+                    partition: Some(partition),
+                    ..Obstacle::default()
+                },
             ));
             continue;
         };
@@ -215,7 +283,11 @@ async fn of_all_partitions(caller: &Caller, partitions: u32) -> Result<Vec<Obsta
         for (kind, count) in &mut common {
             *count += u32::from(obstacles.iter().any(|one| one.kind == *kind));
         }
-        ranked.extend((1..).zip(obstacles).take(OBSTACLES_MAX.div_ceil(partitions as usize).max(4)));
+        ranked.extend(
+            (1..)
+                .zip(obstacles)
+                .take(OBSTACLES_MAX.div_ceil(partitions as usize).max(4)),
+        );
     }
     ranked.sort_by_key(|(rank, _)| *rank);
     let mut all: Vec<_> = ranked.into_iter().map(|(_, one)| one).collect();
@@ -225,7 +297,11 @@ async fn of_all_partitions(caller: &Caller, partitions: u32) -> Result<Vec<Obsta
         // A consumer may be attached to only the partition that did not answer.
         let is_known = kind == Kind::Paused || answered == partitions;
         let is_common = is_known && count == answered && (kind != Kind::Empty || is_empty);
-        if let Some(first) = all.iter_mut().find(|one| one.kind == kind).filter(|_| is_common) {
+        if let Some(first) = all
+            .iter_mut()
+            .find(|one| one.kind == kind)
+            .filter(|_| is_common)
+        {
             first.partition = None;
         }
         if is_common || kind == Kind::Empty {

@@ -84,36 +84,60 @@ async fn find_messages(
     }
     let after = after.unwrap_or_default();
     let service = caller.service();
-    let ((found, next), queues) = match Outcome::of(service.find(&caller.context, &text, &after).await)? {
-        Outcome::Done(page) => (page, BTreeMap::new()),
-        Outcome::Partitioned(_) => {
-            let first = service.admit_another(&caller.context, bind(caller.context.namespace(), 0)).await?;
-            let page = service.find(&first, &text, &after).await?;
-            let queues = partitioned(&caller, &after, page.1.as_deref()).await?;
-            (page, queues)
-        }
-    };
-    let shown = |Matches { queue, subscription, status, messages, is_complete }: Matches| {
+    let ((found, next), queues) =
+        match Outcome::of(service.find(&caller.context, &text, &after).await)? {
+            Outcome::Done(page) => (page, BTreeMap::new()),
+            Outcome::Partitioned(_) => {
+                let first = service
+                    .admit_another(&caller.context, bind(caller.context.namespace(), 0))
+                    .await?;
+                let page = service.find(&first, &text, &after).await?;
+                let queues = partitioned(&caller, &after, page.1.as_deref()).await?;
+                (page, queues)
+            }
+        };
+    let shown = |Matches {
+                     queue,
+                     subscription,
+                     status,
+                     messages,
+                     is_complete,
+                 }: Matches| {
         let source = (&*queue, &*subscription);
-        let partition = caller.partition().or_else(|| queues.contains_key(&queue).then_some(0));
+        let partition = caller
+            .partition()
+            .or_else(|| queues.contains_key(&queue).then_some(0));
         let one = |(peeked, message): (Peeked, _)| Match {
             message: Message::new(peeked.position, peeked.published_at_ms, message),
             progress: progress(source, partition, peeked),
         };
         let messages = messages.into_values().map(one).collect();
         let status = status.map(|found| status::shown(source, partition, found));
-        let one =
-            SubscriptionMatches { queue, subscription, partition, status, messages, complete: is_complete };
-        Ok((one.queue.clone(), to_raw_value(&one).map_err(Problem::internal)?))
+        let one = SubscriptionMatches {
+            queue,
+            subscription,
+            partition,
+            status,
+            messages,
+            complete: is_complete,
+        };
+        Ok((
+            one.queue.clone(),
+            to_raw_value(&one).map_err(Problem::internal)?,
+        ))
     };
     let mut found = found.into_iter().map(shown).collect::<Result<Vec<_>>>()?;
     // No partition has a queue that partition 0 lacks, so their pages reach at least as far.
-    let mut answers = caller.again().each::<AllMatches>(1..queues.values().copied().max().unwrap_or(0));
+    let mut answers = caller
+        .again()
+        .each::<AllMatches>(1..queues.values().copied().max().unwrap_or(0));
     let mut bytes = found.iter().map(|(_, one)| one.get().len()).sum();
     loop {
         // Many requests can wait here at once, each with the earlier partitions' matches.
         let _earlier = respond::reserve(service, &caller.context, bytes)?;
-        let Some((_, answer)) = answers.next().await else { break };
+        let Some((_, answer)) = answers.next().await else {
+            break;
+        };
         for one in answer?.subscriptions {
             let Named { queue } = serde_json::from_str(one.get()).map_err(Problem::internal)?;
             if queues.contains_key(&queue) {
@@ -123,7 +147,10 @@ async fn find_messages(
         }
     }
     found.sort_by(|one, other| one.0.cmp(&other.0));
-    caller.large(&AllMatches { subscriptions: found.into_iter().map(|(_, one)| one).collect(), next })
+    caller.large(&AllMatches {
+        subscriptions: found.into_iter().map(|(_, one)| one).collect(),
+        next,
+    })
 }
 
 #[derive(Deserialize)]

@@ -48,8 +48,18 @@ async fn list_kafka_groups(
     caller: Caller,
     Query(GroupQuery { group }): Query<GroupQuery>,
 ) -> Result<Response> {
-    let (found, more) = caller.service().group_offsets(&caller.context, &group.unwrap_or_default()).await?;
-    let shown = |GroupOffset { group, topic, partition, offset, end, lag }| KafkaOffset {
+    let (found, more) = caller
+        .service()
+        .group_offsets(&caller.context, &group.unwrap_or_default())
+        .await?;
+    let shown = |GroupOffset {
+                     group,
+                     topic,
+                     partition,
+                     offset,
+                     end,
+                     lag,
+                 }| KafkaOffset {
         group,
         topic,
         partition,
@@ -57,5 +67,8 @@ async fn list_kafka_groups(
         end,
         lag,
     };
-    caller.large(&KafkaOffsets { offsets: found.into_iter().map(shown).collect(), more })
+    caller.large(&KafkaOffsets {
+        offsets: found.into_iter().map(shown).collect(),
+        more,
+    })
 }

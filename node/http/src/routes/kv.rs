@@ -15,7 +15,9 @@ use serde::{Deserialize, Serialize};
 use super::publish::Raw;
 #[cfg(test)]
 use crate::extract::conditions::IdempotencyKey;
-use crate::extract::conditions::{etag, idempotency, if_match, replayed, single_text, tags, with_any};
+use crate::extract::conditions::{
+    etag, idempotency, if_match, replayed, single_text, tags, with_any,
+};
 use crate::extract::{Caller, Path, Query, RawBody};
 use crate::json::values::{Time, text_or_base64};
 use crate::problem::{Problem, Result};
@@ -38,9 +40,22 @@ struct Entry {
     expires_at: Option<Time>,
 }
 
-fn shown(KvEntry { key, version, value, expires_ms }: KvEntry) -> Entry {
+fn shown(
+    KvEntry {
+        key,
+        version,
+        value,
+        expires_ms,
+    }: KvEntry,
+) -> Entry {
     let (value, value_base64) = text_or_base64(&value);
-    Entry { key, version, value, value_base64, expires_at: Time::unless_zero(expires_ms) }
+    Entry {
+        key,
+        version,
+        value,
+        value_base64,
+        expires_at: Time::unless_zero(expires_ms),
+    }
 }
 
 #[derive(Deserialize)]
@@ -70,9 +85,15 @@ struct Entries {
 async fn list_keys(caller: Caller, Query(query): Query<KeysQuery>) -> Result<Response> {
     let prefix = query.prefix.unwrap_or_default();
     let after = query.after.unwrap_or_default();
-    let page = caller.service().list_keys(&caller.context, &prefix, &after, query.limit.unwrap_or(0));
+    let page =
+        caller
+            .service()
+            .list_keys(&caller.context, &prefix, &after, query.limit.unwrap_or(0));
     let ((found, more), _) = page.await?;
-    caller.large(&Entries { entries: found.into_iter().map(shown).collect(), more })
+    caller.large(&Entries {
+        entries: found.into_iter().map(shown).collect(),
+        more,
+    })
 }
 
 #[derive(Deserialize)]
@@ -98,12 +119,18 @@ struct Deleted {
 /// It is not atomic, and one request deletes a limited number of keys. Schedules and AMQP policies stay.
 #[cfg_attr(test, utoipa::path(delete, path = "/v1/kv", tag = "kv", params(Prefix),
     responses((status = OK, description = "What was deleted.", body = Deleted))))]
-async fn delete_keys(caller: Caller, Query(Prefix { prefix }): Query<Prefix>) -> Result<Json<Deleted>> {
+async fn delete_keys(
+    caller: Caller,
+    Query(Prefix { prefix }): Query<Prefix>,
+) -> Result<Json<Deleted>> {
     // An unset shell variable must not delete everything.
     if prefix.is_empty() {
         return Err(Problem::field("prefix", "must not be empty"));
     }
-    let (deleted, more) = caller.service().delete_keys(&caller.context, &prefix).await?;
+    let (deleted, more) = caller
+        .service()
+        .delete_keys(&caller.context, &prefix)
+        .await?;
     Ok(Json(Deleted { deleted, more }))
 }
 
@@ -132,13 +159,26 @@ async fn get_key(
 ) -> Result<Response> {
     let version = watch.version.unwrap_or(0);
     let wait_ms = watch.wait_ms.unwrap_or(0);
-    let _counted = if wait_ms > 0 { caller.count_connection()? } else { Vec::new() };
-    let (found, _) = caller.service().await_key(&caller.context, key.clone(), version, wait_ms).await?;
-    let found =
-        found.ok_or_else(|| Problem::new(Reason::UnknownKey, format!("key {key:?} does not exist")))?;
-    let has_tag = |all: Vec<&str>| all.iter().any(|tag| *tag == "*" || tag.parse() == Ok(found.version));
+    let _counted = if wait_ms > 0 {
+        caller.count_connection()?
+    } else {
+        Vec::new()
+    };
+    let (found, _) = caller
+        .service()
+        .await_key(&caller.context, key.clone(), version, wait_ms)
+        .await?;
+    let found = found
+        .ok_or_else(|| Problem::new(Reason::UnknownKey, format!("key {key:?} does not exist")))?;
+    let has_tag = |all: Vec<&str>| {
+        all.iter()
+            .any(|tag| *tag == "*" || tag.parse() == Ok(found.version))
+    };
     if tags(&headers, "If-Match")?.map(has_tag) == Some(false) {
-        return Err(Problem::new(Reason::PreconditionFailed, "the key has another version"));
+        return Err(Problem::new(
+            Reason::PreconditionFailed,
+            "the key has another version",
+        ));
     }
     if tags(&headers, "If-None-Match")?.is_some_and(has_tag) {
         return Ok((StatusCode::NOT_MODIFIED, etag(found.version)).into_response());
@@ -186,10 +226,19 @@ async fn put_key(
     Query(lifetime): Query<Lifetime>,
     body: RawBody<KV_VALUE_BYTES_MAX>,
 ) -> Result<impl IntoResponse> {
-    let put = Put { key, value: body.bytes.clone(), delete: false, ttl_ms: lifetime.ttl_ms.unwrap_or(0) };
+    let put = Put {
+        key,
+        value: body.bytes.clone(),
+        delete: false,
+        ttl_ms: lifetime.ttl_ms.unwrap_or(0),
+    };
     let done = write(&caller, &body.headers, put).await?;
     let version = done.versions.first().copied().unwrap_or(0);
-    Ok((etag(version), replayed(done.duplicate), Json(Written { version })))
+    Ok((
+        etag(version),
+        replayed(done.duplicate),
+        Json(Written { version }),
+    ))
 }
 
 /// Delete a key
@@ -200,26 +249,65 @@ async fn delete_key(
     Path(key): Path<String>,
     headers: HeaderMap,
 ) -> Result<impl IntoResponse> {
-    let done = write(&caller, &headers, Put { key, delete: true, ..Put::default() }).await?;
+    let done = write(
+        &caller,
+        &headers,
+        Put {
+            key,
+            delete: true,
+            ..Put::default()
+        },
+    )
+    .await?;
     Ok((StatusCode::NO_CONTENT, replayed(done.duplicate), ()))
 }
 
 async fn write(caller: &Caller, headers: &HeaderMap, put: Put) -> Result<Transacted> {
     match (if_match(headers)?, single_text(headers, "If-None-Match")?) {
-        (Some(tags), None) => with_any(tags, |tag| write_if_match(caller, headers, &put, tag.number)).await,
+        (Some(tags), None) => {
+            with_any(tags, |tag| {
+                write_if_match(caller, headers, &put, tag.number)
+            })
+            .await
+        }
         (None, None) => write_at(caller, headers, put, None, "None").await,
         (None, Some("*")) => write_at(caller, headers, put, Some(0), "Some(0)").await,
-        _ => Err(Problem::field("If-None-Match", "must be *, and cannot be combined with If-Match")),
+        _ => Err(Problem::field(
+            "If-None-Match",
+            "must be *, and cannot be combined with If-Match",
+        )),
     }
 }
 
-async fn write_if_match(caller: &Caller, headers: &HeaderMap, put: &Put, version: u64) -> Result<Transacted> {
+async fn write_if_match(
+    caller: &Caller,
+    headers: &HeaderMap,
+    put: &Put,
+    version: u64,
+) -> Result<Transacted> {
     if version != 0 {
-        return write_at(caller, headers, put.clone(), Some(version), &format!("Some({version})")).await;
+        return write_at(
+            caller,
+            headers,
+            put.clone(),
+            Some(version),
+            &format!("Some({version})"),
+        )
+        .await;
     }
-    let (found, _) = caller.service().keys(&caller.context, std::slice::from_ref(&put.key)).await?;
+    let (found, _) = caller
+        .service()
+        .keys(&caller.context, std::slice::from_ref(&put.key))
+        .await?;
     // No key has the highest version. A repeat with an idempotency key still gets its first result.
-    write_at(caller, headers, put.clone(), Some(found.first().map_or(u64::MAX, |it| it.version)), "*").await
+    write_at(
+        caller,
+        headers,
+        put.clone(),
+        Some(found.first().map_or(u64::MAX, |it| it.version)),
+        "*",
+    )
+    .await
 }
 
 /// `condition` stands for the request's condition in the fingerprint of its idempotency key.
@@ -231,14 +319,30 @@ async fn write_at(
     condition: &str,
 ) -> Result<Transacted> {
     let options = format!("kv {condition} {} {}", put.delete, put.ttl_ms);
-    let once = idempotency(caller, headers, [options.as_bytes(), put.key.as_bytes(), &put.value])?;
-    let condition =
-        version.map(|version| Condition::Version(RequireVersion { key: put.key.clone(), version }));
+    let once = idempotency(
+        caller,
+        headers,
+        [options.as_bytes(), put.key.as_bytes(), &put.value],
+    )?;
+    let condition = version.map(|version| {
+        Condition::Version(RequireVersion {
+            key: put.key.clone(),
+            version,
+        })
+    });
     let transaction = Transaction {
         bytes: put.key.len() + put.value.len(),
-        require: condition.map(|condition| Require { condition: Some(condition) }).into_iter().collect(),
+        require: condition
+            .map(|condition| Require {
+                condition: Some(condition),
+            })
+            .into_iter()
+            .collect(),
         put: vec![put],
         ..Transaction::default()
     };
-    Ok(caller.service().transact_once(&caller.context, transaction, once.as_ref()).await?)
+    Ok(caller
+        .service()
+        .transact_once(&caller.context, transaction, once.as_ref())
+        .await?)
 }

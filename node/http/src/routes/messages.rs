@@ -22,7 +22,14 @@ use crate::json::values::{Start, Time, bytes_in, kebab_case, unless_default};
 use crate::problem::{Problem, Result};
 use crate::route::{Route, routes};
 
-pub const ROUTES: &[Route] = routes![search, show_message, reschedule, cancel, download_body, trace];
+pub const ROUTES: &[Route] = routes![
+    search,
+    show_message,
+    reschedule,
+    cancel,
+    download_body,
+    trace
+];
 
 /// `open` is every state but `done`.
 #[derive(Clone, Copy, Default, Deserialize)]
@@ -68,9 +75,18 @@ struct Excerpt {
     truncated: bool,
 }
 
-fn excerpt(position: u64, published_at_ms: u64, message: message::Message, body_bytes: usize) -> Excerpt {
+fn excerpt(
+    position: u64,
+    published_at_ms: u64,
+    message: message::Message,
+    body_bytes: usize,
+) -> Excerpt {
     let truncated = message.body.len() < body_bytes;
-    Excerpt { message: Message::new(position, published_at_ms, message), body_bytes, truncated }
+    Excerpt {
+        message: Message::new(position, published_at_ms, message),
+        body_bytes,
+        truncated,
+    }
 }
 
 #[derive(Deserialize)]
@@ -143,18 +159,29 @@ async fn search(
     Query(query): Query<SearchQuery>,
 ) -> Result<Response> {
     let header = query.header.map(|header| {
-        let (name, value) =
-            header.split_once('=').ok_or_else(|| Problem::field("header", "must be NAME=VALUE"))?;
-        Ok::<_, Problem>(message::Header { name: name.into(), value: value.to_owned().into() })
+        let (name, value) = header
+            .split_once('=')
+            .ok_or_else(|| Problem::field("header", "must be NAME=VALUE"))?;
+        Ok::<_, Problem>(message::Header {
+            name: name.into(),
+            value: value.to_owned().into(),
+        })
     });
-    let filter =
-        Filter { subject: query.subject.unwrap_or_default(), headers: Vec::from_iter(header.transpose()?) };
+    let filter = Filter {
+        subject: query.subject.unwrap_or_default(),
+        headers: Vec::from_iter(header.transpose()?),
+    };
     let end = position_at(&caller, &queue, query.until).await?;
     if end == Some(1) {
-        return caller.large(&FoundMessages { messages: Vec::new(), next: None });
+        return caller.large(&FoundMessages {
+            messages: Vec::new(),
+            next: None,
+        });
     }
     let selector = Selector {
-        from_position: position_at(&caller, &queue, query.since).await?.unwrap_or(0),
+        from_position: position_at(&caller, &queue, query.since)
+            .await?
+            .unwrap_or(0),
         to_position: end.map_or(0, |end| end - 1),
         key: bytes_in("key", query.key, query.key_base64)?,
         filter: unless_default(filter),
@@ -175,22 +202,44 @@ async fn search(
     let mut sizes = Vec::new();
     let cut = |message: &mut message::Message| {
         sizes.push(message.body.len());
-        shorten(&mut message.body, query.max_body_bytes.unwrap_or(usize::MAX));
+        shorten(
+            &mut message.body,
+            query.max_body_bytes.unwrap_or(usize::MAX),
+        );
     };
-    let found = caller.service().search(&caller.context, &search, query.count.unwrap_or(0), cut).await?;
+    let found = caller
+        .service()
+        .search(&caller.context, &search, query.count.unwrap_or(0), cut)
+        .await?;
     let shown = |((peeked, message), size): ((Peeked, _), _)| FoundMessage {
         message: excerpt(peeked.position, peeked.published_at_ms, message, size),
-        progress: progress((&search.queue, &search.subscription), caller.partition(), peeked),
+        progress: progress(
+            (&search.queue, &search.subscription),
+            caller.partition(),
+            peeked,
+        ),
     };
     let messages = found.messages.into_iter().zip(sizes).map(shown).collect();
-    caller.large(&FoundMessages { messages, next: unless_default(found.next) })
+    caller.large(&FoundMessages {
+        messages,
+        next: unless_default(found.next),
+    })
 }
 
 /// The position of the first message that was published at or after a time.
 async fn position_at(caller: &Caller, queue: &str, time: Option<Time>) -> Result<Option<u64>> {
-    let Some(Time(at)) = time else { return Ok(None) };
-    let start = command::Start { kind: StartKind::Time.into(), at };
-    match caller.service().read_page(&caller.context, queue, &start, 1).await {
+    let Some(Time(at)) = time else {
+        return Ok(None);
+    };
+    let start = command::Start {
+        kind: StartKind::Time.into(),
+        at,
+    };
+    match caller
+        .service()
+        .read_page(&caller.context, queue, &start, 1)
+        .await
+    {
         // It is in the future.
         Err(QueryError::Refused(Refusal::Invalid { field: "start", .. })) => Ok(Some(u64::MAX)),
         page => Ok(Some(page?.from.max(1))),
@@ -201,9 +250,16 @@ async fn position_at(caller: &Caller, queue: &str, time: Option<Time>) -> Result
 type Place = Path<(String, u64)>;
 
 async fn stored(caller: &Caller, queue: &str, position: u64) -> Result<read::Stored> {
-    match caller.service().read_page(&caller.context, queue, &Start::position(position).0, 1).await {
+    match caller
+        .service()
+        .read_page(&caller.context, queue, &Start::position(position).0, 1)
+        .await
+    {
         Err(QueryError::Refused(Refusal::OutOfRange { .. })) => None,
-        page => page?.messages.pop().filter(|stored| stored.position == position),
+        page => page?
+            .messages
+            .pop()
+            .filter(|stored| stored.position == position),
     }
     .ok_or_else(|| Refusal::UnknownMessage(position).into())
 }
@@ -235,33 +291,61 @@ async fn show_message(
 ) -> Result<Response> {
     let mut subscriptions = Vec::new();
     for sub in caller.service().subs(&caller.context, &queue).await?.0 {
-        let selector = Selector { from_position: position, to_position: position, ..Selector::default() };
-        let search = Search { queue: queue.clone(), subscription: sub.name, selector, ..Search::default() };
-        let found = caller.service().search(&caller.context, &search, 1, |it| it.body.clear()).await?;
-        subscriptions.extend(
-            found.messages.into_iter().map(|(peeked, _)| {
-                progress((&search.queue, &search.subscription), caller.partition(), peeked)
-            }),
-        );
+        let selector = Selector {
+            from_position: position,
+            to_position: position,
+            ..Selector::default()
+        };
+        let search = Search {
+            queue: queue.clone(),
+            subscription: sub.name,
+            selector,
+            ..Search::default()
+        };
+        let found = caller
+            .service()
+            .search(&caller.context, &search, 1, |it| it.body.clear())
+            .await?;
+        subscriptions.extend(found.messages.into_iter().map(|(peeked, _)| {
+            progress(
+                (&search.queue, &search.subscription),
+                caller.partition(),
+                peeked,
+            )
+        }));
     }
     // Last, so that no request waits while it holds a message outside the send budget.
     let stored = stored(&caller, &queue, position).await?;
     let mut message = decode(stored.message)?;
     let body_bytes = message.body.len();
-    shorten(&mut message.body, limit.max_body_bytes.unwrap_or(usize::MAX));
+    shorten(
+        &mut message.body,
+        limit.max_body_bytes.unwrap_or(usize::MAX),
+    );
     let message = excerpt(position, stored.published_at_ms, message, body_bytes);
-    caller.large(&MessageDetail { message, subscriptions })
+    caller.large(&MessageDetail {
+        message,
+        subscriptions,
+    })
 }
 
 /// Download a message's body
 #[cfg_attr(test, utoipa::path(get, path = "/v1/queues/{queue}/messages/{position}/body", tag = "messages",
     responses((status = OK, description = "The bytes.", body = Raw, content_type = "application/octet-stream"))))]
-async fn download_body(caller: Caller, Path((queue, position)): Place) -> Result<impl IntoResponse> {
+async fn download_body(
+    caller: Caller,
+    Path((queue, position)): Place,
+) -> Result<impl IntoResponse> {
     let body = decode(stored(&caller, &queue, position).await?.message)?.body;
     // Never the publisher's content type, which could make a browser run the body.
     Ok((
         [(CONTENT_DISPOSITION, "attachment")],
-        respond::large(caller.service(), &caller.context, "application/octet-stream", body)?,
+        respond::large(
+            caller.service(),
+            &caller.context,
+            "application/octet-stream",
+            body,
+        )?,
     ))
 }
 
@@ -276,7 +360,11 @@ struct NewTime {
 /// Reschedule a delayed message
 #[cfg_attr(test, utoipa::path(patch, path = "/v1/queues/{queue}/messages/{position}", tag = "messages", request_body = NewTime,
     responses((status = NO_CONTENT, description = "Rescheduled in every subscription."))))]
-async fn reschedule(caller: Caller, place: Place, JsonBody(given): JsonBody<NewTime>) -> Result<StatusCode> {
+async fn reschedule(
+    caller: Caller,
+    place: Place,
+    JsonBody(given): JsonBody<NewTime>,
+) -> Result<StatusCode> {
     set_due(caller, place, given.deliver_at.0).await
 }
 
@@ -287,9 +375,21 @@ async fn cancel(caller: Caller, place: Place) -> Result<StatusCode> {
     set_due(caller, place, 0).await
 }
 
-async fn set_due(caller: Caller, Path((queue, position)): Place, deliver_at_ms: u64) -> Result<StatusCode> {
-    let command = Reschedule { queue, position, deliver_at_ms, ..Reschedule::default() };
-    caller.service().reschedule(&caller.context, command).await?;
+async fn set_due(
+    caller: Caller,
+    Path((queue, position)): Place,
+    deliver_at_ms: u64,
+) -> Result<StatusCode> {
+    let command = Reschedule {
+        queue,
+        position,
+        deliver_at_ms,
+        ..Reschedule::default()
+    };
+    caller
+        .service()
+        .reschedule(&caller.context, command)
+        .await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -334,9 +434,20 @@ async fn trace(
     Path((queue, position)): Place,
     Query(query): Query<TraceQuery>,
 ) -> Result<Response> {
-    let (found, _) =
-        caller.service().trace(&caller.context, &queue, position, query.from.unwrap_or(0)).await?;
-    let shown = |TraceEvent { time_ms, kind, subscription, attempt, name, user, reason, .. }| MessageEvent {
+    let (found, _) = caller
+        .service()
+        .trace(&caller.context, &queue, position, query.from.unwrap_or(0))
+        .await?;
+    let shown = |TraceEvent {
+                     time_ms,
+                     kind,
+                     subscription,
+                     attempt,
+                     name,
+                     user,
+                     reason,
+                     ..
+                 }| MessageEvent {
         at: Time(time_ms),
         event: kebab_case(kind),
         subscription,
@@ -346,5 +457,8 @@ async fn trace(
         reason,
     };
     let events = found.events.into_iter().map(shown).collect();
-    caller.large(&MessageTrace { events, next: unless_default(found.next) })
+    caller.large(&MessageTrace {
+        events,
+        next: unless_default(found.next),
+    })
 }

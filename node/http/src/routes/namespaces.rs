@@ -69,10 +69,26 @@ struct Namespaces {
     more: bool,
 }
 
-fn shown(Listed { info, shard, is_available, partition_shards, .. }: Listed) -> Namespace {
-    let command::Quotas { queues, subscriptions, consumers, bytes, messages_per_second, connections, .. } =
-        info.quotas;
-    let [keys, idempotency_keys] = [info.quotas.keys, info.quotas.idempotency_keys].map(unless_default);
+fn shown(
+    Listed {
+        info,
+        shard,
+        is_available,
+        partition_shards,
+        ..
+    }: Listed,
+) -> Namespace {
+    let command::Quotas {
+        queues,
+        subscriptions,
+        consumers,
+        bytes,
+        messages_per_second,
+        connections,
+        ..
+    } = info.quotas;
+    let [keys, idempotency_keys] =
+        [info.quotas.keys, info.quotas.idempotency_keys].map(unless_default);
     let quotas = Quotas {
         queues,
         subscriptions,
@@ -84,7 +100,17 @@ fn shown(Listed { info, shard, is_available, partition_shards, .. }: Listed) -> 
         idempotency_keys,
     };
     let idempotency_keys = info.idempotency_keys;
-    let NamespaceInfo { name, revision, queues, subscriptions, consumers, producers, keys, bytes, .. } = info;
+    let NamespaceInfo {
+        name,
+        revision,
+        queues,
+        subscriptions,
+        consumers,
+        producers,
+        keys,
+        bytes,
+        ..
+    } = info;
     Namespace {
         name,
         shard,
@@ -106,8 +132,14 @@ fn shown(Listed { info, shard, is_available, partition_shards, .. }: Listed) -> 
 #[cfg_attr(test, utoipa::path(get, path = "/v1/namespaces", tag = "namespaces", params(After),
     responses((status = OK, description = "Those in which the user has a permission.", body = Namespaces))))]
 async fn list_namespaces(caller: Caller, Query(After { after }): Query<After>) -> Result<Response> {
-    let (found, more) = caller.service().namespaces(&caller.context, &after.unwrap_or_default(), 0).await?;
-    caller.large(&Namespaces { namespaces: found.into_iter().map(shown).collect(), more })
+    let (found, more) = caller
+        .service()
+        .namespaces(&caller.context, &after.unwrap_or_default(), 0)
+        .await?;
+    caller.large(&Namespaces {
+        namespaces: found.into_iter().map(shown).collect(),
+        more,
+    })
 }
 
 #[derive(Deserialize)]
@@ -130,7 +162,15 @@ async fn put_namespace(
     headers: HeaderMap,
     JsonBody(given): JsonBody<Quotas>,
 ) -> Result<StatusCode> {
-    let Quotas { queues, subscriptions, consumers, bytes, messages_per_second, connections, .. } = given;
+    let Quotas {
+        queues,
+        subscriptions,
+        consumers,
+        bytes,
+        messages_per_second,
+        connections,
+        ..
+    } = given;
     let others = command::Quotas {
         queues,
         subscriptions,
@@ -140,24 +180,35 @@ async fn put_namespace(
         connections,
         ..Default::default()
     };
-    let quotas = NewQuotas { others, keys: given.keys, idempotency_keys: given.idempotency_keys };
+    let quotas = NewQuotas {
+        others,
+        keys: given.keys,
+        idempotency_keys: given.idempotency_keys,
+    };
     if partitions == Some(0) {
         return Err(Problem::field("partitions", "must be at least 1"));
     }
     let Some(tags) = if_match(&headers)? else {
-        caller.service().create_namespace(&caller.context, name, quotas, partitions.unwrap_or(0)).await?;
+        caller
+            .service()
+            .create_namespace(&caller.context, name, quotas, partitions.unwrap_or(0))
+            .await?;
         return Ok(StatusCode::CREATED);
     };
     if partitions.is_some() {
-        return Err(Problem::field("partitions", "can only be set when the namespace is created"));
+        return Err(Problem::field(
+            "partitions",
+            "can only be set when the namespace is created",
+        ));
     }
     let service = caller.service();
     let context = &caller.context;
     let name = &name;
-    with_any(
-        tags,
-        |tag| async move { Ok(service.update_namespace(context, name, quotas, tag.number).await?) },
-    )
+    with_any(tags, |tag| async move {
+        Ok(service
+            .update_namespace(context, name, quotas, tag.number)
+            .await?)
+    })
     .await?;
     Ok(StatusCode::NO_CONTENT)
 }
@@ -166,6 +217,9 @@ async fn put_namespace(
 #[cfg_attr(test, utoipa::path(delete, path = "/v1/namespaces/{name}", tag = "namespaces",
     responses((status = NO_CONTENT, description = "Deleted."))))]
 async fn delete_namespace(caller: Caller, Path(name): Path<String>) -> Result<StatusCode> {
-    caller.service().delete_namespace(&caller.context, &name).await?;
+    caller
+        .service()
+        .delete_namespace(&caller.context, &name)
+        .await?;
     Ok(StatusCode::NO_CONTENT)
 }

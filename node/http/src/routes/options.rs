@@ -32,8 +32,22 @@ pub struct SubscriptionOptions {
 
 impl From<SubOptions> for SubscriptionOptions {
     fn from(stored: SubOptions) -> Self {
-        let SubOptions { keep_status_ms, rate, rate_period_ms, burst, max_concurrency, limit_per } = stored;
-        Self { keep_status_ms, rate, rate_period_ms, burst, max_concurrency, limit_per }
+        let SubOptions {
+            keep_status_ms,
+            rate,
+            rate_period_ms,
+            burst,
+            max_concurrency,
+            limit_per,
+        } = stored;
+        Self {
+            keep_status_ms,
+            rate,
+            rate_period_ms,
+            burst,
+            max_concurrency,
+            limit_per,
+        }
     }
 }
 
@@ -48,10 +62,31 @@ async fn put_options(
     Path((queue, name)): Source,
     JsonBody(given): JsonBody<SubscriptionOptions>,
 ) -> Result<Json<SubscriptionOptions>> {
-    let SubscriptionOptions { keep_status_ms, rate, rate_period_ms, burst, max_concurrency, limit_per } =
-        given;
-    let options = SubOptions { keep_status_ms, rate, rate_period_ms, burst, max_concurrency, limit_per };
-    let command = SetSubOptions { queue, name, options: options.clone(), ..SetSubOptions::default() };
-    caller.service().set_sub_options(&caller.context, command).await?;
+    let SubscriptionOptions {
+        keep_status_ms,
+        rate,
+        rate_period_ms,
+        burst,
+        max_concurrency,
+        limit_per,
+    } = given;
+    let options = SubOptions {
+        keep_status_ms,
+        rate,
+        rate_period_ms,
+        burst,
+        max_concurrency,
+        limit_per,
+    };
+    let command = SetSubOptions {
+        queue,
+        name,
+        options: options.clone(),
+        ..SetSubOptions::default()
+    };
+    caller
+        .service()
+        .set_sub_options(&caller.context, command)
+        .await?;
     Ok(Json(options.resolved().into()))
 }

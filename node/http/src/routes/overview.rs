@@ -107,8 +107,18 @@ struct Queues {
     more: bool,
 }
 
-fn row(Summary { name, partitions, unavailable, subs }: Summary) -> QueueRow {
-    let main = subs.iter().find(|sub| sub.name == "default").or_else(|| subs.first());
+fn row(
+    Summary {
+        name,
+        partitions,
+        unavailable,
+        subs,
+    }: Summary,
+) -> QueueRow {
+    let main = subs
+        .iter()
+        .find(|sub| sub.name == "default")
+        .or_else(|| subs.first());
     QueueRow {
         order: main.and_then(|sub| sub.order).unwrap_or(Order::None),
         subscriptions: subs.len(),
@@ -128,7 +138,10 @@ async fn list_queues(
     Query(query): Query<Listing>,
     Query(partial): Query<Partial>,
 ) -> Result<Response> {
-    let limit = query.limit.filter(|limit| *limit > 0).unwrap_or(QUEUES_DEFAULT);
+    let limit = query
+        .limit
+        .filter(|limit| *limit > 0)
+        .unwrap_or(QUEUES_DEFAULT);
     Refusal::unless_at_most("limit", limit, QUEUES_MAX, "")?;
     let text = query.contains.unwrap_or_default().to_lowercase();
     let sort = query.sort.unwrap_or_default();
@@ -139,8 +152,16 @@ async fn list_queues(
         queues.truncate(limit + 1);
     };
     let names = |name: &str| text.is_empty() || name.to_lowercase().contains(&text);
-    let at_once = if sort == Sort::Name { limit + 1 } else { usize::MAX };
-    let wanted = Selection { after: query.after.unwrap_or_default(), names: &names, at_once };
+    let at_once = if sort == Sort::Name {
+        limit + 1
+    } else {
+        usize::MAX
+    };
+    let wanted = Selection {
+        after: query.after.unwrap_or_default(),
+        names: &names,
+        at_once,
+    };
     let mut add = |queue| {
         queues.push(row(queue));
         if queues.len() > 2 * limit + 1 {
@@ -174,11 +195,19 @@ impl Trouble {
         let found = [
             (Self::Parked, stats.parked > 0),
             (Self::Paused, paused && stats.length > 0),
-            (Self::NoConsumer, stats.consumers == 0 && stats.ready > 0 && waits(UNCONSUMED_AFTER_MS)),
+            (
+                Self::NoConsumer,
+                stats.consumers == 0 && stats.ready > 0 && waits(UNCONSUMED_AFTER_MS),
+            ),
             (Self::Failing, stats.retrying > 0),
-            (Self::Stalled, stats.ready + stats.leased > 0 && waits(STALLED_AFTER_MS)),
+            (
+                Self::Stalled,
+                stats.ready + stats.leased > 0 && waits(STALLED_AFTER_MS),
+            ),
         ];
-        found.into_iter().find_map(|(trouble, applies)| applies.then_some(trouble))
+        found
+            .into_iter()
+            .find_map(|(trouble, applies)| applies.then_some(trouble))
     }
 }
 
@@ -220,14 +249,21 @@ async fn overview(caller: Caller, Query(partial): Query<Partial>) -> Result<Json
     };
     let mut add = |queue: Summary| {
         for partition in &queue.unavailable {
-            all.unavailable_partitions.get_or_insert_default().insert(*partition);
+            all.unavailable_partitions
+                .get_or_insert_default()
+                .insert(*partition);
         }
         for sub in &queue.subs {
             let stats = sub.stats;
             if let Some(trouble) = Trouble::of(sub.paused, &stats) {
                 let queue = queue.name.clone();
                 let subscription = sub.name.clone();
-                all.attention.push(Attention { queue, subscription, trouble, stats });
+                all.attention.push(Attention {
+                    queue,
+                    subscription,
+                    trouble,
+                    stats,
+                });
                 all.attention_total += 1;
             }
         }
@@ -238,7 +274,14 @@ async fn overview(caller: Caller, Query(partial): Query<Partial>) -> Result<Json
         all.totals = all.totals.plus(row(queue).stats);
         true
     };
-    summaries::walk(&caller, &caller.context, Selection::after(String::new()), partial, &mut add).await?;
+    summaries::walk(
+        &caller,
+        &caller.context,
+        Selection::after(String::new()),
+        partial,
+        &mut add,
+    )
+    .await?;
     keep_worst(&mut all.attention);
     Ok(Json(all))
 }
@@ -302,7 +345,11 @@ async fn subscription_rates(
     history(&caller, Some((&queue, &subscription)), query.span).await
 }
 
-async fn history(caller: &Caller, source: Option<(&str, &str)>, span: Option<Span>) -> Result<Response> {
+async fn history(
+    caller: &Caller,
+    source: Option<(&str, &str)>,
+    span: Option<Span>,
+) -> Result<Response> {
     let (span, step_ms) = match span {
         None | Some(Span::Minutes) => (rates::Span::Minutes, 2_000),
         Some(Span::Hours) => (rates::Span::Hours, 60_000),
@@ -316,19 +363,38 @@ async fn history(caller: &Caller, source: Option<(&str, &str)>, span: Option<Spa
         parked: point.parked,
         partial: point.is_partial,
     };
-    let found = Outcome::of(caller.service().rate_history(&caller.context, source, span).await)?;
+    let found = Outcome::of(
+        caller
+            .service()
+            .rate_history(&caller.context, source, span)
+            .await,
+    )?;
     let (mut points, partitions): (Vec<_>, _) = match found {
         Outcome::Done(points) if source.is_some() => (points.into_iter().map(point).collect(), 0),
         Outcome::Done(points) => {
-            let partitions = summaries::partitioned(caller, "", None).await?.into_values().max();
-            (points.into_iter().map(point).collect(), partitions.unwrap_or(0))
+            let partitions = summaries::partitioned(caller, "", None)
+                .await?
+                .into_values()
+                .max();
+            (
+                points.into_iter().map(point).collect(),
+                partitions.unwrap_or(0),
+            )
         }
-        Outcome::Partitioned(partitions) => (caller.again().get::<RateHistory>(0).await?.points, partitions),
+        Outcome::Partitioned(partitions) => (
+            caller.again().get::<RateHistory>(0).await?.points,
+            partitions,
+        ),
     };
     let mut answers = caller.again().each::<RateHistory>(1..partitions);
     while let Some((_, answer)) = answers.next().await {
-        let other = Partial::YES.accept(answer)?.map(|history| history.points).unwrap_or_default();
-        points.iter_mut().for_each(|point| point.add_nearest(&other, step_ms));
+        let other = Partial::YES
+            .accept(answer)?
+            .map(|history| history.points)
+            .unwrap_or_default();
+        points
+            .iter_mut()
+            .for_each(|point| point.add_nearest(&other, step_ms));
     }
     caller.large(&RateHistory { points })
 }
@@ -337,13 +403,22 @@ impl RatePoint {
     /// Each shard's leader samples at its own times.
     fn add_nearest(&mut self, others: &[Self], step_ms: u64) {
         let distance = |other: &&Self| other.at.0.abs_diff(self.at.0);
-        let around = others.iter().skip(others.partition_point(|other| other.at < self.at).saturating_sub(1));
-        let Some(other) = around.take(2).min_by_key(distance).filter(|it| distance(it) <= 2 * step_ms) else {
+        let around = others.iter().skip(
+            others
+                .partition_point(|other| other.at < self.at)
+                .saturating_sub(1),
+        );
+        let Some(other) = around
+            .take(2)
+            .min_by_key(distance)
+            .filter(|it| distance(it) <= 2 * step_ms)
+        else {
             self.partial = true;
             return;
         };
         self.published_per_second = rounded(self.published_per_second + other.published_per_second);
-        self.acknowledged_per_second = rounded(self.acknowledged_per_second + other.acknowledged_per_second);
+        self.acknowledged_per_second =
+            rounded(self.acknowledged_per_second + other.acknowledged_per_second);
         self.failed_per_second = rounded(self.failed_per_second + other.failed_per_second);
         self.length += other.length;
         self.parked += other.parked;

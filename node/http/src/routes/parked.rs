@@ -60,22 +60,45 @@ async fn parked_reasons(
     Path((queue, subscription)): Source,
     Query(query): Query<ReasonsQuery>,
 ) -> Result<Response> {
-    let selector = Selector { from_position: query.from.unwrap_or(0), ..Selector::default() };
-    let search = Search { queue, subscription, selector, ..Search::default() };
-    let found =
-        caller.service().parked_groups(&caller.context, search, query.by_kind.unwrap_or(false)).await?;
-    let shown = |(reason, Group { messages, first_position, last_failed_ms })| ParkedReason {
+    let selector = Selector {
+        from_position: query.from.unwrap_or(0),
+        ..Selector::default()
+    };
+    let search = Search {
+        queue,
+        subscription,
+        selector,
+        ..Search::default()
+    };
+    let found = caller
+        .service()
+        .parked_groups(&caller.context, search, query.by_kind.unwrap_or(false))
+        .await?;
+    let shown = |(
+        reason,
+        Group {
+            messages,
+            first_position,
+            last_failed_ms,
+        },
+    )| ParkedReason {
         reason,
         messages,
         first_position,
         last_failed_at: Time::unless_zero(last_failed_ms),
     };
     let reasons = found.by_reason.into_iter().map(shown).collect();
-    caller.large(&ParkedReasons { reasons, with_key: found.with_key, next: unless_default(found.next) })
+    caller.large(&ParkedReasons {
+        reasons,
+        with_key: found.with_key,
+        next: unless_default(found.next),
+    })
 }
 
 /// A condition that is `null` is more likely a script's mistake than a wish to select everything.
-fn not_null<'de, D: Deserializer<'de>, T: Deserialize<'de>>(input: D) -> Result<Option<T>, D::Error> {
+fn not_null<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+    input: D,
+) -> Result<Option<T>, D::Error> {
     T::deserialize(input).map(Some)
 }
 
@@ -85,35 +108,67 @@ fn not_null<'de, D: Deserializer<'de>, T: Deserialize<'de>>(input: D) -> Result<
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 struct UnparkRequest {
-    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+    #[serde(
+        default,
+        deserialize_with = "not_null",
+        skip_serializing_if = "Option::is_none"
+    )]
     #[cfg_attr(test, schema(nullable = false))]
     key: Option<String>,
-    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+    #[serde(
+        default,
+        deserialize_with = "not_null",
+        skip_serializing_if = "Option::is_none"
+    )]
     #[cfg_attr(test, schema(nullable = false))]
     key_base64: Option<String>,
     /// A subject pattern.
-    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+    #[serde(
+        default,
+        deserialize_with = "not_null",
+        skip_serializing_if = "Option::is_none"
+    )]
     #[cfg_attr(test, schema(nullable = false, min_length = 1))]
     subject: Option<String>,
     #[serde(default)]
     headers: Headers,
-    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+    #[serde(
+        default,
+        deserialize_with = "not_null",
+        skip_serializing_if = "Option::is_none"
+    )]
     #[cfg_attr(test, schema(nullable = false, minimum = 1))]
     from_position: Option<u64>,
     /// Inclusive.
-    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+    #[serde(
+        default,
+        deserialize_with = "not_null",
+        skip_serializing_if = "Option::is_none"
+    )]
     #[cfg_attr(test, schema(nullable = false, minimum = 1))]
     to_position: Option<u64>,
     /// The last failure's reason; empty for messages without one.
-    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+    #[serde(
+        default,
+        deserialize_with = "not_null",
+        skip_serializing_if = "Option::is_none"
+    )]
     #[cfg_attr(test, schema(nullable = false))]
     reason: Option<String>,
     /// The kind of that reason, as `by_kind` lists it.
-    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+    #[serde(
+        default,
+        deserialize_with = "not_null",
+        skip_serializing_if = "Option::is_none"
+    )]
     #[cfg_attr(test, schema(nullable = false))]
     kind: Option<String>,
     /// Only these messages.
-    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+    #[serde(
+        default,
+        deserialize_with = "not_null",
+        skip_serializing_if = "Option::is_none"
+    )]
     #[cfg_attr(test, schema(nullable = false, min_items = 1, max_items = 1000))]
     positions: Option<Vec<u64>>,
     /// Spreads the work over time. Not together with `reason`, `kind` or `positions`.
@@ -145,15 +200,27 @@ struct Unparked {
 /// They return to their places in the order, at attempt 1. Redriving a message of a parked key frees the key.
 #[cfg_attr(test, utoipa::path(post, path = "/v1/queues/{queue}/subscriptions/{subscription}/parked/redrive", tag = "parked",
     request_body = Option<UnparkRequest>, responses((status = OK, description = "Redriven.", body = Unparked))))]
-async fn redrive(caller: Caller, source: Source, body: JsonBody<UnparkRequest>) -> Result<Json<Unparked>> {
-    unpark(caller, source, body.0, Action::Redrive).await.map(Json)
+async fn redrive(
+    caller: Caller,
+    source: Source,
+    body: JsonBody<UnparkRequest>,
+) -> Result<Json<Unparked>> {
+    unpark(caller, source, body.0, Action::Redrive)
+        .await
+        .map(Json)
 }
 
 /// Discard parked messages
 #[cfg_attr(test, utoipa::path(post, path = "/v1/queues/{queue}/subscriptions/{subscription}/parked/discard", tag = "parked",
     request_body = Option<UnparkRequest>, responses((status = OK, description = "Discarded.", body = Unparked))))]
-async fn discard(caller: Caller, source: Source, body: JsonBody<UnparkRequest>) -> Result<Json<Unparked>> {
-    unpark(caller, source, body.0, Action::Discard).await.map(Json)
+async fn discard(
+    caller: Caller,
+    source: Source,
+    body: JsonBody<UnparkRequest>,
+) -> Result<Json<Unparked>> {
+    unpark(caller, source, body.0, Action::Discard)
+        .await
+        .map(Json)
 }
 
 fn selector(given: &UnparkRequest) -> Result<Selector> {
@@ -164,8 +231,10 @@ fn selector(given: &UnparkRequest) -> Result<Selector> {
     if given.subject.as_ref().is_some_and(String::is_empty) {
         return Err(Problem::field("subject", "must not be empty"));
     }
-    let filter =
-        Filter { subject: given.subject.clone().unwrap_or_default(), headers: given.headers.0.clone() };
+    let filter = Filter {
+        subject: given.subject.clone().unwrap_or_default(),
+        headers: given.headers.0.clone(),
+    };
     Ok(Selector {
         from_position: given.from_position.unwrap_or(0),
         to_position: given.to_position.unwrap_or(0),
@@ -181,7 +250,10 @@ async fn unpark(
     action: Action,
 ) -> Result<Unparked> {
     let done = unpark_here(&caller, source, given.clone(), action).await;
-    if given.from_position.or(given.to_position).is_some() || given.positions.is_some() || given.resume != 0 {
+    if given.from_position.or(given.to_position).is_some()
+        || given.positions.is_some()
+        || given.resume != 0
+    {
         return done;
     }
     let partitions = match Outcome::of(done)? {
@@ -203,16 +275,26 @@ async fn unpark(
         }
         return Ok(sum);
     }
-    Ok(changed(answers).await?.iter().fold(Unparked::default(), Unparked::plus))
+    Ok(changed(answers)
+        .await?
+        .iter()
+        .fold(Unparked::default(), Unparked::plus))
 }
 
 /// One `next` cannot continue several partitions, so each is scanned to its end.
 async fn unpark_to_the_end(ask: Ask, mut given: UnparkRequest, partition: u32) -> Result<Unparked> {
     let mut sum = Unparked::default();
     loop {
-        let page: Unparked = ask.clone().waiting(Duration::ZERO).json(&given)?.get(partition).await?;
+        let page: Unparked = ask
+            .clone()
+            .waiting(Duration::ZERO)
+            .json(&given)?
+            .get(partition)
+            .await?;
         sum = sum.plus(&page);
-        let Some(next) = page.next else { return Ok(sum) };
+        let Some(next) = page.next else {
+            return Ok(sum);
+        };
         given.resume = next;
     }
 }
@@ -235,35 +317,82 @@ async fn unpark_here(
 ) -> Result<Unparked> {
     let mut selector = selector(&given)?;
     let service = caller.service();
-    let UnparkRequest { reason, kind, positions, per_second, dry_run, resume, .. } = given;
+    let UnparkRequest {
+        reason,
+        kind,
+        positions,
+        per_second,
+        dry_run,
+        resume,
+        ..
+    } = given;
     let scans = reason.is_some() || kind.is_some() || positions.is_some();
     if scans && per_second != 0 {
-        return Err(Problem::field("per_second", "cannot be combined with reason, kind or positions"));
+        return Err(Problem::field(
+            "per_second",
+            "cannot be combined with reason, kind or positions",
+        ));
     }
     if let Some(positions) = &positions {
-        let (Some(first @ 1..), Some(last), ..=1000) =
-            (positions.iter().min(), positions.iter().max(), positions.len())
-        else {
-            return Err(Problem::field("positions", "must list 1 to 1000 positions, each at least 1"));
+        let (Some(first @ 1..), Some(last), ..=1000) = (
+            positions.iter().min(),
+            positions.iter().max(),
+            positions.len(),
+        ) else {
+            return Err(Problem::field(
+                "positions",
+                "must list 1 to 1000 positions, each at least 1",
+            ));
         };
         selector.from_position = selector.from_position.max(*first);
-        selector.to_position = unless_default(selector.to_position).map_or(*last, |to| to.min(*last));
+        selector.to_position =
+            unless_default(selector.to_position).map_or(*last, |to| to.min(*last));
     }
     if !scans && !dry_run {
         if resume != 0 {
-            return Err(Problem::field("resume", "applies only to a dry run or a selection by reason"));
+            return Err(Problem::field(
+                "resume",
+                "applies only to a dry run or a selection by reason",
+            ));
         }
         let action = action.into();
-        let command = Unpark { queue, subscription, action, selector, per_second, ..Unpark::default() };
+        let command = Unpark {
+            queue,
+            subscription,
+            action,
+            selector,
+            per_second,
+            ..Unpark::default()
+        };
         let done = service.unpark(&caller.context, command).await?;
-        return Ok(Unparked { messages: done.messages, background: done.job != 0, next: None });
+        return Ok(Unparked {
+            messages: done.messages,
+            background: done.job != 0,
+            next: None,
+        });
     }
     let positions = positions.unwrap_or_default();
-    let search =
-        Search { queue, subscription, selector, reason, kind, positions, resume, ..Search::default() };
+    let search = Search {
+        queue,
+        subscription,
+        selector,
+        reason,
+        kind,
+        positions,
+        resume,
+        ..Search::default()
+    };
     let (messages, next) = match dry_run {
         true => service.count_parked(&caller.context, search).await?,
-        false => service.unpark_found(&caller.context, search, action).await?,
+        false => {
+            service
+                .unpark_found(&caller.context, search, action)
+                .await?
+        }
     };
-    Ok(Unparked { messages, background: false, next: unless_default(next) })
+    Ok(Unparked {
+        messages,
+        background: false,
+        next: unless_default(next),
+    })
 }

@@ -66,9 +66,17 @@ struct PartitionCount {
 async fn repartition_queue(
     caller: Caller,
     Path(name): Path<String>,
-    JsonBody(Repartition { partitions, shards, remap_keys }): JsonBody<Repartition>,
+    JsonBody(Repartition {
+        partitions,
+        shards,
+        remap_keys,
+    }): JsonBody<Repartition>,
 ) -> Result<Json<PartitionCount>> {
-    let raise = || caller.service().repartition(&caller.context, name.clone(), partitions, remap_keys);
+    let raise = || {
+        caller
+            .service()
+            .repartition(&caller.context, name.clone(), partitions, remap_keys)
+    };
     with_partitions(&caller, partitions, shards, raise).await?;
     Ok(Json(PartitionCount { partitions }))
 }
@@ -102,9 +110,19 @@ where
 }
 
 /// Returns `refusal` if the caller may not add partitions.
-async fn extend_namespace(caller: &Caller, refusal: Problem, partitions: u32, shards: u32) -> Result<()> {
-    let path = format!("/v1/namespaces/{}/partitions", escape(caller.context.namespace()));
-    let ask = caller.ask(Method::PUT, path).json(&NewPartitions { partitions, shards })?;
+async fn extend_namespace(
+    caller: &Caller,
+    refusal: Problem,
+    partitions: u32,
+    shards: u32,
+) -> Result<()> {
+    let path = format!(
+        "/v1/namespaces/{}/partitions",
+        escape(caller.context.namespace())
+    );
+    let ask = caller
+        .ask(Method::PUT, path)
+        .json(&NewPartitions { partitions, shards })?;
     match ask.waiting(ADDING_TIME_MAX).send_global().await {
         Err(denied) if denied.reason() == Reason::PermissionDenied => Err(refusal),
         sent => sent.map(drop),
@@ -124,15 +142,19 @@ async fn add_partitions(
     let service = caller.service();
     let deadline = Instant::now() + ADDING_TIME_MAX;
     loop {
-        let partitions =
-            service.add_partitions(&caller.context, &name, wanted.partitions, wanted.shards).await?;
+        let partitions = service
+            .add_partitions(&caller.context, &name, wanted.partitions, wanted.shards)
+            .await?;
         if partitions >= wanted.partitions {
             return Ok(Json(PartitionCount { partitions }));
         }
         if Instant::now() >= deadline {
-            let message =
-                format!("the namespace has {partitions} of {} partitions so far", wanted.partitions);
-            return Err(Problem::new(Reason::Unknown, message).action("repeat the request to add the others"));
+            let message = format!(
+                "the namespace has {partitions} of {} partitions so far",
+                wanted.partitions
+            );
+            return Err(Problem::new(Reason::Unknown, message)
+                .action("repeat the request to add the others"));
         }
         tokio::time::sleep(ADDING_PAUSE).await;
     }

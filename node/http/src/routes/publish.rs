@@ -81,13 +81,22 @@ pub struct Placement {
 }
 
 /// `first` is the index of the batch's first message.
-pub fn placements(Placed { queue, positions, .. }: Placed, first: usize) -> impl Iterator<Item = Placement> {
-    positions.into_iter().flat_map(one_by_one).zip(first..).map(move |(run, index)| Placement {
-        index,
-        queue: queue.clone(),
-        position: unless_default(run.first_position),
-        duplicate: run.duplicate,
-    })
+pub fn placements(
+    Placed {
+        queue, positions, ..
+    }: Placed,
+    first: usize,
+) -> impl Iterator<Item = Placement> {
+    positions
+        .into_iter()
+        .flat_map(one_by_one)
+        .zip(first..)
+        .map(move |(run, index)| Placement {
+            index,
+            queue: queue.clone(),
+            position: unless_default(run.first_position),
+            duplicate: run.duplicate,
+        })
 }
 
 #[derive(Serialize)]
@@ -99,11 +108,20 @@ struct Routed {
 /// The request's messages, and whether they are a batch.
 fn messages(body: &MessagesBody) -> Result<(Vec<Message>, bool)> {
     if body.media_type() != BATCH {
-        return Ok((vec![raw_message::read(&body.headers, body.bytes.clone())?], false));
+        return Ok((
+            vec![raw_message::read(&body.headers, body.bytes.clone())?],
+            false,
+        ));
     }
     raw_message::reject_headers(&body.headers)?;
     let Batch { messages } = parse_json(&body.bytes)?;
-    Ok((messages.into_iter().map(NewMessage::into_stored).collect::<Result<_>>()?, true))
+    Ok((
+        messages
+            .into_iter()
+            .map(NewMessage::into_stored)
+            .collect::<Result<_>>()?,
+        true,
+    ))
 }
 
 async fn store(
@@ -116,7 +134,9 @@ async fn store(
         return Err(Problem::field("messages", "must not be empty"));
     }
     let mut encoded: Vec<Bytes> = messages.iter().map(encode).collect();
-    let parts = [b"publish", queue.as_bytes()].into_iter().chain(encoded.iter().map(AsRef::as_ref));
+    let parts = [b"publish", queue.as_bytes()]
+        .into_iter()
+        .chain(encoded.iter().map(AsRef::as_ref));
     let once = idempotency(caller, headers, parts)?;
     // After the fingerprint, because a retry has another trace context.
     for (mut message, encoded) in messages.into_iter().zip(&mut encoded) {
@@ -124,7 +144,10 @@ async fn store(
             *encoded = encode(&message);
         }
     }
-    Ok(caller.service().publish(&caller.context, queue, encoded, once.as_ref()).await?)
+    Ok(caller
+        .service()
+        .publish(&caller.context, queue, encoded, once.as_ref())
+        .await?)
 }
 
 /// Stores messages in a queue, and answers with their receipts.
@@ -137,12 +160,26 @@ pub async fn to_queue(
     // To the service, no name means "by subject".
     check_queue_name("queue", &queue)?;
     let done = store(caller, queue, headers, messages).await?;
-    let runs = done.published.into_iter().flat_map(|placed| placed.positions).flat_map(one_by_one);
+    let runs = done
+        .published
+        .into_iter()
+        .flat_map(|placed| placed.positions)
+        .flat_map(one_by_one);
     let mut receipts: Vec<_> = runs
-        .map(|run| Receipt { position: unless_default(run.first_position), duplicate: run.duplicate })
+        .map(|run| Receipt {
+            position: unless_default(run.first_position),
+            duplicate: run.duplicate,
+        })
         .collect();
-    let published = receipts.pop_if(|_| !is_batch).map_or(Published::Batch { receipts }, Published::One);
-    Ok((StatusCode::CREATED, replayed(done.duplicate), Json(published)).into_response())
+    let published = receipts
+        .pop_if(|_| !is_batch)
+        .map_or(Published::Batch { receipts }, Published::One);
+    Ok((
+        StatusCode::CREATED,
+        replayed(done.duplicate),
+        Json(published),
+    )
+        .into_response())
 }
 
 /// Publish to a queue
@@ -152,7 +189,11 @@ pub async fn to_queue(
     params(IdempotencyKey, MessageHeaders),
     request_body(content((Raw = "application/octet-stream"), (Raw = "*/*"), (Batch = "application/vnd.quorate.batch+json"))),
     responses((status = CREATED, description = "Stored.", body = Published))))]
-async fn publish(caller: Caller, Path(queue): Path<String>, body: MessagesBody) -> Result<Response> {
+async fn publish(
+    caller: Caller,
+    Path(queue): Path<String>,
+    body: MessagesBody,
+) -> Result<Response> {
     to_queue(&caller, queue, &body.headers, messages(&body)?).await
 }
 
@@ -160,15 +201,31 @@ async fn publish(caller: Caller, Path(queue): Path<String>, body: MessagesBody) 
 #[cfg_attr(test, utoipa::path(post, path = "/v1/publish/{subject}", tag = "messages", params(IdempotencyKey, MessageHeaders),
     request_body(content((Raw = "application/octet-stream"), (Raw = "*/*"), (Batch = "application/vnd.quorate.batch+json"))),
     responses((status = CREATED, description = "Stored in all of the queues.", body = Routed))))]
-async fn publish_routed(caller: Caller, Path(subject): Path<String>, body: MessagesBody) -> Result<Response> {
+async fn publish_routed(
+    caller: Caller,
+    Path(subject): Path<String>,
+    body: MessagesBody,
+) -> Result<Response> {
     let (mut messages, _) = messages(&body)?;
     for message in &mut messages {
         if !message.subject.is_empty() && message.subject != subject {
-            return Err(Problem::field("subject", "differs from the subject in the path"));
+            return Err(Problem::field(
+                "subject",
+                "differs from the subject in the path",
+            ));
         }
         message.subject.clone_from(&subject);
     }
     let done = store(&caller, String::new(), &body.headers, messages).await?;
-    let published = done.published.into_iter().flat_map(|placed| placements(placed, 0)).collect();
-    Ok((StatusCode::CREATED, replayed(done.duplicate), Json(Routed { published })).into_response())
+    let published = done
+        .published
+        .into_iter()
+        .flat_map(|placed| placements(placed, 0))
+        .collect();
+    Ok((
+        StatusCode::CREATED,
+        replayed(done.duplicate),
+        Json(Routed { published }),
+    )
+        .into_response())
 }

@@ -58,10 +58,18 @@ async fn shown(caller: &Caller, name: &str, partial: Partial) -> Result<Response
     Ok((tag, Json(queue)).into_response())
 }
 
-async fn of_all_partitions(caller: &Caller, name: &str, partitions: u32, partial: Partial) -> Result<Queue> {
+async fn of_all_partitions(
+    caller: &Caller,
+    name: &str,
+    partitions: u32,
+    partial: Partial,
+) -> Result<Queue> {
     let ask = caller.ask(Method::GET, format!("/v1/queues/{}", escape(name)));
     let mut whole: Queue = ask.get(0).await?;
-    whole.subscriptions.iter_mut().for_each(Subscription::begin_sum);
+    whole
+        .subscriptions
+        .iter_mut()
+        .for_each(Subscription::begin_sum);
     let mut answers = ask.each::<Queue>(1..partitions);
     while let Some((partition, answer)) = answers.next().await {
         let part = match answer {
@@ -72,10 +80,15 @@ async fn of_all_partitions(caller: &Caller, name: &str, partitions: u32, partial
                 ));
                 None
             }
-            answer => partial.accept(answer)?.map(|part| (part.subscriptions, part.warnings)),
+            answer => partial
+                .accept(answer)?
+                .map(|part| (part.subscriptions, part.warnings)),
         };
         let (subscriptions, warnings) = part.unzip();
-        whole.subscriptions.iter_mut().for_each(|sum| sum.add(partition, subscriptions.as_deref()));
+        whole
+            .subscriptions
+            .iter_mut()
+            .for_each(|sum| sum.add(partition, subscriptions.as_deref()));
         for warning in warnings.into_iter().flatten() {
             if !whole.warnings.contains(&warning) {
                 whole.warnings.push(warning);
@@ -92,7 +105,9 @@ pub async fn summed(
     partitions: u32,
     partial: Partial,
 ) -> Result<Vec<Subscription>> {
-    Ok(of_all_partitions(caller, name, partitions, partial).await?.subscriptions)
+    Ok(of_all_partitions(caller, name, partitions, partial)
+        .await?
+        .subscriptions)
 }
 
 /// Show a queue
@@ -127,48 +142,96 @@ async fn put_queue(
     let (queue, routes) = given.queue();
     let is_new = match if_match(&headers)? {
         Some(_) if delivery != Default::default() => {
-            let problem =
-                Problem::invalid("an update cannot change the settings of the queue's subscription");
-            return Err(problem.action("use PUT /v1/queues/{queue}/subscriptions/default with If-Match"));
+            let problem = Problem::invalid(
+                "an update cannot change the settings of the queue's subscription",
+            );
+            return Err(
+                problem.action("use PUT /v1/queues/{queue}/subscriptions/default with If-Match")
+            );
         }
         Some(tags) => {
             if let Some(given) = partitions
-                && given.max(1) != caller.service().queue(&caller.context, &name).await?.0.partitions.max(1)
+                && given.max(1)
+                    != caller
+                        .service()
+                        .queue(&caller.context, &name)
+                        .await?
+                        .0
+                        .partitions
+                        .max(1)
             {
                 let problem = Problem::field("partitions", "cannot be changed with the settings");
                 return Err(problem.action("use PUT /v1/queues/{queue}/partitions"));
             }
-            let new = UpdateQueue { name: name.clone(), queue, routes, ..UpdateQueue::default() };
+            let new = UpdateQueue {
+                name: name.clone(),
+                queue,
+                routes,
+                ..UpdateQueue::default()
+            };
             with_any(tags, |tag| update(&caller, new.clone(), tag)).await?;
             false
         }
         None => {
             let (settings, filter, forward) = delivery;
             let name = name.clone();
-            let create =
-                CreateQueue { name, settings, queue, filter, routes, forward, ..CreateQueue::default() };
+            let create = CreateQueue {
+                name,
+                settings,
+                queue,
+                filter,
+                routes,
+                forward,
+                ..CreateQueue::default()
+            };
             let partitions = partitions.unwrap_or(0);
-            let create =
-                || caller.service().create_partitioned_queue(&caller.context, create.clone(), partitions);
-            with_partitions(&caller, partitions, shards, create).await?.1
+            let create = || {
+                caller.service().create_partitioned_queue(
+                    &caller.context,
+                    create.clone(),
+                    partitions,
+                )
+            };
+            with_partitions(&caller, partitions, shards, create)
+                .await?
+                .1
         }
     };
     Ok((
-        if is_new { StatusCode::CREATED } else { StatusCode::OK },
+        if is_new {
+            StatusCode::CREATED
+        } else {
+            StatusCode::OK
+        },
         shown(&caller, &name, Partial::YES).await?,
     ))
 }
 
 async fn update(caller: &Caller, new: UpdateQueue, tag: Tag) -> Result<u64> {
     if let Some(created_at_ms) = tag.created_at_ms
-        && caller.service().queue(&caller.context, &new.name).await?.0.created_at_ms != created_at_ms
+        && caller
+            .service()
+            .queue(&caller.context, &new.name)
+            .await?
+            .0
+            .created_at_ms
+            != created_at_ms
     {
         return Err(Problem::new(
             Reason::RevisionChanged,
             "the ETag is of a deleted queue with the same name",
         ));
     }
-    Ok(caller.service().update_queue(&caller.context, UpdateQueue { revision: tag.number, ..new }).await?)
+    Ok(caller
+        .service()
+        .update_queue(
+            &caller.context,
+            UpdateQueue {
+                revision: tag.number,
+                ..new
+            },
+        )
+        .await?)
 }
 
 /// Delete a queue and its messages

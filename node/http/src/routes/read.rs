@@ -59,7 +59,11 @@ struct MessagePage {
 }
 
 fn shown(stored: Stored) -> Result<Message> {
-    Ok(Message::new(stored.position, stored.published_at_ms, decode(stored.message)?))
+    Ok(Message::new(
+        stored.position,
+        stored.published_at_ms,
+        decode(stored.message)?,
+    ))
 }
 
 /// Read or follow a queue
@@ -79,12 +83,16 @@ async fn read(
         return Err(Problem::field("count", "must be at least 1"));
     }
     let start = query.from.unwrap_or_default();
-    let wants_events =
-        headers.get(ACCEPT).is_some_and(|accept| accept.as_bytes().starts_with(b"text/event-stream"));
+    let wants_events = headers
+        .get(ACCEPT)
+        .is_some_and(|accept| accept.as_bytes().starts_with(b"text/event-stream"));
     if !query.follow.unwrap_or(wants_events) {
-        return caller.large(&page(&caller, &queue, start, query.count.unwrap_or(COUNT_DEFAULT)).await?);
+        return caller
+            .large(&page(&caller, &queue, start, query.count.unwrap_or(COUNT_DEFAULT)).await?);
     }
-    let resumed = single_text(&headers, "Last-Event-ID")?.map(str::parse::<u64>).transpose();
+    let resumed = single_text(&headers, "Last-Event-ID")?
+        .map(str::parse::<u64>)
+        .transpose();
     let resumed = resumed.map_err(|_| Problem::field("Last-Event-ID", "must be a position"))?;
     let start = resumed.map_or(start, |last| Start::position(last.saturating_add(1)));
     follow(&caller, queue, start, query.count.unwrap_or(0)).await
@@ -98,11 +106,18 @@ async fn page(caller: &Caller, queue: &str, mut start: Start, count: u64) -> Res
         // Many requests can wait here at once, each with its earlier pages.
         let _earlier = respond::reserve(caller.service(), &caller.context, bytes)?;
         let left = count - all.messages.len() as u64;
-        let part = caller.service().read_page(&caller.context, queue, &start.0, left).await?;
+        let part = caller
+            .service()
+            .read_page(&caller.context, queue, &start.0, left)
+            .await?;
         all.next = part.next;
         all.more = part.next < part.end;
         start = Start::position(part.next);
-        all.missing.extend(part.missing.into_iter().map(|(from, to)| Missing { from, to }));
+        all.missing.extend(
+            part.missing
+                .into_iter()
+                .map(|(from, to)| Missing { from, to }),
+        );
         for stored in part.messages {
             bytes += stored.message.len();
             all.messages.push(shown(stored)?);
@@ -117,10 +132,21 @@ async fn page(caller: &Caller, queue: &str, mut start: Start, count: u64) -> Res
 async fn follow(caller: &Caller, queue: String, start: Start, count: u64) -> Result<Response> {
     let counted = caller.count_connection()?;
     // Resolved here, so that a client that reconnects before the first message misses nothing.
-    let first = caller.service().read_page(&caller.context, &queue, &start.0, 0).await?.from;
-    let wanted = Wanted { queue, start: Start::position(first).0, count, follow: true };
+    let first = caller
+        .service()
+        .read_page(&caller.context, &queue, &start.0, 0)
+        .await?
+        .from;
+    let wanted = Wanted {
+        queue,
+        start: Start::position(first).0,
+        count,
+        follow: true,
+    };
     let pages = caller.service().read(&caller.context, wanted).await?;
-    let opening = Event::default().comment("following").id((first - 1).to_string());
+    let opening = Event::default()
+        .comment("following")
+        .id((first - 1).to_string());
     let events = pages.flat_map(move |page| {
         let _held = &counted;
         let events = page.map_err(Problem::from).and_then(events);
@@ -128,7 +154,11 @@ async fn follow(caller: &Caller, queue: String, start: Start, count: u64) -> Res
     });
     let events = stream::iter([Ok(opening)]).chain(events);
     // The header keeps nginx from buffering the stream.
-    Ok(([("x-accel-buffering", "no")], Sse::new(events).keep_alive(KeepAlive::default())).into_response())
+    Ok((
+        [("x-accel-buffering", "no")],
+        Sse::new(events).keep_alive(KeepAlive::default()),
+    )
+        .into_response())
 }
 
 fn event(name: &str, data: &impl Serialize) -> Result<Event, axum::Error> {
@@ -136,7 +166,10 @@ fn event(name: &str, data: &impl Serialize) -> Result<Event, axum::Error> {
 }
 
 fn events(page: Page) -> Result<Vec<Result<Event, axum::Error>>> {
-    let missing = page.missing.into_iter().map(|(from, to)| Ok(event("missing", &Missing { from, to })));
+    let missing = page
+        .missing
+        .into_iter()
+        .map(|(from, to)| Ok(event("missing", &Missing { from, to })));
     let messages = page.messages.into_iter().map(|stored| {
         let id = stored.position.to_string();
         Ok(event("message", &shown(stored)?).map(|event| event.id(id)))

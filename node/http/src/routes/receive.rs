@@ -94,48 +94,114 @@ async fn receive(
 async fn receive_from(
     caller: Caller,
     Path(source): Source,
-    JsonBody(ReceiveRequest { count, wait_ms, lease_ms, consumer }): JsonBody<ReceiveRequest>,
+    JsonBody(ReceiveRequest {
+        count,
+        wait_ms,
+        lease_ms,
+        consumer,
+    }): JsonBody<ReceiveRequest>,
 ) -> Result<Response> {
     let _counted = caller.count_connection()?;
     let (queue, subscription) = source.clone();
     let name = consumer.unwrap_or_else(|| "http".into());
-    let wanted =
-        Receive { queue, subscription, count, wait_ms, lease_ms, name: name.clone(), ..Receive::default() };
+    let wanted = Receive {
+        queue,
+        subscription,
+        count,
+        wait_ms,
+        lease_ms,
+        name: name.clone(),
+        ..Receive::default()
+    };
     let partition = caller.partition();
     let of = source.clone();
     let encode = Box::new(move |received: &Received| {
-        let json = deliveries(&of, partition, received).ok().and_then(|all| serde_json::to_vec(&all).ok());
+        let json = deliveries(&of, partition, received)
+            .ok()
+            .and_then(|all| serde_json::to_vec(&all).ok());
         json.map(Into::into)
             .ok_or_else(|| CommandError::Internal("a stored message cannot be decoded".into()))
     });
-    let partitions = match Outcome::of(caller.service().receive(&caller.context, wanted, encode).await)? {
-        Outcome::Done((bytes, permit)) => return Ok(respond::reserved("application/json", bytes, permit)),
+    let partitions = match Outcome::of(
+        caller
+            .service()
+            .receive(&caller.context, wanted, encode)
+            .await,
+    )? {
+        Outcome::Done((bytes, permit)) => {
+            return Ok(respond::reserved("application/json", bytes, permit));
+        }
         Outcome::Partitioned(partitions) => partitions,
     };
-    let take = caller.again().json(&json!({ "count": count, "lease_ms": lease_ms, "consumer": name }))?;
-    let polled = Box::pin(poll::receive(&caller, source, take, partitions, Duration::from_millis(wait_ms)));
+    let take = caller
+        .again()
+        .json(&json!({ "count": count, "lease_ms": lease_ms, "consumer": name }))?;
+    let polled = Box::pin(poll::receive(
+        &caller,
+        source,
+        take,
+        partitions,
+        Duration::from_millis(wait_ms),
+    ));
     Ok(polled.await?.unwrap_or_else(|unavailable| {
-        Json(Deliveries { messages: Vec::new(), unavailable_partitions: unless_default(unavailable) })
-            .into_response()
+        Json(Deliveries {
+            messages: Vec::new(),
+            unavailable_partitions: unless_default(unavailable),
+        })
+        .into_response()
     }))
 }
 
-fn deliveries(source: &(String, String), partition: Option<u32>, received: &Received) -> Result<Deliveries> {
-    let delivery = |Leased { position, token, attempt, published_at_ms, lease_left_ms, message, .. }| {
+fn deliveries(
+    source: &(String, String),
+    partition: Option<u32>,
+    received: &Received,
+) -> Result<Deliveries> {
+    let delivery = |Leased {
+                        position,
+                        token,
+                        attempt,
+                        published_at_ms,
+                        lease_left_ms,
+                        message,
+                        ..
+                    }| {
         let (queue, subscription) = source.clone();
-        let lease =
-            (!received.is_acknowledged).then_some(Lease { queue, subscription, partition, position, token });
+        let lease = (!received.is_acknowledged).then_some(Lease {
+            queue,
+            subscription,
+            partition,
+            position,
+            token,
+        });
         let message = Message::new(position, published_at_ms, decode(message)?);
-        Ok(Delivery { lease, partition, token, attempt, lease_left_ms, message })
+        Ok(Delivery {
+            lease,
+            partition,
+            token,
+            attempt,
+            lease_left_ms,
+            message,
+        })
     };
-    let messages = received.deliveries.iter().cloned().map(delivery).collect::<Result<_>>()?;
-    Ok(Deliveries { messages, unavailable_partitions: None })
+    let messages = received
+        .deliveries
+        .iter()
+        .cloned()
+        .map(delivery)
+        .collect::<Result<_>>()?;
+    Ok(Deliveries {
+        messages,
+        unavailable_partitions: None,
+    })
 }
 
 /// Up to 512 leases.
 #[derive(Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
-struct Settlements(#[serde(deserialize_with = "bounded::list::<_, _, SETTLE_RANGES_MAX>")] Vec<Settlement>);
+struct Settlements(
+    #[serde(deserialize_with = "bounded::list::<_, _, SETTLE_RANGES_MAX>")] Vec<Settlement>,
+);
 
 #[cfg(test)]
 #[derive(utoipa::IntoParams)]
@@ -184,7 +250,11 @@ struct Settled {
 /// succeeds or fails on its own.
 #[cfg_attr(test, utoipa::path(post, path = "/v1/queues/{queue}/settle", tag = "messages", params(NeedlessKey),
     request_body = Settlements, responses((status = OK, description = "A result for each lease.", body = Settled))))]
-async fn settle(caller: Caller, Path(queue): Path<String>, body: SettingsBody) -> Result<Json<Settled>> {
+async fn settle(
+    caller: Caller,
+    Path(queue): Path<String>,
+    body: SettingsBody,
+) -> Result<Json<Settled>> {
     settle_in(caller, Path((queue, "default".into())), body).await
 }
 
@@ -198,32 +268,55 @@ async fn settle_in(
     body: SettingsBody,
 ) -> Result<Json<Settled>> {
     let Settlements(all) = parse_json(&body.bytes)?;
-    if let Some(other) =
-        all.iter().find(|one| one.lease.queue != queue || one.lease.subscription != subscription)
+    if let Some(other) = all
+        .iter()
+        .find(|one| one.lease.queue != queue || one.lease.subscription != subscription)
     {
-        return Err(Problem::field("lease", format!("{} is not of {queue}/{subscription}", other.lease)));
+        return Err(Problem::field(
+            "lease",
+            format!("{} is not of {queue}/{subscription}", other.lease),
+        ));
     }
     let ranges = all.iter().map(Settlement::range).collect::<Result<_>>()?;
     match caller.partition() {
-        Some(partition) => all.iter().try_for_each(|one| one.lease.check_in(partition))?,
+        Some(partition) => all
+            .iter()
+            .try_for_each(|one| one.lease.check_in(partition))?,
         None if all.iter().any(|one| one.lease.partition.is_some()) => {
-            return Box::pin(settle_by_partition(&caller, all, parse_json(&body.bytes)?)).await.map(Json);
+            return Box::pin(settle_by_partition(&caller, all, parse_json(&body.bytes)?))
+                .await
+                .map(Json);
         }
         None => {}
     }
-    let results = caller.service().settle_leases(&caller.context, (&queue, &subscription), ranges).await?;
-    let results = all.into_iter().zip(results).map(|(one, result)| SettleResult {
-        lease: one.lease,
-        settled: result.is_ok(),
-        instead: result.as_ref().ok().copied().flatten().map(|how| match how {
-            LeftHow::Parked => Instead::Parked,
-            LeftHow::Blocked => Instead::Blocked,
-            LeftHow::Discarded => Instead::Discarded,
-            LeftHow::Expired => Instead::Expired,
-        }),
-        error: result.err().map(|refusal| Problem::from(refusal).into_body()),
-    });
-    Ok(Json(Settled { results: results.collect() }))
+    let results = caller
+        .service()
+        .settle_leases(&caller.context, (&queue, &subscription), ranges)
+        .await?;
+    let results = all
+        .into_iter()
+        .zip(results)
+        .map(|(one, result)| SettleResult {
+            lease: one.lease,
+            settled: result.is_ok(),
+            instead: result
+                .as_ref()
+                .ok()
+                .copied()
+                .flatten()
+                .map(|how| match how {
+                    LeftHow::Parked => Instead::Parked,
+                    LeftHow::Blocked => Instead::Blocked,
+                    LeftHow::Discarded => Instead::Discarded,
+                    LeftHow::Expired => Instead::Expired,
+                }),
+            error: result
+                .err()
+                .map(|refusal| Problem::from(refusal).into_body()),
+        });
+    Ok(Json(Settled {
+        results: results.collect(),
+    }))
 }
 
 /// Sends each partition its leases, `as_given`. Fails only if all partitions do.
@@ -234,7 +327,10 @@ async fn settle_by_partition(
 ) -> Result<Settled> {
     let mut groups = BTreeMap::<_, Vec<_>>::new();
     for (one, given) in all.iter().zip(as_given) {
-        groups.entry(one.lease.partition.unwrap_or(0)).or_default().push(given);
+        groups
+            .entry(one.lease.partition.unwrap_or(0))
+            .or_default()
+            .push(given);
     }
     let mut asks = BTreeMap::new();
     for (partition, group) in groups {
@@ -242,11 +338,17 @@ async fn settle_by_partition(
     }
     let partitions = Vec::from_iter(asks.keys().copied()).into_iter();
     let mut answers = BTreeMap::new();
-    let mut sent = Ask::each_with(partitions, move |partition| asks[&partition].get::<Settled>(partition));
+    let mut sent = Ask::each_with(partitions, move |partition| {
+        asks[&partition].get::<Settled>(partition)
+    });
     while let Some((partition, answer)) = sent.next().await {
         answers.insert(partition, answer.map(|settled| settled.results.into_iter()));
     }
-    if let Some(Err(problem)) = answers.values().find(|it| it.is_ok()).or_else(|| answers.values().next()) {
+    if let Some(Err(problem)) = answers
+        .values()
+        .find(|it| it.is_ok())
+        .or_else(|| answers.values().next())
+    {
         return Err(problem.clone());
     }
     let result = |lease: Lease| match answers.get_mut(&lease.partition.unwrap_or(0))? {
@@ -258,5 +360,11 @@ async fn settle_by_partition(
             error: Some(problem.clone().into_body()),
         }),
     };
-    Ok(Settled { results: all.into_iter().map(|one| one.lease).filter_map(result).collect() })
+    Ok(Settled {
+        results: all
+            .into_iter()
+            .map(|one| one.lease)
+            .filter_map(result)
+            .collect(),
+    })
 }

@@ -13,8 +13,13 @@ use crate::json::values::{Time, unless_default};
 use crate::problem::{Problem, Result};
 use crate::route::{Route, routes};
 
-pub const ROUTES: &[Route] =
-    routes![list_schedules, put_schedule, delete_schedule, pause_schedule, resume_schedule];
+pub const ROUTES: &[Route] = routes![
+    list_schedules,
+    put_schedule,
+    delete_schedule,
+    pause_schedule,
+    resume_schedule
+];
 
 #[derive(Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
@@ -79,15 +84,32 @@ fn shown(stored: schedules::Schedule) -> Result<Schedule> {
     let last_at = Time::unless_zero(last_ms);
     let message = decode(message)?.into();
     let problem = unless_default(problem);
-    Ok(Schedule { name, cron, time_zone, queue, message, skip_missed, next_at, last_at, problem, paused })
+    Ok(Schedule {
+        name,
+        cron,
+        time_zone,
+        queue,
+        message,
+        skip_missed,
+        next_at,
+        last_at,
+        problem,
+        paused,
+    })
 }
 
 /// List schedules
 #[cfg_attr(test, utoipa::path(get, path = "/v1/schedules", tag = "schedules", params(After),
     responses((status = OK, description = "Sorted by name.", body = Schedules))))]
 async fn list_schedules(caller: Caller, Query(After { after }): Query<After>) -> Result<Response> {
-    let (found, more) = caller.service().schedules(&caller.context, &after.unwrap_or_default()).await?;
-    caller.large(&Schedules { schedules: found.into_iter().map(shown).collect::<Result<_>>()?, more })
+    let (found, more) = caller
+        .service()
+        .schedules(&caller.context, &after.unwrap_or_default())
+        .await?;
+    caller.large(&Schedules {
+        schedules: found.into_iter().map(shown).collect::<Result<_>>()?,
+        more,
+    })
 }
 
 /// Create or replace a schedule
@@ -96,19 +118,41 @@ async fn list_schedules(caller: Caller, Query(After { after }): Query<After>) ->
 async fn put_schedule(
     caller: Caller,
     Path(name): Path<String>,
-    JsonBody(NewSchedule { cron, time_zone, queue, message, skip_missed }): JsonBody<NewSchedule>,
+    JsonBody(NewSchedule {
+        cron,
+        time_zone,
+        queue,
+        message,
+        skip_missed,
+    }): JsonBody<NewSchedule>,
 ) -> Result<Json<Schedule>> {
     let message = encode(&message.into_stored()?);
-    let schedule =
-        schedules::Schedule { name, cron, time_zone, queue, message, skip_missed, ..Default::default() };
-    shown(caller.service().put_schedule(&caller.context, schedule).await?).map(Json)
+    let schedule = schedules::Schedule {
+        name,
+        cron,
+        time_zone,
+        queue,
+        message,
+        skip_missed,
+        ..Default::default()
+    };
+    shown(
+        caller
+            .service()
+            .put_schedule(&caller.context, schedule)
+            .await?,
+    )
+    .map(Json)
 }
 
 /// Delete a schedule
 #[cfg_attr(test, utoipa::path(delete, path = "/v1/schedules/{schedule}", tag = "schedules",
     responses((status = NO_CONTENT, description = "There is no such schedule now."))))]
 async fn delete_schedule(caller: Caller, Path(name): Path<String>) -> Result<StatusCode> {
-    caller.service().delete_schedule(&caller.context, &name).await?;
+    caller
+        .service()
+        .delete_schedule(&caller.context, &name)
+        .await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -127,9 +171,16 @@ async fn resume_schedule(caller: Caller, Path(name): Path<String>) -> Result<Sta
 }
 
 async fn set_paused(caller: &Caller, name: &str, paused: bool) -> Result<StatusCode> {
-    match caller.service().pause_schedule(&caller.context, name, paused).await? {
+    match caller
+        .service()
+        .pause_schedule(&caller.context, name, paused)
+        .await?
+    {
         true => Ok(StatusCode::NO_CONTENT),
-        false => Err(Problem::new(Reason::UnknownKey, format!("schedule {name:?} does not exist"))
-            .action("list the schedules")),
+        false => Err(Problem::new(
+            Reason::UnknownKey,
+            format!("schedule {name:?} does not exist"),
+        )
+        .action("list the schedules")),
     }
 }

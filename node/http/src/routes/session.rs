@@ -52,19 +52,35 @@ async fn who_am_i(caller: Caller) -> Result<Json<Identity>> {
         Some(Proof::Token(_)) => Method::Token,
         Some(Proof::Certificate) => Method::Certificate,
     };
-    Ok(Json(Identity { user: found.map(|(user, _)| user.into()), authenticated_by }))
+    Ok(Json(Identity {
+        user: found.map(|(user, _)| user.into()),
+        authenticated_by,
+    }))
 }
 
 /// Without `Path`, it applies to `/v1` under whatever prefix a proxy adds.
-fn cookie(caller: &Caller, headers: &HeaderMap, value: &str, seconds: u64) -> [(HeaderName, String); 1] {
+fn cookie(
+    caller: &Caller,
+    headers: &HeaderMap,
+    value: &str,
+    seconds: u64,
+) -> [(HeaderName, String); 1] {
     // Only a proxy may have TLS.
-    let says_https = |name| headers.get(name).is_some_and(|value| value.as_bytes().starts_with(b"https"));
-    let secure = if caller.node.is_encrypted || says_https("origin") || says_https("x-forwarded-proto") {
-        "; Secure"
-    } else {
-        ""
+    let says_https = |name| {
+        headers
+            .get(name)
+            .is_some_and(|value| value.as_bytes().starts_with(b"https"))
     };
-    [(SET_COOKIE, format!("{SESSION_COOKIE}={value}; Max-Age={seconds}; HttpOnly; SameSite=Strict{secure}"))]
+    let secure =
+        if caller.node.is_encrypted || says_https("origin") || says_https("x-forwarded-proto") {
+            "; Secure"
+        } else {
+            ""
+        };
+    [(
+        SET_COOKIE,
+        format!("{SESSION_COOKIE}={value}; Max-Age={seconds}; HttpOnly; SameSite=Strict{secure}"),
+    )]
 }
 
 /// Start a browser session
@@ -77,16 +93,28 @@ async fn log_in(caller: Caller, headers: HeaderMap) -> Result<impl IntoResponse>
     let token = match (&caller.credentials, caller.context.principal()) {
         (Credentials::Token(token), _) => token.clone(),
         (Credentials::Password(..), Principal::User(user)) => {
-            let name = format!("{SESSION_PREFIX}{}", quorate_raft::hex(&caller.service().random_id()[..6]));
+            let name = format!(
+                "{SESSION_PREFIX}{}",
+                quorate_raft::hex(&caller.service().random_id()[..6])
+            );
             issue(&caller, &user.name, name, LIFETIME_SECONDS * 1000).await?
         }
-        _ => return Err(Problem::invalid("a session needs a user's password or a token")),
+        _ => {
+            return Err(Problem::invalid(
+                "a session needs a user's password or a token",
+            ));
+        }
     };
     let value = URL_SAFE_NO_PAD.encode(token.expose());
     if value.len() > COOKIE_BYTES_MAX {
-        return Err(Problem::invalid("the token is too long for a cookie; log in with a password"));
+        return Err(Problem::invalid(
+            "the token is too long for a cookie; log in with a password",
+        ));
     }
-    Ok((StatusCode::NO_CONTENT, cookie(&caller, &headers, &value, LIFETIME_SECONDS)))
+    Ok((
+        StatusCode::NO_CONTENT,
+        cookie(&caller, &headers, &value, LIFETIME_SECONDS),
+    ))
 }
 
 /// End a browser session

@@ -83,33 +83,67 @@ struct Shards {
 #[cfg_attr(test, utoipa::path(get, path = "/v1/shards", tag = "cluster",
     responses((status = OK, description = "As the answering node sees them.", body = Shards))))]
 async fn list_shards(caller: Caller) -> Result<Response> {
-    let Overview { nodes, shards, is_paused, planned } = caller.service().overview(&caller.context).await?;
-    let node = |(NodeEntry { name, zone, is_data_node, is_leaving, .. }, reachable)| ShardNode {
+    let Overview {
+        nodes,
+        shards,
+        is_paused,
+        planned,
+    } = caller.service().overview(&caller.context).await?;
+    let node = |(
+        NodeEntry {
+            name,
+            zone,
+            is_data_node,
+            is_leaving,
+            ..
+        },
+        reachable,
+    )| ShardNode {
         name,
         zone: unless_default(zone),
         data_node: is_data_node,
         leaving: is_leaving,
         reachable,
     };
-    let shard =
-        |ShardInfo { entry, leader, namespaces, lag_entries, state_bytes, tolerance, blocked, .. }| {
-            let ShardEntry { id, is_active: active, nodes, from, to, .. } = entry;
-            let [leader, from, to, blocked] = [leader, from, to, blocked].map(unless_default);
-            Shard {
-                id,
-                active,
-                nodes,
-                leader,
-                namespaces,
-                from,
-                to,
-                lag_entries,
-                state_bytes,
-                tolerance,
-                blocked,
-            }
-        };
-    let step = |Move { shard, from, to, is_leadership }| PlannedMove {
+    let shard = |ShardInfo {
+                     entry,
+                     leader,
+                     namespaces,
+                     lag_entries,
+                     state_bytes,
+                     tolerance,
+                     blocked,
+                     ..
+                 }| {
+        let ShardEntry {
+            id,
+            is_active: active,
+            nodes,
+            from,
+            to,
+            ..
+        } = entry;
+        let [leader, from, to, blocked] = [leader, from, to, blocked].map(unless_default);
+        Shard {
+            id,
+            active,
+            nodes,
+            leader,
+            namespaces,
+            from,
+            to,
+            lag_entries,
+            state_bytes,
+            tolerance,
+            blocked,
+        }
+    };
+    let step = |Move {
+                    shard,
+                    from,
+                    to,
+                    is_leadership,
+                }| PlannedMove {
         shard,
         from: unless_default(from),
         to: unless_default(to),
@@ -141,7 +175,10 @@ async fn move_shard(
     Path(shard): Path<u32>,
     JsonBody(given): JsonBody<ShardMove>,
 ) -> Result<StatusCode> {
-    caller.service().move_shard(&caller.context, shard, &given.from, &given.to).await?;
+    caller
+        .service()
+        .move_shard(&caller.context, shard, &given.from, &given.to)
+        .await?;
     Ok(StatusCode::ACCEPTED)
 }
 
@@ -157,6 +194,9 @@ struct Balancing {
 #[cfg_attr(test, utoipa::path(put, path = "/v1/cluster/balancing", tag = "cluster", request_body = Balancing,
     responses((status = NO_CONTENT, description = "Done."))))]
 async fn set_balancing(caller: Caller, JsonBody(given): JsonBody<Balancing>) -> Result<StatusCode> {
-    caller.service().set_balancing(&caller.context, given.paused).await?;
+    caller
+        .service()
+        .set_balancing(&caller.context, given.paused)
+        .await?;
     Ok(StatusCode::NO_CONTENT)
 }

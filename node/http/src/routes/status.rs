@@ -63,11 +63,16 @@ pub struct MessageStatus {
 }
 
 pub fn shown(source: (&str, &str), partition: Option<u32>, status: Status) -> MessageStatus {
-    let Status { message, progress: reported, finished } = status;
+    let Status {
+        message,
+        progress: reported,
+        finished,
+    } = status;
     let (result, result_base64) = json_or_base64(finished.as_ref().map_or(&[], |it| &it.result));
     let (reported, progress_base64) = json_or_base64(&reported);
-    let (outcome, finished_at) =
-        finished.map(|Finished { outcome, at_ms, .. }| (kebab_case(outcome), Time(at_ms))).unzip();
+    let (outcome, finished_at) = finished
+        .map(|Finished { outcome, at_ms, .. }| (kebab_case(outcome), Time(at_ms)))
+        .unzip();
     MessageStatus {
         partition,
         position: message.position,
@@ -90,34 +95,66 @@ pub fn shown(source: (&str, &str), partition: Option<u32>, status: Status) -> Me
 async fn message_status(
     caller: Caller,
     Path((queue, id)): Path<(String, String)>,
-    Query(StatusQuery { subscription, wait_ms }): Query<StatusQuery>,
+    Query(StatusQuery {
+        subscription,
+        wait_ms,
+    }): Query<StatusQuery>,
 ) -> Result<Response> {
     let source = (&*queue, subscription.as_deref().unwrap_or("default"));
     let wait_ms = wait_ms.unwrap_or(0);
-    let _counted = if wait_ms > 0 { caller.count_connection()? } else { Vec::new() };
-    let found =
-        match Outcome::of(caller.service().message_status(&caller.context, source, &id, wait_ms).await)? {
-            Outcome::Done((found, _)) => found,
-            Outcome::Partitioned(partitions) => {
-                return Box::pin(in_any_partition(&caller, partitions, &id, wait_ms)).await;
-            }
-        };
-    let unknown = || {
-        Problem::new(Reason::UnknownMessage, format!("no status is known for the id {id:?}"))
-            .action("check the id; a finished message is known only for the subscription's keep_status_ms")
+    let _counted = if wait_ms > 0 {
+        caller.count_connection()?
+    } else {
+        Vec::new()
     };
-    caller.large(&shown(source, caller.partition(), found.ok_or_else(unknown)?))
+    let found = match Outcome::of(
+        caller
+            .service()
+            .message_status(&caller.context, source, &id, wait_ms)
+            .await,
+    )? {
+        Outcome::Done((found, _)) => found,
+        Outcome::Partitioned(partitions) => {
+            return Box::pin(in_any_partition(&caller, partitions, &id, wait_ms)).await;
+        }
+    };
+    let unknown = || {
+        Problem::new(
+            Reason::UnknownMessage,
+            format!("no status is known for the id {id:?}"),
+        )
+        .action(
+            "check the id; a finished message is known only for the subscription's keep_status_ms",
+        )
+    };
+    caller.large(&shown(
+        source,
+        caller.partition(),
+        found.ok_or_else(unknown)?,
+    ))
 }
 
-async fn in_any_partition(caller: &Caller, partitions: u32, id: &str, wait_ms: u64) -> Result<Response> {
+async fn in_any_partition(
+    caller: &Caller,
+    partitions: u32,
+    id: &str,
+    wait_ms: u64,
+) -> Result<Response> {
     let begun = Instant::now();
     let ask = |wait_ms: u64| async move {
         let partition = partition_of_id(caller, partitions).await?;
-        caller.again().with("wait_ms", wait_ms).waiting(Duration::from_millis(wait_ms)).send(partition).await
+        caller
+            .again()
+            .with("wait_ms", wait_ms)
+            .waiting(Duration::from_millis(wait_ms))
+            .send(partition)
+            .await
     };
     match ask(wait_ms).await {
         // A waiter moves to its own partition at its signal or timeout.
-        Err(problem) if problem.reason() == Reason::UnknownMessage && id.starts_with(EVENT_PREFIX) => {
+        Err(problem)
+            if problem.reason() == Reason::UnknownMessage && id.starts_with(EVENT_PREFIX) =>
+        {
             ask(wait_ms.saturating_sub(begun.elapsed().as_millis() as u64)).await
         }
         answer => answer,
@@ -130,7 +167,10 @@ async fn partition_of_id(caller: &Caller, partitions: u32) -> Result<u32> {
     struct Found {
         published_at: Time,
     }
-    let mut answers = caller.again().with("wait_ms", 0).each::<Found>(0..partitions);
+    let mut answers = caller
+        .again()
+        .with("wait_ms", 0)
+        .each::<Found>(0..partitions);
     let mut latest = None;
     while let Some((partition, answer)) = answers.next().await {
         match answer {
@@ -149,12 +189,29 @@ async fn partition_of_id(caller: &Caller, partitions: u32) -> Result<u32> {
 /// Cancels it in every subscription that has not finished with it. A consumer that holds it loses its lease.
 #[cfg_attr(test, utoipa::path(delete, path = "/v1/queues/{queue}/ids/{*id}", tag = "messages",
     responses((status = NO_CONTENT, description = "Cancelled."))))]
-async fn cancel_by_id(caller: Caller, Path((queue, id)): Path<(String, String)>) -> Result<StatusCode> {
-    let cancel = vec![Cancel { queue, id, in_any_state: true, ..Cancel::default() }];
-    let done =
-        caller.service().transact(&caller.context, Transaction { cancel, ..Transaction::default() }).await;
+async fn cancel_by_id(
+    caller: Caller,
+    Path((queue, id)): Path<(String, String)>,
+) -> Result<StatusCode> {
+    let cancel = vec![Cancel {
+        queue,
+        id,
+        in_any_state: true,
+        ..Cancel::default()
+    }];
+    let done = caller
+        .service()
+        .transact(
+            &caller.context,
+            Transaction {
+                cancel,
+                ..Transaction::default()
+            },
+        )
+        .await;
     if let Outcome::Partitioned(partitions) = Outcome::of(done)? {
-        let mut answers: Vec<(u32, Result<()>)> = caller.again().each(0..partitions).collect().await;
+        let mut answers: Vec<(u32, Result<()>)> =
+            caller.again().each(0..partitions).collect().await;
         // Most partitions do not have the id. That is the answer only if none has it.
         let is_absent = |(_, answer): &(u32, Result<()>)| {
             answer

@@ -79,16 +79,24 @@ impl Subscription {
     pub fn begin_sum(&mut self) {
         self.first_position = None;
         self.last_position = 0;
-        self.by_partition = Some(vec![PartitionStats { partition: 0, stats: Some(self.stats) }]);
+        self.by_partition = Some(vec![PartitionStats {
+            partition: 0,
+            stats: Some(self.stats),
+        }]);
     }
 
     /// Adds its namesake among a partition's subscriptions; `None` if the partition did not answer.
     pub fn add(&mut self, partition: u32, found: Option<&[Self]>) {
         let part = found.map(|all| all.iter().find(|one| one.name == self.name));
         let stats = part.map(|part| part.map(|it| it.stats).unwrap_or_default());
-        self.by_partition.get_or_insert_default().push(PartitionStats { partition, stats });
+        self.by_partition
+            .get_or_insert_default()
+            .push(PartitionStats { partition, stats });
         match part {
-            None => self.unavailable_partitions.get_or_insert_default().push(partition),
+            None => self
+                .unavailable_partitions
+                .get_or_insert_default()
+                .push(partition),
             Some(None) => {}
             Some(Some(part)) => {
                 self.stats = self.stats.plus(part.stats);
@@ -118,8 +126,20 @@ pub async fn all(caller: &Caller, queue: &str, partial: Partial) -> Result<Vec<S
         None => None,
     };
     let rates = caller.service().current_rates(&caller.context);
-    let shown = |SubInfo { name, settings, filter, options, forward, revision, paused, stat }| Subscription {
-        stats: Stats { in_transit, ..Stats::new(&stat, rates.of(queue, &name)) },
+    let shown = |SubInfo {
+                     name,
+                     settings,
+                     filter,
+                     options,
+                     forward,
+                     revision,
+                     paused,
+                     stat,
+                 }| Subscription {
+        stats: Stats {
+            in_transit,
+            ..Stats::new(&stat, rates.of(queue, &name))
+        },
         name,
         revision,
         paused,
@@ -137,7 +157,10 @@ pub async fn all(caller: &Caller, queue: &str, partial: Partial) -> Result<Vec<S
 }
 
 async fn shown(caller: &Caller, queue: &str, name: String, partial: Partial) -> Result<Response> {
-    let found = all(caller, queue, partial).await?.into_iter().find(|one| one.name == name);
+    let found = all(caller, queue, partial)
+        .await?
+        .into_iter()
+        .find(|one| one.name == name);
     let found = found.ok_or(Refusal::UnknownSubscription(name))?;
     Ok((etag(found.revision), Json(found)).into_response())
 }
@@ -150,7 +173,9 @@ async fn list_subscriptions(
     Path(queue): Path<String>,
     Query(partial): Query<Partial>,
 ) -> Result<Response> {
-    caller.large(&Subscriptions { subscriptions: all(&caller, &queue, partial).await? })
+    caller.large(&Subscriptions {
+        subscriptions: all(&caller, &queue, partial).await?,
+    })
 }
 
 /// Show a subscription
@@ -183,15 +208,31 @@ async fn put_subscription(
     let (settings, filter, forward) = given.delivery();
     let is_new = match if_match(&headers)? {
         Some(_) if given.start.is_some() => {
-            return Err(Problem::field("start", "applies only to a new subscription; use seek"));
+            return Err(Problem::field(
+                "start",
+                "applies only to a new subscription; use seek",
+            ));
         }
         Some(tags) => {
-            let new = &UpdateSub { queue, name, settings, filter, forward, ..UpdateSub::default() };
+            let new = &UpdateSub {
+                queue,
+                name,
+                settings,
+                filter,
+                forward,
+                ..UpdateSub::default()
+            };
             let caller = &caller;
             with_any(tags, |tag| async move {
                 Ok(caller
                     .service()
-                    .update_sub(&caller.context, UpdateSub { revision: tag.number, ..new.clone() })
+                    .update_sub(
+                        &caller.context,
+                        UpdateSub {
+                            revision: tag.number,
+                            ..new.clone()
+                        },
+                    )
                     .await?)
             })
             .await?;
@@ -199,19 +240,41 @@ async fn put_subscription(
         }
         None => {
             let start = given.start.unwrap_or_default().0;
-            let create = CreateSub { queue, name, settings, filter, start, forward, ..CreateSub::default() };
-            caller.service().create_sub(&caller.context, create).await?.created
+            let create = CreateSub {
+                queue,
+                name,
+                settings,
+                filter,
+                start,
+                forward,
+                ..CreateSub::default()
+            };
+            caller
+                .service()
+                .create_sub(&caller.context, create)
+                .await?
+                .created
         }
     };
-    let status = if is_new { StatusCode::CREATED } else { StatusCode::OK };
-    Ok((status, shown(&caller, &source.0, source.1, Partial::YES).await?))
+    let status = if is_new {
+        StatusCode::CREATED
+    } else {
+        StatusCode::OK
+    };
+    Ok((
+        status,
+        shown(&caller, &source.0, source.1, Partial::YES).await?,
+    ))
 }
 
 /// Delete a subscription
 #[cfg_attr(test, utoipa::path(delete, path = "/v1/queues/{queue}/subscriptions/{subscription}", tag = "subscriptions",
     responses((status = NO_CONTENT, description = "Deleted."))))]
 async fn delete_subscription(caller: Caller, Path((queue, name)): Source) -> Result<StatusCode> {
-    caller.service().delete_sub(&caller.context, queue, name).await?;
+    caller
+        .service()
+        .delete_sub(&caller.context, queue, name)
+        .await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -229,8 +292,23 @@ async fn resume(caller: Caller, source: Source) -> Result<StatusCode> {
     set_paused(caller, source, false).await
 }
 
-async fn set_paused(caller: Caller, Path((queue, name)): Source, paused: bool) -> Result<StatusCode> {
-    caller.service().pause_sub(&caller.context, Pause { queue, name, paused, ..Pause::default() }).await?;
+async fn set_paused(
+    caller: Caller,
+    Path((queue, name)): Source,
+    paused: bool,
+) -> Result<StatusCode> {
+    caller
+        .service()
+        .pause_sub(
+            &caller.context,
+            Pause {
+                queue,
+                name,
+                paused,
+                ..Pause::default()
+            },
+        )
+        .await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -260,7 +338,12 @@ async fn seek(
     Path((queue, name)): Source,
     JsonBody(given): JsonBody<SeekRequest>,
 ) -> Result<Json<Sought>> {
-    let seek = Seek { queue, name, to: given.to.0, ..Seek::default() };
+    let seek = Seek {
+        queue,
+        name,
+        to: given.to.0,
+        ..Seek::default()
+    };
     let position = match caller.service().seek_sub(&caller.context, seek).await {
         sought if given.to.0.kind() == StartKind::Position => Some(sought?),
         sought => match Outcome::of(sought)? {

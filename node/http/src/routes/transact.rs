@@ -32,17 +32,32 @@ pub const ROUTES: &[Route] = routes![transact];
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 struct TransactRequest {
-    #[serde(default, deserialize_with = "bounded::list::<_, _, TRANSACTION_PARTS_MAX>")]
+    #[serde(
+        default,
+        deserialize_with = "bounded::list::<_, _, TRANSACTION_PARTS_MAX>"
+    )]
     require: Vec<Precondition>,
     #[serde(default, deserialize_with = "bounded::list::<_, _, SETTLE_RANGES_MAX>")]
     settle: Vec<Settlement>,
-    #[serde(default, deserialize_with = "bounded::list::<_, _, TRANSACTION_PARTS_MAX>")]
+    #[serde(
+        default,
+        deserialize_with = "bounded::list::<_, _, TRANSACTION_PARTS_MAX>"
+    )]
     cancel: Vec<Cancel>,
-    #[serde(default, deserialize_with = "bounded::list::<_, _, TRANSACTION_PARTS_MAX>")]
+    #[serde(
+        default,
+        deserialize_with = "bounded::list::<_, _, TRANSACTION_PARTS_MAX>"
+    )]
     take_parked: Vec<TakeParked>,
-    #[serde(default, deserialize_with = "bounded::list::<_, _, TRANSACTION_MESSAGES_MAX>")]
+    #[serde(
+        default,
+        deserialize_with = "bounded::list::<_, _, TRANSACTION_MESSAGES_MAX>"
+    )]
     publish: Vec<PublishTo>,
-    #[serde(default, deserialize_with = "bounded::list::<_, _, TRANSACTION_PARTS_MAX>")]
+    #[serde(
+        default,
+        deserialize_with = "bounded::list::<_, _, TRANSACTION_PARTS_MAX>"
+    )]
     put: Vec<Put>,
 }
 
@@ -132,24 +147,56 @@ async fn transact(caller: Caller, body: MessagesBody) -> Result<Response> {
     let given: TransactRequest = parse_json(&body.bytes)?;
     if let Some(partition) = given.elsewhere(caller.partition())? {
         drop(given);
-        let ask = caller.again().header("idempotency-key", &body.headers).body(body.bytes.clone());
+        let ask = caller
+            .again()
+            .header("idempotency-key", &body.headers)
+            .body(body.bytes.clone());
         return ask.send(partition).await;
     }
-    let TransactRequest { require, settle, cancel, take_parked, publish, put } = given;
+    let TransactRequest {
+        require,
+        settle,
+        cancel,
+        take_parked,
+        publish,
+        put,
+    } = given;
     let once = idempotency(&caller, &body.headers, [b"transact", &body.bytes[..]])?;
-    let lease = |one: Settlement| Ok((one.lease.queue.clone(), one.lease.subscription.clone(), one.range()?));
-    let cancelled = |Cancel { queue, position, id, if_delayed, in_any_state }| command::Cancel {
+    let lease = |one: Settlement| {
+        Ok((
+            one.lease.queue.clone(),
+            one.lease.subscription.clone(),
+            one.range()?,
+        ))
+    };
+    let cancelled = |Cancel {
+                         queue,
+                         position,
+                         id,
+                         if_delayed,
+                         in_any_state,
+                     }| command::Cancel {
         queue,
         position,
         id,
         if_delayed,
         in_any_state,
     };
-    let taken =
-        |TakeParked { queue, subscription, position }| command::TakeParked { queue, subscription, position };
+    let taken = |TakeParked {
+                     queue,
+                     subscription,
+                     position,
+                 }| command::TakeParked {
+        queue,
+        subscription,
+        position,
+    };
     let (publish, first_indexes) = batches(publish)?;
     let transaction = Transaction {
-        require: require.into_iter().map(precondition).collect::<Result<_>>()?,
+        require: require
+            .into_iter()
+            .map(precondition)
+            .collect::<Result<_>>()?,
         settle: settle.into_iter().map(lease).collect::<Result<_>>()?,
         cancel: cancel.into_iter().map(cancelled).collect(),
         take_parked: take_parked.into_iter().map(taken).collect(),
@@ -158,14 +205,20 @@ async fn transact(caller: Caller, body: MessagesBody) -> Result<Response> {
         bytes: body.bytes.len(),
         ..Transaction::default()
     };
-    let done = caller.service().transact_once(&caller.context, transaction, once.as_ref()).await?;
+    let done = caller
+        .service()
+        .transact_once(&caller.context, transaction, once.as_ref())
+        .await?;
     let published = done.published.into_iter().flat_map(|placed| {
         let first = first_indexes.get(placed.nth as usize).copied().unwrap_or(0);
         placements(placed, first)
     });
     Ok((
         replayed(done.duplicate),
-        Json(Committed { published: published.collect(), versions: done.versions }),
+        Json(Committed {
+            published: published.collect(),
+            versions: done.versions,
+        }),
     )
         .into_response())
 }
@@ -175,7 +228,8 @@ impl TransactRequest {
     fn elsewhere(&self, named: Option<u32>) -> Result<Option<u32>> {
         let required = self.require.iter().filter_map(|one| one.lease.as_ref());
         let mut leases = self.settle.iter().map(|one| &one.lease).chain(required);
-        let Some(partition) = named.or_else(|| leases.clone().find_map(|lease| lease.partition)) else {
+        let Some(partition) = named.or_else(|| leases.clone().find_map(|lease| lease.partition))
+        else {
             return Ok(None);
         };
         leases.try_for_each(|lease| lease.check_in(partition))?;
@@ -195,13 +249,30 @@ impl TransactRequest {
             "its leases are of partition {partition}, so its keys, preconditions and cancels would apply to \
              that partition alone"
         );
-        Err(cross_partition(message).action("add ?partition= with the leases' partition if that is intended"))
+        Err(cross_partition(message)
+            .action("add ?partition= with the leases' partition if that is intended"))
     }
 }
 
 fn precondition(given: Precondition) -> Result<Require> {
-    let Precondition { key, version, queue, last_position, subscription, length_below, lease } = given;
-    let condition = match (key, version, queue, last_position, subscription, length_below, lease) {
+    let Precondition {
+        key,
+        version,
+        queue,
+        last_position,
+        subscription,
+        length_below,
+        lease,
+    } = given;
+    let condition = match (
+        key,
+        version,
+        queue,
+        last_position,
+        subscription,
+        length_below,
+        lease,
+    ) {
         (Some(key), Some(version), None, None, None, None, None) => {
             Condition::Version(RequireVersion { key, version })
         }
@@ -210,23 +281,42 @@ fn precondition(given: Precondition) -> Result<Require> {
         }
         (None, None, Some(queue), None, subscription, Some(length), None) => {
             let subscription = subscription.unwrap_or_default();
-            Condition::LengthBelow(RequireLengthBelow { queue, subscription, length })
-        }
-        (None, None, None, None, None, None, Some(Lease { queue, subscription, position, token, .. })) => {
-            Condition::Held(LeaseRange {
+            Condition::LengthBelow(RequireLengthBelow {
                 queue,
                 subscription,
-                first_position: position,
-                count: 1,
-                first_token: token,
+                length,
             })
         }
+        (
+            None,
+            None,
+            None,
+            None,
+            None,
+            None,
+            Some(Lease {
+                queue,
+                subscription,
+                position,
+                token,
+                ..
+            }),
+        ) => Condition::Held(LeaseRange {
+            queue,
+            subscription,
+            first_position: position,
+            count: 1,
+            first_token: token,
+        }),
         _ => {
-            let forms = "needs key and version, queue and last_position, queue and length_below, or lease";
+            let forms =
+                "needs key and version, queue and last_position, queue and length_below, or lease";
             return Err(Problem::field("require", forms));
         }
     };
-    Ok(Require { condition: Some(condition) })
+    Ok(Require {
+        condition: Some(condition),
+    })
 }
 
 /// A queue, or none for routing, with its encoded messages.
@@ -237,9 +327,14 @@ fn batches(all: Vec<PublishTo>) -> Result<(Vec<Batch>, Vec<usize>)> {
     let mut batches = Vec::<Batch>::new();
     let mut first_indexes = Vec::new();
     for (index, PublishTo { queue, message }) in all.into_iter().enumerate() {
-        queue.as_ref().map_or(Ok(()), |queue| check_queue_name("queue", queue))?;
+        queue
+            .as_ref()
+            .map_or(Ok(()), |queue| check_queue_name("queue", queue))?;
         let message = encode(&message.into_stored()?);
-        match batches.last_mut().filter(|(last, _)| queue.as_ref() == Some(last)) {
+        match batches
+            .last_mut()
+            .filter(|(last, _)| queue.as_ref() == Some(last))
+        {
             Some((_, messages)) => messages.push(message),
             None => {
                 batches.push((queue.unwrap_or_default(), vec![message]));
@@ -250,11 +345,25 @@ fn batches(all: Vec<PublishTo>) -> Result<(Vec<Batch>, Vec<usize>)> {
     Ok((batches, first_indexes))
 }
 
-fn write(Put { key, value, value_base64, delete, ttl_ms }: Put) -> Result<command::Put> {
+fn write(
+    Put {
+        key,
+        value,
+        value_base64,
+        delete,
+        ttl_ms,
+    }: Put,
+) -> Result<command::Put> {
     match (bytes_in("value", value, value_base64)?, delete) {
-        (Some(_), true) | (None, false) => {
-            Err(Problem::field("put", "needs exactly one of value, value_base64 and delete"))
-        }
-        (value, _) => Ok(command::Put { key, value: value.unwrap_or_default(), delete, ttl_ms }),
+        (Some(_), true) | (None, false) => Err(Problem::field(
+            "put",
+            "needs exactly one of value, value_base64 and delete",
+        )),
+        (value, _) => Ok(command::Put {
+            key,
+            value: value.unwrap_or_default(),
+            delete,
+            ttl_ms,
+        }),
     }
 }

@@ -17,8 +17,15 @@ use crate::json::values::Time;
 use crate::problem::{Problem, Result};
 use crate::route::{Route, routes};
 
-pub const ROUTES: &[Route] =
-    routes![list_users, show_user, create_user, update_user, delete_user, create_token, revoke_token];
+pub const ROUTES: &[Route] = routes![
+    list_users,
+    show_user,
+    create_user,
+    update_user,
+    delete_user,
+    create_token,
+    revoke_token
+];
 
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
@@ -74,11 +81,20 @@ struct Grant {
 
 impl Grant {
     fn of(stored: command::Grant) -> Self {
-        let resource = RESOURCES.into_iter().find(|(_, own)| *own == stored.resource());
-        let given = PERMISSIONS.into_iter().filter(|(_, own)| stored.gives(*own));
+        let resource = RESOURCES
+            .into_iter()
+            .find(|(_, own)| *own == stored.resource());
+        let given = PERMISSIONS
+            .into_iter()
+            .filter(|(_, own)| stored.gives(*own));
         let permissions = given.map(|(permission, _)| permission).collect();
         let resource = resource.map_or(Resource::Queue, |(resource, _)| resource);
-        Self { namespace: stored.namespace, resource, pattern: stored.pattern, permissions }
+        Self {
+            namespace: stored.namespace,
+            resource,
+            pattern: stored.pattern,
+            permissions,
+        }
     }
 
     fn into_stored(self) -> command::Grant {
@@ -86,7 +102,11 @@ impl Grant {
             namespace: self.namespace,
             resource: RESOURCES[self.resource as usize].1.into(),
             pattern: self.pattern,
-            permissions: self.permissions.iter().map(|one| PERMISSIONS[*one as usize].1.into()).collect(),
+            permissions: self
+                .permissions
+                .iter()
+                .map(|one| PERMISSIONS[*one as usize].1.into())
+                .collect(),
         }
     }
 }
@@ -110,8 +130,10 @@ pub struct User {
 
 impl From<UserInfo> for User {
     fn from(UserInfo { name, user, .. }: UserInfo) -> Self {
-        let token =
-            |it: command::ApiToken| Token { name: it.name, expires_at: Time::unless_zero(it.expires_ms) };
+        let token = |it: command::ApiToken| Token {
+            name: it.name,
+            expires_at: Time::unless_zero(it.expires_ms),
+        };
         Self {
             name,
             has_password: !user.password.is_empty(),
@@ -133,15 +155,27 @@ struct Users {
 #[cfg_attr(test, utoipa::path(get, path = "/v1/users", tag = "users", params(After),
     responses((status = OK, description = "Sorted by name.", body = Users))))]
 async fn list_users(caller: Caller, Query(After { after }): Query<After>) -> Result<Response> {
-    let (found, more) = caller.service().users(&caller.context, &after.unwrap_or_default(), 0).await?;
-    caller.large(&Users { users: found.into_iter().map(User::from).collect(), more })
+    let (found, more) = caller
+        .service()
+        .users(&caller.context, &after.unwrap_or_default(), 0)
+        .await?;
+    caller.large(&Users {
+        users: found.into_iter().map(User::from).collect(),
+        more,
+    })
 }
 
 /// Show a user
 #[cfg_attr(test, utoipa::path(get, path = "/v1/users/{user}", tag = "users",
     responses((status = OK, description = "The user.", body = User))))]
 async fn show_user(caller: Caller, Path(name): Path<String>) -> Result<Json<User>> {
-    Ok(Json(caller.service().show_user(&caller.context, &name).await?.into()))
+    Ok(Json(
+        caller
+            .service()
+            .show_user(&caller.context, &name)
+            .await?
+            .into(),
+    ))
 }
 
 #[derive(Deserialize)]
@@ -164,8 +198,15 @@ async fn create_user(
     Path(name): Path<String>,
     JsonBody(given): JsonBody<NewUser>,
 ) -> Result<StatusCode> {
-    let change = change(UserChange { password: given.password, grant: given.grants, revoke: Vec::new() });
-    caller.service().create_user(&caller.context, name, None, change).await?;
+    let change = change(UserChange {
+        password: given.password,
+        grant: given.grants,
+        revoke: Vec::new(),
+    });
+    caller
+        .service()
+        .create_user(&caller.context, name, None, change)
+        .await?;
     Ok(StatusCode::CREATED)
 }
 
@@ -183,9 +224,20 @@ struct UserChange {
     revoke: Vec<Grant>,
 }
 
-fn change(UserChange { password, grant, revoke }: UserChange) -> Change {
-    let [grant, revoke] = [grant, revoke].map(|all| all.into_iter().map(Grant::into_stored).collect());
-    Change { password: password.map(Secret::new), grant, revoke }
+fn change(
+    UserChange {
+        password,
+        grant,
+        revoke,
+    }: UserChange,
+) -> Change {
+    let [grant, revoke] =
+        [grant, revoke].map(|all| all.into_iter().map(Grant::into_stored).collect());
+    Change {
+        password: password.map(Secret::new),
+        grant,
+        revoke,
+    }
 }
 
 /// Change a user's password or grants
@@ -198,9 +250,15 @@ async fn update_user(
 ) -> Result<StatusCode> {
     let change = change(given);
     if !change.revoke.is_empty() {
-        check_held(&caller.service().show_user(&caller.context, &name).await?, &change.revoke)?;
+        check_held(
+            &caller.service().show_user(&caller.context, &name).await?,
+            &change.revoke,
+        )?;
     }
-    caller.service().update_user(&caller.context, &name, change).await?;
+    caller
+        .service()
+        .update_user(&caller.context, &name, change)
+        .await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -208,14 +266,19 @@ async fn update_user(
 fn check_held(info: &UserInfo, revoked: &[command::Grant]) -> Result<()> {
     let is_held = |less: &&command::Grant| {
         info.user.grants.iter().any(|held| {
-            (&held.namespace, held.resource, &held.pattern) == (&less.namespace, less.resource, &less.pattern)
-                && less.permissions.iter().all(|permission| held.permissions.contains(permission))
+            (&held.namespace, held.resource, &held.pattern)
+                == (&less.namespace, less.resource, &less.pattern)
+                && less
+                    .permissions
+                    .iter()
+                    .all(|permission| held.permissions.contains(permission))
         })
     };
     match revoked.iter().find(|less| !is_held(less)) {
-        Some(less) => {
-            Err(Problem::field("revoke", format!("the user has no such grant on {:?}", less.pattern)))
-        }
+        Some(less) => Err(Problem::field(
+            "revoke",
+            format!("the user has no such grant on {:?}", less.pattern),
+        )),
         None => Ok(()),
     }
 }
@@ -250,7 +313,10 @@ struct TokenSecret {
 pub async fn issue(caller: &Caller, user: &str, name: String, ttl_ms: u64) -> Result<Secret> {
     let secret = caller.service().draw_token(user);
     let hash = Bytes::copy_from_slice(&secret.hash());
-    caller.service().create_token(&caller.context, user, (name, hash), ttl_ms).await?;
+    caller
+        .service()
+        .create_token(&caller.context, user, (name, hash), ttl_ms)
+        .await?;
     Ok(secret)
 }
 
@@ -265,13 +331,24 @@ async fn create_token(
     JsonBody(given): JsonBody<NewToken>,
 ) -> Result<(StatusCode, Json<TokenSecret>)> {
     let secret = issue(&caller, &user, given.name, given.ttl_ms).await?;
-    Ok((StatusCode::CREATED, Json(TokenSecret { token: secret.expose().into() })))
+    Ok((
+        StatusCode::CREATED,
+        Json(TokenSecret {
+            token: secret.expose().into(),
+        }),
+    ))
 }
 
 /// Revoke a token
 #[cfg_attr(test, utoipa::path(delete, path = "/v1/users/{user}/tokens/{token}", tag = "users",
     responses((status = NO_CONTENT, description = "Revoked."))))]
-async fn revoke_token(caller: Caller, Path((user, name)): Path<(String, String)>) -> Result<StatusCode> {
-    caller.service().revoke_token(&caller.context, &user, &name).await?;
+async fn revoke_token(
+    caller: Caller,
+    Path((user, name)): Path<(String, String)>,
+) -> Result<StatusCode> {
+    caller
+        .service()
+        .revoke_token(&caller.context, &user, &name)
+        .await?;
     Ok(StatusCode::NO_CONTENT)
 }

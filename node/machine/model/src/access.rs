@@ -35,8 +35,12 @@ impl Sub {
 
     /// The positions that a consumer holds.
     pub fn held(&self, consumer: u64) -> Vec<u64> {
-        let is_held = |row: &&Row| matches!(row.at, At::Leased { consumer: c, .. } if c == consumer);
-        self.open().filter(is_held).map(|row| row.position).collect()
+        let is_held =
+            |row: &&Row| matches!(row.at, At::Leased { consumer: c, .. } if c == consumer);
+        self.open()
+            .filter(is_held)
+            .map(|row| row.position)
+            .collect()
     }
 
     /// Whether a consumer holds a position under this token.
@@ -64,7 +68,12 @@ impl Sub {
     /// The lease of a message that is leased.
     pub(crate) fn lease(&self, position: u64) -> Lease {
         let row = self.row(position);
-        let At::Leased { token, deadline_ms, .. } = row.at else { panic!("{position} is not leased") };
+        let At::Leased {
+            token, deadline_ms, ..
+        } = row.at
+        else {
+            panic!("{position} is not leased")
+        };
         Lease {
             namespace: self.namespace,
             queue: self.queue,
@@ -112,27 +121,41 @@ impl Queue {
 
     /// Whether the message at a position is stored.
     pub fn is_stored(&self, position: u64) -> bool {
-        self.batches.iter().any(|batch| (batch.first..batch.end).contains(&position))
+        self.batches
+            .iter()
+            .any(|batch| (batch.first..batch.end).contains(&position))
     }
 
     /// The first position that is stored, or else the next one.
     pub fn first_stored(&self) -> u64 {
-        self.batches.first().map_or_else(|| self.next_position(), |batch| batch.first)
+        self.batches
+            .first()
+            .map_or_else(|| self.next_position(), |batch| batch.first)
     }
 
     /// A subscription by name, where empty means `default`.
     pub(crate) fn sub(&mut self, name: &str) -> Result<&mut Sub, Refusal> {
         let name = if name.is_empty() { "default" } else { name };
-        self.subs.get_mut(name).ok_or_else(|| Refusal::UnknownSubscription(name.into()))
+        self.subs
+            .get_mut(name)
+            .ok_or_else(|| Refusal::UnknownSubscription(name.into()))
     }
 
     /// What follows from a command: batches go that nobody needs and no bound keeps.
     pub(crate) fn tidy(&mut self) {
         for sub in self.subs.values_mut() {
             let open = sub.done_up_to;
-            sub.done_up_to += sub.rows[open..].iter().take_while(|row| row.at == At::Done).count();
+            sub.done_up_to += sub.rows[open..]
+                .iter()
+                .take_while(|row| row.at == At::Done)
+                .count();
         }
-        self.batches = self.batches.iter().filter(|batch| self.is_needed(batch)).cloned().collect();
+        self.batches = self
+            .batches
+            .iter()
+            .filter(|batch| self.is_needed(batch))
+            .cloned()
+            .collect();
     }
 
     /// Whether somebody needs a batch, or a bound keeps it.

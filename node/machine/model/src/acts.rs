@@ -9,75 +9,156 @@ use crate::validate::validate;
 impl Naive {
     /// Notes a command that somebody in particular asked for.
     pub(crate) fn note_act(&mut self, command: &Command, outcome: &Outcome) {
-        let (Some(by), Some(op)) = (&command.by, &command.op) else { return };
+        let (Some(by), Some(op)) = (&command.by, &command.op) else {
+            return;
+        };
         if *outcome == Err(Refusal::AccessChanged) || validate(op).is_err() {
             return;
         }
-        let Some((act, namespace, subject)) = what(op) else { return };
+        let Some((act, namespace, subject)) = what(op) else {
+            return;
+        };
         let is_told = !matches!(op, Op::RecordAudit(note) if !note.done);
         let time_ms = self.now_ms;
         let by = by.clone();
         let act = act.into();
         let done = is_told && outcome.is_ok();
-        self.acts.push(Recorded { time_ms, by, act, namespace, subject, done });
+        self.acts.push(Recorded {
+            time_ms,
+            by,
+            act,
+            namespace,
+            subject,
+            done,
+        });
     }
 }
 
 fn here(namespace: &str) -> String {
-    if namespace.is_empty() { "default" } else { namespace }.into()
+    if namespace.is_empty() {
+        "default"
+    } else {
+        namespace
+    }
+    .into()
 }
 
 fn what(op: &Op) -> Option<(Act, String, String)> {
     let nowhere = String::new();
-    let sub = |queue: &str, name: &str| format!("{queue}/{}", if name.is_empty() { "default" } else { name });
+    let sub = |queue: &str, name: &str| {
+        format!("{queue}/{}", if name.is_empty() { "default" } else { name })
+    };
     Some(match op {
         Op::CreateQueue(one) => (Act::CreateQueue, here(&one.namespace), one.name.clone()),
         Op::UpdateQueue(one) => (Act::UpdateQueue, here(&one.namespace), one.name.clone()),
         Op::DeleteQueue(one) => (Act::DeleteQueue, here(&one.namespace), one.name.clone()),
         Op::Purge(one) => (Act::PurgeQueue, here(&one.namespace), one.name.clone()),
-        Op::Reschedule(one) => (Act::RescheduleMessage, here(&one.namespace), one.queue.clone()),
-        Op::CreateSub(one) => (Act::CreateSubscription, here(&one.namespace), sub(&one.queue, &one.name)),
-        Op::UpdateSub(one) => (Act::UpdateSubscription, here(&one.namespace), sub(&one.queue, &one.name)),
-        Op::SetSubOptions(one) => (Act::UpdateSubscription, here(&one.namespace), sub(&one.queue, &one.name)),
-        Op::DeleteSub(one) => (Act::DeleteSubscription, here(&one.namespace), sub(&one.queue, &one.name)),
-        Op::Seek(one) => (Act::SeekSubscription, here(&one.namespace), sub(&one.queue, &one.name)),
-        Op::Pause(one) if one.paused => {
-            (Act::PauseSubscription, here(&one.namespace), sub(&one.queue, &one.name))
-        }
-        Op::Pause(one) => (Act::ResumeSubscription, here(&one.namespace), sub(&one.queue, &one.name)),
-        Op::Unpark(one) if one.action == 1 => {
-            (Act::RedriveMessages, here(&one.namespace), sub(&one.queue, &one.subscription))
-        }
-        Op::Unpark(one) => (Act::DiscardMessages, here(&one.namespace), sub(&one.queue, &one.subscription)),
+        Op::Reschedule(one) => (
+            Act::RescheduleMessage,
+            here(&one.namespace),
+            one.queue.clone(),
+        ),
+        Op::CreateSub(one) => (
+            Act::CreateSubscription,
+            here(&one.namespace),
+            sub(&one.queue, &one.name),
+        ),
+        Op::UpdateSub(one) => (
+            Act::UpdateSubscription,
+            here(&one.namespace),
+            sub(&one.queue, &one.name),
+        ),
+        Op::SetSubOptions(one) => (
+            Act::UpdateSubscription,
+            here(&one.namespace),
+            sub(&one.queue, &one.name),
+        ),
+        Op::DeleteSub(one) => (
+            Act::DeleteSubscription,
+            here(&one.namespace),
+            sub(&one.queue, &one.name),
+        ),
+        Op::Seek(one) => (
+            Act::SeekSubscription,
+            here(&one.namespace),
+            sub(&one.queue, &one.name),
+        ),
+        Op::Pause(one) if one.paused => (
+            Act::PauseSubscription,
+            here(&one.namespace),
+            sub(&one.queue, &one.name),
+        ),
+        Op::Pause(one) => (
+            Act::ResumeSubscription,
+            here(&one.namespace),
+            sub(&one.queue, &one.name),
+        ),
+        Op::Unpark(one) if one.action == 1 => (
+            Act::RedriveMessages,
+            here(&one.namespace),
+            sub(&one.queue, &one.subscription),
+        ),
+        Op::Unpark(one) => (
+            Act::DiscardMessages,
+            here(&one.namespace),
+            sub(&one.queue, &one.subscription),
+        ),
         Op::PutUser(one) if one.user.is_none() => (Act::DeleteUser, nowhere, one.name.clone()),
         Op::PutUser(one) if one.revision == 0 => (Act::CreateUser, nowhere, one.name.clone()),
         Op::PutUser(one) => (Act::UpdateUser, nowhere, one.name.clone()),
-        Op::PutNamespace(one) if one.quotas.is_none() => (Act::DeleteNamespace, nowhere, one.name.clone()),
-        Op::PutNamespace(one) if one.revision == 0 => (Act::CreateNamespace, nowhere, one.name.clone()),
+        Op::PutNamespace(one) if one.quotas.is_none() => {
+            (Act::DeleteNamespace, nowhere, one.name.clone())
+        }
+        Op::PutNamespace(one) if one.revision == 0 => {
+            (Act::CreateNamespace, nowhere, one.name.clone())
+        }
         Op::PutNamespace(one) => (Act::UpdateNamespace, nowhere, one.name.clone()),
         Op::PlaceNamespace(one) => (Act::CreateNamespace, nowhere, one.name.clone()),
         Op::RecordAudit(one) => (one.act(), nowhere, one.subject.clone()),
         Op::Transact(one) => {
             let put = one.put.first()?;
-            let absent = Condition::Version(RequireVersion { key: put.key.clone(), version: 0 });
+            let absent = Condition::Version(RequireVersion {
+                key: put.key.clone(),
+                version: 0,
+            });
             let act = match one.require.first() {
                 _ if put.delete => Act::DeleteSchedule,
                 Some(first) if first.condition == Some(absent) => Act::CreateSchedule,
                 _ => Act::UpdateSchedule,
             };
-            (act, here(&one.namespace), put.key.strip_prefix("$schedule/")?.to_owned())
+            (
+                act,
+                here(&one.namespace),
+                put.key.strip_prefix("$schedule/")?.to_owned(),
+            )
         }
-        Op::DeclareQueue(one) => (Act::CreateQueue, here(&one.create.namespace), one.create.name.clone()),
+        Op::DeclareQueue(one) => (
+            Act::CreateQueue,
+            here(&one.create.namespace),
+            one.create.name.clone(),
+        ),
         Op::PartitionQueue(one) => {
-            let act = if one.raises { Act::UpdateQueue } else { Act::CreateQueue };
+            let act = if one.raises {
+                Act::UpdateQueue
+            } else {
+                Act::CreateQueue
+            };
             (act, here(&one.create.namespace), one.create.name.clone())
         }
         Op::RemoveQueue(one) => (Act::DeleteQueue, here(&one.namespace), one.name.clone()),
         Op::DeclareExchange(one) => (Act::CreateExchange, here(&one.namespace), one.name.clone()),
         Op::RemoveExchange(one) => (Act::DeleteExchange, here(&one.namespace), one.name.clone()),
         Op::Bind(one) => {
-            let act = if one.remove { Act::DeleteBinding } else { Act::CreateBinding };
-            (act, here(&one.namespace), format!("{} -> {}", one.binding.source, one.binding.target))
+            let act = if one.remove {
+                Act::DeleteBinding
+            } else {
+                Act::CreateBinding
+            };
+            (
+                act,
+                here(&one.namespace),
+                format!("{} -> {}", one.binding.source, one.binding.target),
+            )
         }
         Op::RenewQueue(_)
         | Op::OpenProducer(_)
@@ -93,6 +174,8 @@ fn what(op: &Op) -> Option<(Act, String, String)> {
         | Op::BeginEpoch(_) => return None,
         Op::PutLayout(_) | Op::ClosePlacement(_) | Op::SyncCatalogue(_) => return None,
         Op::Relay(_) | Op::TrimRelayed(_) | Op::AvoidPartitions(_) => return None,
-        Op::CreateLog(_) | Op::UpdateLog(_) | Op::Append(_) | Op::Mark(_) | Op::TrimLog(_) => return None,
+        Op::CreateLog(_) | Op::UpdateLog(_) | Op::Append(_) | Op::Mark(_) | Op::TrimLog(_) => {
+            return None;
+        }
     })
 }

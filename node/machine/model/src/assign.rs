@@ -28,10 +28,17 @@ impl Queue {
 impl Naive {
     /// Call before a publish. Limits on ready messages leave room for what consumers would take.
     pub(crate) fn note_free_credit(&mut self) {
-        for queue in self.queues.values_mut().filter(|queue| queue.declared.options.ready_limit.is_some()) {
+        for queue in self
+            .queues
+            .values_mut()
+            .filter(|queue| queue.declared.options.ready_limit.is_some())
+        {
             let sizes = queue.sizes();
             for sub in queue.subs.values_mut() {
-                let free = sub.credited(&self.consumers).into_iter().map(|one| sub.free(&sizes, one) as u64);
+                let free = sub
+                    .credited(&self.consumers)
+                    .into_iter()
+                    .map(|one| sub.free(&sizes, one) as u64);
                 sub.free_credit = if sub.is_paused { 0 } else { free.sum() };
             }
         }
@@ -42,13 +49,19 @@ impl Naive {
     pub(crate) fn assign_all(&mut self) {
         let mut given: BTreeMap<(u64, u32), u64> = BTreeMap::new();
         // Who was left before, and is not spoken of, has to wait.
-        given.extend(self.unassigned.iter().map(|place| (*place, 0)).filter(|_| self.told.is_some()));
+        given.extend(
+            self.unassigned
+                .iter()
+                .map(|place| (*place, 0))
+                .filter(|_| self.told.is_some()),
+        );
         while let Some(step) = take_first(&mut self.told, |step| step.kind == Kind::Assigned) {
             let place = (step.queue, step.sub);
             if step.first > 0 {
                 given.insert(place, step.end);
             } else if given.remove(&place).is_none() {
-                self.wrong.get_or_insert_with(|| format!("{step:?}, and nothing of it was left"));
+                self.wrong
+                    .get_or_insert_with(|| format!("{step:?}, and nothing of it was left"));
             }
         }
         let subs = || self.queues.values().flat_map(|queue| queue.subs.values());
@@ -61,10 +74,18 @@ impl Naive {
                 let consumers = sub.credited(&self.consumers);
                 let mut left = given.get(&(queue.id, sub.id)).copied().unwrap_or(u64::MAX);
                 if !sub.is_paused {
-                    sub.assign(&sizes, &consumers, self.now_ms, &mut left, &mut self.effects);
+                    sub.assign(
+                        &sizes,
+                        &consumers,
+                        self.now_ms,
+                        &mut left,
+                        &mut self.effects,
+                    );
                 }
                 if left > 0 && left < u64::MAX / 2 {
-                    self.wrong.get_or_insert_with(|| format!("{left} more were handed out of {}", sub.id));
+                    self.wrong.get_or_insert_with(|| {
+                        format!("{left} more were handed out of {}", sub.id)
+                    });
                 }
             }
         }
@@ -74,13 +95,24 @@ impl Naive {
 impl Sub {
     /// Its consumers. One that is on standby, or has not followed it yet, has no credit.
     fn credited(&self, all: &BTreeMap<u64, Consumer>) -> Vec<Credited> {
-        let own = || all.iter().filter(|(_, row)| (row.queue, row.sub) == (self.queue, self.id));
-        let active = own().find(|(_, row)| row.role != Role::Passive).map(|(id, _)| id);
+        let own = || {
+            all.iter()
+                .filter(|(_, row)| (row.queue, row.sub) == (self.queue, self.id))
+        };
+        let active = own()
+            .find(|(_, row)| row.role != Role::Passive)
+            .map(|(id, _)| id);
         let credit = |id: &u64, row: &Consumer| {
             let is_standby = self.single_active && row.role != Role::Passive && Some(id) != active;
-            if is_standby || self.following.contains_key(id) { 0 } else { row.credit as usize }
+            if is_standby || self.following.contains_key(id) {
+                0
+            } else {
+                row.credit as usize
+            }
         };
-        own().map(|(id, row)| (*id, credit(id, row), row.credit_bytes, row.priority)).collect()
+        own()
+            .map(|(id, row)| (*id, credit(id, row), row.credit_bytes, row.priority))
+            .collect()
     }
 
     fn assign(
@@ -103,9 +135,13 @@ impl Sub {
         }
         if self.order() == Order::Total {
             // The one that attached first has the lowest id.
-            let Some(active) = consumers.first() else { return };
+            let Some(active) = consumers.first() else {
+                return;
+            };
             while self.free(sizes, *active) > 0 && *left > 0 {
-                let Some(next) = self.next_ones().first().copied() else { return };
+                let Some(next) = self.next_ones().first().copied() else {
+                    return;
+                };
                 if self.row(next).is_suspect() && !self.held(active.0).is_empty() {
                     return;
                 }
@@ -114,14 +150,19 @@ impl Sub {
             }
             return;
         }
-        while let Some((position, consumer)) = self.next_suspect(sizes, consumers).filter(|_| *left > 0) {
+        while let Some((position, consumer)) =
+            self.next_suspect(sizes, consumers).filter(|_| *left > 0)
+        {
             self.give(position, consumer, now_ms, effects);
             self.served_last = consumer;
             *left -= 1;
         }
         let mut consumers = consumers.to_vec();
         if self.has_suspects() {
-            let first = consumers.iter().take(16).position(|(_, credit, ..)| *credit > 0);
+            let first = consumers
+                .iter()
+                .take(16)
+                .position(|(_, credit, ..)| *credit > 0);
             first.map(|first| consumers.remove(first));
         }
         let consumers = &consumers[..];
@@ -137,7 +178,10 @@ impl Sub {
 
     /// The first message that the limits allow, suspects before others, and the consumer whose turn it is.
     fn next_within_limits(&self, sizes: &Sizes, consumers: &[Credited]) -> Option<(u64, u64)> {
-        let allowed = self.on_offer().into_iter().filter(|position| self.allows(*position));
+        let allowed = self
+            .on_offer()
+            .into_iter()
+            .filter(|position| self.allows(*position));
         let position = allowed.min_by_key(|position| !self.row(*position).is_suspect())?;
         let is_suspect = self.row(position).is_suspect();
         let mut all = self.waiting(sizes, consumers);
@@ -146,7 +190,10 @@ impl Sub {
         } else if !is_suspect {
             all.sort_by_key(|(.., priority)| Reverse(*priority));
         }
-        let taker = all.into_iter().take(16).find(|one| !is_suspect || self.held(one.0).is_empty())?;
+        let taker = all
+            .into_iter()
+            .take(16)
+            .find(|one| !is_suspect || self.held(one.0).is_empty())?;
         Some((position, taker.0))
     }
 
@@ -155,7 +202,11 @@ impl Sub {
         let held = self.held(consumer);
         let bytes: u64 = held.iter().map(|position| sizes[position]).sum();
         let has_a_suspect = held.iter().any(|position| self.row(*position).is_suspect());
-        if bytes >= credit_bytes || has_a_suspect { 0 } else { credit.saturating_sub(held.len()) }
+        if bytes >= credit_bytes || has_a_suspect {
+            0
+        } else {
+            credit.saturating_sub(held.len())
+        }
     }
 
     fn give(&mut self, position: u64, consumer: u64, now_ms: u64, effects: &mut Vec<Effect>) {
@@ -163,10 +214,17 @@ impl Sub {
         self.last_token = (self.last_token + 1).max(self.numbers_from);
         let token = self.last_token;
         let deadline_ms = now_ms.saturating_add(self.settings.lease_ms);
-        self.row_mut(position).at = At::Leased { consumer, token, deadline_ms };
+        self.row_mut(position).at = At::Leased {
+            consumer,
+            token,
+            deadline_ms,
+        };
         self.row_mut(position).leases += u32::from(self.counts_leases);
         self.trace(position, EventKind::Leased, "");
-        effects.push(Effect::Assigned { consumer, lease: self.lease(position) });
+        effects.push(Effect::Assigned {
+            consumer,
+            lease: self.lease(position),
+        });
     }
 
     /// Gives a holder of keys one more message of them: the first consumer that can have one, the lowest such
@@ -182,9 +240,18 @@ impl Sub {
             return false;
         }
         let holders = self.holders();
-        for consumer in consumers.iter().filter(|consumer| self.free(sizes, **consumer) > 0) {
-            for position in self.next_ones().into_iter().filter(|at| !self.row(*at).is_suspect()) {
-                let held = holders.get(&self.row(position).key).filter(|(holder, _)| *holder == consumer.0);
+        for consumer in consumers
+            .iter()
+            .filter(|consumer| self.free(sizes, **consumer) > 0)
+        {
+            for position in self
+                .next_ones()
+                .into_iter()
+                .filter(|at| !self.row(*at).is_suspect())
+            {
+                let held = holders
+                    .get(&self.row(position).key)
+                    .filter(|(holder, _)| *holder == consumer.0);
                 if held.is_some_and(|(_, held)| *held < self.settings.per_key_inflight as usize) {
                     self.give(position, consumer.0, now_ms, effects);
                     return true;
@@ -206,14 +273,22 @@ impl Sub {
     }
 
     fn has_suspects(&self) -> bool {
-        self.on_offer().iter().any(|position| self.row(*position).is_suspect())
+        self.on_offer()
+            .iter()
+            .any(|position| self.row(*position).is_suspect())
     }
 
     /// The next message that goes out alone, and to whom: somebody who holds nothing, whoever attached first
     /// before others.
     fn next_suspect(&self, sizes: &Sizes, consumers: &[Credited]) -> Option<(u64, u64)> {
-        let suspect = self.on_offer().into_iter().find(|position| self.row(*position).is_suspect())?;
-        let first = consumers.iter().take(16).find(|(_, credit, ..)| *credit > 0);
+        let suspect = self
+            .on_offer()
+            .into_iter()
+            .find(|position| self.row(*position).is_suspect())?;
+        let first = consumers
+            .iter()
+            .take(16)
+            .find(|(_, credit, ..)| *credit > 0);
         let others = self.waiting(sizes, consumers).into_iter().take(16);
         let mut all = first.copied().into_iter().chain(others);
         let idle = all.find(|one| self.free(sizes, *one) > 0 && self.held(one.0).is_empty())?;
@@ -222,9 +297,15 @@ impl Sub {
 
     /// The consumers with credit left, the one after who was served last first.
     fn waiting(&self, sizes: &Sizes, consumers: &[Credited]) -> Vec<Credited> {
-        let mut waiting: Vec<Credited> =
-            consumers.iter().copied().filter(|one| self.free(sizes, *one) > 0).collect();
-        let served = waiting.iter().filter(|(id, ..)| *id <= self.served_last).count();
+        let mut waiting: Vec<Credited> = consumers
+            .iter()
+            .copied()
+            .filter(|one| self.free(sizes, *one) > 0)
+            .collect();
+        let served = waiting
+            .iter()
+            .filter(|(id, ..)| *id <= self.served_last)
+            .count();
         waiting.rotate_left(served);
         waiting
     }
@@ -249,7 +330,11 @@ impl Sub {
         let share = offered.len().div_ceil(waiting.len());
         for consumer in waiting {
             let most = usize::try_from(*left).unwrap_or(usize::MAX);
-            let take = self.free(sizes, consumer).min(share).min(offered.len()).min(most);
+            let take = self
+                .free(sizes, consumer)
+                .min(share)
+                .min(offered.len())
+                .min(most);
             for _ in 0..take {
                 if self.free(sizes, consumer) == 0 {
                     break; // its bytes are used up

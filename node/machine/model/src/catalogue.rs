@@ -22,7 +22,11 @@ impl Naive {
             revision: *revision,
             user: Some(user.clone()),
         };
-        let heirs = self.heirs.clone().into_iter().map(|(id, (heir, grants))| HeirCopy { id, heir, grants });
+        let heirs = self
+            .heirs
+            .clone()
+            .into_iter()
+            .map(|(id, (heir, grants))| HeirCopy { id, heir, grants });
         Catalogue {
             revision: self.progress.complete,
             layout: self.layout.clone(),
@@ -33,7 +37,10 @@ impl Naive {
     }
 
     /// Runs a change of the catalogue, which only shard 0 makes, and not while it recovers.
-    pub(crate) fn change_catalogue(&mut self, change: impl FnOnce(&mut Self) -> Outcome) -> Outcome {
+    pub(crate) fn change_catalogue(
+        &mut self,
+        change: impl FnOnce(&mut Self) -> Outcome,
+    ) -> Outcome {
         if self.progress.shard > 0 || self.progress.is_recovering {
             return Err(Refusal::AccessChanged);
         }
@@ -54,60 +61,113 @@ impl Naive {
             return Err(Refusal::AccessChanged);
         }
         if layout.revision != self.layout.revision {
-            return Err(Refusal::RevisionChanged { given: layout.revision, current: self.layout.revision });
+            return Err(Refusal::RevisionChanged {
+                given: layout.revision,
+                current: self.layout.revision,
+            });
         }
         let served = |layout: &Layout| {
-            Vec::from_iter(layout.shards.iter().filter(|it| it.is_active || it.was_lost).map(|it| it.id))
+            Vec::from_iter(
+                layout
+                    .shards
+                    .iter()
+                    .filter(|it| it.is_active || it.was_lost)
+                    .map(|it| it.id),
+            )
         };
-        require(served(&self.layout).iter().all(|id| served(layout).contains(id)), "shards")?;
+        require(
+            served(&self.layout)
+                .iter()
+                .all(|id| served(layout).contains(id)),
+            "shards",
+        )?;
         if self.progress.is_recovering {
             self.progress.is_recovering = false;
             self.progress.begun = self.progress.begun.max(self.numbers_from);
             self.last_user = self.last_user.max(self.numbers_from);
         }
-        self.layout = Layout { revision: layout.revision + 1, ..layout.clone() };
+        self.layout = Layout {
+            revision: layout.revision + 1,
+            ..layout.clone()
+        };
         self.raise_revision();
-        Ok(Reply::Updated { revision: self.layout.revision })
+        Ok(Reply::Updated {
+            revision: self.layout.revision,
+        })
     }
 
     pub(crate) fn place_namespace(&mut self, command: &PlaceNamespace) -> Outcome {
-        let PlaceNamespace { name, quotas, shard } = command.clone();
+        let PlaceNamespace {
+            name,
+            quotas,
+            shard,
+        } = command.clone();
         if self.space(&name).is_ok() || self.placements.contains_key(&name) {
             return Err(Refusal::NamespaceExists(name));
         }
-        require(self.layout.shards.iter().any(|it| it.id == shard && it.is_active), "shard")?;
-        let (Ends { position, token }, version) = self.former_spaces.remove(&name).unwrap_or_default();
-        let floor = Floor { position, token, version };
+        require(
+            self.layout
+                .shards
+                .iter()
+                .any(|it| it.id == shard && it.is_active),
+            "shard",
+        )?;
+        let (Ends { position, token }, version) =
+            self.former_spaces.remove(&name).unwrap_or_default();
+        let floor = Floor {
+            position,
+            token,
+            version,
+        };
         let shards = vec![shard];
-        let placement =
-            Placement { name: name.clone(), revision: 1, quotas, shards, is_closing: false, floor };
+        let placement = Placement {
+            name: name.clone(),
+            revision: 1,
+            quotas,
+            shards,
+            is_closing: false,
+            floor,
+        };
         self.placements.insert(name, placement);
         Ok(Reply::Updated { revision: 1 })
     }
 
     pub(crate) fn put_placed(&mut self, command: &PutNamespace) -> Outcome {
-        let placement = self.placements.get_mut(&command.name).expect("the caller has found it");
+        let placement = self
+            .placements
+            .get_mut(&command.name)
+            .expect("the caller has found it");
         if command.revision == 0 {
             return Err(Refusal::NamespaceExists(command.name.clone()));
         }
         if command.revision != placement.revision || placement.is_closing {
-            return Err(Refusal::RevisionChanged { given: command.revision, current: placement.revision });
+            return Err(Refusal::RevisionChanged {
+                given: command.revision,
+                current: placement.revision,
+            });
         }
         match command.quotas {
             Some(quotas) => placement.quotas = quotas,
             None => placement.is_closing = true,
         }
         placement.revision += 1;
-        Ok(Reply::Updated { revision: placement.revision })
+        Ok(Reply::Updated {
+            revision: placement.revision,
+        })
     }
 
     pub(crate) fn close_placement(&mut self, command: &ClosePlacement) -> Outcome {
         let name = &command.name;
         let given = command.revision;
-        let placement =
-            self.placements.get_mut(name).ok_or_else(|| Refusal::UnknownNamespace(name.clone()))?;
+        let placement = self
+            .placements
+            .get_mut(name)
+            .ok_or_else(|| Refusal::UnknownNamespace(name.clone()))?;
         if given != placement.revision || !placement.is_closing {
-            return Err(Refusal::RevisionChanged { given, current: placement.revision });
+            return Err(Refusal::RevisionChanged {
+                given,
+                current: placement.revision,
+            });
         }
         placement.is_closing = false;
         placement.revision = given + 1;
@@ -117,7 +177,9 @@ impl Naive {
             self.raise_floor(name, floor);
             self.raise_floor(name, ended_at);
         }
-        Ok(Reply::Updated { revision: given + 1 })
+        Ok(Reply::Updated {
+            revision: given + 1,
+        })
     }
 
     fn raise_floor(&mut self, name: &str, floor: Floor) {
@@ -135,13 +197,30 @@ impl Naive {
             _ => return Err(Refusal::AccessChanged),
         }
         if command.revision < progress.begun {
-            return Err(Refusal::RevisionChanged { given: command.revision, current: progress.begun });
+            return Err(Refusal::RevisionChanged {
+                given: command.revision,
+                current: progress.begun,
+            });
         }
         if command.step != progress.steps {
-            return Err(Refusal::RevisionChanged { given: command.step, current: progress.steps });
+            return Err(Refusal::RevisionChanged {
+                given: command.step,
+                current: progress.steps,
+            });
         }
-        self.heirs.extend(command.heirs.iter().map(|it| (it.id, (it.heir, it.grants.clone()))));
-        for UserCopy { name, id, revision, user } in command.users.clone() {
+        self.heirs.extend(
+            command
+                .heirs
+                .iter()
+                .map(|it| (it.id, (it.heir, it.grants.clone()))),
+        );
+        for UserCopy {
+            name,
+            id,
+            revision,
+            user,
+        } in command.users.clone()
+        {
             self.users.remove(&name);
             if let Some(user) = user {
                 self.users.retain(|_, known| known.id != id);
@@ -150,10 +229,17 @@ impl Naive {
                 self.had_users = true;
             }
         }
-        let from = if command.numbers_from > self.numbers_from { command.numbers_from } else { 0 };
+        let from = if command.numbers_from > self.numbers_from {
+            command.numbers_from
+        } else {
+            0
+        };
         self.last_producer = self.last_producer.max(from);
         self.last_consumer = self.last_consumer.max(from);
-        command.placements.iter().for_each(|placement| self.copy_placement(command.shard, placement, from));
+        command
+            .placements
+            .iter()
+            .for_each(|placement| self.copy_placement(command.shard, placement, from));
         self.progress.begun = command.revision;
         self.progress.shard = command.shard;
         self.progress.steps += 1;
@@ -171,40 +257,79 @@ impl Naive {
             return;
         }
         self.placements.insert(name.clone(), placement.clone());
-        self.placements.retain(|_, placement| !placement.shards.is_empty());
+        self.placements
+            .retain(|_, placement| !placement.shards.is_empty());
         if placement.shards != [shard] || placement.is_closing {
             let _kept_if_in_use = local.map(|space| self.delete_space(name, space));
             return;
         }
         if local.is_none() {
             self.raise_floor(name, placement.floor);
-            self.raise_floor(name, Floor { position: from, token: from, version: from });
+            self.raise_floor(
+                name,
+                Floor {
+                    position: from,
+                    token: from,
+                    version: from,
+                },
+            );
             self.create_space(name, placement.quotas);
         }
         let space = self.space(name).expect("it exists");
-        self.set_space(name, Space { revision: placement.revision, quotas: placement.quotas, ..space });
+        self.set_space(
+            name,
+            Space {
+                revision: placement.revision,
+                quotas: placement.quotas,
+                ..space
+            },
+        );
     }
 }
 
 pub(crate) fn validate(op: &Op) -> Result<(), Refusal> {
     let name = |name: &str| require(is_stored_namespace(name) && name != "default", "name");
     let number = |number: u64, field| require(number > 0 && number <= 1 << 62, field);
-    let floor =
-        |it: Floor| require([it.position, it.token, it.version].iter().all(|n| *n <= 1 << 62), "floor");
+    let floor = |it: Floor| {
+        require(
+            [it.position, it.token, it.version]
+                .iter()
+                .all(|n| *n <= 1 << 62),
+            "floor",
+        )
+    };
     let layout = |layout: &Layout| require(layout.encoded_len() <= LAYOUT_BYTES_MAX, "layout");
     match op {
         Op::PutLayout(one) => layout(&one.layout),
         Op::PlaceNamespace(one) => name(&one.name),
-        Op::ClosePlacement(one) => name(&one.name).and_then(|()| floor(one.ended_at.unwrap_or_default())),
+        Op::ClosePlacement(one) => {
+            name(&one.name).and_then(|()| floor(one.ended_at.unwrap_or_default()))
+        }
         Op::SyncCatalogue(one) => {
-            require(one.users.len() + one.heirs.len() + one.placements.len() <= SYNC_RECORDS_MAX, "records")?;
+            require(
+                one.users.len() + one.heirs.len() + one.placements.len() <= SYNC_RECORDS_MAX,
+                "records",
+            )?;
             number(one.revision, "revision")?;
             require(one.numbers_from <= 1 << 62, "numbers_from")?;
-            for UserCopy { name, id, revision, user } in one.users.clone() {
-                crate::users::validate(&PutUser { name, revision, user })?;
+            for UserCopy {
+                name,
+                id,
+                revision,
+                user,
+            } in one.users.clone()
+            {
+                crate::users::validate(&PutUser {
+                    name,
+                    revision,
+                    user,
+                })?;
                 number(id, "id").and_then(|()| number(revision, "revision"))?;
             }
-            require(one.heirs.iter().all(|heir| heir.grants.len() <= GRANTS_MAX), "grants")?;
+            require(
+                one.heirs.iter().all(|heir| heir.grants.len() <= GRANTS_MAX),
+                "grants",
+            )?;
             for it in &one.placements {
                 name(&it.name)
                     .and_then(|()| number(it.revision, "revision"))

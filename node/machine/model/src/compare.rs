@@ -9,7 +9,8 @@ use quorate_machine::command::{Retain, Start, StartKind};
 use quorate_machine::effect::{Effect, Lease};
 use quorate_machine::limits::TRACE_BYTES_MAX;
 use quorate_machine::read::{
-    self, KvEntry, NamespaceInfo, Peeked, QueueInfo, ReadError, State, SubInfo, TraceEvent, UserInfo,
+    self, KvEntry, NamespaceInfo, Peeked, QueueInfo, ReadError, State, SubInfo, TraceEvent,
+    UserInfo,
 };
 use quorate_machine::reply::Outcome;
 use quorate_machine::store::Read;
@@ -27,7 +28,9 @@ pub(crate) fn same<T: PartialEq + Debug>(what: &str, given: &T, expected: &T) ->
     if given == expected {
         return Ok(());
     }
-    Err(format!("{what}: {given:?}, and the model says {expected:?}"))
+    Err(format!(
+        "{what}: {given:?}, and the model says {expected:?}"
+    ))
 }
 
 pub(crate) fn failed(error: impl std::fmt::Display) -> String {
@@ -39,9 +42,17 @@ pub fn answers(applied: &Applied, expected: &[Outcome], naive: &Naive) -> Same {
     naive.wrong.clone().map_or(Ok(()), Err)?;
     same("number of answers", &applied.replies.len(), &expected.len())?;
     for (at, (given, expected)) in applied.replies.iter().zip(expected).enumerate() {
-        same(&format!("answer to command {at}"), &view::reply(given), &view::reply(expected))?;
+        same(
+            &format!("answer to command {at}"),
+            &view::reply(given),
+            &view::reply(expected),
+        )?;
     }
-    same("effects", &view::effects(&applied.effects), &view::effects(&naive.effects))
+    same(
+        "effects",
+        &view::effects(&applied.effects),
+        &view::effects(&naive.effects),
+    )
 }
 
 /// Takes note of what the machine has not swept yet: until then nothing should ask where storage begins. What
@@ -51,9 +62,15 @@ pub fn note_sweeps(store: &impl Read, naive: &mut Naive) -> Same {
     let mut from = vec![table];
     let end = [table + 1];
     naive.unswept = false;
-    naive.queues.values_mut().for_each(|queue| queue.is_unswept = false);
+    naive
+        .queues
+        .values_mut()
+        .for_each(|queue| queue.is_unswept = false);
     while let Some((key, _)) = store.first(&from, &end).map_err(failed)? {
-        let id = key.get(6..14).and_then(|id| id.try_into().ok()).map(u64::from_be_bytes);
+        let id = key
+            .get(6..14)
+            .and_then(|id| id.try_into().ok())
+            .map(u64::from_be_bytes);
         let queue = naive.queues.values_mut().find(|queue| Some(queue.id) == id);
         match (key[1], queue) {
             // Who had not followed, not ended, or not got everything, may have left by itself.
@@ -84,22 +101,38 @@ pub fn deadline(applied: &Applied, naive: &Naive) -> Same {
         (!naive.over_limit().is_empty(), "of what is over a limit"),
         (!naive.unsent.is_empty(), "of what is to be forwarded"),
     ];
-    let left: Vec<&str> = left.iter().filter(|(is_left, _)| *is_left).map(|(_, what)| *what).collect();
+    let left: Vec<&str> = left
+        .iter()
+        .filter(|(is_left, _)| *is_left)
+        .map(|(_, what)| *what)
+        .collect();
     if !left.is_empty() {
         let now_ms = naive.now_ms;
         return match is_at_once {
             true => Ok(()),
-            false => Err(format!("the rest {} is due at {now_ms}, not at {given:?}", left.join(", "))),
+            false => Err(format!(
+                "the rest {} is due at {now_ms}, not at {given:?}",
+                left.join(", ")
+            )),
         };
     }
     // What is stored for longer than it is needed may be swept at once, and may have to expire until then.
     // And a tick may look for what is too old when that has left for another reason.
     let has_other_bounds = |queue: &Queue| {
-        let Retain { for_ms, bytes, count, latest_per_key, .. } = queue.settings.retain;
+        let Retain {
+            for_ms,
+            bytes,
+            count,
+            latest_per_key,
+            ..
+        } = queue.settings.retain;
         for_ms > 0 && (bytes > 0 || count > 0 || latest_per_key)
     };
-    let may_be_early =
-        naive.had_options || naive.queues.values().any(|queue| queue.is_unswept || has_other_bounds(queue));
+    let may_be_early = naive.had_options
+        || naive
+            .queues
+            .values()
+            .any(|queue| queue.is_unswept || has_other_bounds(queue));
     let is_early = given.is_some_and(|given| expected.is_none_or(|expected| given < expected));
     if may_be_early && (is_at_once || is_early) {
         return Ok(());
@@ -110,17 +143,29 @@ pub fn deadline(applied: &Applied, naive: &Naive) -> Same {
 /// What is sent out for a lease is what was published.
 pub fn sent(store: &impl Read, applied: &Applied, naive: &Naive) -> Same {
     for effect in &applied.effects {
-        let Effect::Assigned { lease, .. } = effect else { continue };
-        let Some(queue) = naive.queues.values().find(|queue| queue.id == lease.queue) else { continue };
+        let Effect::Assigned { lease, .. } = effect else {
+            continue;
+        };
+        let Some(queue) = naive.queues.values().find(|queue| queue.id == lease.queue) else {
+            continue;
+        };
         let sent = read::lease_messages(store, lease).map_err(failed)?;
-        same("number of messages of a lease", &sent.len(), &(lease.count as usize))?;
+        same(
+            "number of messages of a lease",
+            &sent.len(),
+            &(lease.count as usize),
+        )?;
         for (sent, single) in sent.iter().zip(view::singles(lease)) {
             let row = queue.message(sent.position);
             let position = single.first_position;
             let token = single.first_token;
             same("leased", &(sent.position, sent.token), &(position, token))?;
             let given = (sent.published_at_ms, &sent.message);
-            same(&format!("message {position}"), &given, &(row.published_at_ms, &row.bytes))?;
+            same(
+                &format!("message {position}"),
+                &given,
+                &(row.published_at_ms, &row.bytes),
+            )?;
         }
     }
     Ok(())
@@ -129,27 +174,54 @@ pub fn sent(store: &impl Read, applied: &Applied, naive: &Naive) -> Same {
 /// Every read there is, over the whole state.
 pub fn reads(store: &impl Read, naive: &Naive) -> Same {
     same("time", &read::now_ms(store).map_err(failed)?, &naive.now_ms)?;
-    same("active version", &read::active_version(store).map_err(failed)?, &naive.version())?;
+    same(
+        "active version",
+        &read::active_version(store).map_err(failed)?,
+        &naive.version(),
+    )?;
     exchanges(store, naive)?;
     crate::partitions::compare::outboxes(store, naive)?;
-    same("data loss epoch", &read::data_loss_epoch(store).map_err(failed)?, &naive.data_loss_epoch)?;
+    same(
+        "data loss epoch",
+        &read::data_loss_epoch(store).map_err(failed)?,
+        &naive.data_loss_epoch,
+    )?;
     for (path, queue) in &naive.queues {
         let (namespace, name) = parts(path);
-        let bound = queue.partitioning.map(|row| quorate_terms::partitions::bind(namespace, row.own));
+        let bound = queue
+            .partitioning
+            .map(|row| quorate_terms::partitions::bind(namespace, row.own));
         let name = (bound.as_deref().unwrap_or(namespace), name);
         subs(store, naive, name, queue)?;
         log(store, name, queue)?;
         let declared = read::declared(store, name.0, name.1).map_err(failed)?;
         let default = queue.subs.get("default").map(|sub| sub.id);
-        let consumers = naive.active(queue.id).filter(|(_, row)| Some(row.sub) == default).count() as u32;
-        same("options", &(&declared.options, declared.consumers), &(&queue.declared.options, consumers))?;
+        let consumers = naive
+            .active(queue.id)
+            .filter(|(_, row)| Some(row.sub) == default)
+            .count() as u32;
+        same(
+            "options",
+            &(&declared.options, declared.consumers),
+            &(&queue.declared.options, consumers),
+        )?;
         traces(store, name, queue)?;
         for (sub_name, sub) in &queue.subs {
             let stat = uncompressed(read::stat(store, name.0, name.1, sub_name).map_err(failed)?);
-            same(&format!("figures of {path}/{sub_name}"), &stat, &view::stat(queue, sub, naive))?;
+            same(
+                &format!("figures of {path}/{sub_name}"),
+                &stat,
+                &view::stat(queue, sub, naive),
+            )?;
             attached(store, naive, name, sub_name, sub)?;
             peeks(store, naive, name, sub_name, queue, sub, None)?;
-            for state in [State::Ready, State::Leased, State::Delayed, State::Retrying, State::Parked] {
+            for state in [
+                State::Ready,
+                State::Leased,
+                State::Delayed,
+                State::Retrying,
+                State::Parked,
+            ] {
                 peeks(store, naive, name, sub_name, queue, sub, Some(state))?;
             }
             held(store, naive, sub)?;
@@ -160,8 +232,17 @@ pub fn reads(store: &impl Read, naive: &Naive) -> Same {
     users(store, naive)?;
     acts(store, naive)?;
     let listed = read::consumers(store).map_err(failed)?;
-    let listed: Vec<_> =
-        listed.iter().map(|row| (row.consumer, row.generation, row.credit, row.session_timeout_ms)).collect();
+    let listed: Vec<_> = listed
+        .iter()
+        .map(|row| {
+            (
+                row.consumer,
+                row.generation,
+                row.credit,
+                row.session_timeout_ms,
+            )
+        })
+        .collect();
     let expected: Vec<_> = naive
         .consumers
         .iter()
@@ -178,19 +259,35 @@ fn statuses(
     name: &str,
     of: (&Queue, &Sub),
 ) -> Same {
-    same("options", &read::sub_options(store, namespace, queue, name).map_err(failed)?, &of.1.options)?;
-    let ids: BTreeSet<&str> = of.1.rows.iter().map(|row| &*row.id).filter(|id| !id.is_empty()).collect();
+    same(
+        "options",
+        &read::sub_options(store, namespace, queue, name).map_err(failed)?,
+        &of.1.options,
+    )?;
+    let ids: BTreeSet<&str> =
+        of.1.rows
+            .iter()
+            .map(|row| &*row.id)
+            .filter(|id| !id.is_empty())
+            .collect();
     // What is not scanned yet may turn out to be gone.
     for id in ids.into_iter().filter(|_| !of.1.is_behind()) {
         let found = read::status(store, namespace, (queue, name), id).map_err(failed)?;
-        same(&format!("the status of {id:?} in {queue}/{name}"), &found, &naive.status(of, id))?;
+        same(
+            &format!("the status of {id:?} in {queue}/{name}"),
+            &found,
+            &naive.status(of, id),
+        )?;
     }
     Ok(())
 }
 
 /// The record of acts, in pages, and from a time on.
 fn acts(store: &impl Read, naive: &Naive) -> Same {
-    let since_ms = naive.acts.get(naive.acts.len() / 2).map_or(0, |act| act.time_ms);
+    let since_ms = naive
+        .acts
+        .get(naive.acts.len() / 2)
+        .map_or(0, |act| act.time_ms);
     for since_ms in [0, since_ms] {
         let mut found = Vec::new();
         let mut from = 0;
@@ -202,7 +299,12 @@ fn acts(store: &impl Read, naive: &Naive) -> Same {
                 break;
             }
         }
-        let expected = naive.acts.iter().filter(|act| act.time_ms >= since_ms).cloned().collect();
+        let expected = naive
+            .acts
+            .iter()
+            .filter(|act| act.time_ms >= since_ms)
+            .cloned()
+            .collect();
         same("the acts", &found, &expected)?;
     }
     Ok(())
@@ -220,23 +322,38 @@ fn users(store: &impl Read, naive: &Naive) -> Same {
             _ => break,
         }
     }
-    let expected = naive.users.iter().map(|(name, Known { id, revision, user })| UserInfo {
-        id: *id,
-        revision: *revision,
-        name: name.clone(),
-        user: user.clone(),
-    });
+    let expected = naive
+        .users
+        .iter()
+        .map(|(name, Known { id, revision, user })| UserInfo {
+            id: *id,
+            revision: *revision,
+            name: name.clone(),
+            user: user.clone(),
+        });
     same("users", &found, &expected.collect())?;
     for user in &found {
-        same("a revision", &read::revision_of(store, user.id).map_err(failed)?, &user.revision)?;
+        same(
+            "a revision",
+            &read::revision_of(store, user.id).map_err(failed)?,
+            &user.revision,
+        )?;
     }
     same(
         "whether there are users",
         &read::revision_of(store, 0).map_err(failed)?,
         &u64::from(naive.had_users),
     )?;
-    same("the catalogue's progress", &read::catalogue_progress(store).map_err(failed)?, &naive.progress)?;
-    same("the catalogue", &read::catalogue(store).map_err(failed)?, &naive.catalogue())
+    same(
+        "the catalogue's progress",
+        &read::catalogue_progress(store).map_err(failed)?,
+        &naive.progress,
+    )?;
+    same(
+        "the catalogue",
+        &read::catalogue(store).map_err(failed)?,
+        &naive.catalogue(),
+    )
 }
 
 /// The namespaces in pages, each with what is in it.
@@ -255,15 +372,42 @@ fn namespaces(store: &impl Read, naive: &Naive) -> Same {
     names.push("default");
     names.sort_unstable();
     names.dedup();
-    same("namespaces", &found.iter().map(|one| one.name.as_str()).collect(), &names)?;
+    same(
+        "namespaces",
+        &found.iter().map(|one| one.name.as_str()).collect(),
+        &names,
+    )?;
     for found in found {
         let name = &found.name;
         let space = naive.space(name).map_err(|refusal| refusal.to_string())?;
-        same("a namespace", &(found.revision, found.quotas), &(space.revision, space.quotas))?;
-        same("keys", &(found.keys, found.idempotency_keys), &naive.keys_in(name))?;
-        let NamespaceInfo { queues, subscriptions, consumers, producers, .. } = found;
-        let held = Held { queues, subscriptions, consumers, producers };
-        same(&format!("what {name} has"), &held, &naive.held_in(name, space.id))?;
+        same(
+            "a namespace",
+            &(found.revision, found.quotas),
+            &(space.revision, space.quotas),
+        )?;
+        same(
+            "keys",
+            &(found.keys, found.idempotency_keys),
+            &naive.keys_in(name),
+        )?;
+        let NamespaceInfo {
+            queues,
+            subscriptions,
+            consumers,
+            producers,
+            ..
+        } = found;
+        let held = Held {
+            queues,
+            subscriptions,
+            consumers,
+            producers,
+        };
+        same(
+            &format!("what {name} has"),
+            &held,
+            &naive.held_in(name, space.id),
+        )?;
         queues_of(store, naive, name)?;
         state(store, naive, name)?;
     }
@@ -297,19 +441,38 @@ fn state(store: &impl Read, naive: &Naive, namespace: &str) -> Same {
     same("the state", &found, &expected)?;
     let mut keys: Vec<String> = expected.iter().map(|entry| entry.key.clone()).collect();
     keys.push("nothing is there".into());
-    let pages: Result<Vec<_>, _> = keys.chunks(100).map(|keys| read::kv(store, namespace, keys)).collect();
-    same("the state, key by key", &pages.map_err(failed)?.concat(), &expected)
+    let pages: Result<Vec<_>, _> = keys
+        .chunks(100)
+        .map(|keys| read::kv(store, namespace, keys))
+        .collect();
+    same(
+        "the state, key by key",
+        &pages.map_err(failed)?.concat(),
+        &expected,
+    )
 }
 
 /// What each consumer of a subscription holds, in the order in which it got it.
 fn held(store: &impl Read, naive: &Naive, sub: &Sub) -> Same {
-    for consumer in naive.consumers.iter().filter(|(_, row)| (row.queue, row.sub) == (sub.queue, sub.id)) {
+    for consumer in naive
+        .consumers
+        .iter()
+        .filter(|(_, row)| (row.queue, row.sub) == (sub.queue, sub.id))
+    {
         let given = read::held(store, *consumer.0).map_err(failed)?;
         let leases: Vec<Lease> = given.leases.iter().flat_map(view::singles).collect();
-        let mut expected: Vec<Lease> = sub.held(*consumer.0).into_iter().map(|at| sub.lease(at)).collect();
+        let mut expected: Vec<Lease> = sub
+            .held(*consumer.0)
+            .into_iter()
+            .map(|at| sub.lease(at))
+            .collect();
         expected.sort_by_key(|lease| lease.first_token);
         let what = format!("what {} holds", consumer.0);
-        same(&what, &(leases, given.next_token), &(expected, sub.last_token + 1))?;
+        same(
+            &what,
+            &(leases, given.next_token),
+            &(expected, sub.last_token + 1),
+        )?;
     }
     Ok(())
 }
@@ -324,13 +487,32 @@ fn attached(
 ) -> Same {
     let listed = read::consumers_of(store, namespace, queue, name).map_err(failed)?;
     let given = listed.into_iter().map(|one| {
-        (one.consumer, one.label, one.credit, one.outstanding, one.is_away, one.credit_bytes, one.generation)
+        (
+            one.consumer,
+            one.label,
+            one.credit,
+            one.outstanding,
+            one.is_away,
+            one.credit_bytes,
+            one.generation,
+        )
     });
-    let here = naive.consumers.iter().filter(|(_, row)| (row.queue, row.sub) == (sub.queue, sub.id));
+    let here = naive
+        .consumers
+        .iter()
+        .filter(|(_, row)| (row.queue, row.sub) == (sub.queue, sub.id));
     let expected = here.map(|(id, row)| {
         let held = sub.held(*id).len() as u64;
         let is_away = row.away != Away::No;
-        (*id, row.label.clone(), row.credit, held, is_away, row.credit_bytes, row.generation)
+        (
+            *id,
+            row.label.clone(),
+            row.credit,
+            held,
+            is_away,
+            row.credit_bytes,
+            row.generation,
+        )
     });
     let given: Vec<_> = given.collect();
     let expected: Vec<_> = expected.collect();
@@ -339,16 +521,24 @@ fn attached(
 
 /// The model stores plain messages. The machine's own checks verify the compressed sizes.
 fn uncompressed(stat: read::Stat) -> read::Stat {
-    read::Stat { saved_bytes: 0, ..stat }
+    read::Stat {
+        saved_bytes: 0,
+        ..stat
+    }
 }
 
 fn queues_of(store: &impl Read, naive: &Naive, namespace: &str) -> Same {
     let (mut listed, more) = read::queues(store, namespace, "", 0).map_err(failed)?;
-    listed.iter_mut().for_each(|queue| queue.stat = queue.stat.map(uncompressed));
+    listed
+        .iter_mut()
+        .for_each(|queue| queue.stat = queue.stat.map(uncompressed));
     let info = |(path, row): (&String, &Queue)| QueueInfo {
         is_log: false,
         name: parts(path).1.into(),
-        settings: row.subs.get("default").map(|sub| (sub.settings, sub.filter.clone(), sub.forward.clone())),
+        settings: row
+            .subs
+            .get("default")
+            .map(|sub| (sub.settings, sub.filter.clone(), sub.forward.clone())),
         created_at_ms: row.created_at_ms,
         queue: row.settings,
         revision: row.revision,
@@ -360,14 +550,19 @@ fn queues_of(store: &impl Read, naive: &Naive, namespace: &str) -> Same {
             .map(|sub| view::stat(row, sub, naive)),
         partitions: row.partitioning.map_or(0, |it| it.count),
     };
-    let here = naive.queues.iter().filter(|(path, _)| parts(path).0 == namespace);
+    let here = naive
+        .queues
+        .iter()
+        .filter(|(path, _)| parts(path).0 == namespace);
     let expected: Vec<QueueInfo> = here.map(info).collect();
     same("queues", &(listed, more), &(expected, false))
 }
 
 fn subs(store: &impl Read, naive: &Naive, (namespace, name): (&str, &str), queue: &Queue) -> Same {
     let mut listed = read::subs(store, namespace, name).map_err(failed)?;
-    listed.iter_mut().for_each(|sub| sub.stat = uncompressed(sub.stat));
+    listed
+        .iter_mut()
+        .for_each(|sub| sub.stat = uncompressed(sub.stat));
     let info = |(name, sub): (&String, &Sub)| SubInfo {
         options: sub.options.clone(),
         name: name.clone(),
@@ -386,7 +581,11 @@ fn subs(store: &impl Read, naive: &Naive, (namespace, name): (&str, &str), queue
 fn traces(store: &impl Read, (namespace, name): (&str, &str), queue: &Queue) -> Same {
     let trace_bytes = queue.settings.trace_bytes;
     let step = queue.messages.len() / 5 + 1;
-    for position in queue.positions().step_by(step).filter(|_| !queue.is_trace_cut) {
+    for position in queue
+        .positions()
+        .step_by(step)
+        .filter(|_| !queue.is_trace_cut)
+    {
         let mut found: Vec<TraceEvent> = Vec::new();
         let mut from: u64 = 0;
         loop {
@@ -403,20 +602,30 @@ fn traces(store: &impl Read, (namespace, name): (&str, &str), queue: &Queue) -> 
             }
         }
         let of_queue = [("", &queue.traced)].into_iter();
-        let of_subs = queue.subs.iter().map(|(name, sub)| (name.as_str(), &sub.traced));
+        let of_subs = queue
+            .subs
+            .iter()
+            .map(|(name, sub)| (name.as_str(), &sub.traced));
         for (sub, expected) in of_queue.chain(of_subs) {
             let is_of_queue = |kind| matches!(kind, EventKind::Published | EventKind::Purged);
-            let is_of =
-                |one: &&TraceEvent| one.subscription == sub && (!sub.is_empty() || is_of_queue(one.kind));
+            let is_of = |one: &&TraceEvent| {
+                one.subscription == sub && (!sub.is_empty() || is_of_queue(one.kind))
+            };
             let found = found.iter().filter(is_of);
             let found: Vec<Event> = found.map(|one| view::event(position, one)).collect();
-            let all = expected.iter().filter(|one| one.position == position && trace_bytes > 0);
+            let all = expected
+                .iter()
+                .filter(|one| one.position == position && trace_bytes > 0);
             let mut expected: Vec<Event> = all.cloned().collect();
             // The oldest went if there was not enough room.
             if trace_bytes < TRACE_BYTES_MAX {
                 expected.drain(..expected.len().saturating_sub(found.len()));
             }
-            same(&format!("what became of {position} of {name} in {sub:?}"), &found, &expected)?;
+            same(
+                &format!("what became of {position} of {name} in {sub:?}"),
+                &found,
+                &expected,
+            )?;
         }
     }
     Ok(())
@@ -431,15 +640,27 @@ fn log(store: &impl Read, (namespace, name): (&str, &str), queue: &Queue) -> Sam
     let mut missing = Vec::new();
     let mut at = 1;
     while at < queue.next_position() {
-        let start = Start { kind: StartKind::Position.into(), at };
+        let start = Start {
+            kind: StartKind::Position.into(),
+            at,
+        };
         let page = read::messages(store, namespace, name, &start, 5).map_err(failed)?;
-        same("where the page begins, and the end", &(page.from, page.end), &(at, queue.next_position()))?;
+        same(
+            "where the page begins, and the end",
+            &(page.from, page.end),
+            &(at, queue.next_position()),
+        )?;
         if page.next <= at {
             return Err(format!("reading {name} does not get on from {at}"));
         }
         at = page.next;
         found.extend(page.messages.into_iter().map(|row| {
-            (row.position, row.published_at_ms, row.due_ms.unwrap_or(row.published_at_ms), row.message)
+            (
+                row.position,
+                row.published_at_ms,
+                row.due_ms.unwrap_or(row.published_at_ms),
+                row.message,
+            )
         }));
         missing.extend(page.missing.into_iter().flat_map(|(from, to)| from..to));
     }
@@ -471,7 +692,8 @@ fn peeks(
     let mut found: Vec<Peeked> = Vec::new();
     let mut from: u64 = 0;
     loop {
-        let (page, next) = read::peek(store, namespace, name, sub_name, from, 7, state).map_err(failed)?;
+        let (page, next) =
+            read::peek(store, namespace, name, sub_name, from, 7, state).map_err(failed)?;
         found.extend(page);
         from = next;
         if next == 0 {
@@ -484,19 +706,33 @@ fn peeks(
 
 fn exchanges(store: &impl Read, naive: &Naive) -> Same {
     for namespace in naive.spaces.keys().map(String::as_str).chain([""]) {
-        let Some(topology) = naive.topologies.get(&naive.space(namespace).map_err(failed)?.id) else {
+        let Some(topology) = naive
+            .topologies
+            .get(&naive.space(namespace).map_err(failed)?.id)
+        else {
             continue;
         };
         let found = read::exchanges(store, namespace, "").map_err(failed)?.0;
-        let expected: Vec<_> =
-            topology.exchanges.iter().map(|(name, (one, _))| (name.clone(), one.clone())).collect();
+        let expected: Vec<_> = topology
+            .exchanges
+            .iter()
+            .map(|(name, (one, _))| (name.clone(), one.clone()))
+            .collect();
         same("exchanges", &found, &expected)?;
         for (name, _) in found {
-            let found = read::bindings(store, namespace, read::Bindings::From(&name), &[]).map_err(failed)?.0;
-            let expected: Vec<_> =
-                topology.bindings.iter().map(|(one, _)| one).filter(|one| one.source == name).collect();
+            let found = read::bindings(store, namespace, read::Bindings::From(&name), &[])
+                .map_err(failed)?
+                .0;
+            let expected: Vec<_> = topology
+                .bindings
+                .iter()
+                .map(|(one, _)| one)
+                .filter(|one| one.source == name)
+                .collect();
             if found.len() != expected.len() || !found.iter().all(|one| expected.contains(&one)) {
-                return Err(format!("the bindings of {name} are {found:?}, not {expected:?}"));
+                return Err(format!(
+                    "the bindings of {name} are {found:?}, not {expected:?}"
+                ));
             }
         }
     }

@@ -21,7 +21,9 @@ impl naive::Message {
     /// Only a history that the cluster wrote counts.
     pub(crate) fn with_history(&self) -> Message {
         let mut content = self.content.clone();
-        content.headers.retain(|header| self.was_forwarded || header.name != DEATH);
+        content
+            .headers
+            .retain(|header| self.was_forwarded || header.name != DEATH);
         content
     }
 }
@@ -29,28 +31,46 @@ impl naive::Message {
 /// Removes the headers of a name, and returns their values.
 fn take(message: &mut Message, name: &str) -> Vec<String> {
     let taken = message.headers.extract_if(.., |header| header.name == name);
-    taken.map(|header| String::from_utf8_lossy(&header.value).into()).collect()
+    taken
+        .map(|header| String::from_utf8_lossy(&header.value).into())
+        .collect()
 }
 
 /// The queues of the deaths since the last rejection.
 fn unrejected(deaths: &[String]) -> Vec<&str> {
-    let recent = deaths.iter().take_while(|death| death.lines().nth(1) != Some("parked"));
+    let recent = deaths
+        .iter()
+        .take_while(|death| death.lines().nth(1) != Some("parked"));
     recent.filter_map(|death| death.lines().next()).collect()
 }
 
 /// The routing keys of a dead letter, and the values of these headers.
 pub(crate) fn class_of(copy: &Message, names: &[String]) -> String {
     let values = |name: &String| {
-        let own =
-            Vec::from_iter(headers_of(copy, true).into_iter().filter(|(one, _)| *one == name.as_bytes()));
-        (own.is_empty(), BTreeSet::from_iter(own.into_iter().flat_map(|(_, value)| value)))
+        let own = Vec::from_iter(
+            headers_of(copy, true)
+                .into_iter()
+                .filter(|(one, _)| *one == name.as_bytes()),
+        );
+        (
+            own.is_empty(),
+            BTreeSet::from_iter(own.into_iter().flat_map(|(_, value)| value)),
+        )
     };
-    format!("{:?} {:?}", copy.routing_keys(), Vec::from_iter(names.iter().map(values)))
+    format!(
+        "{:?} {:?}",
+        copy.routing_keys(),
+        Vec::from_iter(names.iter().map(values))
+    )
 }
 
 impl Naive {
     /// The copy with its history, and the queues that it must not return to.
-    fn dead_copy(&self, one: &Unsent, to: &DeadLetter) -> Result<(Message, Vec<String>), &'static str> {
+    fn dead_copy(
+        &self,
+        one: &Unsent,
+        to: &DeadLetter,
+    ) -> Result<(Message, Vec<String>), &'static str> {
         let from = &one.source;
         let mut copy = Message {
             id: String::new(),
@@ -59,22 +79,51 @@ impl Naive {
             ttl_ms: 0,
             ..one.copy.clone().unwrap_or_default()
         };
-        let exchange = take(&mut copy, EXCHANGE).into_iter().next().unwrap_or_default();
+        let exchange = take(&mut copy, EXCHANGE)
+            .into_iter()
+            .next()
+            .unwrap_or_default();
         let mut keys = take(&mut copy, KEY);
         let mut deaths = take(&mut copy, DEATH);
         if keys.is_empty() {
-            keys.push(if exchange.is_empty() { from } else { &copy.subject }.clone());
+            keys.push(
+                if exchange.is_empty() {
+                    from
+                } else {
+                    &copy.subject
+                }
+                .clone(),
+            );
         }
-        let was_rejected =
-            copy.headers.contains(&Header { name: "forwarded-on".into(), value: "parked".into() });
-        if one.from.2.as_word() != "parked" && !was_rejected && unrejected(&deaths).contains(&from.as_str()) {
+        let was_rejected = copy.headers.contains(&Header {
+            name: "forwarded-on".into(),
+            value: "parked".into(),
+        });
+        if one.from.2.as_word() != "parked"
+            && !was_rejected
+            && unrejected(&deaths).contains(&from.as_str())
+        {
             return Err("it came from there");
         }
         let head = format!("{from}\n{}\n", one.from.2.as_word());
-        let first = format!("{head}0\n{}\n{}\n{exchange}\n{}", deaths.len(), self.now_ms, keys[0]);
-        let before = deaths.extract_if(.., |death| death.starts_with(&head)).next().unwrap_or(first);
+        let first = format!(
+            "{head}0\n{}\n{}\n{exchange}\n{}",
+            deaths.len(),
+            self.now_ms,
+            keys[0]
+        );
+        let before = deaths
+            .extract_if(.., |death| death.starts_with(&head))
+            .next()
+            .unwrap_or(first);
         let (count, rest) = before[head.len()..].split_once('\n').expect("a count");
-        deaths.insert(0, format!("{head}{}\n{rest}", count.parse::<u64>().expect("a count") + 1));
+        deaths.insert(
+            0,
+            format!(
+                "{head}{}\n{rest}",
+                count.parse::<u64>().expect("a count") + 1
+            ),
+        );
         let visited: Vec<String> = unrejected(&deaths).into_iter().map(str::to_owned).collect();
         if self.has_outboxes && visited.len() <= DEATH_RECORDS_MAX {
             deaths.truncate(DEATH_RECORDS_MAX);
@@ -86,9 +135,15 @@ impl Naive {
         for key in keys.iter_mut().filter(|_| self.has_outboxes) {
             key.truncate(key.floor_char_boundary(ROUTING_KEY_BYTES_MAX));
         }
-        for (name, values) in [(EXCHANGE, vec![to.exchange.clone()]), (KEY, keys), (DEATH, deaths)] {
-            copy.headers
-                .extend(values.into_iter().map(|value| Header { name: name.into(), value: value.into() }));
+        for (name, values) in [
+            (EXCHANGE, vec![to.exchange.clone()]),
+            (KEY, keys),
+            (DEATH, deaths),
+        ] {
+            copy.headers.extend(values.into_iter().map(|value| Header {
+                name: name.into(),
+                value: value.into(),
+            }));
         }
         Ok((copy, visited))
     }
@@ -99,9 +154,13 @@ impl Naive {
             Err(why) => return Sent::Dropped(why),
         };
         let namespace = parts(&one.to).0;
-        let is_here = self.space(namespace).is_ok_and(|space| space.id == one.namespace);
+        let is_here = self
+            .space(namespace)
+            .is_ok_and(|space| space.id == one.namespace);
         let exists = to.exchange.is_empty()
-            || self.topology(namespace).is_ok_and(|all| all.exchanges.contains_key(&to.exchange));
+            || self
+                .topology(namespace)
+                .is_ok_and(|all| all.exchanges.contains_key(&to.exchange));
         let reached = self.reached(namespace, &copy, true);
         if !is_here || !exists || reached.is_empty() && !self.has_outboxes {
             return Sent::Blocked(Blocked::Unroutable);
@@ -109,20 +168,31 @@ impl Naive {
         let mut stopped = self.reached(namespace, &copy, false);
         stopped.retain(|queue| self.has_outboxes && !reached.contains(queue));
         let source = self.queues.values().find(|queue| queue.id == one.from.0);
-        let is_lossy = source.is_some_and(|queue| queue.declared.is_at_most_once()) && !one.has_waited;
+        let is_lossy =
+            source.is_some_and(|queue| queue.declared.is_at_most_once()) && !one.has_waited;
         if reached.is_empty() && stopped.is_empty() && is_lossy {
             return Sent::Dropped("it cannot be routed");
         }
         let is_permitted = |model: &Self, queue: &String| {
-            let entry = if to.exchange.is_empty() { queue } else { &to.exchange };
-            owners.iter().any(|owner| model.topology_may_pass(*owner, namespace, &one.source, entry))
+            let entry = if to.exchange.is_empty() {
+                queue
+            } else {
+                &to.exchange
+            };
+            owners
+                .iter()
+                .any(|owner| model.topology_may_pass(*owner, namespace, &one.source, entry))
         };
         let why = match reached.iter().all(|queue| is_permitted(self, queue)) {
             _ if reached.is_empty() => Blocked::Unroutable,
             true => Blocked::Unspecified,
             false => Blocked::NotPermitted,
         };
-        if let Some(sent) = self.has_outboxes.then(|| self.must_wait(one, &copy, why)).flatten() {
+        if let Some(sent) = self
+            .has_outboxes
+            .then(|| self.must_wait(one, &copy, why))
+            .flatten()
+        {
             return sent;
         }
         let copy = [self.delayed(namespace, copy)];
@@ -131,7 +201,10 @@ impl Naive {
             let is_behind = self.outbox_of(&one.routed_to("", &[])).is_some();
             let mut room = if is_behind { 0 } else { self.copies_at_once() };
             for queue in queues {
-                let routed = Unsent { is_stopped, ..one.routed_to(&queue, &copy) };
+                let routed = Unsent {
+                    is_stopped,
+                    ..one.routed_to(&queue, &copy)
+                };
                 let sent = if !is_stopped && !is_permitted(self, &queue) {
                     Sent::Blocked(Blocked::NotPermitted)
                 } else if visited.contains(&queue) {
@@ -146,7 +219,10 @@ impl Naive {
                     self.resume(&routed)
                 };
                 if sent != Sent::HandedOn {
-                    result = sent.problem().or_else(|| result.problem()).map_or(Sent::Stored, Sent::Dropped);
+                    result = sent
+                        .problem()
+                        .or_else(|| result.problem())
+                        .map_or(Sent::Stored, Sent::Dropped);
                 }
             }
         }
@@ -155,10 +231,23 @@ impl Naive {
 
     /// The coarsest class, after its own, in which dead letters like this one wait.
     pub(crate) fn waiting_class(&self, one: &Unsent, copy: &Message) -> Option<String> {
-        let names = &self.queues.values().find(|queue| queue.id == one.from.0)?.class_headers;
+        let names = &self
+            .queues
+            .values()
+            .find(|queue| queue.id == one.from.0)?
+            .class_headers;
         let all = (0..=names.len()).map(|count| class_of(copy, &names[..count]));
-        let mut finer = Vec::from_iter(all.rev().take_while(|class| one.class.as_ref() != Some(class)));
-        finer.retain(|class| self.outbox_of(&Unsent { class: Some(class.clone()), ..one.clone() }).is_some());
+        let mut finer = Vec::from_iter(
+            all.rev()
+                .take_while(|class| one.class.as_ref() != Some(class)),
+        );
+        finer.retain(|class| {
+            self.outbox_of(&Unsent {
+                class: Some(class.clone()),
+                ..one.clone()
+            })
+            .is_some()
+        });
         finer.pop()
     }
 
@@ -167,8 +256,13 @@ impl Naive {
         let namespace = parts(&one.to).0;
         let name = copy.exchange().to_string();
         let leads_on = self.topology(namespace).is_ok_and(|all| {
-            all.bindings.iter().any(|(binding, _)| binding.source == name)
-                || all.exchanges.get(&name).is_some_and(|(exchange, _)| !exchange.alternate.is_empty())
+            all.bindings
+                .iter()
+                .any(|(binding, _)| binding.source == name)
+                || all
+                    .exchanges
+                    .get(&name)
+                    .is_some_and(|(exchange, _)| !exchange.alternate.is_empty())
         });
         let is_own = match why {
             Blocked::Unspecified => false,
@@ -176,11 +270,18 @@ impl Naive {
         };
         let mut class = self.waiting_class(one, copy);
         let named = self.named_headers(namespace, copy);
-        if let Some(queue) = self.queues.values_mut().find(|queue| queue.id == one.from.0)
+        if let Some(queue) = self
+            .queues
+            .values_mut()
+            .find(|queue| queue.id == one.from.0)
             && is_own
             && class.is_none()
         {
-            let new = Vec::from_iter(named.into_iter().filter(|name| !queue.class_headers.contains(name)));
+            let new = Vec::from_iter(
+                named
+                    .into_iter()
+                    .filter(|name| !queue.class_headers.contains(name)),
+            );
             queue.class_headers.extend(new);
             queue.class_headers.truncate(CLASS_HEADERS_MAX);
             class = Some(class_of(copy, &queue.class_headers));

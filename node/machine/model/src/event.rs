@@ -22,6 +22,13 @@ pub struct Event {
 impl Event {
     /// One that is about no lease.
     pub(crate) fn of_nobody(position: u64, kind: EventKind) -> Self {
-        Self { position, kind, consumer: 0, token: 0, attempt: 0, reason: String::new() }
+        Self {
+            position,
+            kind,
+            consumer: 0,
+            token: 0,
+            attempt: 0,
+            reason: String::new(),
+        }
     }
 }

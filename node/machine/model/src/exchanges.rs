@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_machine::command::{
-    Bind, Binding, DeclareExchange, Exchange, ExchangeKind as Kind, Permission, RemoveExchange, Resource,
-    Tolerance, Transact,
+    Bind, Binding, DeclareExchange, Exchange, ExchangeKind as Kind, Permission, RemoveExchange,
+    Resource, Tolerance, Transact,
 };
 use quorate_machine::limits::DELAY_MS_MAX;
 use quorate_machine::message::Message;
@@ -27,16 +27,38 @@ pub struct Topology {
 
 impl Default for Topology {
     fn default() -> Self {
-        let all = [("direct", 0), ("fanout", 1), ("topic", 2), ("headers", 3), ("match", 3)];
-        let all = all
-            .map(|(name, kind)| (format!("amq.{name}"), (Exchange { kind, ..Exchange::default() }, vec![0])));
-        Self { exchanges: all.into(), bindings: Vec::new() }
+        let all = [
+            ("direct", 0),
+            ("fanout", 1),
+            ("topic", 2),
+            ("headers", 3),
+            ("match", 3),
+        ];
+        let all = all.map(|(name, kind)| {
+            (
+                format!("amq.{name}"),
+                (
+                    Exchange {
+                        kind,
+                        ..Exchange::default()
+                    },
+                    vec![0],
+                ),
+            )
+        });
+        Self {
+            exchanges: all.into(),
+            bindings: Vec::new(),
+        }
     }
 }
 
 impl Topology {
     fn get(&self, name: &str) -> Result<&Exchange, Refusal> {
-        self.exchanges.get(name).map(|(one, _)| one).ok_or_else(|| Refusal::UnknownExchange(name.into()))
+        self.exchanges
+            .get(name)
+            .map(|(one, _)| one)
+            .ok_or_else(|| Refusal::UnknownExchange(name.into()))
     }
 
     fn is_used(&self, name: &str) -> bool {
@@ -44,8 +66,16 @@ impl Topology {
     }
 
     pub(crate) fn unbind(&mut self, is_gone: impl Fn(&Binding) -> bool) {
-        for (gone, _) in self.bindings.extract_if(.., |(one, _)| is_gone(one)).collect::<Vec<_>>() {
-            if self.get(&gone.source).is_ok_and(|source| source.auto_delete) && !self.is_used(&gone.source) {
+        for (gone, _) in self
+            .bindings
+            .extract_if(.., |(one, _)| is_gone(one))
+            .collect::<Vec<_>>()
+        {
+            if self
+                .get(&gone.source)
+                .is_ok_and(|source| source.auto_delete)
+                && !self.is_used(&gone.source)
+            {
                 self.delete(&gone.source);
             }
         }
@@ -58,24 +88,40 @@ impl Topology {
 }
 
 fn words(key: &str) -> Vec<&str> {
-    if key.is_empty() { Vec::new() } else { key.split('.').collect() }
+    if key.is_empty() {
+        Vec::new()
+    } else {
+        key.split('.').collect()
+    }
 }
 
 fn is_topic(pattern: &[&str], key: &[&str]) -> bool {
     match (pattern, key) {
         (["#", rest @ ..], _) => (0..=key.len()).any(|skipped| is_topic(rest, &key[skipped..])),
-        ([first, rest @ ..], [word, more @ ..]) => ["*", word].contains(first) && is_topic(rest, more),
+        ([first, rest @ ..], [word, more @ ..]) => {
+            ["*", word].contains(first) && is_topic(rest, more)
+        }
         _ => pattern.is_empty() && key.is_empty(),
     }
 }
 
 /// The headers that bindings see. Since version 6, those include packed ones and the summary of deaths.
 pub(crate) fn headers_of(message: &Message, has_outboxes: bool) -> Vec<(&[u8], Option<&[u8]>)> {
-    let mut all: Vec<_> =
-        message.headers.iter().map(|one| (one.name.as_bytes(), Some(&one.value[..]))).collect();
+    let mut all: Vec<_> = message
+        .headers
+        .iter()
+        .map(|one| (one.name.as_bytes(), Some(&one.value[..])))
+        .collect();
     if has_outboxes {
-        all.extend(message.values(MORE_HEADERS_HEADER).flat_map(|packed| unpack_headers(packed)));
-        let deaths: Vec<_> = message.values(DEATH_HEADER).filter_map(|value| Death::parse(value)).collect();
+        all.extend(
+            message
+                .values(MORE_HEADERS_HEADER)
+                .flat_map(|packed| unpack_headers(packed)),
+        );
+        let deaths: Vec<_> = message
+            .values(DEATH_HEADER)
+            .filter_map(|value| Death::parse(value))
+            .collect();
         for (name, value) in Death::summary(&deaths) {
             all.retain(|(other, _)| *other != name.as_bytes());
             all.push((name.as_bytes(), Some(value.as_bytes())));
@@ -93,14 +139,27 @@ fn is_match(kind: Kind, binding: &Binding, message: &Message, has_outboxes: bool
     match kind {
         Kind::Fanout => true,
         Kind::Direct => message.routing_keys().iter().any(|key| *key == binding.key),
-        Kind::Topic => message.routing_keys().iter().any(|key| is_topic(&words(&binding.key), &words(key))),
-        Kind::Headers => found.count() >= if binding.match_any { 1 } else { binding.headers.len() },
+        Kind::Topic => message
+            .routing_keys()
+            .iter()
+            .any(|key| is_topic(&words(&binding.key), &words(key))),
+        Kind::Headers => {
+            found.count()
+                >= if binding.match_any {
+                    1
+                } else {
+                    binding.headers.len()
+                }
+        }
     }
 }
 
 impl Naive {
     pub(crate) fn topology(&mut self, namespace: &str) -> Result<&mut Topology, Refusal> {
-        Ok(self.topologies.entry(self.space(namespace)?.id).or_default())
+        Ok(self
+            .topologies
+            .entry(self.space(namespace)?.id)
+            .or_default())
     }
 
     pub(crate) fn declare_exchange(&mut self, command: &DeclareExchange) -> Outcome {
@@ -116,17 +175,30 @@ impl Naive {
                 true => self.with_owners(&owners),
                 false => new.1,
             };
-            let changed = Exchange { alternate: new.0.alternate, labels: new.0.labels, ..old };
-            self.topology(&command.namespace)?.exchanges.insert(command.name.clone(), (changed, owners));
+            let changed = Exchange {
+                alternate: new.0.alternate,
+                labels: new.0.labels,
+                ..old
+            };
+            self.topology(&command.namespace)?
+                .exchanges
+                .insert(command.name.clone(), (changed, owners));
             return Ok(Reply::Done);
         }
-        let known = self.topology(&command.namespace)?.exchanges.get(&command.name).cloned();
+        let known = self
+            .topology(&command.namespace)?
+            .exchanges
+            .get(&command.name)
+            .cloned();
         let (exchange, mut owners) = known.unwrap_or(new);
-        let is_same = !exchange.alternate.is_empty() && exchange.alternate == command.exchange.alternate;
+        let is_same =
+            !exchange.alternate.is_empty() && exchange.alternate == command.exchange.alternate;
         if self.has_outboxes && is_same && owners != [0] {
             owners = self.with_owners(&owners);
         }
-        self.topology(&command.namespace)?.exchanges.insert(command.name.clone(), (exchange, owners));
+        self.topology(&command.namespace)?
+            .exchanges
+            .insert(command.name.clone(), (exchange, owners));
         Ok(Reply::Done)
     }
 
@@ -138,19 +210,40 @@ impl Naive {
             return Err(invalid("name"));
         }
         if command.if_unused && topology.is_used(name) {
-            return Err(Refusal::InUse { name: name.clone(), what: "bindings" });
+            return Err(Refusal::InUse {
+                name: name.clone(),
+                what: "bindings",
+            });
         }
         topology.delete(name);
         Ok(Reply::ExchangeRemoved { is_gone: true })
     }
 
-    pub(crate) fn bind(&mut self, Bind { namespace, binding, remove }: &Bind) -> Outcome {
+    pub(crate) fn bind(
+        &mut self,
+        Bind {
+            namespace,
+            binding,
+            remove,
+        }: &Bind,
+    ) -> Outcome {
         let queue = self.whole_queue(namespace, &binding.target).map(drop);
-        let before = self.topology(namespace)?.bindings.iter().find(|(one, _)| one == binding).cloned();
+        let before = self
+            .topology(namespace)?
+            .bindings
+            .iter()
+            .find(|(one, _)| one == binding)
+            .cloned();
         let space = self.space(namespace)?.id;
         let is_new = before.is_none();
         let owners = self.with_owners(&before.map(|(_, owners)| owners).unwrap_or_default());
-        let twin = (space, Binding { labels: Vec::new(), ..binding.clone() });
+        let twin = (
+            space,
+            Binding {
+                labels: Vec::new(),
+                ..binding.clone()
+            },
+        );
         let has_old_twin = self.old_bindings.contains(&twin);
         let topology = self.topology(namespace)?;
         if *remove {
@@ -166,22 +259,43 @@ impl Naive {
         topology.bindings.retain(|(one, _)| one != binding);
         topology.bindings.push((binding.clone(), owners));
         if is_new {
-            self.old_bindings.retain(|(of, one)| (*of, one) != (space, binding));
-            self.old_bindings.extend((!self.has_outboxes).then_some(twin));
+            self.old_bindings
+                .retain(|(of, one)| (*of, one) != (space, binding));
+            self.old_bindings
+                .extend((!self.has_outboxes).then_some(twin));
         }
         Ok(Reply::Done)
     }
 
     /// Whether a user may read one queue or exchange and publish to another.
     pub(crate) fn may_pass(&self, owner: u64, namespace: &str, from: &str, to: &str) -> bool {
-        self.may(owner, namespace, &[Permission::Peek, Permission::Consume], (Resource::Queue, from))
-            && self.may(owner, namespace, &[Permission::Publish], (Resource::Queue, to))
+        self.may(
+            owner,
+            namespace,
+            &[Permission::Peek, Permission::Consume],
+            (Resource::Queue, from),
+        ) && self.may(
+            owner,
+            namespace,
+            &[Permission::Publish],
+            (Resource::Queue, to),
+        )
     }
 
     /// The same for a dead-letter or alternate exchange.
-    pub(crate) fn topology_may_pass(&self, owner: u64, namespace: &str, from: &str, to: &str) -> bool {
-        self.topology_may(owner, namespace, &[Permission::Peek, Permission::Consume], from)
-            && self.topology_may(owner, namespace, &[Permission::Publish], to)
+    pub(crate) fn topology_may_pass(
+        &self,
+        owner: u64,
+        namespace: &str,
+        from: &str,
+        to: &str,
+    ) -> bool {
+        self.topology_may(
+            owner,
+            namespace,
+            &[Permission::Peek, Permission::Consume],
+            from,
+        ) && self.topology_may(owner, namespace, &[Permission::Publish], to)
     }
 
     /// A message with the delay that its exchange gives it.
@@ -189,12 +303,24 @@ impl Naive {
         let delays = self
             .topology(namespace)
             .is_ok_and(|all| all.get(&message.exchange()).is_ok_and(|one| one.delays));
-        let given = headers_of(&message, true).into_iter().filter(|(name, _)| *name == b"x-delay");
-        let text = String::from_utf8_lossy(given.filter_map(|(_, value)| value).min().unwrap_or_default());
-        match text.split('.').next().and_then(|whole| whole.parse::<u64>().ok()) {
-            Some(ms @ 1..) if delays && message.deliver_at_ms == 0 => {
-                Message { delay_ms: ms.min(DELAY_MS_MAX), ..message }
-            }
+        let given = headers_of(&message, true)
+            .into_iter()
+            .filter(|(name, _)| *name == b"x-delay");
+        let text = String::from_utf8_lossy(
+            given
+                .filter_map(|(_, value)| value)
+                .min()
+                .unwrap_or_default(),
+        );
+        match text
+            .split('.')
+            .next()
+            .and_then(|whole| whole.parse::<u64>().ok())
+        {
+            Some(ms @ 1..) if delays && message.deliver_at_ms == 0 => Message {
+                delay_ms: ms.min(DELAY_MS_MAX),
+                ..message
+            },
             _ => message,
         }
     }
@@ -234,8 +360,11 @@ impl Naive {
             queues.extend(message.routing_keys().iter().map(ToString::to_string));
         }
         // No path is longer than there are exchanges.
-        for (name, (exchange, owners)) in
-            topology.exchanges.iter().cycle().take(topology.exchanges.len().pow(2))
+        for (name, (exchange, owners)) in topology
+            .exchanges
+            .iter()
+            .cycle()
+            .take(topology.exchanges.len().pow(2))
         {
             if !exchanges.contains(name) {
                 continue;
@@ -251,21 +380,29 @@ impl Naive {
                     || self.topology_may(owner, namespace, &[Permission::Consume], name)
                         && (may_write || !self.has_outboxes)
             };
-            let own = topology
-                .bindings
-                .iter()
-                .filter(|(one, owners)| one.source == *name && owners.iter().any(|owner| works(one, *owner)));
-            let rules =
-                own.clone().filter(|_| exchange.kind() == Kind::Headers).flat_map(|(one, _)| &one.headers);
+            let own = topology.bindings.iter().filter(|(one, owners)| {
+                one.source == *name && owners.iter().any(|owner| works(one, *owner))
+            });
+            let rules = own
+                .clone()
+                .filter(|_| exchange.kind() == Kind::Headers)
+                .flat_map(|(one, _)| &one.headers);
             named.extend(rules.map(|rule| rule.name.clone()));
-            let matched: Vec<_> =
-                own.filter(|(one, _)| is_match(exchange.kind(), one, message, self.has_outboxes)).collect();
-            let may_pass = |owner: &u64| self.topology_may_pass(*owner, namespace, name, &exchange.alternate);
+            let matched: Vec<_> = own
+                .filter(|(one, _)| is_match(exchange.kind(), one, message, self.has_outboxes))
+                .collect();
+            let may_pass =
+                |owner: &u64| self.topology_may_pass(*owner, namespace, name, &exchange.alternate);
             if matched.is_empty() && (!checks_owners || owners.iter().any(may_pass)) {
                 exchanges.insert(exchange.alternate.clone());
             }
             for (one, _) in matched {
-                if one.to_exchange { &mut exchanges } else { &mut queues }.insert(one.target.clone());
+                if one.to_exchange {
+                    &mut exchanges
+                } else {
+                    &mut queues
+                }
+                .insert(one.target.clone());
             }
         }
         queues.retain(|name| self.queues.contains_key(&path(namespace, name)));
@@ -293,8 +430,11 @@ impl Naive {
                 one.ttl_ms = settings.ttl_ms;
             }
             if let (true, Some(name)) = (one.key.is_empty(), options.key_header.as_deref()) {
-                one.key =
-                    if name.is_empty() { given.routing_keys()[0].to_string().into() } else { header(name) };
+                one.key = if name.is_empty() {
+                    given.routing_keys()[0].to_string().into()
+                } else {
+                    header(name)
+                };
             }
             if let (true, Some(name)) = (one.id.is_empty(), options.id_header.as_deref()) {
                 one.id = String::from_utf8(header(name).into()).unwrap_or_default();
@@ -306,11 +446,20 @@ impl Naive {
     }
 
     /// The indexes, from `first` on, of the messages that a stopped binding would miss, if that is tolerated.
-    fn missed(&self, command: &Transact, first: u32, messages: &[Message]) -> Result<Vec<u32>, Refusal> {
+    fn missed(
+        &self,
+        command: &Transact,
+        first: u32,
+        messages: &[Message],
+    ) -> Result<Vec<u32>, Refusal> {
         let mut missed = Vec::new();
         for (index, message) in (first..).zip(messages).filter(|_| self.has_joins) {
             let reached = self.reached(&command.namespace, message, true);
-            match self.reached(&command.namespace, message, false).difference(&reached).next() {
+            match self
+                .reached(&command.namespace, message, false)
+                .difference(&reached)
+                .next()
+            {
                 Some(_) if command.tolerance() == Tolerance::Rejected => missed.push(index),
                 Some(queue) => return Err(Refusal::Stopped(queue.clone())),
                 None => {}
@@ -327,14 +476,25 @@ impl Naive {
         done: &mut Transacted,
     ) -> Result<(), Refusal> {
         let namespace = command.namespace.as_str();
-        let messages: Vec<Message> =
-            messages.iter().map(|one| Message::decode(one.clone()).unwrap_or_default()).collect();
-        for name in messages.iter().map(Message::exchange).filter(|name| !name.is_empty()) {
+        let messages: Vec<Message> = messages
+            .iter()
+            .map(|one| Message::decode(one.clone()).unwrap_or_default())
+            .collect();
+        for name in messages
+            .iter()
+            .map(Message::exchange)
+            .filter(|name| !name.is_empty())
+        {
             if self.topology(namespace)?.get(&name)?.internal {
                 return Err(invalid("exchange"));
             }
         }
-        let first = command.publish.iter().take(nth as usize).map(|one| one.lengths.len() as u32).sum();
+        let first = command
+            .publish
+            .iter()
+            .take(nth as usize)
+            .map(|one| one.lengths.len() as u32)
+            .sum();
         let missed = self.missed(command, first, &messages)?;
         done.rejected.extend(&missed);
         let mut queues: BTreeMap<String, (Vec<u32>, Vec<Message>)> = BTreeMap::new();
@@ -349,20 +509,25 @@ impl Naive {
                     return Err(Refusal::Unroutable(message.routing_keys()[0].to_string()));
                 }
                 (true, _) => done.unroutable.push(index),
-                _ => reached
-                    .into_iter()
-                    .for_each(|queue| queues.entry(queue).or_default().extend([(index, message.clone())])),
+                _ => reached.into_iter().for_each(|queue| {
+                    queues
+                        .entry(queue)
+                        .or_default()
+                        .extend([(index, message.clone())])
+                }),
             }
         }
         let tolerates = command.tolerance() == Tolerance::Rejected;
         // Partitioned queues go first and are never deferred: the reply has to name what is in transit.
-        let is_plain = |own: &Self, queue: &str| own.queues[&path(namespace, queue)].partitioning.is_none();
+        let is_plain =
+            |own: &Self, queue: &str| own.queues[&path(namespace, queue)].partitioning.is_none();
         let mut queues = Vec::from_iter(queues);
         queues.sort_by_key(|(queue, _)| is_plain(self, queue));
         for (at, (queue, (indexes, messages))) in queues.into_iter().enumerate() {
             let to = (namespace, queue.as_str());
             let singly = indexes.iter().any(|index| shared.contains(index));
-            if is_plain(self, &queue) && (at >= self.copies_at_once() || !self.deferred.is_empty()) {
+            if is_plain(self, &queue) && (at >= self.copies_at_once() || !self.deferred.is_empty())
+            {
                 match self.defer(to, &messages, singly) {
                     Ok(()) => done.fan_out = 1,
                     Err(_) if tolerates => done.rejected.extend(indexes),
@@ -382,7 +547,11 @@ impl Naive {
                     }
                 }
             }
-            done.published.push(Placed { queue, positions, nth });
+            done.published.push(Placed {
+                queue,
+                positions,
+                nth,
+            });
         }
         done.rejected.sort_unstable();
         done.rejected.dedup();

@@ -59,7 +59,9 @@ impl Naive {
         let id = queue.id;
         let space = queue.namespace;
         let pressure = queue.pressure.clone();
-        pressure.filter(|_| self.inbound(id) > 0).map_or(Ok(()), Err)?;
+        pressure
+            .filter(|_| self.inbound(id) > 0)
+            .map_or(Ok(()), Err)?;
         let of_namespace = Unsent {
             from: (0, 0, ForwardOn::Unspecified),
             position: 0,
@@ -88,7 +90,10 @@ impl Naive {
     pub(crate) fn unless_deferred(&self, namespace: &str, queue: &str) -> Result<(), Refusal> {
         let what = "subscriptions that the publishes of a transaction reach";
         match self.deferred.contains(&path(namespace, queue)) {
-            true => Err(Refusal::LimitReached { what, limit: TRANSACTION_REACH_MAX }),
+            true => Err(Refusal::LimitReached {
+                what,
+                limit: TRANSACTION_REACH_MAX,
+            }),
             false => Ok(()),
         }
     }
@@ -96,19 +101,29 @@ impl Naive {
     /// Tries a pending copy that is routed already.
     pub(crate) fn resume(&mut self, one: &Unsent) -> Sent {
         let (messages, name) = one.routed.clone().expect("it is routed");
-        let found =
-            self.whole_queue(parts(&one.to).0, &name).ok().filter(|queue| queue.namespace == one.namespace);
+        let found = self
+            .whole_queue(parts(&one.to).0, &name)
+            .ok()
+            .filter(|queue| queue.namespace == one.namespace);
         let id = found.map(|queue| queue.id);
         let waits_in = |of: &Unsent| {
-            (of.class.is_none() && !of.is_published()).then(|| self.waiting_class(of, &messages[0])).flatten()
+            (of.class.is_none() && !of.is_published())
+                .then(|| self.waiting_class(of, &messages[0]))
+                .flatten()
         };
         if one.only.is_some() {
             if let Some(class) = waits_in(one) {
                 return Sent::Aside(Blocked::Unspecified, class);
             }
-            let is_here = self.space(parts(&one.to).0).is_ok_and(|space| space.id == one.namespace);
-            let leads =
-                |checks| is_here && self.reached(parts(&one.to).0, &messages[0], checks).contains(&name);
+            let is_here = self
+                .space(parts(&one.to).0)
+                .is_ok_and(|space| space.id == one.namespace);
+            let leads = |checks| {
+                is_here
+                    && self
+                        .reached(parts(&one.to).0, &messages[0], checks)
+                        .contains(&name)
+            };
             if one.is_stopped && !leads(true) {
                 return match one.class {
                     _ if !leads(false) => Sent::Dropped("its binding was removed"),
@@ -117,9 +132,14 @@ impl Naive {
                 };
             }
             let id = id.filter(|id| !one.is_published() || *id == one.from.0);
-            return id.map_or(Sent::Blocked(Blocked::NoQueue), |id| self.store(one, id, &name, &messages));
+            return id.map_or(Sent::Blocked(Blocked::NoQueue), |id| {
+                self.store(one, id, &name, &messages)
+            });
         }
-        let mut own = Unsent { only: Some(name.clone()), ..one.clone() };
+        let mut own = Unsent {
+            only: Some(name.clone()),
+            ..one.clone()
+        };
         match id {
             Some(id) if one.is_published() => own.from.0 = id,
             None if one.is_published() => return Sent::HandedOn,
@@ -134,7 +154,10 @@ impl Naive {
                 return Sent::Stored;
             }
             loop {
-                match rest.first().map(|next| self.store(one, id, &name, std::slice::from_ref(next))) {
+                match rest
+                    .first()
+                    .map(|next| self.store(one, id, &name, std::slice::from_ref(next)))
+                {
                     None => return Sent::Stored,
                     Some(Sent::Blocked(blocked)) => break why = blocked,
                     Some(_) => rest = &rest[1..],
@@ -142,8 +165,18 @@ impl Naive {
             }
         }
         for message in rest {
-            let bytes = if one.is_published() { 0 } else { message.encoded_len() as u64 };
-            self.postpone(Unsent { bytes, ..own.routed_to(&name, std::slice::from_ref(message)) }, why);
+            let bytes = if one.is_published() {
+                0
+            } else {
+                message.encoded_len() as u64
+            };
+            self.postpone(
+                Unsent {
+                    bytes,
+                    ..own.routed_to(&name, std::slice::from_ref(message))
+                },
+                why,
+            );
         }
         Sent::HandedOn
     }
@@ -153,7 +186,11 @@ impl Naive {
         if one.is_published() && self.has_too_many_pending(id) {
             return Sent::Blocked(Blocked::Full);
         }
-        let source = if one.is_published() { Source::Outbox } else { Source::Rule };
+        let source = if one.is_published() {
+            Source::Outbox
+        } else {
+            Source::Rule
+        };
         match self.with_source(source, |own| own.deliver((namespace, name), messages)) {
             Ok(_) => Sent::Stored,
             Err(_) if !self.has_outboxes => Sent::Dropped("a queue rejected it"),

@@ -2,18 +2,19 @@
 
 use prost::Message as _;
 use quorate_machine::command::{
-    Action, Attach, Condition, Filter, OnExhausted, OnFull, OpenProducer, Order, Outcome, Put, QueueSettings,
-    Retain, Selector, Settings, SettleRange, Transact,
+    Action, Attach, Condition, Filter, OnExhausted, OnFull, OpenProducer, Order, Outcome, Put,
+    QueueSettings, Retain, Selector, Settings, SettleRange, Transact,
 };
 use quorate_machine::limits::{
     BACKOFF_FIRST_MS_DEFAULT, BACKOFF_LAST_MS_DEFAULT, BACKOFF_MS_MAX, CONSUMER_LABEL_BYTES_MAX,
     CREDIT_BYTES_DEFAULT, CREDIT_BYTES_MAX, CREDIT_MAX, FILTER_BYTES_MAX, FILTER_HEADERS_MAX,
-    JITTER_PERCENT_DEFAULT, JITTER_PERCENT_MAX, KV_KEY_BYTES_MAX, KV_VALUE_BYTES_MAX, LEASE_MS_DEFAULT,
-    LEASE_MS_MAX, LEASE_MS_MIN, NAME_BYTES_MAX, PER_KEY_INFLIGHT_MAX, PRODUCER_HOLDER_BYTES,
-    PRODUCER_NAME_BYTES_MAX, PRODUCER_TTL_MS_DEFAULT, PRODUCER_TTL_MS_MAX, PRODUCER_TTL_MS_MIN,
-    PUBLISH_BYTES_MAX, ROUTES_MAX, SESSION_NAME_BYTES, SESSION_TIMEOUT_MS_DEFAULT, SESSION_TIMEOUT_MS_MAX,
-    SESSION_TIMEOUT_MS_MIN, SETTLE_MESSAGES_MAX, SETTLE_RANGES_MAX, SUBJECT_BYTES_MAX,
-    TRANSACTION_MESSAGES_MAX, TRANSACTION_PARTS_MAX, TRANSACTIONS_UNACKED_MAX, TTL_MS_MAX,
+    JITTER_PERCENT_DEFAULT, JITTER_PERCENT_MAX, KV_KEY_BYTES_MAX, KV_VALUE_BYTES_MAX,
+    LEASE_MS_DEFAULT, LEASE_MS_MAX, LEASE_MS_MIN, NAME_BYTES_MAX, PER_KEY_INFLIGHT_MAX,
+    PRODUCER_HOLDER_BYTES, PRODUCER_NAME_BYTES_MAX, PRODUCER_TTL_MS_DEFAULT, PRODUCER_TTL_MS_MAX,
+    PRODUCER_TTL_MS_MIN, PUBLISH_BYTES_MAX, ROUTES_MAX, SESSION_NAME_BYTES,
+    SESSION_TIMEOUT_MS_DEFAULT, SESSION_TIMEOUT_MS_MAX, SESSION_TIMEOUT_MS_MIN,
+    SETTLE_MESSAGES_MAX, SETTLE_RANGES_MAX, SUBJECT_BYTES_MAX, TRANSACTION_MESSAGES_MAX,
+    TRANSACTION_PARTS_MAX, TRANSACTIONS_UNACKED_MAX, TTL_MS_MAX,
 };
 use quorate_machine::reply::Refusal;
 
@@ -24,15 +25,26 @@ pub(crate) fn require(holds: bool, field: &'static str) -> Result<(), Refusal> {
     if holds { Ok(()) } else { Err(invalid(field)) }
 }
 
-fn number(field: &'static str, given: u64, default: u64, min: u64, max: u64) -> Result<u64, Refusal> {
+fn number(
+    field: &'static str,
+    given: u64,
+    default: u64,
+    min: u64,
+    max: u64,
+) -> Result<u64, Refusal> {
     let meant = if given == 0 { default } else { given };
     require((min..=max).contains(&meant), field)?;
     Ok(meant)
 }
 
 pub(crate) fn is_name(name: &str) -> bool {
-    let first = name.chars().next().is_some_and(|first| first.is_ascii_alphanumeric());
-    let rest = name.chars().all(|one| one.is_ascii_alphanumeric() || ".-_".contains(one));
+    let first = name
+        .chars()
+        .next()
+        .is_some_and(|first| first.is_ascii_alphanumeric());
+    let rest = name
+        .chars()
+        .all(|one| one.is_ascii_alphanumeric() || ".-_".contains(one));
     first && rest && name.len() <= NAME_BYTES_MAX
 }
 
@@ -41,7 +53,13 @@ pub(crate) fn settings(given: &Settings) -> Result<Settings, Refusal> {
         Order::Unspecified => Order::None,
         order => order,
     };
-    let lease_ms = number("lease_ms", given.lease_ms, LEASE_MS_DEFAULT, LEASE_MS_MIN, LEASE_MS_MAX)?;
+    let lease_ms = number(
+        "lease_ms",
+        given.lease_ms,
+        LEASE_MS_DEFAULT,
+        LEASE_MS_MIN,
+        LEASE_MS_MAX,
+    )?;
     let first = given.backoff_first_ms;
     let last = given.backoff_last_ms;
     // A default gives way to the bound that was given.
@@ -50,7 +68,13 @@ pub(crate) fn settings(given: &Settings) -> Result<Settings, Refusal> {
         last => BACKOFF_FIRST_MS_DEFAULT.min(last),
     };
     let first = number("backoff_first_ms", first, first_default, 1, BACKOFF_MS_MAX)?;
-    let last = number("backoff_last_ms", last, BACKOFF_LAST_MS_DEFAULT.max(first), 1, BACKOFF_MS_MAX)?;
+    let last = number(
+        "backoff_last_ms",
+        last,
+        BACKOFF_LAST_MS_DEFAULT.max(first),
+        1,
+        BACKOFF_MS_MAX,
+    )?;
     require(first <= last, "backoff_last_ms")?;
     let jitter_percent = given.jitter_percent.unwrap_or(JITTER_PERCENT_DEFAULT);
     require(jitter_percent <= JITTER_PERCENT_MAX, "jitter_percent")?;
@@ -59,8 +83,8 @@ pub(crate) fn settings(given: &Settings) -> Result<Settings, Refusal> {
         Order::Key => given.per_key_inflight.max(1),
         _ => 0,
     };
-    let is_fine =
-        given.per_key_inflight <= per_key_inflight.max(1) && per_key_inflight <= PER_KEY_INFLIGHT_MAX;
+    let is_fine = given.per_key_inflight <= per_key_inflight.max(1)
+        && per_key_inflight <= PER_KEY_INFLIGHT_MAX;
     require(is_fine, "per_key_inflight")?;
     Ok(Settings {
         order: order.into(),
@@ -80,7 +104,8 @@ pub(crate) fn settings(given: &Settings) -> Result<Settings, Refusal> {
 
 fn on_exhausted(given: &Settings, order: Order) -> Result<OnExhausted, Refusal> {
     let is_limited = given.max_attempts > 0;
-    let on_exhausted = OnExhausted::try_from(given.on_exhausted).map_err(|_| invalid("on_exhausted"))?;
+    let on_exhausted =
+        OnExhausted::try_from(given.on_exhausted).map_err(|_| invalid("on_exhausted"))?;
     let is_fine = match on_exhausted {
         OnExhausted::Unspecified => true,
         OnExhausted::Park | OnExhausted::Discard => is_limited,
@@ -89,7 +114,11 @@ fn on_exhausted(given: &Settings, order: Order) -> Result<OnExhausted, Refusal> 
     };
     require(is_fine, "on_exhausted")?;
     let is_default = on_exhausted == OnExhausted::Unspecified && is_limited;
-    Ok(if is_default { OnExhausted::Park } else { on_exhausted })
+    Ok(if is_default {
+        OnExhausted::Park
+    } else {
+        on_exhausted
+    })
 }
 
 pub(crate) fn queue_settings(given: &QueueSettings) -> Result<QueueSettings, Refusal> {
@@ -97,18 +126,41 @@ pub(crate) fn queue_settings(given: &QueueSettings) -> Result<QueueSettings, Ref
     let has_limit = given.max_length > 0 || given.max_bytes > 0;
     let on_full = when_full("on_full", given.on_full, has_limit)?.into();
     require(given.retain.for_ms <= TTL_MS_MAX, "retain")?;
-    require(given.trace_bytes == 0 || (1 << 16..=1 << 30).contains(&given.trace_bytes), "trace_bytes")?;
+    require(
+        given.trace_bytes == 0 || (1 << 16..=1 << 30).contains(&given.trace_bytes),
+        "trace_bytes",
+    )?;
     require((0..=3).contains(&given.compression), "compression")?;
-    let Retain { for_ms, bytes, count, latest_per_key, until_done } = given.retain;
+    let Retain {
+        for_ms,
+        bytes,
+        count,
+        latest_per_key,
+        until_done,
+    } = given.retain;
     let is_bounded = latest_per_key || for_ms + bytes.min(1) + count.min(1) > 0;
-    let retain = Retain { until_done: until_done || !is_bounded, ..given.retain };
-    Ok(QueueSettings { on_full, retain, ..*given })
+    let retain = Retain {
+        until_done: until_done || !is_bounded,
+        ..given.retain
+    };
+    Ok(QueueSettings {
+        on_full,
+        retain,
+        ..*given
+    })
 }
 
 /// An existing queue keeps its compression unless another is chosen. The default is LZ4.
 pub(crate) fn keeping_compression(given: QueueSettings, existing: &QueueSettings) -> QueueSettings {
     let is_same = given.compression == 0 || (given.compression, existing.compression) == (2, 0);
-    if is_same { QueueSettings { compression: existing.compression, ..given } } else { given }
+    if is_same {
+        QueueSettings {
+            compression: existing.compression,
+            ..given
+        }
+    } else {
+        given
+    }
 }
 
 fn when_full(field: &'static str, given: i32, has_limit: bool) -> Result<OnFull, Refusal> {
@@ -133,7 +185,11 @@ pub(crate) fn filter(given: Option<&Filter>) -> Result<Option<Filter>, Refusal> 
 
 /// The revision that a command changes, against the one that there is.
 pub(crate) fn revision(given: u64, current: u64) -> Result<(), Refusal> {
-    if given == 0 || given == current { Ok(()) } else { Err(Refusal::RevisionChanged { given, current }) }
+    if given == 0 || given == current {
+        Ok(())
+    } else {
+        Err(Refusal::RevisionChanged { given, current })
+    }
 }
 
 pub(crate) fn action(given: i32) -> Result<Action, Refusal> {
@@ -143,23 +199,42 @@ pub(crate) fn action(given: i32) -> Result<Action, Refusal> {
 }
 
 pub(crate) fn selector(given: &Selector) -> Result<Selector, Refusal> {
-    require(given.to_position == 0 || given.from_position <= given.to_position, "selector")?;
-    Ok(Selector { filter: filter(given.filter.as_ref())?, ..given.clone() })
+    require(
+        given.to_position == 0 || given.from_position <= given.to_position,
+        "selector",
+    )?;
+    Ok(Selector {
+        filter: filter(given.filter.as_ref())?,
+        ..given.clone()
+    })
 }
 
 /// The session's time to live.
 pub(crate) fn open(command: &OpenProducer) -> Result<u64, Refusal> {
-    require((1..=PRODUCER_NAME_BYTES_MAX).contains(&command.session.len()), "session")?;
+    require(
+        (1..=PRODUCER_NAME_BYTES_MAX).contains(&command.session.len()),
+        "session",
+    )?;
     require(command.holder.len() == PRODUCER_HOLDER_BYTES, "holder")?;
-    number("ttl_ms", command.ttl_ms, PRODUCER_TTL_MS_DEFAULT, PRODUCER_TTL_MS_MIN, PRODUCER_TTL_MS_MAX)
+    number(
+        "ttl_ms",
+        command.ttl_ms,
+        PRODUCER_TTL_MS_DEFAULT,
+        PRODUCER_TTL_MS_MIN,
+        PRODUCER_TTL_MS_MAX,
+    )
 }
 
 pub(crate) fn routes(routes: &[String]) -> Result<(), Refusal> {
-    let is_one = |route: &String| !route.is_empty() && route.len() <= SUBJECT_BYTES_MAX && is_pattern(route);
+    let is_one =
+        |route: &String| !route.is_empty() && route.len() <= SUBJECT_BYTES_MAX && is_pattern(route);
     let mut each = routes.to_vec();
     each.sort();
     each.dedup();
-    require(routes.len() <= ROUTES_MAX && routes.iter().all(is_one) && each.len() == routes.len(), "routes")
+    require(
+        routes.len() <= ROUTES_MAX && routes.iter().all(is_one) && each.len() == routes.len(),
+        "routes",
+    )
 }
 
 /// A transaction's number in its session.
@@ -169,7 +244,11 @@ pub(crate) fn seq(given: u64, acked: u64) -> Result<(), Refusal> {
     }
     let limit = TRANSACTIONS_UNACKED_MAX;
     let what = "transactions without an acknowledged receipt";
-    if given - acked > limit { Err(Refusal::LimitReached { what, limit }) } else { Ok(()) }
+    if given - acked > limit {
+        Err(Refusal::LimitReached { what, limit })
+    } else {
+        Ok(())
+    }
 }
 
 /// How much there is in a transaction.
@@ -179,9 +258,19 @@ pub(crate) fn transaction(given: &Transact) -> Result<(), Refusal> {
         Some(Condition::Held(leases)) => u64::from(leases.count),
         _ => 0,
     });
-    require(given.require.len() <= most && held.sum::<u64>() <= SETTLE_MESSAGES_MAX, "require")?;
-    let settled: u64 = given.settle.iter().map(|lease| u64::from(lease.range.count)).sum();
-    require(given.settle.len() <= SETTLE_RANGES_MAX && settled <= SETTLE_MESSAGES_MAX, "settle")?;
+    require(
+        given.require.len() <= most && held.sum::<u64>() <= SETTLE_MESSAGES_MAX,
+        "require",
+    )?;
+    let settled: u64 = given
+        .settle
+        .iter()
+        .map(|lease| u64::from(lease.range.count))
+        .sum();
+    require(
+        given.settle.len() <= SETTLE_RANGES_MAX && settled <= SETTLE_MESSAGES_MAX,
+        "settle",
+    )?;
     require(given.cancel.len() <= most, "cancel")?;
     require(given.take_parked.len() <= most, "take_parked")?;
     let messages: usize = given.publish.iter().map(|batch| batch.lengths.len()).sum();
@@ -203,13 +292,19 @@ pub(crate) fn put(put: &Put) -> Result<(), Refusal> {
     key(&put.key)?;
     require(put.value.len() <= KV_VALUE_BYTES_MAX, "value")?;
     require(put.ttl_ms <= TTL_MS_MAX, "ttl_ms")?;
-    require(!put.delete || put.value.is_empty() && put.ttl_ms == 0, "delete")
+    require(
+        !put.delete || put.value.is_empty() && put.ttl_ms == 0,
+        "delete",
+    )
 }
 
 /// Messages back to back, with their lengths.
 pub(crate) fn messages(lengths: &[u32], messages: &[u8]) -> Result<(), Refusal> {
     require(!lengths.is_empty(), "messages")?;
-    require(lengths.iter().map(|length| *length as usize).sum::<usize>() == messages.len(), "lengths")
+    require(
+        lengths.iter().map(|length| *length as usize).sum::<usize>() == messages.len(),
+        "lengths",
+    )
 }
 
 pub(crate) fn credit(credit: u32) -> Result<(), Refusal> {
@@ -221,7 +316,13 @@ pub(crate) fn attach(command: &Attach) -> Result<(u64, u64), Refusal> {
     require(command.session.len() == SESSION_NAME_BYTES, "session")?;
     require(command.name.len() <= CONSUMER_LABEL_BYTES_MAX, "name")?;
     credit(command.credit)?;
-    let bytes = number("credit_bytes", command.credit_bytes, CREDIT_BYTES_DEFAULT, 1, CREDIT_BYTES_MAX)?;
+    let bytes = number(
+        "credit_bytes",
+        command.credit_bytes,
+        CREDIT_BYTES_DEFAULT,
+        1,
+        CREDIT_BYTES_MAX,
+    )?;
     let timeout_ms = number(
         "session_timeout_ms",
         command.session_timeout_ms,
@@ -238,8 +339,14 @@ pub(crate) fn range(range: &SettleRange, reasons: &[String]) -> Result<(), Refus
     let count = u64::from(range.count);
     require(outcome != Outcome::Unspecified, "outcome")?;
     require(count > 0, "count")?;
-    require(range.first_position.checked_add(count).is_some(), "first_position")?;
-    require(range.first_token.checked_add(count).is_some(), "first_token")?;
+    require(
+        range.first_position.checked_add(count).is_some(),
+        "first_position",
+    )?;
+    require(
+        range.first_token.checked_add(count).is_some(),
+        "first_token",
+    )?;
     let longest_ms = match outcome {
         Outcome::Retry | Outcome::Release => BACKOFF_MS_MAX,
         Outcome::Extend => LEASE_MS_MAX,
@@ -257,5 +364,8 @@ pub(crate) fn range(range: &SettleRange, reasons: &[String]) -> Result<(), Refus
 pub(crate) fn is_queue_name(name: &str) -> bool {
     let is_reserved = [".", "..", "$exchanges"].contains(&name);
     let is_padded = name.starts_with(' ') || name.ends_with(' ');
-    (1..=240).contains(&name.len()) && !is_reserved && !is_padded && !name.chars().any(char::is_control)
+    (1..=240).contains(&name.len())
+        && !is_reserved
+        && !is_padded
+        && !name.chars().any(char::is_control)
 }

@@ -4,7 +4,11 @@ use quorate_machine::command::Filter;
 use quorate_machine::message::Message;
 
 fn tokens(text: &str) -> Vec<&str> {
-    if text.is_empty() { Vec::new() } else { text.split('.').collect() }
+    if text.is_empty() {
+        Vec::new()
+    } else {
+        text.split('.').collect()
+    }
 }
 
 /// Whether a subject's pattern is made as it should be.
@@ -24,7 +28,9 @@ fn matches(pattern: &[&str], subject: &[&str]) -> bool {
         ([], []) => true,
         ([">"], [_, ..]) => true,
         (["*", pattern @ ..], [_, subject @ ..]) => matches(pattern, subject),
-        ([wanted, pattern @ ..], [token, subject @ ..]) => wanted == token && matches(pattern, subject),
+        ([wanted, pattern @ ..], [token, subject @ ..]) => {
+            wanted == token && matches(pattern, subject)
+        }
         _ => false,
     }
 }
@@ -37,8 +43,13 @@ pub(crate) fn is_route(pattern: &str, subject: &str) -> bool {
 /// Whether a message meets every condition.
 pub(crate) fn takes(filter: Option<&Filter>, message: &Message) -> bool {
     let Some(filter) = filter else { return true };
-    let subject = filter.subject.is_empty() || matches(&tokens(&filter.subject), &tokens(&message.subject));
-    subject && filter.headers.iter().all(|wanted| message.headers.contains(wanted))
+    let subject =
+        filter.subject.is_empty() || matches(&tokens(&filter.subject), &tokens(&message.subject));
+    subject
+        && filter
+            .headers
+            .iter()
+            .all(|wanted| message.headers.contains(wanted))
 }
 
 #[cfg(test)]
@@ -48,7 +59,10 @@ mod tests {
     use super::*;
 
     fn header(name: &str, value: &'static str) -> Header {
-        Header { name: name.into(), value: value.into() }
+        Header {
+            name: name.into(),
+            value: value.into(),
+        }
     }
 
     #[test]
@@ -69,9 +83,19 @@ mod tests {
             ("", "", true),
         ];
         for (pattern, subject, expected) in cases {
-            let filter = Filter { subject: pattern.into(), headers: Vec::new() };
-            let message = Message { subject: subject.into(), ..Message::default() };
-            assert_eq!(takes(Some(&filter), &message), expected, "{pattern} {subject}");
+            let filter = Filter {
+                subject: pattern.into(),
+                headers: Vec::new(),
+            };
+            let message = Message {
+                subject: subject.into(),
+                ..Message::default()
+            };
+            assert_eq!(
+                takes(Some(&filter), &message),
+                expected,
+                "{pattern} {subject}"
+            );
         }
     }
 
@@ -87,10 +111,22 @@ mod tests {
 
     #[test]
     fn filter_requires_all_headers_to_match() {
-        let filter = Filter { subject: String::new(), headers: vec![header("a", "1"), header("b", "2")] };
-        let message = |headers| Message { headers, ..Message::default() };
-        assert!(takes(Some(&filter), &message(vec![header("b", "2"), header("a", "0"), header("a", "1")])));
-        assert!(!takes(Some(&filter), &message(vec![header("a", "1"), header("b", "1")])));
+        let filter = Filter {
+            subject: String::new(),
+            headers: vec![header("a", "1"), header("b", "2")],
+        };
+        let message = |headers| Message {
+            headers,
+            ..Message::default()
+        };
+        assert!(takes(
+            Some(&filter),
+            &message(vec![header("b", "2"), header("a", "0"), header("a", "1")])
+        ));
+        assert!(!takes(
+            Some(&filter),
+            &message(vec![header("a", "1"), header("b", "1")])
+        ));
         assert!(!takes(Some(&filter), &message(vec![header("a", "1")])));
     }
 }

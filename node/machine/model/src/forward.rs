@@ -43,7 +43,10 @@ impl Sent {
 
 /// Whether a subscription of a queue can have such rules.
 pub(crate) fn check(rules: &Forward, queue: &str) -> Result<(), Refusal> {
-    require(rules.queues().all(|to| is_queue_name(to) && to != queue), "forward")
+    require(
+        rules.queues().all(|to| is_queue_name(to) && to != queue),
+        "forward",
+    )
 }
 
 impl Sub {
@@ -53,7 +56,10 @@ impl Sub {
             return;
         }
         let row = self.row(position);
-        let reason = row.failures.last().map_or_else(String::new, |failure| failure.reason.clone());
+        let reason = row
+            .failures
+            .last()
+            .map_or_else(String::new, |failure| failure.reason.clone());
         let said = [
             ("forwarded-on", on.as_word().to_owned()),
             ("forwarded-from", self.names.0.clone()),
@@ -63,8 +69,15 @@ impl Sub {
             ("forwarded-deaths", row.deaths.to_string()),
             ("forwarded-reason", reason),
         ];
-        let header = |(name, value): (&str, String)| Header { name: name.into(), value: value.into() };
-        self.given_up.push(GivenUp { position, on, said: said.map(header).to_vec() });
+        let header = |(name, value): (&str, String)| Header {
+            name: name.into(),
+            value: value.into(),
+        };
+        self.given_up.push(GivenUp {
+            position,
+            on,
+            said: said.map(header).to_vec(),
+        });
     }
 }
 
@@ -78,8 +91,13 @@ fn copy(
 ) -> Option<message::Message> {
     let of = &stored.content;
     let has_history = stored.was_forwarded || is_first_version;
-    let before = of.headers.iter().find(|header| has_history && header.name == "forwarded-through");
-    let before = before.map_or_else(String::new, |header| String::from_utf8_lossy(&header.value).into());
+    let before = of
+        .headers
+        .iter()
+        .find(|header| has_history && header.name == "forwarded-through");
+    let before = before.map_or_else(String::new, |header| {
+        String::from_utf8_lossy(&header.value).into()
+    });
     let mut through: Vec<&str> = before.split(',').filter(|name| !name.is_empty()).collect();
     let from = &*from.replace(',', "\t");
     let to = &*to.replace(',', "\t");
@@ -89,14 +107,28 @@ fn copy(
     if through.contains(&to) || through.len() > THROUGH_MAX {
         return None;
     }
-    said.push(Header { name: "forwarded-id".into(), value: of.id.clone().into() });
-    said.push(Header { name: "forwarded-through".into(), value: through.join(",").into() });
+    said.push(Header {
+        name: "forwarded-id".into(),
+        value: of.id.clone().into(),
+    });
+    said.push(Header {
+        name: "forwarded-through".into(),
+        value: through.join(",").into(),
+    });
     let is_replaced = |header: &Header| {
         said.iter().any(|new| new.name == header.name)
             || is_first_version && header.name.starts_with("forwarded-")
     };
-    let own: Vec<Header> = of.headers.iter().filter(|header| !is_replaced(header)).cloned().collect();
-    let headers = own.into_iter().chain(said.into_iter().filter(|header| !header.value.is_empty())).collect();
+    let own: Vec<Header> = of
+        .headers
+        .iter()
+        .filter(|header| !is_replaced(header))
+        .cloned()
+        .collect();
+    let headers = own
+        .into_iter()
+        .chain(said.into_iter().filter(|header| !header.value.is_empty()))
+        .collect();
     Some(message::Message {
         key: of.key.clone(),
         subject: of.subject.clone(),
@@ -112,7 +144,9 @@ impl Naive {
     /// Refuses rules that name a queue which is not there.
     pub(crate) fn find_forward(&self, namespace: &str, rules: &Forward) -> Result<(), Refusal> {
         // Only partition 0 has all queues, so the others take its word.
-        let mut targets = rules.queues().filter(|_| self.transit.placing != Placing::Arrived);
+        let mut targets = rules
+            .queues()
+            .filter(|_| self.transit.placing != Placing::Arrived);
         match targets.find(|to| !self.queues.contains_key(&path(namespace, to))) {
             Some(missing) => Err(Refusal::UnknownQueue(missing.into())),
             None => Ok(()),
@@ -127,7 +161,12 @@ impl Naive {
                 for GivenUp { position, on, said } in std::mem::take(&mut sub.given_up) {
                     let message = &queue.messages[(position - 1 - queue.before) as usize];
                     let to = sub.forward.to(on);
-                    let dead_letter = queue.declared.options.dead_letter.clone().filter(|_| to.is_empty());
+                    let dead_letter = queue
+                        .declared
+                        .options
+                        .dead_letter
+                        .clone()
+                        .filter(|_| to.is_empty());
                     let first_version_copy = copy(message, said.clone(), &sub.names.0, to, true);
                     let (copy, owners, subscription) = match dead_letter {
                         None => (
@@ -135,9 +174,11 @@ impl Naive {
                             vec![sub.owner],
                             sub.names.1.clone(),
                         ),
-                        Some(_) => {
-                            (Some(message.with_history()), queue.declared.owners.clone(), String::new())
-                        }
+                        Some(_) => (
+                            Some(message.with_history()),
+                            queue.declared.owners.clone(),
+                            String::new(),
+                        ),
                     };
                     self.given_up.push(Unsent {
                         from: (queue.id, sub.id, on),
@@ -179,13 +220,18 @@ impl Naive {
         for sent in 0..most {
             let Some(next) = self.unsent.pop_front() else {
                 if is_asked {
-                    self.complain(format!("{most} messages were forwarded, and there were {sent}"));
+                    self.complain(format!(
+                        "{most} messages were forwarded, and there were {sent}"
+                    ));
                 }
                 break;
             };
             let is_behind = self.has_outboxes && self.outbox_of(&next).is_some();
-            match if is_behind { Sent::Blocked(Blocked::Unspecified) } else { self.send(&next, &next.owners) }
-            {
+            match if is_behind {
+                Sent::Blocked(Blocked::Unspecified)
+            } else {
+                self.send(&next, &next.owners)
+            } {
                 Sent::Blocked(why) if self.has_outboxes => self.postpone(next, why),
                 Sent::Aside(..) => self.postpone(next, Blocked::Unspecified),
                 sent => self.account(&next, &sent),
@@ -224,17 +270,29 @@ impl Naive {
 
     fn send_by_rule(&mut self, one: &Unsent, owners: &[u64]) -> Sent {
         let (namespace, to) = parts(&one.to);
-        if !owners.iter().any(|owner| self.may_pass(*owner, namespace, &one.source, to)) {
+        if !owners
+            .iter()
+            .any(|owner| self.may_pass(*owner, namespace, &one.source, to))
+        {
             return Sent::Blocked(Blocked::NotPermitted);
         }
-        let target = self.queues.get(&one.to).filter(|queue| queue.namespace == one.namespace);
+        let target = self
+            .queues
+            .get(&one.to)
+            .filter(|queue| queue.namespace == one.namespace);
         let has_source = self.queues.values().any(|queue| queue.id == one.from.0);
         let passes = has_source && self.passes(namespace, to);
         if target.is_none() && !passes {
             return Sent::Blocked(Blocked::NoQueue);
         }
-        let copy = if self.is_first_version { &one.first_version_copy } else { &one.copy };
-        let Some(mut copy) = copy.clone() else { return Sent::Dropped("it came from there") };
+        let copy = if self.is_first_version {
+            &one.first_version_copy
+        } else {
+            &one.copy
+        };
+        let Some(mut copy) = copy.clone() else {
+            return Sent::Dropped("it came from there");
+        };
         if target.is_some_and(|queue| !queue.settings.priorities) {
             copy.priority = 0;
         }
@@ -257,18 +315,26 @@ impl Naive {
         }
         let (queue, sub, _) = one.from;
         let problem = sent.problem();
-        let to = one
-            .dead_letter
-            .as_ref()
-            .map_or_else(|| parts(&one.to).1.to_owned(), |to| format!("exchange {:?}", to.exchange));
-        let mut subs = self.queues.values_mut().flat_map(|queue| queue.subs.values_mut());
-        let Some(sub) = subs.find(|row| (row.queue, row.id) == (queue, sub)) else { return };
+        let to = one.dead_letter.as_ref().map_or_else(
+            || parts(&one.to).1.to_owned(),
+            |to| format!("exchange {:?}", to.exchange),
+        );
+        let mut subs = self
+            .queues
+            .values_mut()
+            .flat_map(|queue| queue.subs.values_mut());
+        let Some(sub) = subs.find(|row| (row.queue, row.id) == (queue, sub)) else {
+            return;
+        };
         let (kind, reason) = match problem {
             None => (EventKind::Forwarded, to),
             Some(problem) => (EventKind::NotForwarded, format!("{to}: {problem}")),
         };
         sub.counts.forwarded += u64::from(problem.is_none());
         sub.counts.not_forwarded += u64::from(problem.is_some());
-        sub.traced.push(Event { reason, ..Event::of_nobody(one.position, kind) });
+        sub.traced.push(Event {
+            reason,
+            ..Event::of_nobody(one.position, kind)
+        });
     }
 }

@@ -29,13 +29,20 @@ pub struct Hints {
 impl Hints {
     /// Those of an entry that the machine has applied.
     pub fn of(applied: &Applied) -> Self {
-        let is_quota = |refusal: &Refusal| matches!(refusal, Refusal::QuotaReached { what: "bytes", .. });
+        let is_quota =
+            |refusal: &Refusal| matches!(refusal, Refusal::QuotaReached { what: "bytes", .. });
         let hint = |reply: &Outcome| match reply {
             Err(refusal) if is_quota(refusal) => Some(Hint::OverQuota),
-            Ok(Reply::Relayed { next, blocked: Some(why), .. }) if is_quota(why) => {
-                Some(Hint::OverQuotaAt(*next))
-            }
-            Ok(Reply::Relayed { next, blocked: None, .. }) => Some(Hint::RelayedUpTo(*next)),
+            Ok(Reply::Relayed {
+                next,
+                blocked: Some(why),
+                ..
+            }) if is_quota(why) => Some(Hint::OverQuotaAt(*next)),
+            Ok(Reply::Relayed {
+                next,
+                blocked: None,
+                ..
+            }) => Some(Hint::RelayedUpTo(*next)),
             _ => None,
         };
         let undone = (0..).map(|index| applied.undone_by(index));
@@ -43,7 +50,10 @@ impl Hints {
         if applied.undone.is_empty() && commands.iter().all(|(hint, _)| hint.is_none()) {
             commands = Vec::new();
         }
-        Self { steps: applied.steps.clone(), commands }
+        Self {
+            steps: applied.steps.clone(),
+            commands,
+        }
     }
 }
 
@@ -73,7 +83,10 @@ impl Naive {
     pub(crate) fn refuse_for_bytes(&self, namespace: &str) -> Result<(), Refusal> {
         match self.space(namespace)?.quotas.bytes {
             0 => Ok(()),
-            limit => Err(Refusal::QuotaReached { what: "bytes", limit }),
+            limit => Err(Refusal::QuotaReached {
+                what: "bytes",
+                limit,
+            }),
         }
     }
 }

@@ -1,6 +1,8 @@
 //! Queue options, the lifetime of queues, and consumer roles.
 
-use quorate_machine::command::{Attach, DeclareQueue, DeleteQueue, QueueOptions, RemoveQueue, Role};
+use quorate_machine::command::{
+    Attach, DeclareQueue, DeleteQueue, QueueOptions, RemoveQueue, Role,
+};
 use quorate_machine::limits::DELETION_RETRY_MS;
 use quorate_machine::reply::{Outcome, Refusal, Reply};
 
@@ -22,7 +24,9 @@ impl Declared {
     /// Whether it is an AMQP queue that may drop unroutable dead letters.
     pub(crate) fn is_at_most_once(&self) -> bool {
         let labels = &self.options.labels;
-        let mut strategies = labels.iter().filter(|label| label.name.ends_with("x-dead-letter-strategy"));
+        let mut strategies = labels
+            .iter()
+            .filter(|label| label.name.ends_with("x-dead-letter-strategy"));
         labels.iter().any(|label| label.name == "amqp.durable")
             && strategies.all(|label| label.value == "at-most-once")
     }
@@ -38,33 +42,53 @@ impl Declared {
 impl Naive {
     pub(crate) fn declare_queue(
         &mut self,
-        DeclareQueue { create, options, replace }: &DeclareQueue,
+        DeclareQueue {
+            create,
+            options,
+            replace,
+        }: &DeclareQueue,
     ) -> Outcome {
         if self.queue(&create.namespace, &create.name).is_err() && !replace {
             self.create(create)?;
-            let declared =
-                Declared { options: options.clone(), owners: vec![self.owner], expires_at_ms: None };
+            let declared = Declared {
+                options: options.clone(),
+                owners: vec![self.owner],
+                expires_at_ms: None,
+            };
             let queue = self.queue(&create.namespace, &create.name)?;
             queue.declared = declared;
             let sub = queue.sub("")?;
             sub.dead_letters = options.dead_letter.is_some();
             sub.single_active = options.single_active;
         }
-        let declared = self.queue(&create.namespace, &create.name)?.declared.clone();
+        let declared = self
+            .queue(&create.namespace, &create.name)?
+            .declared
+            .clone();
         let is_same = options.dead_letter == declared.options.dead_letter;
         let joins = is_same && (*replace || options.dead_letter.is_some());
-        if self.has_outboxes && joins && self.owner != 0 && declared.owners.iter().any(|user| *user != 0) {
-            self.queue(&create.namespace, &create.name)?.declared.owners = self.with_owners(&declared.owners);
+        if self.has_outboxes
+            && joins
+            && self.owner != 0
+            && declared.owners.iter().any(|user| *user != 0)
+        {
+            self.queue(&create.namespace, &create.name)?.declared.owners =
+                self.with_owners(&declared.owners);
         }
         if *replace {
             let owner = self.owner;
             let queue = self.queue(&create.namespace, &create.name)?;
-            queue.declared.options =
-                QueueOptions { single_active: declared.options.single_active, ..options.clone() };
+            queue.declared.options = QueueOptions {
+                single_active: declared.options.single_active,
+                ..options.clone()
+            };
             if !is_same {
                 queue.declared.owners = vec![owner];
             }
-            queue.sub("").into_iter().for_each(|sub| sub.dead_letters = options.dead_letter.is_some());
+            queue
+                .sub("")
+                .into_iter()
+                .for_each(|sub| sub.dead_letters = options.dead_letter.is_some());
         }
         self.renew(&create.namespace, &create.name)
     }
@@ -85,10 +109,16 @@ impl Naive {
         let id = queue.id;
         let name = command.name.clone();
         if command.if_unused && self.active(id).count() > 0 {
-            return Err(Refusal::InUse { name, what: "consumers" });
+            return Err(Refusal::InUse {
+                name,
+                what: "consumers",
+            });
         }
         if command.if_empty && (!is_empty || self.has_outbound(id)) {
-            return Err(Refusal::InUse { name, what: "messages" });
+            return Err(Refusal::InUse {
+                name,
+                what: "messages",
+            });
         }
         self.delete_by_id(id);
         Ok(Reply::Done)
@@ -96,7 +126,9 @@ impl Naive {
 
     /// The consumers of a queue that are not passive.
     pub(crate) fn active(&self, queue: u64) -> impl Iterator<Item = (&u64, &Consumer)> {
-        self.consumers.iter().filter(move |(_, row)| row.queue == queue && row.role != Role::Passive)
+        self.consumers
+            .iter()
+            .filter(move |(_, row)| row.queue == queue && row.role != Role::Passive)
     }
 
     pub(crate) fn check_role(
@@ -106,20 +138,33 @@ impl Naive {
         own: Option<u64>,
         attach: &Attach,
     ) -> Result<(), Refusal> {
-        let other = self.active(queue).find(|(id, row)| row.sub == sub && Some(**id) != own);
+        let other = self
+            .active(queue)
+            .find(|(id, row)| row.sub == sub && Some(**id) != own);
         let what = match (attach.role(), other.map(|(_, row)| row.role)) {
             (Role::Shared | Role::Exclusive, Some(Role::Exclusive)) => "an exclusive consumer",
             (Role::Exclusive, Some(_)) => "consumers",
             _ => return Ok(()),
         };
-        Err(Refusal::InUse { name: attach.queue.clone(), what })
+        Err(Refusal::InUse {
+            name: attach.queue.clone(),
+            what,
+        })
     }
 
     pub(crate) fn used(&mut self, id: u64, had_consumer: bool) {
         let is_unused = self.active(id).count() == 0;
-        let declared =
-            &mut self.queues.values_mut().find(|queue| queue.id == id).expect("it exists").declared;
-        let QueueOptions { auto_delete, expires_ms, .. } = declared.options;
+        let declared = &mut self
+            .queues
+            .values_mut()
+            .find(|queue| queue.id == id)
+            .expect("it exists")
+            .declared;
+        let QueueOptions {
+            auto_delete,
+            expires_ms,
+            ..
+        } = declared.options;
         declared.expires_at_ms = (is_unused && expires_ms > 0).then_some(self.now_ms + expires_ms);
         if auto_delete && had_consumer && is_unused {
             self.delete_unused(id);
@@ -136,13 +181,26 @@ impl Naive {
         if !self.has_outbound(id) {
             return self.delete_by_id(id);
         }
-        let queue = self.queues.values_mut().find(|queue| queue.id == id).expect("it exists");
+        let queue = self
+            .queues
+            .values_mut()
+            .find(|queue| queue.id == id)
+            .expect("it exists");
         queue.declared.expires_at_ms = Some(self.now_ms + DELETION_RETRY_MS);
     }
 
     fn delete_by_id(&mut self, id: u64) {
-        let (namespace, name) =
-            parts(self.queues.iter().find(|(_, queue)| queue.id == id).expect("it exists").0);
-        self.delete(&DeleteQueue { namespace: namespace.into(), name: name.into() }).expect("it exists");
+        let (namespace, name) = parts(
+            self.queues
+                .iter()
+                .find(|(_, queue)| queue.id == id)
+                .expect("it exists")
+                .0,
+        );
+        self.delete(&DeleteQueue {
+            namespace: namespace.into(),
+            name: name.into(),
+        })
+        .expect("it exists");
     }
 }

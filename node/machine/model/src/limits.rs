@@ -20,7 +20,10 @@ pub(crate) fn validate(one: &SubOptions) -> Result<(), Refusal> {
     require(one.limit_per.len() <= NAME_BYTES_MAX, "limit_per")?;
     require(one.rate > 0 || one.rate_period_ms == 0, "rate_period_ms")?;
     require(one.rate > 0 || one.burst == 0, "burst")?;
-    require(one.rate > 0 || one.max_concurrency > 0 || one.limit_per.is_empty(), "limit_per")
+    require(
+        one.rate > 0 || one.max_concurrency > 0 || one.limit_per.is_empty(),
+        "limit_per",
+    )
 }
 
 impl Sub {
@@ -31,7 +34,11 @@ impl Sub {
 
     fn tenant_of(&self, position: u64) -> u64 {
         let name = &self.options.limit_per;
-        let found = self.row(position).headers.iter().find(|header| header.name == *name);
+        let found = self
+            .row(position)
+            .headers
+            .iter()
+            .find(|header| header.name == *name);
         if name.is_empty() {
             WHOLE_SUBSCRIPTION
         } else {
@@ -43,16 +50,29 @@ impl Sub {
     pub(crate) fn allows(&self, position: u64) -> bool {
         let tenant = self.tenant_of(position);
         let most = self.options.max_concurrency as usize;
-        let leased = self.open().filter(|row| matches!(row.at, At::Leased { .. }));
-        let leased = leased.filter(|row| tenant == WHOLE_SUBSCRIPTION || row.tenant == tenant).count();
-        (most == 0 || leased < most) && self.buckets.get(&tenant).is_none_or(|(_, empty)| empty.is_none())
+        let leased = self
+            .open()
+            .filter(|row| matches!(row.at, At::Leased { .. }));
+        let leased = leased
+            .filter(|row| tenant == WHOLE_SUBSCRIPTION || row.tenant == tenant)
+            .count();
+        (most == 0 || leased < most)
+            && self
+                .buckets
+                .get(&tenant)
+                .is_none_or(|(_, empty)| empty.is_none())
     }
 
     /// Counts a delivery against the limits.
     pub(crate) fn spend(&mut self, position: u64, now_ms: u64) {
         let tenant = self.tenant_of(position);
         self.row_mut(position).tenant = tenant;
-        let SubOptions { rate, rate_period_ms, burst, .. } = self.options;
+        let SubOptions {
+            rate,
+            rate_period_ms,
+            burst,
+            ..
+        } = self.options;
         if rate == 0 {
             return;
         }
@@ -70,11 +90,19 @@ impl Sub {
 
 impl Naive {
     pub(crate) fn set_sub_options(&mut self, command: &SetSubOptions) -> Outcome {
-        let keeping = self.queue(&command.namespace, &command.queue)?.subs.values();
+        let keeping = self
+            .queue(&command.namespace, &command.queue)?
+            .subs
+            .values();
         let keeping = keeping.filter(|sub| sub.options.keep_status_ms > 0).count();
-        let sub = self.queue(&command.namespace, &command.queue)?.sub(&command.name)?;
+        let sub = self
+            .queue(&command.namespace, &command.queue)?
+            .sub(&command.name)?;
         let new = command.options.clone().resolved();
-        require(sub.order() != Order::Total || new.limit_per.is_empty(), "limit_per")?;
+        require(
+            sub.order() != Order::Total || new.limit_per.is_empty(),
+            "limit_per",
+        )?;
         if new.keep_status_ms == 0 {
             sub.statuses.clear();
         } else if sub.options.keep_status_ms == 0 && keeping == STATUS_SUBSCRIPTIONS_MAX {
@@ -96,10 +124,14 @@ impl Naive {
 
     /// Ends the wait of the empty buckets that are due: of the one that a step names, or of all.
     pub(crate) fn refill(&mut self, step: Option<Step>) {
-        for sub in self.queues.values_mut().flat_map(|queue| queue.subs.values_mut()) {
+        for sub in self
+            .queues
+            .values_mut()
+            .flat_map(|queue| queue.subs.values_mut())
+        {
             for (tenant, (_, empty_until)) in &mut sub.buckets {
-                let is_named =
-                    step.is_none_or(|it| (it.queue, it.sub, it.first) == (sub.queue, sub.id, *tenant));
+                let is_named = step
+                    .is_none_or(|it| (it.queue, it.sub, it.first) == (sub.queue, sub.id, *tenant));
                 empty_until.take_if(|until_ms| is_named && *until_ms <= self.now_ms);
             }
         }

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use quorate_machine::command::{
-    Away, Binding, Filter, Forward, ForwardOn, Grant, QueueSettings, Quotas, Recorded, Settings, SubOptions,
-    User,
+    Away, Binding, Filter, Forward, ForwardOn, Grant, QueueSettings, Quotas, Recorded, Settings,
+    SubOptions, User,
 };
 use quorate_machine::effect::{Effect, Lease};
 use quorate_machine::message;
@@ -435,11 +435,17 @@ pub struct Naive {
 }
 
 pub(crate) fn invalid(field: &'static str) -> Refusal {
-    Refusal::Invalid { field, problem: String::new().into() }
+    Refusal::Invalid {
+        field,
+        problem: String::new().into(),
+    }
 }
 
 /// The next that the machine says that it did, if it is of a kind.
-pub(crate) fn take_first(told: &mut Option<Vec<Step>>, is_one: impl Fn(&Step) -> bool) -> Option<Step> {
+pub(crate) fn take_first(
+    told: &mut Option<Vec<Step>>,
+    is_one: impl Fn(&Step) -> bool,
+) -> Option<Step> {
     let told = told.as_mut()?;
     is_one(told.first()?).then(|| told.remove(0))
 }

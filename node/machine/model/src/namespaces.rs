@@ -9,7 +9,11 @@ use crate::naive::{Ends, Naive, Space};
 
 /// The name under which a namespace or partition is kept. Partition 0 is the namespace itself.
 pub fn stored(namespace: &str) -> &str {
-    if namespace.is_empty() { "default" } else { quorate_terms::partitions::stored(namespace) }
+    if namespace.is_empty() {
+        "default"
+    } else {
+        quorate_terms::partitions::stored(namespace)
+    }
 }
 
 /// What the name of a namespace and a name in it are kept as together. In `default` a name stands alone.
@@ -39,7 +43,11 @@ pub struct Held {
 }
 
 pub(crate) fn check(what: &'static str, would_be: u64, quota: u64) -> Result<(), Refusal> {
-    if quota > 0 && would_be > quota { Err(Refusal::QuotaReached { what, limit: quota }) } else { Ok(()) }
+    if quota > 0 && would_be > quota {
+        Err(Refusal::QuotaReached { what, limit: quota })
+    } else {
+        Ok(())
+    }
 }
 
 impl Naive {
@@ -48,7 +56,11 @@ impl Naive {
         let name = stored(name);
         match self.spaces.get(name) {
             Some(space) => Ok(*space),
-            None if name == "default" => Ok(Space { id: 1, revision: 1, ..Space::default() }),
+            None if name == "default" => Ok(Space {
+                id: 1,
+                revision: 1,
+                ..Space::default()
+            }),
             None => Err(Refusal::UnknownNamespace(name.into())),
         }
     }
@@ -61,13 +73,22 @@ impl Naive {
     /// What there is in a namespace.
     pub fn held_in(&self, name: &str, id: u32) -> Held {
         let name = stored(name);
-        let queues = || self.queues.iter().filter(|(path, _)| parts(path).0 == name).map(|(_, queue)| queue);
+        let queues = || {
+            self.queues
+                .iter()
+                .filter(|(path, _)| parts(path).0 == name)
+                .map(|(_, queue)| queue)
+        };
         let consumers = self.consumers.values().chain(self.ending.values());
         Held {
             queues: queues().count() as u64,
             subscriptions: queues().map(|queue| queue.subs.len() as u64).sum(),
             consumers: consumers.filter(|row| row.namespace == id).count() as u64,
-            producers: self.producers.values().filter(|row| row.namespace == id).count() as u64,
+            producers: self
+                .producers
+                .values()
+                .filter(|row| row.namespace == id)
+                .count() as u64,
         }
     }
 
@@ -78,10 +99,22 @@ impl Naive {
         let revision = given + 1;
         match (known, command.quotas) {
             (Some(_), _) if given == 0 => return Err(Refusal::NamespaceExists(name.into())),
-            (Some(Space { revision: current, .. }), _) if given != current => {
+            (
+                Some(Space {
+                    revision: current, ..
+                }),
+                _,
+            ) if given != current => {
                 return Err(Refusal::RevisionChanged { given, current });
             }
-            (Some(space), Some(quotas)) => self.set_space(name, Space { revision, quotas, ..space }),
+            (Some(space), Some(quotas)) => self.set_space(
+                name,
+                Space {
+                    revision,
+                    quotas,
+                    ..space
+                },
+            ),
             (Some(space), None) => self.delete_space(name, space)?,
             (None, Some(quotas)) if given == 0 => self.create_space(name, quotas),
             (None, _) => return Err(Refusal::UnknownNamespace(name.into())),
@@ -94,21 +127,43 @@ impl Naive {
         self.last_space = self.last_space.max(1) + 1;
         let id = self.last_space;
         let top = floor;
-        self.set_space(name, Space { id, revision: 1, quotas, floor, top, last_version, key_partitions: 0 });
+        self.set_space(
+            name,
+            Space {
+                id,
+                revision: 1,
+                quotas,
+                floor,
+                top,
+                last_version,
+                key_partitions: 0,
+            },
+        );
     }
 
     pub(crate) fn delete_space(&mut self, name: &str, space: Space) -> Result<(), Refusal> {
         let queues = self.held_in(name, space.id).queues;
         let keys = self.kv.keys().filter(|path| parts(path).0 == name).count() as u64;
         let is_kept = |key: &str| !self.has_joins || !key.starts_with(REFUSED_TOPIC_PREFIX);
-        if queues > 0 || self.kv.keys().any(|path| parts(path).0 == name && is_kept(parts(path).1)) {
+        if queues > 0
+            || self
+                .kv
+                .keys()
+                .any(|path| parts(path).0 == name && is_kept(parts(path).1))
+        {
             return Err(Refusal::NamespaceInUse { queues, keys });
         }
         if *self.topology(name)? != Default::default() {
-            return Err(Refusal::InUse { name: name.into(), what: "exchanges" });
+            return Err(Refusal::InUse {
+                name: name.into(),
+                what: "exchanges",
+            });
         }
         if self.has_parcels(name) {
-            return Err(Refusal::InUse { name: name.into(), what: "messages in transit" });
+            return Err(Refusal::InUse {
+                name: name.into(),
+                what: "messages in transit",
+            });
         }
         let ends = Ends {
             position: space.floor.position.max(space.top.position),
@@ -116,12 +171,16 @@ impl Naive {
         };
         self.spaces.remove(name);
         for (path, _) in self.kv.extract_if(.., |path, _| parts(path).0 == name) {
-            self.effects.push(Effect::KvChanged { namespace: space.id, key: key_hash(parts(&path).1) });
+            self.effects.push(Effect::KvChanged {
+                namespace: space.id,
+                key: key_hash(parts(&path).1),
+            });
         }
         let tombstones = self.former.len();
         self.former.retain(|path, _| parts(path).0 != name);
         self.unswept |= self.former.len() < tombstones;
-        self.former_spaces.insert(name.into(), (ends, space.last_version));
+        self.former_spaces
+            .insert(name.into(), (ends, space.last_version));
         Ok(())
     }
 }

@@ -14,7 +14,11 @@ impl Naive {
     /// the effects are in [`Naive::effects`].
     pub fn apply(&mut self, entry: &Batch) -> Vec<Outcome> {
         self.begin(entry.format_version, entry.time_ms);
-        let answers = entry.commands.iter().filter_map(|command| self.carry_out_for(command)).collect();
+        let answers = entry
+            .commands
+            .iter()
+            .filter_map(|command| self.carry_out_for(command))
+            .collect();
         self.end();
         answers
     }
@@ -46,7 +50,8 @@ impl Naive {
         self.told = Some(steps.to_vec());
         let answers = self.apply(entry);
         if let Some(step) = self.told.take().and_then(|told| told.first().copied()) {
-            self.wrong.get_or_insert_with(|| format!("{step:?} is of no tick"));
+            self.wrong
+                .get_or_insert_with(|| format!("{step:?} is of no tick"));
         }
         answers
     }
@@ -94,8 +99,12 @@ impl Naive {
             Op::Tick(_) => self.tick(),
             Op::PutUser(command) => self.change_catalogue(|own| own.put_user(command)),
             Op::PutLayout(command) => self.put_layout(&command.layout),
-            Op::PlaceNamespace(command) => self.change_catalogue(|own| own.place_namespace(command)),
-            Op::ClosePlacement(command) => self.change_catalogue(|own| own.close_placement(command)),
+            Op::PlaceNamespace(command) => {
+                self.change_catalogue(|own| own.place_namespace(command))
+            }
+            Op::ClosePlacement(command) => {
+                self.change_catalogue(|own| own.close_placement(command))
+            }
             Op::SyncCatalogue(command) => self.sync_catalogue(command),
             Op::PutNamespace(command) if self.placements.contains_key(&command.name) => {
                 self.change_catalogue(|own| own.put_placed(command))
@@ -112,7 +121,8 @@ impl Naive {
             Op::TrimRelayed(command) => self.trim_relayed(command),
             Op::AvoidPartitions(command) => self.avoid_partitions(command),
             Op::CreateLog(_) | Op::UpdateLog(_) | Op::Append(_) | Op::Mark(_) | Op::TrimLog(_) => {
-                self.wrong.get_or_insert_with(|| format!("{} is left to another model", op.name()));
+                self.wrong
+                    .get_or_insert_with(|| format!("{} is left to another model", op.name()));
                 Err(invalid("log"))
             }
             Op::RaiseVersion(command) => {
@@ -140,15 +150,24 @@ impl Naive {
     pub(crate) fn queue(&mut self, namespace: &str, name: &str) -> Result<&mut Queue, Refusal> {
         let queue = self.whole_queue(namespace, name)?;
         match queue.partitioning.filter(|_| !namespace.contains('@')) {
-            Some(row) => Err(Refusal::PartitionRequired { queue: name.into(), partitions: row.count }),
+            Some(row) => Err(Refusal::PartitionRequired {
+                queue: name.into(),
+                partitions: row.count,
+            }),
             None => Ok(queue),
         }
     }
 
     /// A queue by name, for a request that any partition can serve.
-    pub(crate) fn whole_queue(&mut self, namespace: &str, name: &str) -> Result<&mut Queue, Refusal> {
+    pub(crate) fn whole_queue(
+        &mut self,
+        namespace: &str,
+        name: &str,
+    ) -> Result<&mut Queue, Refusal> {
         self.space(namespace)?;
-        self.queues.get_mut(&path(namespace, name)).ok_or_else(|| Refusal::UnknownQueue(name.into()))
+        self.queues
+            .get_mut(&path(namespace, name))
+            .ok_or_else(|| Refusal::UnknownQueue(name.into()))
     }
 
     /// The subscription of a consumer.
@@ -168,7 +187,10 @@ impl Naive {
         self.last_consumer = self.last_consumer.max(from.saturating_sub(1));
         for queue in self.queues.values_mut() {
             queue.numbers_from = from;
-            queue.subs.values_mut().for_each(|sub| sub.numbers_from = from);
+            queue
+                .subs
+                .values_mut()
+                .for_each(|sub| sub.numbers_from = from);
         }
     }
 
@@ -176,7 +198,10 @@ impl Naive {
         let limit = 4_294_967_295;
         let last = u128::from(self.last_node.max(above)) + u128::from(count);
         if last > limit.into() {
-            return Err(Refusal::LimitReached { what: "ids of nodes", limit });
+            return Err(Refusal::LimitReached {
+                what: "ids of nodes",
+                limit,
+            });
         }
         self.last_node = last as u64;
         Ok(Reply::NodeIdsGiven(self.last_node))

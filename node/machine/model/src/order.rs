@@ -48,7 +48,10 @@ impl Row {
 
     /// Whether its time has come.
     pub(crate) fn is_expired(&self, now_ms: u64) -> bool {
-        !self.is_kept && self.expires_ms.is_some_and(|expires_ms| expires_ms <= now_ms)
+        !self.is_kept
+            && self
+                .expires_ms
+                .is_some_and(|expires_ms| expires_ms <= now_ms)
     }
 }
 
@@ -70,7 +73,11 @@ impl Sub {
         for row in self.open() {
             if matches!(
                 row.at,
-                At::Done | At::Unseen | At::Delayed | At::Parked { blocks: false } | At::Leased { .. }
+                At::Done
+                    | At::Unseen
+                    | At::Delayed
+                    | At::Parked { blocks: false }
+                    | At::Leased { .. }
             ) {
                 continue; // it is not the next of its domain, nor in anybody's way
             }
@@ -116,7 +123,8 @@ impl Sub {
 
     /// Whether a message is behind one of these in its domain.
     pub(crate) fn is_behind_any(&self, row: &Row, positions: &[u64]) -> bool {
-        let is_behind = |first: &u64| *first < row.position && self.share_a_domain(self.row(*first), row);
+        let is_behind =
+            |first: &u64| *first < row.position && self.share_a_domain(self.row(*first), row);
         positions.iter().any(is_behind)
     }
 
@@ -124,13 +132,18 @@ impl Sub {
     pub(crate) fn revoke_behind(&mut self, back: &[u64], now_ms: u64, effects: &mut Vec<Effect>) {
         let mut revoked = Vec::new();
         for row in self.open() {
-            let At::Leased { consumer, .. } = row.at else { continue };
+            let At::Leased { consumer, .. } = row.at else {
+                continue;
+            };
             if self.is_behind_any(row, back) {
                 revoked.push((row.position, consumer));
             }
         }
         for (position, consumer) in revoked {
-            effects.push(Effect::Revoked { consumer, lease: self.lease(position) });
+            effects.push(Effect::Revoked {
+                consumer,
+                lease: self.lease(position),
+            });
             self.trace(position, EventKind::Revoked, "");
             self.go_back(position, At::Ready, now_ms);
         }

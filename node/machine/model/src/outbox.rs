@@ -3,7 +3,8 @@
 use std::collections::VecDeque;
 
 use quorate_machine::limits::{
-    OUTBOX_RETRY_MS_MAX, OUTBOX_RETRY_MS_MIN, OUTBOXES_AT_FULL_RATE, PENDING_BYTES_MAX, PENDING_COPIES_MAX,
+    OUTBOX_RETRY_MS_MAX, OUTBOX_RETRY_MS_MIN, OUTBOXES_AT_FULL_RATE, PENDING_BYTES_MAX,
+    PENDING_COPIES_MAX,
 };
 use quorate_machine::reply::Refusal;
 use quorate_machine::tables::Blocked;
@@ -42,13 +43,15 @@ impl Naive {
     /// The number and size of a queue's pending copies.
     pub fn pending(&self, queue: u64) -> (u64, u64) {
         let all = self.outboxes.values().flat_map(|outbox| &outbox.copies);
-        all.filter(|one| one.from.0 == queue).fold((0, 0), |sum, one| (sum.0 + 1, sum.1 + one.bytes))
+        all.filter(|one| one.from.0 == queue)
+            .fold((0, 0), |sum, one| (sum.0 + 1, sum.1 + one.bytes))
     }
 
     /// How many copies of publishes wait for space in a queue.
     pub(crate) fn inbound(&self, queue: u64) -> u64 {
         let all = self.outboxes.values().flat_map(|outbox| &outbox.copies);
-        all.filter(|one| one.from.0 == queue && one.is_published() && one.class.is_none()).count() as u64
+        all.filter(|one| one.from.0 == queue && one.is_published() && one.class.is_none())
+            .count() as u64
     }
 
     pub(crate) fn has_too_many_pending(&self, queue: u64) -> bool {
@@ -79,12 +82,22 @@ impl Naive {
                 exchange(new),
             )
         };
-        self.outboxes.iter().find(|(_, outbox)| outbox.copies.front().is_some_and(is_same)).map(|(id, _)| *id)
+        self.outboxes
+            .iter()
+            .find(|(_, outbox)| outbox.copies.front().is_some_and(is_same))
+            .map(|(id, _)| *id)
     }
 
     fn outboxes_of(&self, queue: u64) -> u64 {
-        let all = self.outboxes.values().filter(|outbox| outbox.copies[0].from.0 == queue);
-        if self.queues.values().any(|one| one.id == queue) { all.count() as u64 } else { 0 }
+        let all = self
+            .outboxes
+            .values()
+            .filter(|outbox| outbox.copies[0].from.0 == queue);
+        if self.queues.values().any(|one| one.id == queue) {
+            all.count() as u64
+        } else {
+            0
+        }
     }
 
     pub(crate) fn postpone(&mut self, one: Unsent, why: Blocked) {
@@ -92,25 +105,49 @@ impl Naive {
         let known = self.outbox_of(&one);
         let others = self.outboxes_of(one.from.0);
         self.last_outbox += u64::from(known.is_none());
-        let outbox = self.outboxes.entry(known.unwrap_or(self.last_outbox)).or_insert_with(|| {
-            let mut new = Outbox { copies: VecDeque::new(), since_ms: now_ms, due_ms: 0, blocked: why };
-            new.schedule(now_ms, why, others);
-            new
+        let outbox = self
+            .outboxes
+            .entry(known.unwrap_or(self.last_outbox))
+            .or_insert_with(|| {
+                let mut new = Outbox {
+                    copies: VecDeque::new(),
+                    since_ms: now_ms,
+                    due_ms: 0,
+                    blocked: why,
+                };
+                new.schedule(now_ms, why, others);
+                new
+            });
+        outbox.copies.push_back(Unsent {
+            is_purged: false,
+            ..one
         });
-        outbox.copies.push_back(Unsent { is_purged: false, ..one });
     }
 
     /// After a purge, a queue's pending copies are tried only once more.
     pub(crate) fn purge_pending(&mut self, queue: u64) {
-        let all = self.outboxes.values_mut().flat_map(|outbox| &mut outbox.copies);
-        all.filter(|one| one.from.0 == queue).for_each(|one| one.is_purged = true);
+        let all = self
+            .outboxes
+            .values_mut()
+            .flat_map(|outbox| &mut outbox.copies);
+        all.filter(|one| one.from.0 == queue)
+            .for_each(|one| one.is_purged = true);
     }
 
     /// Tries as many copies of the due outboxes as the machine says, or all.
     pub(crate) fn retry_outboxes(&mut self) {
-        for (nth, id) in std::mem::take(&mut self.due_outboxes).into_iter().enumerate() {
-            let all = if self.told.is_some() || !self.has_outboxes { 0 } else { u64::MAX };
-            let step = take_first(&mut self.told, |step| (step.kind, step.first) == (Kind::Retried, id));
+        for (nth, id) in std::mem::take(&mut self.due_outboxes)
+            .into_iter()
+            .enumerate()
+        {
+            let all = if self.told.is_some() || !self.has_outboxes {
+                0
+            } else {
+                u64::MAX
+            };
+            let step = take_first(&mut self.told, |step| {
+                (step.kind, step.first) == (Kind::Retried, id)
+            });
             let most = step.map_or(all, |step| step.end);
             if most > 0 {
                 self.drain(id, most);
@@ -121,12 +158,23 @@ impl Naive {
     }
 
     fn drain(&mut self, id: u64, most: u64) {
-        let Some(mut outbox) = self.outboxes.remove(&id) else { return };
+        let Some(mut outbox) = self.outboxes.remove(&id) else {
+            return;
+        };
         let mut blocked = Blocked::Unspecified;
         let from = outbox.copies[0].from.0;
-        outbox.copies.iter_mut().for_each(|one| one.has_waited |= outbox.blocked == Blocked::Unroutable);
+        outbox
+            .copies
+            .iter_mut()
+            .for_each(|one| one.has_waited |= outbox.blocked == Blocked::Unroutable);
         for _ in 0..most {
-            let Some(one) = outbox.copies.front().filter(|_| blocked == Blocked::Unspecified) else { break };
+            let Some(one) = outbox
+                .copies
+                .front()
+                .filter(|_| blocked == Blocked::Unspecified)
+            else {
+                break;
+            };
             let source = self.queues.values().find(|queue| queue.id == one.from.0);
             let successors = source.and_then(|queue| match one.dead_letter {
                 _ if one.routed.is_some() => Some(Vec::new()),
@@ -141,7 +189,11 @@ impl Naive {
             let keeps = successors.is_some() && !one.is_purged;
             let mut owners = one.owners.clone();
             owners.extend(successors.into_iter().flatten().filter(|user| *user != 0));
-            let aside = |class| Unsent { class: Some(class), has_waited: true, ..one.clone() };
+            let aside = |class| Unsent {
+                class: Some(class),
+                has_waited: true,
+                ..one.clone()
+            };
             match self.send(one, &owners) {
                 Sent::Aside(why, class) if keeps => self.postpone(aside(class), why),
                 Sent::Blocked(why @ Blocked::Unsuitable) if keeps && one.class.is_none() => {
@@ -168,7 +220,12 @@ impl Naive {
 
     /// Sets which queues refuse publishes. Copies are never refused for that reason.
     pub(crate) fn apply_pressure(&mut self, applies: bool) {
-        let of = |id| (self.pending(id), self.has_too_many_pending(id) || self.inbound(id) > 0);
+        let of = |id| {
+            (
+                self.pending(id),
+                self.has_too_many_pending(id) || self.inbound(id) > 0,
+            )
+        };
         let pending: Vec<_> = self.queues.values().map(|queue| of(queue.id)).collect();
         for (queue, ((messages, bytes), is_over)) in self.queues.values_mut().zip(pending) {
             let is_over = applies && is_over;
@@ -179,8 +236,15 @@ impl Naive {
     /// The caller, and the earlier owners of the same topology that still exist.
     pub(crate) fn with_owners(&self, before: &[u64]) -> Vec<u64> {
         let exists = |user: &u64| self.users.values().any(|known| known.id == *user);
-        let others = before.iter().copied().filter(|user| *user != self.owner && exists(user));
-        let most = if self.has_outboxes && self.owner != 0 { 8 } else { 1 };
+        let others = before
+            .iter()
+            .copied()
+            .filter(|user| *user != self.owner && exists(user));
+        let most = if self.has_outboxes && self.owner != 0 {
+            8
+        } else {
+            1
+        };
         [self.owner].into_iter().chain(others).take(most).collect()
     }
 }

@@ -36,12 +36,20 @@ impl Sub {
     }
 
     /// The same with a stack trace, which replaces the earlier one.
-    pub(crate) fn note_failure(&mut self, position: u64, (reason, stack): (&str, &str), now_ms: u64) {
+    pub(crate) fn note_failure(
+        &mut self,
+        position: u64,
+        (reason, stack): (&str, &str),
+        now_ms: u64,
+    ) {
         if reason.is_empty() && stack.is_empty() {
             return;
         }
         let row = self.row_mut(position);
-        row.failures.iter_mut().filter(|_| !stack.is_empty()).for_each(|earlier| earlier.stack.clear());
+        row.failures
+            .iter_mut()
+            .filter(|_| !stack.is_empty())
+            .for_each(|earlier| earlier.stack.clear());
         row.failures.push(Failure {
             time_ms: now_ms,
             attempt: row.attempt,
@@ -97,7 +105,11 @@ impl Sub {
             OnExhausted::Block => {
                 let went = self.go_back(position, At::Parked { blocks: true }, now_ms);
                 self.row_mut(position).is_kept = true;
-                if went == Went::Back { Went::Blocked } else { went }
+                if went == Went::Back {
+                    Went::Blocked
+                } else {
+                    went
+                }
             }
             OnExhausted::Discard => {
                 self.discard(position);
@@ -114,7 +126,10 @@ impl Sub {
             self.discard(position);
             return Went::Left(LeftHow::Discarded);
         }
-        self.park(position, self.settings.on_exhausted() == OnExhausted::ParkKey)
+        self.park(
+            position,
+            self.settings.on_exhausted() == OnExhausted::ParkKey,
+        )
     }
 
     fn park(&mut self, position: u64, with_key: bool) -> Went {
@@ -142,29 +157,44 @@ impl Sub {
         let filter = selector.filter.as_ref();
         let is_of_key = |key: &Bytes| selector.key.as_ref().is_none_or(|wanted| key == wanted);
         let mut positions = Vec::new();
-        for row in self.open().filter(|row| matches!(row.at, At::Parked { .. })) {
+        for row in self
+            .open()
+            .filter(|row| matches!(row.at, At::Parked { .. }))
+        {
             let is_within = row.position >= from && (to == 0 || row.position <= to);
-            let is_taken =
-                filter::takes(filter, &messages[(row.position - 1 - self.before) as usize].content);
+            let is_taken = filter::takes(
+                filter,
+                &messages[(row.position - 1 - self.before) as usize].content,
+            );
             if is_within && is_taken && is_of_key(&row.key) {
                 positions.push(row.position);
             }
         }
         let of_whole_keys = from == 0 && to == 0 && filter.is_none();
-        let keys = self.parked_keys.iter().filter(|key| of_whole_keys && is_of_key(key));
+        let keys = self
+            .parked_keys
+            .iter()
+            .filter(|key| of_whole_keys && is_of_key(key));
         (positions, keys.cloned().collect())
     }
 
     /// The messages that are parked with one of these keys.
     fn parked_with(&self, keys: &[Bytes]) -> Vec<u64> {
         let is_with = |row: &&Row| self.is_parked_with_key(row) && keys.contains(&row.key);
-        self.open().filter(is_with).map(|row| row.position).collect()
+        self.open()
+            .filter(is_with)
+            .map(|row| row.position)
+            .collect()
     }
 
     /// Returns how many messages are ready again: those, and those that were parked with their keys, which
     /// were never told to be anything but ready.
     fn redrive(&mut self, positions: &[u64], mut keys: Vec<Bytes>) -> usize {
-        keys.extend(positions.iter().map(|position| self.row(*position).key.clone()));
+        keys.extend(
+            positions
+                .iter()
+                .map(|position| self.row(*position).key.clone()),
+        );
         let freed = positions.len() + self.parked_with(&keys).len();
         self.parked_keys.retain(|key| !keys.contains(key));
         for position in positions {
@@ -179,8 +209,12 @@ impl Sub {
 
     /// A message that is parked by itself is done, and its key is not parked. False if it is not.
     pub(crate) fn take_parked(&mut self, position: u64) -> bool {
-        let found = self.find(position).filter(|row| matches!(row.at, At::Parked { .. }));
-        let Some(key) = found.map(|row| row.key.clone()) else { return false };
+        let found = self
+            .find(position)
+            .filter(|row| matches!(row.at, At::Parked { .. }));
+        let Some(key) = found.map(|row| row.key.clone()) else {
+            return false;
+        };
         self.discard(position);
         self.parked_keys.remove(&key);
         true
@@ -188,7 +222,11 @@ impl Sub {
 
     /// Returns how many messages are done. Only a discard of whole keys ends their parking.
     fn discard_parked(&mut self, mut positions: Vec<u64>, keys: &[Bytes], end: u64) -> usize {
-        positions.extend(self.parked_with(keys).into_iter().filter(|position| *position < end));
+        positions.extend(
+            self.parked_with(keys)
+                .into_iter()
+                .filter(|position| *position < end),
+        );
         for position in &positions {
             self.discard(*position);
         }
@@ -205,12 +243,24 @@ impl Naive {
         let sub = queue.sub(&command.subscription)?.id;
         let action = fields::action(command.action)?;
         let selector = fields::selector(&command.selector)?;
-        let mut job = Job { queue: id, sub, action, selector, end, next: 0, due_ms: 0, keys: Vec::new() };
+        let mut job = Job {
+            queue: id,
+            sub,
+            action,
+            selector,
+            end,
+            next: 0,
+            due_ms: 0,
+            keys: Vec::new(),
+        };
         job.keys = self.selected_by(&job).1;
         if self.told.is_none() {
             let (positions, keys) = self.selected_by(&job);
             let count = self.carry_out_on(&job, positions, keys);
-            return Ok(Reply::Unparked { messages: count as u64, job: 0 });
+            return Ok(Reply::Unparked {
+                messages: count as u64,
+                job: 0,
+            });
         }
         take_first(&mut self.told, |step| step.kind == Kind::Unpark);
         let messages = self.go_on_with(&mut job);
@@ -233,8 +283,12 @@ impl Naive {
     /// Does what the machine says that it did. Returns of how many messages that was.
     fn go_on_with(&mut self, job: &mut Job) -> u64 {
         let mut messages = 0;
-        let is_of_job =
-            |step: &Step| matches!(step.kind, Kind::Unparked | Kind::DiscardedInKey | Kind::UnparkedKey);
+        let is_of_job = |step: &Step| {
+            matches!(
+                step.kind,
+                Kind::Unparked | Kind::DiscardedInKey | Kind::UnparkedKey
+            )
+        };
         while let Some(step) = take_first(&mut self.told, is_of_job) {
             let (mut positions, mut keys) = self.selected_by(job);
             keys.retain(|key| number_of_key(key) == step.first);
@@ -248,7 +302,9 @@ impl Naive {
                 continue;
             }
             if !positions.is_empty() || keys.is_empty() {
-                self.complain(format!("{step:?} of {keys:?}, and {positions:?} come first"));
+                self.complain(format!(
+                    "{step:?} of {keys:?}, and {positions:?} come first"
+                ));
             }
             messages += match step.kind {
                 Kind::DiscardedInKey => self.discard_in(job, &keys, step.end),
@@ -265,7 +321,13 @@ impl Naive {
     fn put_aside(&mut self, job: Job) -> u64 {
         match take_first(&mut self.told, |step| step.kind == Kind::JobLeft) {
             Some(step) => {
-                self.jobs.insert(step.first, Job { due_ms: step.time_ms, ..job });
+                self.jobs.insert(
+                    step.first,
+                    Job {
+                        due_ms: step.time_ms,
+                        ..job
+                    },
+                );
                 step.first
             }
             None => {
@@ -285,8 +347,9 @@ impl Naive {
             return (Vec::new(), Vec::new());
         };
         let sub = queue.subs.values().find(|sub| sub.id == job.sub);
-        let (mut positions, keys) =
-            sub.map(|sub| sub.selected(&job.selector, &queue.messages)).unwrap_or_default();
+        let (mut positions, keys) = sub
+            .map(|sub| sub.selected(&job.selector, &queue.messages))
+            .unwrap_or_default();
         positions.retain(|position| (job.next..job.end).contains(position));
         (positions, keys)
     }

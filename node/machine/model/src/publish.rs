@@ -49,13 +49,23 @@ impl Naive {
         row.ttl_ms = ttl_ms;
         row.used_at_ms = now_ms;
         row.look_at_ms = now_ms + row.ttl_ms;
-        Ok(Reply::ProducerOpened(ProducerOpened { producer, epoch: row.epoch, last_seq: row.last_seq }))
+        Ok(Reply::ProducerOpened(ProducerOpened {
+            producer,
+            epoch: row.epoch,
+            last_seq: row.last_seq,
+        }))
     }
 
     pub(crate) fn close(&mut self, producer: u64, epoch: u64) -> Outcome {
-        let row = self.producers.get(&producer).ok_or(Refusal::UnknownProducer)?;
+        let row = self
+            .producers
+            .get(&producer)
+            .ok_or(Refusal::UnknownProducer)?;
         if row.epoch != epoch {
-            return Err(Refusal::ProducerFenced { given: epoch, current: row.epoch });
+            return Err(Refusal::ProducerFenced {
+                given: epoch,
+                current: row.epoch,
+            });
         }
         self.producers.remove(&producer);
         self.unswept = true;
@@ -70,12 +80,19 @@ impl Naive {
         let queue_id = queue.id;
         let namespace = queue.namespace;
         let without_session = Producer::default();
-        let first_seq = if command.producer == 0 { 1 } else { command.first_seq };
+        let first_seq = if command.producer == 0 {
+            1
+        } else {
+            command.first_seq
+        };
         let row = match self.producers.get(&command.producer) {
             _ if command.producer == 0 => &without_session,
             Some(row) if row.namespace != namespace => return Err(Refusal::UnknownProducer),
             Some(row) if row.epoch != command.epoch => {
-                return Err(Refusal::ProducerFenced { given: command.epoch, current: row.epoch });
+                return Err(Refusal::ProducerFenced {
+                    given: command.epoch,
+                    current: row.epoch,
+                });
             }
             Some(row) => row,
             None => return Err(Refusal::UnknownProducer),
@@ -85,10 +102,16 @@ impl Naive {
         }
         let acked = row.acked_seq.max(command.acked_seq);
         if first_seq <= acked {
-            return Err(Refusal::ReceiptForgotten { given: first_seq, acked });
+            return Err(Refusal::ReceiptForgotten {
+                given: first_seq,
+                acked,
+            });
         }
         if first_seq > row.last_seq + 1 {
-            return Err(Refusal::SequenceGap { given: first_seq, last: row.last_seq });
+            return Err(Refusal::SequenceGap {
+                given: first_seq,
+                last: row.last_seq,
+            });
         }
         let seqs: Vec<u64> = (first_seq..).take(command.lengths.len()).collect();
         let elsewhere = |seq: &u64| row.receipts.get(seq).is_some_and(|(id, _)| *id != queue_id);
@@ -100,9 +123,14 @@ impl Naive {
             .filter(|at| !row.receipts.contains_key(&seqs[*at]))
             .map(|at| messages[at].clone())
             .collect();
-        let mut placed = self.place(&command.namespace, &command.queue, &new)?.into_iter();
+        let mut placed = self
+            .place(&command.namespace, &command.queue, &new)?
+            .into_iter();
         let mut without_session = Producer::default();
-        let row = self.producers.get_mut(&command.producer).unwrap_or(&mut without_session);
+        let row = self
+            .producers
+            .get_mut(&command.producer)
+            .unwrap_or(&mut without_session);
         let mut positions = Vec::new();
         let mut transit = None;
         for seq in seqs {
@@ -143,27 +171,48 @@ impl Queue {
         let is_relayed = matches!(transit.placing, Placing::Arrived | Placing::Passing);
         let known = self.known_by_id(messages, transit.is_joining);
         let is_new = |at: &usize| known[*at].is_none();
-        let fresh: Vec<u64> =
-            (0..messages.len()).filter(is_new).map(|at| messages[at].len() as u64).collect();
+        let fresh: Vec<u64> = (0..messages.len())
+            .filter(is_new)
+            .map(|at| messages[at].len() as u64)
+            .collect();
         // A relayed message that alone exceeds the limit on bytes would otherwise wait forever.
         let is_oversized = |lengths: &[u64]| {
             is_relayed && matches!(lengths, [only] if (1..*only).contains(&self.settings.max_bytes))
         };
-        let is_empty = || self.subs.values().all(|sub| Self::size(&self.messages, sub).0 == 0);
+        let is_empty = || {
+            self.subs
+                .values()
+                .all(|sub| Self::size(&self.messages, sub).0 == 0)
+        };
         let drops_nothing = messages.len() == 1 && is_oversized(&fresh);
-        let body =
-            |at: usize| message::Message::decode(messages[at].clone()).unwrap_or_default().body.len() as u64;
-        if !(is_oversized(&fresh) && (is_empty() || self.settings.on_full() == OnFull::DropOldest)) {
+        let body = |at: usize| {
+            message::Message::decode(messages[at].clone())
+                .unwrap_or_default()
+                .body
+                .len() as u64
+        };
+        if !(is_oversized(&fresh) && (is_empty() || self.settings.on_full() == OnFull::DropOldest))
+        {
             self.check_room(&fresh, transit.replaces_timer)?;
-            self.check_ready_limit(&(0..messages.len()).filter(is_new).map(body).collect::<Vec<_>>())?;
+            self.check_ready_limit(
+                &(0..messages.len())
+                    .filter(is_new)
+                    .map(body)
+                    .collect::<Vec<_>>(),
+            )?;
         }
         let mut positions = Vec::new();
         for (message, known) in messages.iter().zip(known) {
             let first_position = known.unwrap_or_else(|| self.append(message.clone(), now_ms));
-            positions.push(PositionRun { first_position, count: 1, duplicate: known.is_some() });
+            positions.push(PositionRun {
+                first_position,
+                count: 1,
+                duplicate: known.is_some(),
+            });
         }
         let first = positions.first().map_or(0, |run| run.first_position);
-        let is_this = |step: &Step| (step.kind, step.queue, step.first) == (Kind::Joined, self.id, first);
+        let is_this =
+            |step: &Step| (step.kind, step.queue, step.first) == (Kind::Joined, self.id, first);
         let is_joined = !fresh.is_empty() && take_first(told, is_this).is_some();
         self.batch(&positions, now_ms, is_joined);
         self.leave_unseen(told);
@@ -182,16 +231,22 @@ impl Queue {
     fn leave_unseen(&mut self, told: &mut Option<Vec<Step>>) {
         let id = self.id;
         let next = self.next_position();
-        let is_here = |step: &Step| (step.kind, step.queue) == (Kind::Unseen, id) && step.first < next;
+        let is_here =
+            |step: &Step| (step.kind, step.queue) == (Kind::Unseen, id) && step.first < next;
         while let Some(step) = take_first(told, is_here) {
             let sub = self.subs.values_mut().find(|sub| sub.id == step.sub);
             let rows = sub.into_iter().flat_map(|sub| sub.rows.iter_mut());
-            rows.filter(|row| row.position >= step.first).for_each(|row| row.at = At::Unseen);
+            rows.filter(|row| row.position >= step.first)
+                .for_each(|row| row.at = At::Unseen);
         }
     }
 
     /// What the settings ask of messages.
-    pub(crate) fn check_messages(&self, messages: &[Bytes], attributes: u32) -> Result<(), Refusal> {
+    pub(crate) fn check_messages(
+        &self,
+        messages: &[Bytes],
+        attributes: u32,
+    ) -> Result<(), Refusal> {
         if attributes & PRIORITISED != 0 && !self.settings.priorities {
             return Err(invalid("priority"));
         }
@@ -204,8 +259,15 @@ impl Queue {
     /// How many messages a subscription has, and of how many bytes.
     fn size(messages: &[Message], sub: &Sub) -> (u64, u64) {
         let left = || sub.open().filter(|row| row.at != At::Done);
-        let bytes = |row: &Row| messages[(row.position - 1 - sub.before) as usize].bytes.len() as u64;
-        (left().count() as u64, left().filter(|row| row.at != At::Unseen).map(bytes).sum())
+        let bytes = |row: &Row| {
+            messages[(row.position - 1 - sub.before) as usize]
+                .bytes
+                .len() as u64
+        };
+        (
+            left().count() as u64,
+            left().filter(|row| row.at != At::Unseen).map(bytes).sum(),
+        )
     }
 
     /// The limits: refuses what does not fit, or could not stay.
@@ -215,21 +277,40 @@ impl Queue {
             return Ok(());
         }
         self.pressure.clone().map_or(Ok(()), Err)?;
-        let sizes = || self.subs.values().map(|sub| Self::size(&self.messages, sub));
-        let longest = sizes().map(|(length, _)| length).max().filter(|_| !replaces_timer).unwrap_or(0);
+        let sizes = || {
+            self.subs
+                .values()
+                .map(|sub| Self::size(&self.messages, sub))
+        };
+        let longest = sizes()
+            .map(|(length, _)| length)
+            .max()
+            .filter(|_| !replaces_timer)
+            .unwrap_or(0);
         let biggest = sizes().map(|(_, bytes)| bytes).max().unwrap_or(0);
         let count = fresh.len() as u64;
         if self.settings.on_full() == OnFull::DropOldest {
             let more = fresh.iter().copied().max().unwrap_or(0);
             if max_bytes > 0 && more > max_bytes {
-                return Err(Refusal::QueueFull { what: "bytes", holds: biggest, more, limit: max_bytes });
+                return Err(Refusal::QueueFull {
+                    what: "bytes",
+                    holds: biggest,
+                    more,
+                    limit: max_bytes,
+                });
             }
         } else {
-            for (what, holds, more, limit) in
-                [("messages", longest, count, max_length), ("bytes", biggest, fresh.iter().sum(), max_bytes)]
-            {
+            for (what, holds, more, limit) in [
+                ("messages", longest, count, max_length),
+                ("bytes", biggest, fresh.iter().sum(), max_bytes),
+            ] {
                 if limit > 0 && holds + more > limit {
-                    return Err(Refusal::QueueFull { what, holds, more, limit });
+                    return Err(Refusal::QueueFull {
+                        what,
+                        holds,
+                        more,
+                        limit,
+                    });
                 }
             }
         }
@@ -237,7 +318,12 @@ impl Queue {
             let holds = Self::size(&self.messages, sub).0;
             let limit = sub.settings.max_lag;
             if limit > 0 && holds + count > limit && sub.settings.on_lag() != OnFull::DropOldest {
-                return Err(Refusal::LagReached { subscription: name.clone(), holds, more: count, limit });
+                return Err(Refusal::LagReached {
+                    subscription: name.clone(),
+                    holds,
+                    more: count,
+                    limit,
+                });
             }
         }
         Ok(())
@@ -263,9 +349,13 @@ impl Queue {
                 let queue_is_full =
                     max_length > 0 && length > max_length || max_bytes > 0 && bytes > max_bytes;
                 let has_too_much = drops && queue_is_full || drops_lag && length > max_lag;
-                let oldest =
-                    sub.open().find(|row| !matches!(row.at, At::Done | At::Unseen)).map(|row| row.position);
-                let Some(oldest) = oldest.filter(|_| has_too_much) else { break };
+                let oldest = sub
+                    .open()
+                    .find(|row| !matches!(row.at, At::Done | At::Unseen))
+                    .map(|row| row.position);
+                let Some(oldest) = oldest.filter(|_| has_too_much) else {
+                    break;
+                };
                 sub.drop_one(oldest, effects);
             }
         }
@@ -273,16 +363,25 @@ impl Queue {
 
     /// An unscanned message leaves with its batch, which retention may delete without waiting.
     pub(crate) fn keeps_unseen(&self, position: u64) -> bool {
-        let mut batches = self.batches.iter().filter(|batch| (batch.first..batch.end).contains(&position));
+        let mut batches = self
+            .batches
+            .iter()
+            .filter(|batch| (batch.first..batch.end).contains(&position));
         batches.any(|batch| self.settings.retain.until_done || self.is_within_bounds(batch))
     }
 
     /// The last message with an id, if some subscription is not done with it.
     pub(crate) fn find_id(&self, id: &str) -> Option<u64> {
-        let last = self.positions().rev().find(|at| self.message(*at).content.id == id)?;
+        let last = self
+            .positions()
+            .rev()
+            .find(|at| self.message(*at).content.id == id)?;
         let stays = self.keeps_unseen(last);
         let is_left = |at: At| at != At::Done && (at != At::Unseen || stays);
-        self.subs.values().any(|sub| is_left(sub.row(last).at)).then_some(last)
+        self.subs
+            .values()
+            .any(|sub| is_left(sub.row(last).at))
+            .then_some(last)
     }
 
     /// Where the queue has these messages already by their ids, if they are published now, one after the
@@ -291,15 +390,22 @@ impl Queue {
         let mut known: Vec<Option<u64>> = Vec::new();
         let mut new: Vec<String> = Vec::new();
         for bytes in messages {
-            let message::Message { mut id, headers, .. } =
-                message::Message::decode(bytes.clone()).unwrap_or_default();
-            let is_marked =
-                headers.iter().any(|it| ["quorate-event", "quorate-timeout"].contains(&&*it.name));
+            let message::Message {
+                mut id, headers, ..
+            } = message::Message::decode(bytes.clone()).unwrap_or_default();
+            let is_marked = headers
+                .iter()
+                .any(|it| ["quorate-event", "quorate-timeout"].contains(&&*it.name));
             if is_joining && is_marked && id.starts_with("event/") {
                 id.clear();
             }
-            let with_these = new.iter().position(|one| *one == id).map(|at| self.next_given() + at as u64);
-            let at = with_these.or_else(|| self.find_id(&id)).filter(|_| !id.is_empty());
+            let with_these = new
+                .iter()
+                .position(|one| *one == id)
+                .map(|at| self.next_given() + at as u64);
+            let at = with_these
+                .or_else(|| self.find_id(&id))
+                .filter(|_| !id.is_empty());
             if at.is_none() {
                 new.push(id);
             }
@@ -317,7 +423,12 @@ impl Queue {
                 Some(last) if open && !run.duplicate => last.end = first + 1,
                 _ if !run.duplicate => {
                     let end = first + 1;
-                    self.batches.push(Together { first, end, published_at_ms, is_past: false });
+                    self.batches.push(Together {
+                        first,
+                        end,
+                        published_at_ms,
+                        is_past: false,
+                    });
                 }
                 _ => {}
             }
@@ -354,14 +465,24 @@ impl Queue {
     /// A message is published, and every subscription looks at it. Returns its position.
     fn append(&mut self, bytes: Bytes, now_ms: u64) -> u64 {
         let content = message::Message::decode(bytes.clone()).unwrap_or_default();
-        let due_ms = now_ms.saturating_add(content.delay_ms).max(content.deliver_at_ms);
-        let ttl_ms = if content.ttl_ms == 0 { self.settings.ttl_ms } else { content.ttl_ms };
+        let due_ms = now_ms
+            .saturating_add(content.delay_ms)
+            .max(content.deliver_at_ms);
+        let ttl_ms = if content.ttl_ms == 0 {
+            self.settings.ttl_ms
+        } else {
+            content.ttl_ms
+        };
         let expiry_is_ahead = ttl_ms > 0;
         let published_at_ms = now_ms;
         let is_lost = false;
         let is_limited = self.declared.options.ready_limit.is_some() && self.settings.max_bytes > 0;
         let message = Message {
-            limited_bytes: if is_limited { content.body.len() as u64 } else { 0 },
+            limited_bytes: if is_limited {
+                content.body.len() as u64
+            } else {
+                0
+            },
             published_at_ms,
             bytes,
             content,
@@ -390,9 +511,15 @@ impl Queue {
 /// The messages of a publish.
 pub(crate) fn cut(lengths: &[u32], messages: &Bytes) -> Vec<Bytes> {
     let mut rest = messages.clone();
-    lengths.iter().map(|length| rest.split_to(*length as usize)).collect()
+    lengths
+        .iter()
+        .map(|length| rest.split_to(*length as usize))
+        .collect()
 }
 
 fn has_no_key(bytes: &Bytes) -> bool {
-    message::Message::decode(bytes.clone()).unwrap_or_default().key.is_empty()
+    message::Message::decode(bytes.clone())
+        .unwrap_or_default()
+        .key
+        .is_empty()
 }

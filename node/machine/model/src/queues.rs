@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_machine::command::{CreateQueue, DeleteQueue, Order, Purge, Start, StartKind, UpdateQueue};
+use quorate_machine::command::{
+    CreateQueue, DeleteQueue, Order, Purge, Start, StartKind, UpdateQueue,
+};
 use quorate_machine::effect::Effect;
 use quorate_machine::reply::{Outcome, Refusal, Reply};
 use quorate_machine::tables::EventKind;
@@ -37,14 +39,26 @@ impl Naive {
                 return Err(Refusal::QueueExists(command.name.clone()));
             }
             let created_at_ms = known.created_at_ms;
-            return Ok(Reply::QueueCreated { settings, created: false, created_at_ms, queue });
+            return Ok(Reply::QueueCreated {
+                settings,
+                created: false,
+                created_at_ms,
+                queue,
+            });
         }
         self.find_forward(&command.namespace, &command.forward)?;
         let held = self.held_in(&command.namespace, space.id);
         check("queues", held.queues + 1, space.quotas.queues)?;
-        check("subscriptions", held.subscriptions + 1, space.quotas.subscriptions)?;
+        check(
+            "subscriptions",
+            held.subscriptions + 1,
+            space.quotas.subscriptions,
+        )?;
         self.last_queue += 1;
-        let begin = self.former.remove(&path).map_or(space.floor, |(_, ends)| ends);
+        let begin = self
+            .former
+            .remove(&path)
+            .map_or(space.floor, |(_, ends)| ends);
         let mut row = Queue {
             pressure: None,
             purges: 0,
@@ -69,11 +83,19 @@ impl Naive {
             is_trace_cut: false,
             declared: Default::default(),
         };
-        let start = Start { kind: StartKind::Latest.into(), at: 0 };
+        let start = Start {
+            kind: StartKind::Latest.into(),
+            at: 0,
+        };
         let kept = (settings, filter, command.forward.clone(), self.owner);
         row.add_sub((&command.name, "default"), kept, &start, now_ms, &mut None)?;
         self.queues.insert(path, row);
-        Ok(Reply::QueueCreated { settings, created: true, created_at_ms: now_ms, queue })
+        Ok(Reply::QueueCreated {
+            settings,
+            created: true,
+            created_at_ms: now_ms,
+            queue,
+        })
     }
 
     pub(crate) fn update(&mut self, command: &UpdateQueue) -> Outcome {
@@ -81,7 +103,8 @@ impl Naive {
         let mut effects = Vec::new();
         let owner = self.owner;
         let queue = self.queue(&command.namespace, &command.name)?;
-        let settings = fields::keeping_compression(fields::queue_settings(&command.queue)?, &queue.settings);
+        let settings =
+            fields::keeping_compression(fields::queue_settings(&command.queue)?, &queue.settings);
         fields::revision(command.revision, queue.revision)?;
         let has_order = queue.subs.values().any(|sub| sub.order() != Order::None);
         if settings.priorities && has_order {
@@ -120,7 +143,8 @@ impl Naive {
         let token = tokens.fold(queue.last_token, u64::max);
         self.keep_older_markers(id, &command.name);
         self.note_given_up();
-        self.topology(&command.namespace)?.unbind(|one| !one.to_exchange && one.target == command.name);
+        self.topology(&command.namespace)?
+            .unbind(|one| !one.to_exchange && one.target == command.name);
         self.queues.remove(&path(&command.namespace, &command.name));
         self.remember(&command.namespace, &command.name, Ends { position, token })?;
         self.end_consumers(id, None);
@@ -138,11 +162,16 @@ impl Naive {
         space.top.token = space.top.token.max(ends.token);
         self.set_space(namespace, space);
         self.deletions += 1;
-        self.former.insert(path(namespace, name), (self.deletions, ends));
+        self.former
+            .insert(path(namespace, name), (self.deletions, ends));
         if self.former.len() <= TOMBSTONES_MAX {
             return Ok(());
         }
-        let oldest = self.former.iter().min_by_key(|(_, (number, _))| *number).map(|(name, _)| name.clone());
+        let oldest = self
+            .former
+            .iter()
+            .min_by_key(|(_, (number, _))| *number)
+            .map(|(name, _)| name.clone());
         if let Some((_, ends)) = oldest.and_then(|oldest| self.former.remove(&oldest)) {
             space.floor.position = space.floor.position.max(ends.position);
             space.floor.token = space.floor.token.max(ends.token);
@@ -159,14 +188,20 @@ impl Naive {
         let ids: Vec<u64> = self.consumers.keys().copied().collect();
         for id in ids {
             if let Some(row) = self.consumers.remove(&id) {
-                if is_over(&row) { &mut self.ending } else { &mut self.consumers }.insert(id, row);
+                if is_over(&row) {
+                    &mut self.ending
+                } else {
+                    &mut self.consumers
+                }
+                .insert(id, row);
             }
         }
         if self.told.is_some() {
             self.end_told();
         } else {
             let ended: Vec<u64> = std::mem::take(&mut self.ending).into_keys().collect();
-            self.effects.extend(ended.into_iter().map(|consumer| Effect::Ended { consumer }));
+            self.effects
+                .extend(ended.into_iter().map(|consumer| Effect::Ended { consumer }));
         }
     }
 
@@ -174,13 +209,20 @@ impl Naive {
     /// be of another command in the same entry. Returns how many.
     pub(crate) fn end_told(&mut self) -> usize {
         let mut steps = 0;
-        let Self { told, ending, effects, .. } = self;
-        while let Some(step) =
-            take_first(told, |step| step.kind == Kind::Ended && ending.contains_key(&step.first))
-        {
+        let Self {
+            told,
+            ending,
+            effects,
+            ..
+        } = self;
+        while let Some(step) = take_first(told, |step| {
+            step.kind == Kind::Ended && ending.contains_key(&step.first)
+        }) {
             steps += 1;
             ending.remove(&step.first);
-            effects.push(Effect::Ended { consumer: step.first });
+            effects.push(Effect::Ended {
+                consumer: step.first,
+            });
         }
         steps
     }
@@ -192,7 +234,11 @@ impl Naive {
         queue.purges += u64::from(has_joins);
         let id = queue.id;
         (1..queue.next_position()).for_each(|position| queue.trace(position, EventKind::Purged));
-        let subs: Vec<(String, u32)> = queue.subs.iter().map(|(name, sub)| (name.clone(), sub.id)).collect();
+        let subs: Vec<(String, u32)> = queue
+            .subs
+            .iter()
+            .map(|(name, sub)| (name.clone(), sub.id))
+            .collect();
         for sub in queue.subs.values_mut() {
             for row in sub.open_mut() {
                 // What a consumer holds that has ended is as good as ready.
@@ -207,7 +253,10 @@ impl Naive {
         for (name, before) in subs {
             // Who holds something goes along with it, and the others follow.
             let consumers = self.consumers_of(id, before);
-            let Some(queue) = self.queues.get_mut(&path(&command.namespace, &command.name)) else {
+            let Some(queue) = self
+                .queues
+                .get_mut(&path(&command.namespace, &command.name))
+            else {
                 continue;
             };
             queue.last_sub += 1;

@@ -20,9 +20,17 @@ impl Queue {
 
     /// The limits on ready messages, if that is their effect.
     fn limits_on_ready(&self, on_full: OnFull) -> Option<(u64, u64)> {
-        let ready = self.declared.options.ready_limit.filter(|_| self.settings.on_full() == on_full)?;
+        let ready = self
+            .declared
+            .options
+            .ready_limit
+            .filter(|_| self.settings.on_full() == on_full)?;
         let limit = |given: u64, is_zero| {
-            if given == 0 { u64::MAX } else { given - u64::from(is_zero && given == 1) }
+            if given == 0 {
+                u64::MAX
+            } else {
+                given - u64::from(is_zero && given == 1)
+            }
         };
         Some((
             limit(self.settings.max_length, ready.zero_length),
@@ -32,7 +40,9 @@ impl Queue {
 
     fn ready(&self, sub: &Sub) -> (u64, u64) {
         let ready = sub.open().filter(|row| row.at == At::Ready);
-        ready.fold((0, 0), |sum, row| (sum.0 + 1, sum.1 + self.message(row.position).limited_bytes))
+        ready.fold((0, 0), |sum, row| {
+            (sum.0 + 1, sum.1 + self.message(row.position).limited_bytes)
+        })
     }
 
     pub(crate) fn check_ready_limit(&self, bodies: &[u64]) -> Result<(), Refusal> {
@@ -43,18 +53,37 @@ impl Queue {
         };
         let count = bodies.len() as u64;
         let more = bodies.iter().sum::<u64>();
-        let all = || self.subs.values().map(|sub| (self.ready(sub), sub.free_credit));
+        let all = || {
+            self.subs
+                .values()
+                .map(|sub| (self.ready(sub), sub.free_credit))
+        };
         // Consumers with free credit take what is in front of the last message.
         let in_front = |length: u64, free| (length + count - 1).saturating_sub(free);
         if all().any(|((length, _), free)| in_front(length, free) + 1 > max_length) {
             let holds = all().map(|((length, _), _)| length).max().unwrap_or(0);
-            return Err(Refusal::QueueFull { what: "messages", holds, more: count, limit: max_length });
+            return Err(Refusal::QueueFull {
+                what: "messages",
+                holds,
+                more: count,
+                limit: max_length,
+            });
         }
-        let needed =
-            |((length, bytes), free)| if in_front(length, free) == 0 { *largest } else { bytes + more };
+        let needed = |((length, bytes), free)| {
+            if in_front(length, free) == 0 {
+                *largest
+            } else {
+                bytes + more
+            }
+        };
         if all().any(|sub| needed(sub) > max_bytes) {
             let holds = all().map(|((_, bytes), _)| bytes).max().unwrap_or(0);
-            return Err(Refusal::QueueFull { what: "bytes", holds, more, limit: max_bytes });
+            return Err(Refusal::QueueFull {
+                what: "bytes",
+                holds,
+                more,
+                limit: max_bytes,
+            });
         }
         Ok(())
     }
@@ -65,10 +94,15 @@ impl Queue {
         let sub = &self.subs[name];
         let (length, bytes) = self.ready(sub);
         let turn = |row: &&Row| match sub.order() {
-            Order::None if !sub.had_limits => (!row.is_suspect(), Reverse(row.priority), row.position),
+            Order::None if !sub.had_limits => {
+                (!row.is_suspect(), Reverse(row.priority), row.position)
+            }
             _ => (false, Reverse(0), row.position),
         };
-        let next = sub.open().filter(|row| row.at == At::Ready).min_by_key(turn)?;
+        let next = sub
+            .open()
+            .filter(|row| row.at == At::Ready)
+            .min_by_key(turn)?;
         (length > max_length || bytes > max_bytes).then_some(next.position)
     }
 
@@ -76,7 +110,10 @@ impl Queue {
     fn trim(&mut self, name: &str, most: u64) -> u64 {
         let mut dropped = 0;
         while let Some(position) = self.surplus(name).filter(|_| dropped < most) {
-            self.subs.get_mut(name).expect("it exists").drop_one(position, &mut Vec::new());
+            self.subs
+                .get_mut(name)
+                .expect("it exists")
+                .drop_one(position, &mut Vec::new());
             dropped += 1;
         }
         dropped
@@ -85,12 +122,22 @@ impl Queue {
     pub(crate) fn trim_after_publish(&mut self, told: &mut Option<Vec<Step>>) {
         let place = (Kind::Trimmed, self.id, self.next_position());
         let mut stopped = Vec::new();
-        while let Some(step) = take_first(told, |step| (step.kind, step.queue, step.first) == place) {
+        while let Some(step) = take_first(told, |step| (step.kind, step.queue, step.first) == place)
+        {
             stopped.push(step);
         }
         let idle = self.subs.iter().filter(|(_, sub)| sub.free_credit == 0);
-        for (name, id) in idle.map(|(name, sub)| (name.clone(), sub.id)).collect::<Vec<_>>() {
-            self.trim(&name, stopped.iter().find(|step| step.sub == id).map_or(u64::MAX, |step| step.end));
+        for (name, id) in idle
+            .map(|(name, sub)| (name.clone(), sub.id))
+            .collect::<Vec<_>>()
+        {
+            self.trim(
+                &name,
+                stopped
+                    .iter()
+                    .find(|step| step.sub == id)
+                    .map_or(u64::MAX, |step| step.end),
+            );
         }
     }
 }
@@ -98,37 +145,47 @@ impl Queue {
 impl Naive {
     /// The queues and subscriptions that have to drop something.
     pub fn over_limit(&self) -> Vec<(String, String)> {
-        let all =
-            self.queues.iter().flat_map(|(path, queue)| queue.subs.keys().map(move |sub| (path, queue, sub)));
+        let all = self
+            .queues
+            .iter()
+            .flat_map(|(path, queue)| queue.subs.keys().map(move |sub| (path, queue, sub)));
         let is_handing_over = |sub: &Sub| {
             let own = Vec::from_iter(
-                self.consumers.values().filter(|one| (one.queue, one.sub) == (sub.queue, sub.id)),
+                self.consumers
+                    .values()
+                    .filter(|one| (one.queue, one.sub) == (sub.queue, sub.id)),
             );
             sub.single_active && matches!(own[..], [first, _, ..] if first.credit == 0)
         };
-        all.filter(|(_, queue, sub)| queue.surplus(sub).is_some() && !is_handing_over(&queue.subs[*sub]))
-            .map(|(path, _, sub)| (path.clone(), sub.clone()))
-            .collect()
+        all.filter(|(_, queue, sub)| {
+            queue.surplus(sub).is_some() && !is_handing_over(&queue.subs[*sub])
+        })
+        .map(|(path, _, sub)| (path.clone(), sub.clone()))
+        .collect()
     }
 
     /// At the start of an entry: drops as much as the machine says, or all that is too much.
     pub(crate) fn trim_all(&mut self) {
         let mut steps = Vec::new();
-        while let Some(step) =
-            take_first(&mut self.told, |step| step.kind == Kind::Trimmed && step.first == 0)
-        {
+        while let Some(step) = take_first(&mut self.told, |step| {
+            step.kind == Kind::Trimmed && step.first == 0
+        }) {
             steps.push(step);
         }
         let untold = if self.told.is_some() { 0 } else { u64::MAX };
         let mut left: u64 = steps.iter().map(|step| step.end).sum();
         for (path, name) in self.over_limit() {
             let queue = self.queues.get_mut(&path).expect("it exists");
-            let step = steps.iter().find(|step| (step.queue, step.sub) == (queue.id, queue.subs[&name].id));
+            let step = steps
+                .iter()
+                .find(|step| (step.queue, step.sub) == (queue.id, queue.subs[&name].id));
             let most = step.map_or(untold, |step| step.end);
             left = left.saturating_sub(queue.trim(&name, most));
         }
         if left > 0 {
-            self.complain(format!("{left} messages were dropped that were within their limit"));
+            self.complain(format!(
+                "{left} messages were dropped that were within their limit"
+            ));
         }
         self.note_given_up();
         self.queues.values_mut().for_each(Queue::tidy);

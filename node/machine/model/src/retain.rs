@@ -13,7 +13,10 @@ impl Sub {
             return;
         }
         if let At::Leased { consumer, .. } = self.row(position).at {
-            effects.push(Effect::Revoked { consumer, lease: self.lease(position) });
+            effects.push(Effect::Revoked {
+                consumer,
+                lease: self.lease(position),
+            });
         }
         self.trace(position, EventKind::Dropped, "");
         self.give_up(position, ForwardOn::Dropped);
@@ -32,10 +35,18 @@ impl Queue {
 
     /// Whether every bound that is set keeps a batch; without any, nothing is kept.
     pub fn is_within_bounds(&self, batch: &Together) -> bool {
-        let Retain { for_ms, bytes, count, latest_per_key, .. } = self.settings.retain;
+        let Retain {
+            for_ms,
+            bytes,
+            count,
+            latest_per_key,
+            ..
+        } = self.settings.retain;
         let has_others = for_ms > 0 || bytes > 0 || count > 0;
         let is_latest = (batch.first..batch.end).any(|position| !self.is_superseded(position));
-        (has_others || latest_per_key) && !(has_others && batch.is_past) && (is_latest || !latest_per_key)
+        (has_others || latest_per_key)
+            && !(has_others && batch.is_past)
+            && (is_latest || !latest_per_key)
     }
 
     /// When a batch gets too old, if there is a bound of age.
@@ -48,11 +59,18 @@ impl Queue {
     pub(crate) fn is_beyond(&self, batch: &Together, time_ms: u64) -> bool {
         let Retain { bytes, count, .. } = self.settings.retain;
         let after = self.messages_from(batch.end);
-        let bytes_after = || after.iter().map(|message| message.bytes.len() as u64).sum::<u64>();
+        let bytes_after = || {
+            after
+                .iter()
+                .map(|message| message.bytes.len() as u64)
+                .sum::<u64>()
+        };
         let published = || after.iter().filter(|message| !message.is_lost).count() as u64;
         count > 0 && published() >= count
             || bytes > 0 && bytes_after() >= bytes
-            || self.too_old_ms(batch).is_some_and(|too_old_ms| too_old_ms <= time_ms)
+            || self
+                .too_old_ms(batch)
+                .is_some_and(|too_old_ms| too_old_ms <= time_ms)
     }
 
     /// Finds what is beyond the bounds, and without `until_done` drops what is not done of it.
@@ -65,12 +83,15 @@ impl Queue {
         if self.settings.retain.until_done {
             return;
         }
-        let is_wanted =
-            |batch: &Together, position| self.is_within_bounds(batch) && !self.is_superseded(position);
+        let is_wanted = |batch: &Together, position| {
+            self.is_within_bounds(batch) && !self.is_superseded(position)
+        };
         let unwanted: Vec<u64> = self
             .batches
             .iter()
-            .flat_map(|batch| (batch.first..batch.end).filter(move |position| !is_wanted(batch, *position)))
+            .flat_map(|batch| {
+                (batch.first..batch.end).filter(move |position| !is_wanted(batch, *position))
+            })
             .collect();
         for sub in self.subs.values_mut() {
             for position in &unwanted {

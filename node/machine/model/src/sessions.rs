@@ -21,7 +21,11 @@ impl Sub {
             Order::Key => self.settings.per_key_inflight > 1,
             Order::None | Order::Unspecified => false,
         };
-        if go_back_together { credit.min(TOTAL_CREDIT_MAX) } else { credit }
+        if go_back_together {
+            credit.min(TOTAL_CREDIT_MAX)
+        } else {
+            credit
+        }
     }
 }
 
@@ -49,17 +53,30 @@ impl Naive {
         let settings = sub.settings;
         let credit = sub.credit(command.credit);
         let is_it = |row: &Consumer| row.namespace == space.id && row.session == command.session;
-        let known = self.consumers.iter().find(|(_, row)| is_it(row)).map(|(id, _)| *id);
+        let known = self
+            .consumers
+            .iter()
+            .find(|(_, row)| is_it(row))
+            .map(|(id, _)| *id);
         self.check_role(queue_id, sub_id, known, command)?;
         fields::require(command.role() != Role::Exclusive || !is_partitioned, "role")?;
-        if known.is_some_and(|id| (self.consumers[&id].queue, self.consumers[&id].sub) != (queue_id, sub_id))
-        {
+        if known.is_some_and(|id| {
+            (self.consumers[&id].queue, self.consumers[&id].sub) != (queue_id, sub_id)
+        }) {
             return Err(invalid("session"));
         }
         // A session whose subscription was deleted ends before it is used again.
-        let over = self.ending.iter().find(|(_, row)| is_it(row)).map(|(id, _)| *id);
+        let over = self
+            .ending
+            .iter()
+            .find(|(_, row)| is_it(row))
+            .map(|(id, _)| *id);
         if known.is_none() {
-            check("consumers", held + 1 - u64::from(over.is_some()), space.quotas.consumers)?;
+            check(
+                "consumers",
+                held + 1 - u64::from(over.is_some()),
+                space.quotas.consumers,
+            )?;
         }
         if let Some(consumer) = over {
             self.ending.remove(&consumer);
@@ -94,18 +111,33 @@ impl Naive {
         row.credit_bytes = credit_bytes;
         row.session_timeout_ms = session_timeout_ms;
         let generation = row.generation;
-        self.effects.push(Effect::Attached { consumer, generation, session_timeout_ms });
+        self.effects.push(Effect::Attached {
+            consumer,
+            generation,
+            session_timeout_ms,
+        });
         let sub = self.sub_of(queue_id, sub_id);
-        let leases = sub.held(consumer).into_iter().map(|position| sub.lease(position)).collect();
+        let leases = sub
+            .held(consumer)
+            .into_iter()
+            .map(|position| sub.lease(position))
+            .collect();
         self.used(queue_id, was_active);
         self.attached_once.extend(command.once.then_some(consumer));
-        Ok(Reply::Attached(Attached { consumer, generation, resumed: known.is_some(), settings, leases }))
+        Ok(Reply::Attached(Attached {
+            consumer,
+            generation,
+            resumed: known.is_some(),
+            settings,
+            leases,
+        }))
     }
 
     /// Ends the credit of those who attached once in this entry and got messages by the effects `from` on.
     pub(crate) fn end_credit_once(&mut self, from: usize) {
         for id in std::mem::take(&mut self.attached_once) {
-            let is_own = |it: &Effect| matches!(it, Effect::Assigned { consumer, .. } if *consumer == id);
+            let is_own =
+                |it: &Effect| matches!(it, Effect::Assigned { consumer, .. } if *consumer == id);
             if self.effects[from..].iter().any(is_own) {
                 self.consumers.entry(id).and_modify(|row| row.credit = 0);
             }
@@ -114,7 +146,11 @@ impl Naive {
 
     /// The consumers that discard what they park.
     pub(crate) fn discarding(&self) -> Vec<u64> {
-        let parks = |id| self.queues.values().any(|queue| queue.id == id && queue.declared.parks_rejects());
+        let parks = |id| {
+            self.queues
+                .values()
+                .any(|queue| queue.id == id && queue.declared.parks_rejects())
+        };
         self.consumers
             .iter()
             .filter(|(_, row)| row.discards && !parks(row.queue))
@@ -123,9 +159,15 @@ impl Naive {
     }
 
     fn holder(&mut self, consumer: u64, generation: u64) -> Result<&mut Consumer, Refusal> {
-        let row = self.consumers.get_mut(&consumer).ok_or(Refusal::UnknownConsumer)?;
+        let row = self
+            .consumers
+            .get_mut(&consumer)
+            .ok_or(Refusal::UnknownConsumer)?;
         if row.generation != generation {
-            return Err(Refusal::ConsumerFenced { given: generation, current: row.generation });
+            return Err(Refusal::ConsumerFenced {
+                given: generation,
+                current: row.generation,
+            });
         }
         Ok(row)
     }
@@ -143,7 +185,11 @@ impl Naive {
     }
 
     pub(crate) fn detach(&mut self, command: &Detach) -> Outcome {
-        let Detach { consumer, generation, died } = *command;
+        let Detach {
+            consumer,
+            generation,
+            died,
+        } = *command;
         let row = self.holder(consumer, generation)?;
         let queue = row.queue;
         let number = row.sub;
@@ -155,14 +201,20 @@ impl Naive {
         let is_left = |step: &Step| step.kind == Kind::Leaving && step.first == consumer;
         let left = take_first(&mut self.told, is_left).map(|step| step.end);
         let sub = self.sub_of(queue, number);
-        for position in held.into_iter().filter(|position| left.is_none_or(|left| *position < left)) {
+        for position in held
+            .into_iter()
+            .filter(|position| left.is_none_or(|left| *position < left))
+        {
             sub.let_go_of(position, died, now_ms);
         }
         if left.is_some() {
             self.leaving.insert(consumer, (queue, number, died));
         }
         self.sub_of(queue, number).following.remove(&consumer);
-        let was_active = self.consumers.remove(&consumer).is_some_and(|row| row.role != Role::Passive);
+        let was_active = self
+            .consumers
+            .remove(&consumer)
+            .is_some_and(|row| row.role != Role::Passive);
         self.effects.push(Effect::Ended { consumer });
         self.used(queue, was_active);
         Ok(Reply::Done)
@@ -177,9 +229,15 @@ impl Naive {
             steps += 1;
             let now_ms = self.now_ms;
             self.left_behind.remove(&step.first);
-            let Some((queue, sub, died)) = self.leaving.get(&step.first).copied() else { continue };
+            let Some((queue, sub, died)) = self.leaving.get(&step.first).copied() else {
+                continue;
+            };
             let sub = self.sub_of(queue, sub);
-            for position in sub.held(step.first).into_iter().filter(|position| *position < step.end) {
+            for position in sub
+                .held(step.first)
+                .into_iter()
+                .filter(|position| *position < step.end)
+            {
                 sub.let_go_of(position, died, now_ms);
             }
             if sub.held(step.first).is_empty() {
@@ -199,7 +257,9 @@ impl Naive {
 
     /// What a subscription's former number had is given up, and who was leaving it has left.
     pub(crate) fn forget_leaving(&mut self, is_gone: impl Fn((u64, u32)) -> bool) {
-        let gone = self.leaving.extract_if(.., |_, (queue, sub, _)| is_gone((*queue, *sub)));
+        let gone = self
+            .leaving
+            .extract_if(.., |_, (queue, sub, _)| is_gone((*queue, *sub)));
         self.left_behind.extend(gone.map(|(consumer, _)| consumer));
     }
 }

@@ -11,7 +11,10 @@ use crate::naive::{At, Naive, Sub};
 
 impl Naive {
     pub(crate) fn settle(&mut self, command: &Settle) -> Outcome {
-        let row = self.consumers.get(&command.consumer).ok_or(Refusal::UnknownConsumer)?;
+        let row = self
+            .consumers
+            .get(&command.consumer)
+            .ok_or(Refusal::UnknownConsumer)?;
         let queue = row.queue;
         let sub = row.sub;
         let now_ms = self.now_ms;
@@ -23,20 +26,35 @@ impl Naive {
             let is_valid = valid.is_ok();
             match (valid, joined.last_mut()) {
                 (Err(refusal), _) => {
-                    let SettleRange { first_position, count, first_token, .. } = *range;
-                    refused.push(NotSettled { first_position, count, first_token, refusal });
+                    let SettleRange {
+                        first_position,
+                        count,
+                        first_token,
+                        ..
+                    } = *range;
+                    refused.push(NotSettled {
+                        first_position,
+                        count,
+                        first_token,
+                        refusal,
+                    });
                 }
-                (Ok(()), Some(last)) if last_was_valid && continues(last, range) => last.count += range.count,
+                (Ok(()), Some(last)) if last_was_valid && continues(last, range) => {
+                    last.count += range.count
+                }
                 (Ok(()), _) => joined.push(*range),
             }
             last_was_valid = is_valid;
         }
-        let is_later = |range: &SettleRange| matches!(range.outcome(), To::Retry | To::Release | To::Park);
+        let is_later =
+            |range: &SettleRange| matches!(range.outcome(), To::Retry | To::Release | To::Park);
         let mut effects = Vec::new();
         let mut left = Vec::new();
         for later in [false, true] {
             for range in joined.iter().filter(|range| is_later(range) == later) {
-                let reason = (range.reason as usize).checked_sub(1).and_then(|at| command.reasons.get(at));
+                let reason = (range.reason as usize)
+                    .checked_sub(1)
+                    .and_then(|at| command.reasons.get(at));
                 let discarding = self.discarding();
                 let is_current = self.has_outboxes;
                 let sub = self.sub_of(queue, sub);
@@ -57,7 +75,11 @@ impl Naive {
         });
         let revoked = revoked.collect();
         self.effects.extend(effects);
-        Ok(Reply::Settled(Settled { refused, left, revoked }))
+        Ok(Reply::Settled(Settled {
+            refused,
+            left,
+            revoked,
+        }))
     }
 }
 
@@ -75,15 +97,25 @@ impl Sub {
     /// The messages of a range that the consumer holds under the tokens it names.
     fn judge(&self, consumer: u64, range: &SettleRange, refused: &mut Vec<NotSettled>) -> Vec<u64> {
         let mut held = Vec::new();
-        for (position, token) in (range.first_position..).zip(range.first_token..).take(range.count as usize)
+        for (position, token) in (range.first_position..)
+            .zip(range.first_token..)
+            .take(range.count as usize)
         {
             if self.is_held(consumer, position, token) {
                 held.push(position);
                 continue;
             }
-            let refusal =
-                if self.was_leased(position, token) { Refusal::StaleLease } else { Refusal::NeverLeased };
-            refused.push(NotSettled { first_position: position, count: 1, first_token: token, refusal });
+            let refusal = if self.was_leased(position, token) {
+                Refusal::StaleLease
+            } else {
+                Refusal::NeverLeased
+            };
+            refused.push(NotSettled {
+                first_position: position,
+                count: 1,
+                first_token: token,
+                refusal,
+            });
         }
         held
     }
@@ -105,7 +137,10 @@ impl Sub {
     ) -> Vec<Left> {
         let mut back = Vec::new();
         let mut left = Vec::new();
-        let failure = reason.split_once('\0').filter(|_| is_current).unwrap_or((reason, ""));
+        let failure = reason
+            .split_once('\0')
+            .filter(|_| is_current)
+            .unwrap_or((reason, ""));
         for position in held {
             match range.outcome() {
                 To::Unspecified | To::Extend => {}
@@ -122,7 +157,11 @@ impl Sub {
                     continue;
                 }
                 To::Extend => {
-                    let length_ms = if range.delay_ms == 0 { self.settings.lease_ms } else { range.delay_ms };
+                    let length_ms = if range.delay_ms == 0 {
+                        self.settings.lease_ms
+                    } else {
+                        range.delay_ms
+                    };
                     if let At::Leased { deadline_ms, .. } = &mut self.row_mut(*position).at {
                         *deadline_ms = now_ms.saturating_add(length_ms);
                     }
@@ -130,7 +169,9 @@ impl Sub {
                 }
                 To::Release if range.delay_ms > 0 => self.go_back(
                     *position,
-                    At::Retrying { at_ms: now_ms.saturating_add(range.delay_ms) },
+                    At::Retrying {
+                        at_ms: now_ms.saturating_add(range.delay_ms),
+                    },
                     now_ms,
                 ),
                 To::Release => self.go_back(*position, At::Ready, now_ms),
@@ -144,7 +185,13 @@ impl Sub {
                         0 => self.backoff_ms(*position, range.first_token, now_ms),
                         given => given,
                     };
-                    self.fail(*position, At::Retrying { at_ms: now_ms.saturating_add(delay_ms) }, now_ms)
+                    self.fail(
+                        *position,
+                        At::Retrying {
+                            at_ms: now_ms.saturating_add(delay_ms),
+                        },
+                        now_ms,
+                    )
                 }
                 To::Park => {
                     self.note_failure(*position, failure, now_ms);
@@ -158,7 +205,11 @@ impl Sub {
                 back.push(*position);
             }
             if let (To::Retry | To::Release, Some(how)) = (range.outcome(), went.left()) {
-                left.push(Left { first_position: *position, count: 1, how });
+                left.push(Left {
+                    first_position: *position,
+                    count: 1,
+                    how,
+                });
             }
         }
         self.revoke_behind(&back, now_ms, effects);

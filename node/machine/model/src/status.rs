@@ -32,13 +32,23 @@ impl Sub {
 
     pub(crate) fn note_outcome(&mut self, position: u64, outcome: EventKind) {
         use EventKind::{Acknowledged, Cancelled, Discarded, Dropped, Expired};
-        if matches!(outcome, Acknowledged | Cancelled | Discarded | Dropped | Expired)
-            && self.tracks(position)
+        if matches!(
+            outcome,
+            Acknowledged | Cancelled | Discarded | Dropped | Expired
+        ) && self.tracks(position)
         {
             let row = self.row(position).clone();
             let keep_ms = self.options.keep_status_ms;
-            self.statuses
-                .insert(row.id.clone(), Record { row, outcome, at_ms: None, keep_ms, result: Bytes::new() });
+            self.statuses.insert(
+                row.id.clone(),
+                Record {
+                    row,
+                    outcome,
+                    at_ms: None,
+                    keep_ms,
+                    result: Bytes::new(),
+                },
+            );
         }
     }
 
@@ -60,48 +70,96 @@ impl Naive {
     /// At the end of an entry: dates the new records, and forgets the expired ones.
     pub(crate) fn date_statuses(&mut self) {
         let now_ms = self.now_ms;
-        for sub in self.queues.values_mut().flat_map(|queue| queue.subs.values_mut()) {
-            sub.statuses.retain(|_, one| *one.at_ms.get_or_insert(now_ms) + one.keep_ms > now_ms);
+        for sub in self
+            .queues
+            .values_mut()
+            .flat_map(|queue| queue.subs.values_mut())
+        {
+            sub.statuses
+                .retain(|_, one| *one.at_ms.get_or_insert(now_ms) + one.keep_ms > now_ms);
         }
     }
 
     /// The status of the latest message with an id.
     pub fn status(&self, (queue, sub): (&Queue, &Sub), id: &str) -> Option<Status> {
-        let latest = sub.rows.iter().rfind(|row| row.id == id).filter(|row| row.at != At::Done);
+        let latest = sub
+            .rows
+            .iter()
+            .rfind(|row| row.id == id)
+            .filter(|row| row.at != At::Done);
         if let Some(row) = latest {
-            let message = Peeked { message: Bytes::new(), ..view::peeked(self, queue, sub, row) };
-            return Some(Status { message, progress: row.progress.clone(), finished: None });
+            let message = Peeked {
+                message: Bytes::new(),
+                ..view::peeked(self, queue, sub, row)
+            };
+            return Some(Status {
+                message,
+                progress: row.progress.clone(),
+                finished: None,
+            });
         }
-        let Record { row, outcome, at_ms, result, .. } = sub.statuses.get(id)?.clone();
-        let done = view::peeked(self, queue, sub, &Row { at: At::Done, ..row.clone() });
-        let message = Peeked { state: State::Done, message: Bytes::new(), ..done };
+        let Record {
+            row,
+            outcome,
+            at_ms,
+            result,
+            ..
+        } = sub.statuses.get(id)?.clone();
+        let done = view::peeked(
+            self,
+            queue,
+            sub,
+            &Row {
+                at: At::Done,
+                ..row.clone()
+            },
+        );
+        let message = Peeked {
+            state: State::Done,
+            message: Bytes::new(),
+            ..done
+        };
         Some(Status {
             message,
             progress: row.progress,
-            finished: Some(Finished { outcome, at_ms: at_ms?, result }),
+            finished: Some(Finished {
+                outcome,
+                at_ms: at_ms?,
+                result,
+            }),
         })
     }
 
-    pub(crate) fn cancel_in_any_state(&mut self, namespace: &str, one: &Cancel) -> Result<(), Refusal> {
+    pub(crate) fn cancel_in_any_state(
+        &mut self,
+        namespace: &str,
+        one: &Cancel,
+    ) -> Result<(), Refusal> {
         let queue = self.queue(namespace, &one.queue)?;
         let mut effects = Vec::new();
         let position = match one.id.as_str() {
             "" => one.position,
-            id => queue.find_id(id).ok_or_else(|| Refusal::UnknownId(id.into()))?,
+            id => queue
+                .find_id(id)
+                .ok_or_else(|| Refusal::UnknownId(id.into()))?,
         };
         let at = |sub: &Sub| sub.find(position).map_or(At::Done, |row| row.at);
         if queue.subs.values().any(|sub| at(sub) == At::Unseen) {
             let what = "a subscription that has not scanned the message yet";
-            return Err(Refusal::InUse { name: one.queue.clone(), what });
+            return Err(Refusal::InUse {
+                name: one.queue.clone(),
+                what,
+            });
         }
         if queue.subs.values().all(|sub| at(sub) == At::Done) {
             return Err(Refusal::UnknownMessage(position));
         }
         for sub in queue.subs.values_mut().filter(|sub| at(sub) != At::Done) {
             match at(sub) {
-                At::Leased { consumer, .. } => {
-                    effects.push(Effect::Revoked { consumer, lease: sub.lease(position) })
-                }
+                At::Leased { consumer, .. } => effects.push(Effect::Revoked {
+                    consumer,
+                    lease: sub.lease(position),
+                }),
                 At::Parked { .. } => drop(sub.parked_keys.remove(&sub.row(position).key.clone())),
                 _ => {}
             }

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_machine::command::{
-    CreateSub, DeleteSub, Filter, Forward, ForwardOn, Order, Pause, Seek, Settings, Start, StartKind,
-    SubOptions, UpdateSub,
+    CreateSub, DeleteSub, Filter, Forward, ForwardOn, Order, Pause, Seek, Settings, Start,
+    StartKind, SubOptions, UpdateSub,
 };
 use quorate_machine::effect::{Effect, Lease};
 use quorate_machine::read::Counts;
@@ -28,10 +28,18 @@ impl Sub {
         self.rows.push(Row {
             position: self.before + self.rows.len() as u64 + 1,
             key: message.content.key.clone(),
-            priority: if self.order() == Order::None { message.content.priority } else { 0 },
+            priority: if self.order() == Order::None {
+                message.content.priority
+            } else {
+                0
+            },
             due_ms: message.due_ms,
             expires_ms: message.expires_ms(),
-            at: if message.is_lost { At::Done } else { At::Unseen },
+            at: if message.is_lost {
+                At::Done
+            } else {
+                At::Unseen
+            },
             attempt: 1,
             deaths: 0,
             leases: 0,
@@ -76,13 +84,19 @@ impl Queue {
             Ok(StartKind::Unspecified | StartKind::Earliest) => Ok(first),
             Ok(StartKind::Latest) => Ok(next),
             Ok(StartKind::Position) if (first..=next).contains(&start.at) => Ok(start.at),
-            Ok(StartKind::Position) => Err(Refusal::OutOfRange { position: start.at, first, next }),
+            Ok(StartKind::Position) => Err(Refusal::OutOfRange {
+                position: start.at,
+                first,
+                next,
+            }),
             Ok(StartKind::Time) if start.at > now_ms + START_AHEAD_MS_MAX => Err(invalid("start")),
             Ok(StartKind::Time) => {
                 let is_later = |position: u64| {
                     self.is_stored(position) && self.message(position).published_at_ms >= start.at
                 };
-                Ok((first..next).find(|position| is_later(*position)).unwrap_or(next))
+                Ok((first..next)
+                    .find(|position| is_later(*position))
+                    .unwrap_or(next))
             }
         }
     }
@@ -90,10 +104,17 @@ impl Queue {
     /// Begins to look anew, at what is there from a position on; if the machine says how far it got, up to
     /// there.
     fn look_from(&self, sub: &mut Sub, start: u64, now_ms: u64, told: &mut Option<Vec<Step>>) {
-        self.messages.iter().for_each(|message| sub.note_new(message));
-        sub.rows.iter_mut().filter(|row| row.position < start).for_each(|row| row.at = At::Done);
+        self.messages
+            .iter()
+            .for_each(|message| sub.note_new(message));
+        sub.rows
+            .iter_mut()
+            .filter(|row| row.position < start)
+            .for_each(|row| row.at = At::Done);
         let all = told.is_none();
-        let to = match take_first(told, |step| step.kind == Kind::Begun && step.queue == self.id) {
+        let to = match take_first(told, |step| {
+            step.kind == Kind::Begun && step.queue == self.id
+        }) {
             Some(step) => step.end,
             None if all => self.next_position(),
             None => start,
@@ -169,10 +190,15 @@ impl Sub {
     ) -> usize {
         let queue = self.queue;
         let mut steps = 0;
-        let is_here = |step: &Step| (step.kind, step.queue, step.sub) == (Kind::Followed, queue, number);
+        let is_here =
+            |step: &Step| (step.kind, step.queue, step.sub) == (Kind::Followed, queue, number);
         if told.is_none() {
             for (consumer, leases) in std::mem::take(&mut self.following) {
-                effects.extend(leases.into_iter().map(|lease| Effect::Revoked { consumer, lease }));
+                effects.extend(
+                    leases
+                        .into_iter()
+                        .map(|lease| Effect::Revoked { consumer, lease }),
+                );
             }
         }
         while let Some(step) = take_first(told, is_here) {
@@ -180,9 +206,13 @@ impl Sub {
             let consumer = step.first;
             let end = step.end;
             let leases = self.following.remove(&consumer).unwrap_or_default();
-            let (lost, left): (Vec<Lease>, Vec<Lease>) =
-                leases.into_iter().partition(|lease| lease.first_position < end);
-            effects.extend(lost.into_iter().map(|lease| Effect::Revoked { consumer, lease }));
+            let (lost, left): (Vec<Lease>, Vec<Lease>) = leases
+                .into_iter()
+                .partition(|lease| lease.first_position < end);
+            effects.extend(
+                lost.into_iter()
+                    .map(|lease| Effect::Revoked { consumer, lease }),
+            );
             if end != u64::MAX {
                 self.following.insert(consumer, left);
             }
@@ -195,7 +225,9 @@ impl Naive {
     /// The consumers of a subscription.
     pub(crate) fn consumers_of(&self, queue: u64, sub: u32) -> Vec<u64> {
         let all = self.consumers.iter();
-        all.filter(|(_, row)| (row.queue, row.sub) == (queue, sub)).map(|(id, _)| *id).collect()
+        all.filter(|(_, row)| (row.queue, row.sub) == (queue, sub))
+            .map(|(id, _)| *id)
+            .collect()
     }
 
     /// As many of the consumers of a subscription follow as the machine says, or all. Returns how many steps
@@ -219,9 +251,16 @@ impl Naive {
         let some = is_left(self);
         let mut steps = self.end_told();
         // A subscription that is not there yet gets its number from a later command of the same entry.
-        while let Some(Step { queue, sub, kind: Kind::Followed, .. }) =
-            self.told.as_ref().and_then(|told| told.first()).copied()
-            && self.queues.values().any(|row| row.id == queue && row.subs.values().any(|row| row.id == sub))
+        while let Some(Step {
+            queue,
+            sub,
+            kind: Kind::Followed,
+            ..
+        }) = self.told.as_ref().and_then(|told| told.first()).copied()
+            && self
+                .queues
+                .values()
+                .any(|row| row.id == queue && row.subs.values().any(|row| row.id == sub))
         {
             match self.follow_at_once(queue, sub) {
                 0 => break,
@@ -237,7 +276,10 @@ impl Naive {
     /// A subscription has another number: so have its consumers.
     pub(crate) fn renumber(&mut self, queue: u64, before: u32, after: u32) {
         let is_here = |row: &&mut Consumer| (row.queue, row.sub) == (queue, before);
-        self.consumers.values_mut().filter(is_here).for_each(|row| row.sub = after);
+        self.consumers
+            .values_mut()
+            .filter(is_here)
+            .for_each(|row| row.sub = after);
         self.forget_leaving(|place| place == (queue, before));
     }
 
@@ -251,10 +293,16 @@ impl Naive {
         let settings = fields::settings(&command.settings)?;
         let filter = fields::filter(command.filter.as_ref())?;
         if let Some(known) = queue.subs.get(&command.name) {
-            if known.settings != settings || known.filter != filter || known.forward != command.forward {
+            if known.settings != settings
+                || known.filter != filter
+                || known.forward != command.forward
+            {
                 return Err(Refusal::SubscriptionExists(command.name.clone()));
             }
-            return Ok(Reply::SubCreated { settings, created: false });
+            return Ok(Reply::SubCreated {
+                settings,
+                created: false,
+            });
         }
         self.find_forward(&command.namespace, &command.forward)?;
         let queue = self.queue(&command.namespace, &command.queue)?;
@@ -263,7 +311,10 @@ impl Naive {
         }
         if queue.subs.len() >= SUBSCRIPTIONS_MAX {
             let limit = SUBSCRIPTIONS_MAX as u64;
-            return Err(Refusal::LimitReached { what: "subscriptions of a queue", limit });
+            return Err(Refusal::LimitReached {
+                what: "subscriptions of a queue",
+                limit,
+            });
         }
         queue.resolve(&command.start, now_ms)?;
         check("subscriptions", held + 1, space.quotas.subscriptions)?;
@@ -271,13 +322,18 @@ impl Naive {
         let kept = (settings, filter, command.forward.clone(), owner);
         let added = queue.add_sub(names, kept, &command.start, now_ms, &mut told);
         self.told = told;
-        added.map(|()| Reply::SubCreated { settings, created: true })
+        added.map(|()| Reply::SubCreated {
+            settings,
+            created: true,
+        })
     }
 
     pub(crate) fn update_sub(&mut self, command: &UpdateSub) -> Outcome {
         let forward = self.find_forward(&command.namespace, &command.forward);
         let owner = self.owner;
-        let sub = self.queue(&command.namespace, &command.queue)?.sub(&command.name)?;
+        let sub = self
+            .queue(&command.namespace, &command.queue)?
+            .sub(&command.name)?;
         let settings = fields::settings(&command.settings)?;
         let filter = fields::filter(command.filter.as_ref())?;
         fields::revision(command.revision, sub.revision)?;
@@ -297,7 +353,9 @@ impl Naive {
             sub.forward = command.forward.clone();
             sub.revision += 1;
         }
-        Ok(Reply::Updated { revision: sub.revision })
+        Ok(Reply::Updated {
+            revision: sub.revision,
+        })
     }
 
     pub(crate) fn delete_sub(&mut self, command: &DeleteSub) -> Outcome {
@@ -312,7 +370,11 @@ impl Naive {
     pub(crate) fn remove_sub(&mut self, namespace: &str, queue: &str, name: &str) -> Outcome {
         let queue = self.queue(namespace, queue)?;
         let queue_id = queue.id;
-        let Sub { id: sub, last_token, .. } = *queue.sub(name)?;
+        let Sub {
+            id: sub,
+            last_token,
+            ..
+        } = *queue.sub(name)?;
         queue.last_token = queue.last_token.max(last_token);
         queue.subs.retain(|_, row| row.id != sub);
         queue.is_unswept = true;
@@ -322,21 +384,31 @@ impl Naive {
     }
 
     pub(crate) fn pause(&mut self, command: &Pause) -> Outcome {
-        self.queue(&command.namespace, &command.queue)?.sub(&command.name)?.is_paused = command.paused;
+        self.queue(&command.namespace, &command.queue)?
+            .sub(&command.name)?
+            .is_paused = command.paused;
         Ok(Reply::Done)
     }
 
     pub(crate) fn seek(&mut self, command: &Seek) -> Outcome {
         let now_ms = self.now_ms;
         let mut told = self.told.clone();
-        let old = self.queue(&command.namespace, &command.queue)?.sub(&command.name)?.clone();
+        let old = self
+            .queue(&command.namespace, &command.queue)?
+            .sub(&command.name)?
+            .clone();
         let consumers = self.consumers_of(old.queue, old.id);
         let queue = self.queue(&command.namespace, &command.queue)?;
         let position = queue.resolve(&command.to, now_ms)?;
         // Who has not followed since the move before has lost nothing of what it holds now: that is nothing.
         let mut following = old.following.clone();
         for consumer in &consumers {
-            let held = || old.held(*consumer).into_iter().map(|position| old.lease(position)).collect();
+            let held = || {
+                old.held(*consumer)
+                    .into_iter()
+                    .map(|position| old.lease(position))
+                    .collect()
+            };
             following.entry(*consumer).or_insert_with(held);
         }
         // What is not begun anew: who is attached, what was said about it, and what leases were given.

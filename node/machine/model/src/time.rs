@@ -45,7 +45,9 @@ impl Naive {
                 }
             }
         }
-        self.queues.values_mut().for_each(|queue| queue.is_unswept = false);
+        self.queues
+            .values_mut()
+            .for_each(|queue| queue.is_unswept = false);
         self.unswept = false;
         Ok(Reply::Done)
     }
@@ -55,24 +57,44 @@ impl Naive {
         let now_ms = self.now_ms;
         let mut due: Vec<Due> = Vec::new();
         for queue in self.queues.values() {
-            due.extend(queue.declared.expires_at_ms.map(|time_ms| queue.due(time_ms, Kind::Unused, 0)));
+            due.extend(
+                queue
+                    .declared
+                    .expires_at_ms
+                    .map(|time_ms| queue.due(time_ms, Kind::Unused, 0)),
+            );
             for sub in queue.subs.values() {
                 due.extend(sub.open().filter_map(|row| sub.due(row)));
             }
-            for position in queue.batches.iter().flat_map(|batch| batch.first..batch.end) {
+            for position in queue
+                .batches
+                .iter()
+                .flat_map(|batch| batch.first..batch.end)
+            {
                 let message = queue.message(position);
                 if let Some(time_ms) = message.expires_ms().filter(|_| message.expiry_is_ahead) {
                     due.push(queue.due(time_ms, Kind::Expiry, position));
                 }
             }
             for batch in queue.batches.iter().filter(|batch| !batch.is_past) {
-                due.extend(queue.too_old_ms(batch).map(|time_ms| queue.due(time_ms, Kind::Retain, 0)));
+                due.extend(
+                    queue
+                        .too_old_ms(batch)
+                        .map(|time_ms| queue.due(time_ms, Kind::Retain, 0)),
+                );
             }
         }
         for (id, row) in &self.producers {
             let time_ms = row.look_at_ms;
             let kind = Kind::Producer;
-            due.push(Due { time_ms, kind, namespace: 0, queue: 0, sub: 0, first: *id });
+            due.push(Due {
+                time_ms,
+                kind,
+                namespace: 0,
+                queue: 0,
+                sub: 0,
+                first: *id,
+            });
         }
         for (id, job) in &self.jobs {
             due.push(Due {
@@ -84,15 +106,36 @@ impl Naive {
                 first: *id,
             });
         }
-        for (id, outbox) in self.outboxes.iter().filter(|(id, _)| !self.due_outboxes.contains(id)) {
+        for (id, outbox) in self
+            .outboxes
+            .iter()
+            .filter(|(id, _)| !self.due_outboxes.contains(id))
+        {
             let time_ms = outbox.due_ms;
             let kind = Kind::Outbox;
-            due.push(Due { time_ms, kind, namespace: 0, queue: 0, sub: 0, first: *id });
+            due.push(Due {
+                time_ms,
+                kind,
+                namespace: 0,
+                queue: 0,
+                sub: 0,
+                first: *id,
+            });
         }
         for (number, kept) in (0..).zip(self.kv.values()) {
-            let at = |time_ms| Due { time_ms, kind: Kind::Kv, namespace: 0, queue: 0, sub: 0, first: number };
+            let at = |time_ms| Due {
+                time_ms,
+                kind: Kind::Kv,
+                namespace: 0,
+                queue: 0,
+                sub: 0,
+                first: number,
+            };
             due.extend(kept.expires_ms.map(at));
-            due.extend(kept.join_due_ms().map(|time_ms| Due { kind: Kind::Join, ..at(time_ms) }));
+            due.extend(kept.join_due_ms().map(|time_ms| Due {
+                kind: Kind::Join,
+                ..at(time_ms)
+            }));
         }
         due.retain(|one| one.time_ms <= now_ms);
         due.sort();
@@ -106,7 +149,10 @@ impl Naive {
             self.complain("a tick does not say that it began".into());
         }
         let released = self.release() && self.follow_on();
-        let behind = self.queues.values().filter(|queue| queue.subs.values().any(|sub| sub.is_behind()));
+        let behind = self
+            .queues
+            .values()
+            .filter(|queue| queue.subs.values().any(|sub| sub.is_behind()));
         let behind: Vec<_> = behind.map(|queue| queue.id).collect();
         let mut rest = &due[..];
         let mut steps = 0;
@@ -128,7 +174,11 @@ impl Naive {
                     .map_or(0, |one| one.namespace),
                 queue: step.queue,
                 sub: step.sub,
-                first: if matches!(step.kind, Kind::Retain | Kind::Kv | Kind::Join) { 0 } else { step.first },
+                first: if matches!(step.kind, Kind::Retain | Kind::Kv | Kind::Join) {
+                    0
+                } else {
+                    step.first
+                },
             };
             let before = rest.partition_point(|one| *one < given);
             if let Some(skipped) = rest[..before].iter().find(|one| self.is_open(**one)) {
@@ -137,7 +187,10 @@ impl Naive {
             rest = &rest[before..];
             rest = &rest[self.carry_out_step(step, rest)..];
         }
-        if let Some(left) = rest.iter().find(|one| released && steps == 0 && self.is_open(**one)) {
+        if let Some(left) = rest
+            .iter()
+            .find(|one| released && steps == 0 && self.is_open(**one))
+        {
             self.complain(format!("a tick did nothing, and {left:?} was due"));
         }
         // What has left is not there any more to be looked at.
@@ -156,7 +209,8 @@ impl Naive {
     /// Does what is due within a step. Returns how much of it is over.
     fn carry_out_step(&mut self, step: Step, due: &[Due]) -> usize {
         let is_in = |one: &&Due| {
-            (one.time_ms, one.kind, one.queue, one.sub) == (step.time_ms, step.kind, step.queue, step.sub)
+            (one.time_ms, one.kind, one.queue, one.sub)
+                == (step.time_ms, step.kind, step.queue, step.sub)
         };
         let some = match step.kind {
             Kind::Retain => {
@@ -168,7 +222,11 @@ impl Naive {
                 return due.iter().take(1).take_while(is_in).count();
             }
             Kind::Kv | Kind::Join => due.iter().take(1).take_while(is_in).count(),
-            _ => due.iter().take_while(is_in).take_while(|one| one.first < step.end).count(),
+            _ => due
+                .iter()
+                .take_while(is_in)
+                .take_while(|one| one.first < step.end)
+                .count(),
         };
         due[..some].iter().for_each(|one| self.carry_out_due(*one));
         some
@@ -176,41 +234,73 @@ impl Naive {
 
     /// Batches that got too old leave, as far as the machine got.
     fn let_go(&mut self, step: Step) {
-        let Some(queue) = self.queues.values_mut().find(|queue| queue.id == step.queue) else {
+        let Some(queue) = self
+            .queues
+            .values_mut()
+            .find(|queue| queue.id == step.queue)
+        else {
             return;
         };
-        let wrong = queue.let_go(step.time_ms, step.first, step.end, &mut self.effects).err();
-        wrong.into_iter().for_each(|wrong| self.complain(format!("{step:?}: {wrong}")));
+        let wrong = queue
+            .let_go(step.time_ms, step.first, step.end, &mut self.effects)
+            .err();
+        wrong
+            .into_iter()
+            .for_each(|wrong| self.complain(format!("{step:?}: {wrong}")));
     }
 
     /// A subscription that was behind looks at what comes next.
     fn look_on(&mut self, step: Step) {
         self.take_turn((step.queue, step.sub));
         let now_ms = self.now_ms;
-        let Some(queue) = self.queues.values_mut().find(|queue| queue.id == step.queue) else { return };
-        let Some(name) = queue.subs.iter().find(|(_, sub)| sub.id == step.sub).map(|(name, _)| name.clone())
+        let Some(queue) = self
+            .queues
+            .values_mut()
+            .find(|queue| queue.id == step.queue)
         else {
             return;
         };
-        let Some(mut sub) = queue.subs.remove(&name) else { return };
-        let next = sub.open().find(|row| row.at == At::Unseen).map(|row| row.position);
+        let Some(name) = queue
+            .subs
+            .iter()
+            .find(|(_, sub)| sub.id == step.sub)
+            .map(|(name, _)| name.clone())
+        else {
+            return;
+        };
+        let Some(mut sub) = queue.subs.remove(&name) else {
+            return;
+        };
+        let next = sub
+            .open()
+            .find(|row| row.at == At::Unseen)
+            .map(|row| row.position);
         queue.look_up_to(&mut sub, step.end, now_ms);
         queue.subs.insert(name, sub);
         let is_first = |next| (step.first..next).all(|between| queue.message(between).is_lost);
         if next.is_some_and(|next| next < step.first || !is_first(next)) {
-            self.complain(format!("{step:?}, and {next:?} is the first that it has not looked at"));
+            self.complain(format!(
+                "{step:?}, and {next:?} is the first that it has not looked at"
+            ));
         }
     }
 
     /// No subscription has a second turn while another one waits for its own.
     fn take_turn(&mut self, of: (u64, u32)) {
         let before = std::mem::take(&mut self.passed_over);
-        let subs = self.queues.values().flat_map(|queue| queue.subs.values().map(|sub| (queue.id, sub)));
-        let behind = subs.filter(|(_, sub)| sub.is_behind()).map(|(queue, sub)| (queue, sub.id));
+        let subs = self
+            .queues
+            .values()
+            .flat_map(|queue| queue.subs.values().map(|sub| (queue.id, sub)));
+        let behind = subs
+            .filter(|(_, sub)| sub.is_behind())
+            .map(|(queue, sub)| (queue, sub.id));
         for waiting in behind.filter(|id| *id != of).collect::<Vec<_>>() {
             let first = before.get(&waiting).copied();
             if first == Some(of) {
-                self.complain(format!("{of:?} examines messages again, and {waiting:?} has had no turn"));
+                self.complain(format!(
+                    "{of:?} examines messages again, and {waiting:?} has had no turn"
+                ));
             }
             self.passed_over.insert(waiting, first.unwrap_or(of));
         }
@@ -220,18 +310,26 @@ impl Naive {
     fn is_open(&self, due: Due) -> bool {
         let queue = self.queues.values().find(|queue| queue.id == due.queue);
         match due.kind {
-            Kind::Producer => self.producers.get(&due.first).is_some_and(|row| row.look_at_ms == due.time_ms),
+            Kind::Producer => self
+                .producers
+                .get(&due.first)
+                .is_some_and(|row| row.look_at_ms == due.time_ms),
             Kind::Unused => queue.is_some(),
             Kind::Kv | Kind::Outbox | Kind::Join => true, // nothing else removes them in a tick
-            Kind::Job => self.jobs.get(&due.first).is_some_and(|job| job.due_ms == due.time_ms),
+            Kind::Job => self
+                .jobs
+                .get(&due.first)
+                .is_some_and(|job| job.due_ms == due.time_ms),
             Kind::Expiry => queue.is_some_and(|queue| {
                 let is_left = |sub: &Sub| !matches!(sub.row(due.first).at, At::Done | At::Unseen);
                 queue.message(due.first).expiry_is_ahead && queue.subs.values().any(is_left)
             }),
             Kind::Retain => queue.is_some_and(|queue| {
                 // What came before it in the tick may have been the last that needed a batch.
-                let mut within =
-                    queue.batches.iter().filter(|batch| !batch.is_past && queue.is_needed(batch));
+                let mut within = queue
+                    .batches
+                    .iter()
+                    .filter(|batch| !batch.is_past && queue.is_needed(batch));
                 within.any(|batch| queue.too_old_ms(batch) == Some(due.time_ms))
             }),
             _ => {
@@ -250,7 +348,8 @@ impl Naive {
                 if let Some(row) = self.producers.get_mut(&due.first) {
                     row.look_at_ms = row.used_at_ms + row.ttl_ms;
                 }
-                self.producers.retain(|id, row| *id != due.first || row.look_at_ms > now_ms);
+                self.producers
+                    .retain(|id, row| *id != due.first || row.look_at_ms > now_ms);
             }
             Kind::Unused => self.delete_unused(due.queue),
             Kind::Outbox => self.due_outboxes.push(due.first),
@@ -258,21 +357,37 @@ impl Naive {
             Kind::Join => self.time_out_join(due.time_ms),
             _ => {}
         }
-        let Some(queue) = self.queues.values_mut().find(|queue| queue.id == due.queue) else { return };
+        let Some(queue) = self.queues.values_mut().find(|queue| queue.id == due.queue) else {
+            return;
+        };
         if due.kind == Kind::Expiry {
             queue.messages[(due.first - 1 - queue.before) as usize].expiry_is_ahead = false;
-            queue.subs.values_mut().for_each(|sub| sub.expire(due.first, due.time_ms));
+            queue
+                .subs
+                .values_mut()
+                .for_each(|sub| sub.expire(due.first, due.time_ms));
         }
         if due.kind == Kind::Retain {
             let next = queue.next_position();
             // They are looked for by what they are: what is too old by then is.
             let _ = queue.let_go(due.time_ms, 0, next, &mut self.effects);
         }
-        let Some(sub) = queue.subs.values_mut().find(|sub| sub.id == due.sub && is_open) else { return };
+        let Some(sub) = queue
+            .subs
+            .values_mut()
+            .find(|sub| sub.id == due.sub && is_open)
+        else {
+            return;
+        };
         match due.kind {
             Kind::Lease => {
-                let At::Leased { consumer, .. } = sub.row(due.first).at else { return };
-                let holder = self.consumers.get(&consumer).map_or(Away::Unheard, |row| row.away);
+                let At::Leased { consumer, .. } = sub.row(due.first).at else {
+                    return;
+                };
+                let holder = self
+                    .consumers
+                    .get(&consumer)
+                    .map_or(Away::Unheard, |row| row.away);
                 sub.lease_over(due.first, holder, now_ms, &mut self.effects);
             }
             Kind::Retry | Kind::Delay => sub.row_mut(due.first).at = At::Ready,
@@ -307,7 +422,9 @@ impl Naive {
             if position > 0 {
                 return Err(invalid("id"));
             }
-            position = queue.find_id(id).ok_or_else(|| Refusal::UnknownId(id.clone()))?;
+            position = queue
+                .find_id(id)
+                .ok_or_else(|| Refusal::UnknownId(id.clone()))?;
         }
         let has = |sub: &&mut Sub| sub.find(position).is_some_and(|row| row.at != At::Done);
         let subs: Vec<&mut Sub> = queue.subs.values_mut().filter(has).collect();
@@ -325,7 +442,8 @@ impl Naive {
             return Ok(Reply::Done);
         }
         let id = queue.message(position).content.id.clone();
-        let due_ms = self.move_timeout(command, &id, position, command.deliver_at_ms.max(now_ms))?;
+        let due_ms =
+            self.move_timeout(command, &id, position, command.deliver_at_ms.max(now_ms))?;
         let queue = self.queue(&command.namespace, &command.queue)?;
         let mut subs: Vec<&mut Sub> = queue.subs.values_mut().filter(has).collect();
         let message = &mut queue.messages[(position - 1 - queue.before) as usize];
@@ -345,12 +463,25 @@ impl Naive {
 
 impl Queue {
     fn due(&self, time_ms: u64, kind: Kind, first: u64) -> Due {
-        Due { time_ms, kind, namespace: self.namespace, queue: self.id, sub: 0, first }
+        Due {
+            time_ms,
+            kind,
+            namespace: self.namespace,
+            queue: self.id,
+            sub: 0,
+            first,
+        }
     }
 
     /// Of the batches that begin within `from..to` and are beyond the bounds at a time, the messages up to
     /// `to` leave. It is wrong if others are there.
-    fn let_go(&mut self, time_ms: u64, from: u64, to: u64, effects: &mut Vec<Effect>) -> Result<(), String> {
+    fn let_go(
+        &mut self,
+        time_ms: u64,
+        from: u64,
+        to: u64,
+        effects: &mut Vec<Effect>,
+    ) -> Result<(), String> {
         let waits = self.settings.retain.until_done;
         let mut wrong = Ok(());
         for at in 0..self.batches.len() {
@@ -386,7 +517,14 @@ impl Sub {
         let namespace = self.namespace;
         let queue = self.queue;
         let sub = self.id;
-        Some(Due { time_ms, kind, namespace, queue, sub, first: row.position })
+        Some(Due {
+            time_ms,
+            kind,
+            namespace,
+            queue,
+            sub,
+            first: row.position,
+        })
     }
 
     /// A lease ends; of those behind it in its domain, whatever is over by now ends with it, and the others
@@ -395,18 +533,33 @@ impl Sub {
         if !self.end_lease(position, holder, now_ms, effects).revokes() {
             return;
         }
-        let is_over = |row: &&Row| matches!(row.at, At::Leased { deadline_ms, .. } if deadline_ms <= now_ms);
+        let is_over =
+            |row: &&Row| matches!(row.at, At::Leased { deadline_ms, .. } if deadline_ms <= now_ms);
         let behind = |row: &&Row| self.is_behind_any(row, &[position]);
-        let over: Vec<u64> = self.open().filter(is_over).filter(behind).map(|row| row.position).collect();
+        let over: Vec<u64> = self
+            .open()
+            .filter(is_over)
+            .filter(behind)
+            .map(|row| row.position)
+            .collect();
         for position in over {
             self.end_lease(position, holder, now_ms, effects);
         }
         self.revoke_behind(&[position], now_ms, effects);
     }
 
-    fn end_lease(&mut self, position: u64, holder: Away, now_ms: u64, effects: &mut Vec<Effect>) -> Went {
+    fn end_lease(
+        &mut self,
+        position: u64,
+        holder: Away,
+        now_ms: u64,
+        effects: &mut Vec<Effect>,
+    ) -> Went {
         if let At::Leased { consumer, .. } = self.row(position).at {
-            effects.push(Effect::Revoked { consumer, lease: self.lease(position) });
+            effects.push(Effect::Revoked {
+                consumer,
+                lease: self.lease(position),
+            });
         }
         self.trace(position, EventKind::LeaseExpired, "");
         match holder {

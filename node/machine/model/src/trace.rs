@@ -10,10 +10,19 @@ impl Sub {
     pub(crate) fn trace(&mut self, position: u64, kind: EventKind, reason: &str) {
         let row = self.row(position);
         let (consumer, token, attempt) = match row.at {
-            At::Leased { consumer, token, .. } => (consumer, token, row.attempt),
+            At::Leased {
+                consumer, token, ..
+            } => (consumer, token, row.attempt),
             _ => (0, 0, 0),
         };
-        self.traced.push(Event { position, kind, consumer, token, attempt, reason: reason.into() });
+        self.traced.push(Event {
+            position,
+            kind,
+            consumer,
+            token,
+            attempt,
+            reason: reason.into(),
+        });
         self.note_outcome(position, kind);
     }
 }

@@ -4,12 +4,14 @@
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_machine::command::{
-    Cancel, Condition, IDEMPOTENCY_PREFIX, JoinKind, LeaseRange, Outcome as To, Permission, PublishTo, Put,
-    Require, Reschedule, Resource, SettleLease, SettleRange, Transact,
+    Cancel, Condition, IDEMPOTENCY_PREFIX, JoinKind, LeaseRange, Outcome as To, Permission,
+    PublishTo, Put, Require, Reschedule, Resource, SettleLease, SettleRange, Transact,
 };
 use quorate_machine::effect::{Effect, key_hash};
 use quorate_machine::message::{Message, attributes};
-use quorate_machine::reply::{Found, Outcome, Part, Placed, PositionRun, Refusal, Reply, Transacted};
+use quorate_machine::reply::{
+    Found, Outcome, Part, Placed, PositionRun, Refusal, Reply, Transacted,
+};
 
 use crate::fields;
 use crate::filter::is_route;
@@ -24,17 +26,26 @@ impl Naive {
         let has_session = command.producer > 0 || command.epoch > 0 || command.seq > 0;
         let mut acked = 0;
         if has_session {
-            let row = self.producers.get(&command.producer).ok_or(Refusal::UnknownProducer)?;
+            let row = self
+                .producers
+                .get(&command.producer)
+                .ok_or(Refusal::UnknownProducer)?;
             if row.namespace != namespace {
                 return Err(Refusal::UnknownProducer);
             }
             if row.epoch != command.epoch {
-                return Err(Refusal::ProducerFenced { given: command.epoch, current: row.epoch });
+                return Err(Refusal::ProducerFenced {
+                    given: command.epoch,
+                    current: row.epoch,
+                });
             }
             acked = row.transactions_acked.max(command.acked_seq);
             fields::seq(command.seq, acked)?;
             if let Some(known) = row.transactions.get(&command.seq) {
-                return Ok(Reply::Transacted(Transacted { duplicate: true, ..known.clone() }));
+                return Ok(Reply::Transacted(Transacted {
+                    duplicate: true,
+                    ..known.clone()
+                }));
             }
         }
         fields::transaction(command)?;
@@ -47,7 +58,10 @@ impl Naive {
             own.carry_out_all(command)
         });
         self.deferred.clear();
-        let done = Transacted { transit: self.transit.span, ..done? };
+        let done = Transacted {
+            transit: self.transit.span,
+            ..done?
+        };
         if has_session && let Some(row) = self.producers.get_mut(&command.producer) {
             row.transactions.insert(command.seq, done.clone());
             row.transactions_acked = acked;
@@ -59,7 +73,11 @@ impl Naive {
     fn carry_out_all(&mut self, command: &Transact) -> Result<Transacted, Refusal> {
         for (nth, require) in (0..).zip(&command.require) {
             if let Some(found) = self.unmet(command, require)? {
-                return Err(Refusal::PreconditionFailed { part: Part::Require, nth, found });
+                return Err(Refusal::PreconditionFailed {
+                    part: Part::Require,
+                    nth,
+                    found,
+                });
             }
         }
         for lease in &command.settle {
@@ -79,10 +97,16 @@ impl Naive {
             self.cancel(&command.namespace, one)?;
         }
         for (nth, one) in (0..).zip(&command.take_parked) {
-            let sub = self.queue(&command.namespace, &one.queue)?.sub(&one.subscription)?;
+            let sub = self
+                .queue(&command.namespace, &one.queue)?
+                .sub(&one.subscription)?;
             if !sub.take_parked(one.position) {
                 let found = Found::NotParked(one.position);
-                return Err(Refusal::PreconditionFailed { part: Part::TakeParked, nth, found });
+                return Err(Refusal::PreconditionFailed {
+                    part: Part::TakeParked,
+                    nth,
+                    found,
+                });
             }
         }
         let mut done = Transacted::default();
@@ -104,38 +128,75 @@ impl Naive {
         for (nth, join) in (command.publish.len() as u32..).zip(&command.joins) {
             self.join(&command.namespace, join, &command.joins, nth, &mut done)?;
         }
-        for put in command.put.iter().filter(|put| put.delete && is_continued(&put.key)) {
+        for put in command
+            .put
+            .iter()
+            .filter(|put| put.delete && is_continued(&put.key))
+        {
             self.write_key(&command.namespace, put, true)?;
         }
         Ok(done)
     }
 
     pub(crate) fn cancel(&mut self, namespace: &str, one: &Cancel) -> Result<(), Refusal> {
-        if self.has_joins && one.position == 0 && one.id.starts_with("event/") && !namespace.contains('@') {
+        if self.has_joins
+            && one.position == 0
+            && one.id.starts_with("event/")
+            && !namespace.contains('@')
+        {
             return self.cancel(&quorate_terms::partitions::bind(namespace, 0), one);
         }
         if self.cancel_waiter(namespace, one)? {
             return Ok(());
         }
         self.queue(namespace, &one.queue)?;
-        let Cancel { queue, id, position, .. } = one.clone();
-        let cancel = Reschedule { namespace: namespace.into(), queue, id, position, deliver_at_ms: 0 };
+        let Cancel {
+            queue,
+            id,
+            position,
+            ..
+        } = one.clone();
+        let cancel = Reschedule {
+            namespace: namespace.into(),
+            queue,
+            id,
+            position,
+            deliver_at_ms: 0,
+        };
         let done = match one.in_any_state {
             true => self.cancel_in_any_state(namespace, one),
             false => self.reschedule(&cancel).map(drop),
         };
         match done {
-            Err(refusal) if !one.if_delayed || matches!(refusal, Refusal::InUse { .. }) => Err(refusal),
+            Err(refusal) if !one.if_delayed || matches!(refusal, Refusal::InUse { .. }) => {
+                Err(refusal)
+            }
             _ => Ok(()),
         }
     }
 
-    fn publish_part(&mut self, command: &Transact, nth: u32, done: &mut Transacted) -> Result<(), Refusal> {
+    fn publish_part(
+        &mut self,
+        command: &Transact,
+        nth: u32,
+        done: &mut Transacted,
+    ) -> Result<(), Refusal> {
         let namespace = &command.namespace;
-        let PublishTo { queue, lengths, messages, attributes } = &command.publish[nth as usize];
+        let PublishTo {
+            queue,
+            lengths,
+            messages,
+            attributes,
+        } = &command.publish[nth as usize];
         fields::messages(lengths, messages)?;
         let messages = cut(lengths, messages);
-        let placed = |positions| vec![Placed { queue: queue.clone(), positions, nth }];
+        let placed = |positions| {
+            vec![Placed {
+                queue: queue.clone(),
+                positions,
+                nth,
+            }]
+        };
         let published = match queue.as_str() {
             "$exchanges" if partition(namespace) > 0 => {
                 return self.pass_to_exchanges(command, nth, &messages, done);
@@ -156,47 +217,84 @@ impl Naive {
     /// What is the case instead of a requirement.
     fn unmet(&mut self, command: &Transact, require: &Require) -> Result<Option<Found>, Refusal> {
         let namespace = &command.namespace;
-        Ok(match require.condition.as_ref().ok_or_else(|| invalid("require"))? {
-            Condition::Version(wanted) => {
-                fields::key(&wanted.key)?;
-                let version = self.kv.get(&path(namespace, &wanted.key)).map_or(0, |kept| kept.version);
-                (version != wanted.version).then_some(Found::Version(version))
-            }
-            Condition::Tail(wanted) => {
-                let last = self.queue(namespace, &wanted.queue)?.next_position() - 1;
-                (last != wanted.position).then_some(Found::Tail(last))
-            }
-            Condition::LengthBelow(wanted) => {
-                let sub = self.queue(namespace, &wanted.queue)?.sub(&wanted.subscription)?;
-                let length = sub.open().filter(|row| row.at != At::Done).count() as u64;
-                (length >= wanted.length).then_some(Found::Length(length))
-            }
-            Condition::Held(LeaseRange { queue, subscription, first_position, count, first_token }) => {
-                let first_position = *first_position;
-                let count = *count;
-                let first_token = *first_token;
-                let outcome = To::Extend.into();
-                let range =
-                    SettleRange { first_position, count, first_token, outcome, ..SettleRange::default() };
-                fields::range(&range, &[])?;
-                let leaving: Vec<u64> = self.leaving.keys().copied().collect();
-                let sub = self.queue(namespace, queue)?.sub(subscription)?;
-                sub.held_as_named(&range, &leaving).err().map(Found::NotHeld)
-            }
-        })
+        Ok(
+            match require
+                .condition
+                .as_ref()
+                .ok_or_else(|| invalid("require"))?
+            {
+                Condition::Version(wanted) => {
+                    fields::key(&wanted.key)?;
+                    let version = self
+                        .kv
+                        .get(&path(namespace, &wanted.key))
+                        .map_or(0, |kept| kept.version);
+                    (version != wanted.version).then_some(Found::Version(version))
+                }
+                Condition::Tail(wanted) => {
+                    let last = self.queue(namespace, &wanted.queue)?.next_position() - 1;
+                    (last != wanted.position).then_some(Found::Tail(last))
+                }
+                Condition::LengthBelow(wanted) => {
+                    let sub = self
+                        .queue(namespace, &wanted.queue)?
+                        .sub(&wanted.subscription)?;
+                    let length = sub.open().filter(|row| row.at != At::Done).count() as u64;
+                    (length >= wanted.length).then_some(Found::Length(length))
+                }
+                Condition::Held(LeaseRange {
+                    queue,
+                    subscription,
+                    first_position,
+                    count,
+                    first_token,
+                }) => {
+                    let first_position = *first_position;
+                    let count = *count;
+                    let first_token = *first_token;
+                    let outcome = To::Extend.into();
+                    let range = SettleRange {
+                        first_position,
+                        count,
+                        first_token,
+                        outcome,
+                        ..SettleRange::default()
+                    };
+                    fields::range(&range, &[])?;
+                    let leaving: Vec<u64> = self.leaving.keys().copied().collect();
+                    let sub = self.queue(namespace, queue)?.sub(subscription)?;
+                    sub.held_as_named(&range, &leaving)
+                        .err()
+                        .map(Found::NotHeld)
+                }
+            },
+        )
     }
 
-    fn settle_lease(&mut self, command: &Transact, nth: u32, lease: &SettleLease) -> Result<(), Refusal> {
+    fn settle_lease(
+        &mut self,
+        command: &Transact,
+        nth: u32,
+        lease: &SettleLease,
+    ) -> Result<(), Refusal> {
         let now_ms = self.now_ms;
         let mut effects = Vec::new();
         let leaving: Vec<u64> = self.leaving.keys().copied().collect();
         let discarding = self.discarding();
         let is_current = self.has_outboxes;
-        let sub = self.queue(&command.namespace, &lease.queue)?.sub(&lease.subscription)?;
-        let held = sub.held_as_named(&lease.range, &leaving).map_err(|position| {
-            Refusal::PreconditionFailed { part: Part::Settle, nth, found: Found::NotHeld(position) }
-        })?;
-        let reason = (lease.range.reason as usize).checked_sub(1).and_then(|at| command.reasons.get(at));
+        let sub = self
+            .queue(&command.namespace, &lease.queue)?
+            .sub(&lease.subscription)?;
+        let held = sub
+            .held_as_named(&lease.range, &leaving)
+            .map_err(|position| Refusal::PreconditionFailed {
+                part: Part::Settle,
+                nth,
+                found: Found::NotHeld(position),
+            })?;
+        let reason = (lease.range.reason as usize)
+            .checked_sub(1)
+            .and_then(|at| command.reasons.get(at));
         sub.carry_out(
             &lease.range,
             &held,
@@ -219,16 +317,27 @@ impl Naive {
         messages: &[Bytes],
         attributes: u32,
     ) -> Result<Vec<PositionRun>, Refusal> {
-        self.whole_queue(namespace, name)?.check_messages(messages, attributes)?;
+        self.whole_queue(namespace, name)?
+            .check_messages(messages, attributes)?;
         self.place(namespace, name, messages)
     }
 
     /// Each message gets into every queue that has a route for its subject.
-    fn route(&mut self, namespace: &str, nth: u32, messages: &[Bytes]) -> Result<Vec<Placed>, Refusal> {
+    fn route(
+        &mut self,
+        namespace: &str,
+        nth: u32,
+        messages: &[Bytes],
+    ) -> Result<Vec<Placed>, Refusal> {
         let content = |bytes: &Bytes| Message::decode(bytes.clone()).unwrap_or_default();
         let takes = |naive: &Self, queue: &Queue, subject: &str| {
             queue.routes.iter().any(|route| is_route(route, subject))
-                && naive.may(queue.owner, namespace, &[Permission::Consume], (Resource::Subject, subject))
+                && naive.may(
+                    queue.owner,
+                    namespace,
+                    &[Permission::Consume],
+                    (Resource::Subject, subject),
+                )
         };
         let id = self.space(namespace)?.id;
         for message in messages {
@@ -240,23 +349,38 @@ impl Naive {
             if let Some((path, _)) = self.queues.iter().find(is_stopped) {
                 return Err(Refusal::Stopped(parts(path).1.into()));
             }
-            if !self.queues.values().any(|queue| queue.namespace == id && takes(self, queue, &subject)) {
+            if !self
+                .queues
+                .values()
+                .any(|queue| queue.namespace == id && takes(self, queue, &subject))
+            {
                 return Err(Refusal::Unroutable(subject));
             }
         }
         let mut placed = Vec::new();
         let is_here = |(_, row): &(&String, &Queue)| row.namespace == id;
-        let paths: Vec<String> = self.queues.iter().filter(is_here).map(|(path, _)| path.clone()).collect();
+        let paths: Vec<String> = self
+            .queues
+            .iter()
+            .filter(is_here)
+            .map(|(path, _)| path.clone())
+            .collect();
         for path in paths {
             let row = &self.queues[&path];
             let queue = parts(&path).1.to_owned();
             let wanted = |bytes: &&Bytes| takes(self, row, &content(bytes).subject);
             let some: Vec<Bytes> = messages.iter().filter(wanted).cloned().collect();
             if !some.is_empty() {
-                let attributes = some.iter().fold(0, |all, bytes| all | attributes(&content(bytes)));
+                let attributes = some
+                    .iter()
+                    .fold(0, |all, bytes| all | attributes(&content(bytes)));
                 self.unless_deferred(namespace, &queue)?;
                 let positions = self.publish_to((namespace, &queue), &some, attributes)?;
-                placed.push(Placed { queue, positions, nth });
+                placed.push(Placed {
+                    queue,
+                    positions,
+                    nth,
+                });
             }
         }
         Ok(placed)
@@ -285,7 +409,12 @@ impl Naive {
                 is_record,
                 is_join,
             };
-            if self.kv.insert(path, kept).is_none_or(|old| old.is_record != is_record) && needs_quota {
+            if self
+                .kv
+                .insert(path, kept)
+                .is_none_or(|old| old.is_record != is_record)
+                && needs_quota
+            {
                 let (keys, records) = self.keys_in(namespace);
                 match is_record {
                     true => check("idempotency_keys", records, space.quotas.idempotency_keys)?,
@@ -293,28 +422,44 @@ impl Naive {
                 }
             }
         }
-        self.effects.push(Effect::KvChanged { namespace: space.id, key: key_hash(&put.key) });
+        self.effects.push(Effect::KvChanged {
+            namespace: space.id,
+            key: key_hash(&put.key),
+        });
         Ok(space.last_version)
     }
 
     /// How many keys a namespace has in its KV, and how many idempotency keys.
     pub fn keys_in(&self, namespace: &str) -> (u64, u64) {
         let namespace = stored(namespace);
-        let here = self.kv.iter().filter(|(path, _)| parts(path).0 == namespace);
+        let here = self
+            .kv
+            .iter()
+            .filter(|(path, _)| parts(path).0 == namespace);
         here.fold((0, 0), |sum, (_, kept)| {
-            (sum.0 + u64::from(!kept.is_record), sum.1 + u64::from(kept.is_record))
+            (
+                sum.0 + u64::from(!kept.is_record),
+                sum.1 + u64::from(kept.is_record),
+            )
         })
     }
 
     /// The first key whose time is this one is absent.
     pub(crate) fn expire_key(&mut self, time_ms: u64) {
         let is_over = |kept: &Kept| kept.expires_ms == Some(time_ms);
-        let over = self.kv.iter().find(|(_, kept)| is_over(kept)).map(|(key, _)| key.clone());
+        let over = self
+            .kv
+            .iter()
+            .find(|(_, kept)| is_over(kept))
+            .map(|(key, _)| key.clone());
         if let Some(key) = over {
             self.kv.remove(&key);
             let (namespace, key) = parts(&key);
             let namespace = self.space(namespace).map_or(0, |space| space.id);
-            self.effects.push(Effect::KvChanged { namespace, key: key_hash(key) });
+            self.effects.push(Effect::KvChanged {
+                namespace,
+                key: key_hash(key),
+            });
         }
     }
 }
@@ -329,7 +474,9 @@ impl Sub {
         };
         let first = holder(range.first_position).ok_or(range.first_position)?;
         let mut held = Vec::new();
-        for (position, token) in (range.first_position..).zip(range.first_token..).take(range.count as usize)
+        for (position, token) in (range.first_position..)
+            .zip(range.first_token..)
+            .take(range.count as usize)
         {
             if !self.is_held(first, position, token) {
                 return Err(position);

@@ -3,8 +3,8 @@
 use prost::Message as _;
 use quorate_machine::command::{Command, Grant, Permission, PutUser, Resource, User};
 use quorate_machine::limits::{
-    GRANTS_MAX, KV_KEY_BYTES_MAX, PASSWORD_HASH_BYTES_MAX, SUBJECT_BYTES_MAX, TOKEN_HASH_BYTES, TOKENS_MAX,
-    USER_BYTES_MAX, USERS_MAX,
+    GRANTS_MAX, KV_KEY_BYTES_MAX, PASSWORD_HASH_BYTES_MAX, SUBJECT_BYTES_MAX, TOKEN_HASH_BYTES,
+    TOKENS_MAX, USER_BYTES_MAX, USERS_MAX,
 };
 use quorate_machine::reply::{Outcome, Refusal, Reply};
 
@@ -22,17 +22,33 @@ impl Naive {
         (self.hint, self.undone) = self.hints.pop_front().unwrap_or_default();
         let is_same = command.caller.is_none_or(|caller| match caller.user {
             0 => caller.revision == u64::from(self.had_users),
-            id => self.users.values().any(|user| user.id == id && user.revision == caller.revision),
+            id => self
+                .users
+                .values()
+                .any(|user| user.id == id && user.revision == caller.revision),
         });
-        self.owner = command.caller.filter(|_| !self.is_first_version).map_or(0, |caller| caller.user);
-        let outcome = if is_same { self.carry_out(op) } else { Err(Refusal::AccessChanged) };
+        self.owner = command
+            .caller
+            .filter(|_| !self.is_first_version)
+            .map_or(0, |caller| caller.user);
+        let outcome = if is_same {
+            self.carry_out(op)
+        } else {
+            Err(Refusal::AccessChanged)
+        };
         self.owner = 0;
         self.note_act(command, &outcome);
         Some(outcome)
     }
 
     /// Whether an owner has one of these permissions on a queue or a subject.
-    pub fn may(&self, owner: u64, namespace: &str, any_of: &[Permission], on: (Resource, &str)) -> bool {
+    pub fn may(
+        &self,
+        owner: u64,
+        namespace: &str,
+        any_of: &[Permission],
+        on: (Resource, &str),
+    ) -> bool {
         let mut known = self.users.values().filter(|known| known.id == owner);
         owner == 0 || known.any(|known| permits(&known.user.grants, namespace, any_of, on))
     }
@@ -49,10 +65,15 @@ impl Naive {
         let Some((first, grants)) = self.heirs.get(&owner).filter(|_| self.has_outboxes) else {
             return self.may(owner, namespace, any_of, on);
         };
-        let chain = std::iter::successors(Some(*first), |user| self.heirs.get(user).map(|(next, _)| *next));
-        let living = chain.take(16).find(|user| self.users.values().any(|known| known.id == *user));
+        let chain = std::iter::successors(Some(*first), |user| {
+            self.heirs.get(user).map(|(next, _)| *next)
+        });
+        let living = chain
+            .take(16)
+            .find(|user| self.users.values().any(|known| known.id == *user));
         any_of.iter().any(|one| {
-            permits(grants, namespace, &[*one], on) && self.may(living.unwrap_or(0), namespace, &[*one], on)
+            permits(grants, namespace, &[*one], on)
+                && self.may(living.unwrap_or(0), namespace, &[*one], on)
         })
     }
 
@@ -62,9 +83,14 @@ impl Naive {
         match &known {
             Some(_) if command.revision == 0 => return Err(Refusal::UserExists(name)),
             Some(Known { revision, .. }) if *revision != command.revision => {
-                return Err(Refusal::RevisionChanged { given: command.revision, current: *revision });
+                return Err(Refusal::RevisionChanged {
+                    given: command.revision,
+                    current: *revision,
+                });
             }
-            None if command.revision > 0 || command.user.is_none() => return Err(Refusal::UnknownUser(name)),
+            None if command.revision > 0 || command.user.is_none() => {
+                return Err(Refusal::UnknownUser(name));
+            }
             _ => {}
         }
         let mut users = self.users.clone();
@@ -75,14 +101,21 @@ impl Naive {
             users.insert(name, Known { id, revision, user });
         }
         if users.len() as u64 > USERS_MAX {
-            return Err(Refusal::LimitReached { what: "users", limit: USERS_MAX });
+            return Err(Refusal::LimitReached {
+                what: "users",
+                limit: USERS_MAX,
+            });
         }
         if !users.values().any(|known| can_do_everything(&known.user)) {
             return Err(Refusal::LastAdmin);
         }
         self.last_user += u64::from(known.is_none());
         if let Some(deleted) = known.filter(|_| self.has_outboxes && command.user.is_none()) {
-            let heir = if self.owner == deleted.id { 0 } else { self.owner };
+            let heir = if self.owner == deleted.id {
+                0
+            } else {
+                self.owner
+            };
             self.heirs.insert(deleted.id, (heir, deleted.user.grants));
         }
         self.users = users;
@@ -99,22 +132,38 @@ fn permits(grants: &[Grant], namespace: &str, any_of: &[Permission], on: (Resour
         ((_, name), Some(prefix)) => name.starts_with(prefix),
         ((_, name), None) => name == grant.pattern,
     };
-    let mut here = grants.iter().filter(|grant| [ALL, namespace].contains(&grant.namespace.as_str()));
-    let has = |grant: &Grant| any_of.iter().any(|one| grant.permissions.contains(&(*one as i32)));
+    let mut here = grants
+        .iter()
+        .filter(|grant| [ALL, namespace].contains(&grant.namespace.as_str()));
+    let has = |grant: &Grant| {
+        any_of
+            .iter()
+            .any(|one| grant.permissions.contains(&(*one as i32)))
+    };
     here.any(|grant| grant.permissions.contains(&ADMIN) || has(grant) && matches(grant))
 }
 
 fn can_do_everything(user: &User) -> bool {
-    let gets_in = !user.password.is_empty() || user.tokens.iter().any(|token| token.expires_ms == 0);
-    gets_in && user.grants.iter().any(|grant| grant.namespace == ALL && grant.permissions.contains(&ADMIN))
+    let gets_in =
+        !user.password.is_empty() || user.tokens.iter().any(|token| token.expires_ms == 0);
+    gets_in
+        && user
+            .grants
+            .iter()
+            .any(|grant| grant.namespace == ALL && grant.permissions.contains(&ADMIN))
 }
 
 pub(crate) fn validate(command: &PutUser) -> Result<(), Refusal> {
     let name = &command.name;
     let is_printable = name.chars().all(|c| c == ' ' || c.is_ascii_graphic());
     let is_trimmed = !name.starts_with(' ') && !name.ends_with(' ');
-    require(is_printable && is_trimmed && !name.is_empty() && name.len() <= 253, "name")?;
-    let Some(user) = &command.user else { return Ok(()) };
+    require(
+        is_printable && is_trimmed && !name.is_empty() && name.len() <= 253,
+        "name",
+    )?;
+    let Some(user) = &command.user else {
+        return Ok(());
+    };
     require(user.encoded_len() <= USER_BYTES_MAX, "user")?;
     require(user.password.len() <= PASSWORD_HASH_BYTES_MAX, "password")?;
     require(user.tokens.len() <= TOKENS_MAX, "tokens")?;
@@ -124,18 +173,34 @@ pub(crate) fn validate(command: &PutUser) -> Result<(), Refusal> {
         require(token.hash.len() == TOKEN_HASH_BYTES, "tokens")?;
     }
     for (at, token) in user.tokens.iter().enumerate() {
-        require(user.tokens[..at].iter().all(|other| other.name != token.name), "tokens")?;
+        require(
+            user.tokens[..at]
+                .iter()
+                .all(|other| other.name != token.name),
+            "tokens",
+        )?;
     }
     user.grants.iter().try_for_each(grant)
 }
 
 fn grant(grant: &Grant) -> Result<(), Refusal> {
-    let Grant { namespace, resource, pattern, permissions } = grant;
+    let Grant {
+        namespace,
+        resource,
+        pattern,
+        permissions,
+    } = grant;
     require(namespace == ALL || is_name(namespace), "namespace")?;
     let each_once = (0..permissions.len()).all(|at| !permissions[..at].contains(&permissions[at]));
     let are_known = permissions.iter().all(|one| (1..=ADMIN).contains(one));
-    require(!permissions.is_empty() && each_once && are_known, "permissions")?;
-    require(!permissions.contains(&ADMIN) || *resource == 0 && pattern == ALL, "pattern")?;
+    require(
+        !permissions.is_empty() && each_once && are_known,
+        "permissions",
+    )?;
+    require(
+        !permissions.contains(&ADMIN) || *resource == 0 && pattern == ALL,
+        "pattern",
+    )?;
     let is_fine = match resource {
         0 | 2 => {
             let stars = pattern.matches(ALL).count();

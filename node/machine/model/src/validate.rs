@@ -1,11 +1,13 @@
 //! Stateless command validation in the reference model. It runs before any other check, in the order of the
 //! fields below.
 
-use quorate_machine::command::{Condition, Filter, LeaseRange, Op, Order, Outcome, SettleRange, Transact};
+use quorate_machine::command::{
+    Condition, Filter, LeaseRange, Op, Order, Outcome, SettleRange, Transact,
+};
 use quorate_machine::limits::{
     MESSAGE_ID_BYTES_MAX, MESSAGE_KEY_BYTES_MAX, NODE_NAME_BYTES_MAX, PROGRESS_BYTES_MAX,
-    PUBLISH_MESSAGES_MAX, REASON_BYTES_MAX, RESULT_BYTES_MAX, SETTLE_MESSAGES_MAX, SETTLE_RANGES_MAX,
-    STACK_BYTES_MAX,
+    PUBLISH_MESSAGES_MAX, REASON_BYTES_MAX, RESULT_BYTES_MAX, SETTLE_MESSAGES_MAX,
+    SETTLE_RANGES_MAX, STACK_BYTES_MAX,
 };
 use quorate_machine::reply::Refusal;
 
@@ -15,7 +17,11 @@ use crate::{forward, partitions};
 
 pub(crate) fn validate(op: &Op) -> Result<(), Refusal> {
     let is_bound = |namespace| quorate_terms::partitions::split(namespace).1.is_some();
-    require(op.defines().is_none_or(|(namespace, _)| !is_bound(namespace)), "partition")?;
+    require(
+        op.defines()
+            .is_none_or(|(namespace, _)| !is_bound(namespace)),
+        "partition",
+    )?;
     match op {
         Op::CreateQueue(one) => {
             names(&one.namespace, &[("name", &one.name)])?;
@@ -23,7 +29,10 @@ pub(crate) fn validate(op: &Op) -> Result<(), Refusal> {
             let queue = fields::queue_settings(&one.queue)?;
             filter(one.filter.as_ref())?;
             forward::check(&one.forward, &one.name)?;
-            require(!queue.priorities || settings.order() == Order::None, "priorities")?;
+            require(
+                !queue.priorities || settings.order() == Order::None,
+                "priorities",
+            )?;
             fields::routes(&one.routes)
         }
         Op::UpdateQueue(one) => {
@@ -59,7 +68,12 @@ pub(crate) fn validate(op: &Op) -> Result<(), Refusal> {
             require(one.id.len() <= MESSAGE_ID_BYTES_MAX, "id")
         }
         Op::Unpark(one) => {
-            of_sub(&one.namespace, &one.queue, "subscription", &one.subscription)?;
+            of_sub(
+                &one.namespace,
+                &one.queue,
+                "subscription",
+                &one.subscription,
+            )?;
             fields::action(one.action)?;
             let longest = one.selector.key.as_ref().map_or(0, |key| key.len());
             require(longest <= MESSAGE_KEY_BYTES_MAX, "selector")?;
@@ -87,14 +101,22 @@ fn of_sessions(op: &Op) -> Result<(), Refusal> {
         Op::Publish(one) => {
             names(&one.namespace, &[("queue", &one.queue)])?;
             batch(&one.lengths, &one.messages)?;
-            require(one.first_seq > 0 || one.producer == 0 && one.epoch == 0, "first_seq")
+            require(
+                one.first_seq > 0 || one.producer == 0 && one.epoch == 0,
+                "first_seq",
+            )
         }
         Op::Transact(one) => transact(one),
         Op::PartitionQueue(_) | Op::Relay(_) | Op::TrimRelayed(_) | Op::AvoidPartitions(_) => {
             partitions::validate(op)
         }
         Op::Attach(one) => {
-            of_sub(&one.namespace, &one.queue, "subscription", &one.subscription)?;
+            of_sub(
+                &one.namespace,
+                &one.queue,
+                "subscription",
+                &one.subscription,
+            )?;
             require((0..3).contains(&one.role), "role")?;
             fields::attach(one).map(drop)
         }
@@ -115,16 +137,22 @@ fn of_sessions(op: &Op) -> Result<(), Refusal> {
             require((0..4).contains(&one.exchange.kind), "kind")
         }
         Op::RemoveExchange(one) => names(&one.namespace, &[("name", &one.name)]),
-        Op::Bind(one) => {
-            names(&one.namespace, &[("source", &one.binding.source), ("target", &one.binding.target)])
-        }
+        Op::Bind(one) => names(
+            &one.namespace,
+            &[
+                ("source", &one.binding.source),
+                ("target", &one.binding.target),
+            ],
+        ),
         _ => Ok(()),
     }
 }
 
 fn names(namespace: &str, given: &[(&'static str, &str)]) -> Result<(), Refusal> {
     require(partitions::is_namespace(namespace), "namespace")?;
-    given.iter().try_for_each(|(field, name)| require(fields::is_queue_name(name), field))
+    given
+        .iter()
+        .try_for_each(|(field, name)| require(fields::is_queue_name(name), field))
 }
 
 fn of_sub(namespace: &str, queue: &str, field: &'static str, sub: &str) -> Result<(), Refusal> {
@@ -146,17 +174,26 @@ fn batch(lengths: &[u32], messages: &[u8]) -> Result<(), Refusal> {
     fields::messages(lengths, messages)
 }
 
-fn counts<'a>(field: &'static str, ranges: impl Iterator<Item = &'a SettleRange>) -> Result<(), Refusal> {
+fn counts<'a>(
+    field: &'static str,
+    ranges: impl Iterator<Item = &'a SettleRange>,
+) -> Result<(), Refusal> {
     let counts: Vec<u64> = ranges.map(|range| range.count.into()).collect();
-    require(counts.len() <= SETTLE_RANGES_MAX && counts.iter().sum::<u64>() <= SETTLE_MESSAGES_MAX, field)
+    require(
+        counts.len() <= SETTLE_RANGES_MAX && counts.iter().sum::<u64>() <= SETTLE_MESSAGES_MAX,
+        field,
+    )
 }
 
 fn reasons(reasons: &[String]) -> Result<(), Refusal> {
     require(reasons.len() <= SETTLE_RANGES_MAX, "reasons")?;
-    reasons.iter().map(|one| one.split_once('\0').unwrap_or((one, ""))).try_for_each(|(reason, stack)| {
-        require(reason.len() <= REASON_BYTES_MAX, "reason")?;
-        require(stack.len() <= STACK_BYTES_MAX, "stack")
-    })
+    reasons
+        .iter()
+        .map(|one| one.split_once('\0').unwrap_or((one, "")))
+        .try_for_each(|(reason, stack)| {
+            require(reason.len() <= REASON_BYTES_MAX, "reason")?;
+            require(stack.len() <= STACK_BYTES_MAX, "stack")
+        })
 }
 
 fn transact(one: &Transact) -> Result<(), Refusal> {
@@ -165,20 +202,35 @@ fn transact(one: &Transact) -> Result<(), Refusal> {
     require((0..3).contains(&one.tolerance), "tolerance")?;
     fields::transaction(one)?;
     for required in &one.require {
-        match required.condition.as_ref().ok_or_else(|| invalid("require"))? {
+        match required
+            .condition
+            .as_ref()
+            .ok_or_else(|| invalid("require"))?
+        {
             Condition::Version(wanted) => fields::key(&wanted.key)?,
             Condition::Tail(wanted) => names("", &[("queue", &wanted.queue)])?,
             Condition::LengthBelow(wanted) => {
                 of_sub("", &wanted.queue, "subscription", &wanted.subscription)?;
             }
-            Condition::Held(LeaseRange { queue, subscription, first_position, count, first_token }) => {
+            Condition::Held(LeaseRange {
+                queue,
+                subscription,
+                first_position,
+                count,
+                first_token,
+            }) => {
                 of_sub("", queue, "subscription", subscription)?;
                 let first_position = *first_position;
                 let count = *count;
                 let first_token = *first_token;
                 let outcome = Outcome::Extend.into();
-                let range =
-                    SettleRange { first_position, count, first_token, outcome, ..SettleRange::default() };
+                let range = SettleRange {
+                    first_position,
+                    count,
+                    first_token,
+                    outcome,
+                    ..SettleRange::default()
+                };
                 fields::range(&range, &[])?;
             }
         }
@@ -198,17 +250,24 @@ fn transact(one: &Transact) -> Result<(), Refusal> {
     }
     for publish in &one.publish {
         require(
-            ["", "$exchanges"].contains(&publish.queue.as_str()) || fields::is_queue_name(&publish.queue),
+            ["", "$exchanges"].contains(&publish.queue.as_str())
+                || fields::is_queue_name(&publish.queue),
             "queue",
         )?;
         batch(&publish.lengths, &publish.messages)?;
     }
     one.put.iter().try_for_each(fields::put)?;
     one.joins.iter().try_for_each(crate::joins::validate)?;
-    require(one.reports.windows(2).all(|pair| pair[0].nth < pair[1].nth), "report")?;
+    require(
+        one.reports.windows(2).all(|pair| pair[0].nth < pair[1].nth),
+        "report",
+    )?;
     one.reports.iter().try_for_each(|report| {
-        let range =
-            one.settle.get(report.nth as usize).map(|lease| lease.range).filter(|range| range.count == 1);
+        let range = one
+            .settle
+            .get(report.nth as usize)
+            .map(|lease| lease.range)
+            .filter(|range| range.count == 1);
         match range.map(|range| range.outcome()) {
             Some(Outcome::Ack) => require(report.value.len() <= RESULT_BYTES_MAX, "result"),
             Some(Outcome::Extend) => require(report.value.len() <= PROGRESS_BYTES_MAX, "progress"),

@@ -10,8 +10,22 @@ use crate::naive::{At, Naive, Queue, Row, Sub};
 
 /// What became of a message, as far as the model knows it.
 pub(crate) fn event(position: u64, given: &TraceEvent) -> Event {
-    let TraceEvent { kind, consumer, token, attempt, reason, .. } = given.clone();
-    Event { position, kind, consumer, token, attempt, reason }
+    let TraceEvent {
+        kind,
+        consumer,
+        token,
+        attempt,
+        reason,
+        ..
+    } = given.clone();
+    Event {
+        position,
+        kind,
+        consumer,
+        token,
+        attempt,
+        reason,
+    }
 }
 
 /// A refusal without its wording.
@@ -27,9 +41,18 @@ pub fn reply(outcome: &Outcome) -> String {
     match outcome {
         Err(given) => refusal(given),
         Ok(Reply::Published { positions }) => format!("at {:?}", places(positions)),
-        Ok(Reply::Relaying { positions, transit }) => format!("at {:?}, {transit:?}", places(positions)),
-        Ok(Reply::Relayed { next, blocked, onward }) => {
-            format!("relayed up to {next}, blocked {:?}, onward {onward:?}", blocked.as_deref().map(refusal))
+        Ok(Reply::Relaying { positions, transit }) => {
+            format!("at {:?}, {transit:?}", places(positions))
+        }
+        Ok(Reply::Relayed {
+            next,
+            blocked,
+            onward,
+        }) => {
+            format!(
+                "relayed up to {next}, blocked {:?}, onward {onward:?}",
+                blocked.as_deref().map(refusal)
+            )
         }
         Ok(Reply::Transacted(done)) => {
             let published: Vec<_> = done
@@ -50,7 +73,10 @@ pub fn reply(outcome: &Outcome) -> String {
             let leases: Vec<Lease> = attached.leases.iter().flat_map(singles).collect();
             format!(
                 "{:?} {leases:?}",
-                quorate_machine::reply::Attached { leases: Vec::new(), ..attached.clone() }
+                quorate_machine::reply::Attached {
+                    leases: Vec::new(),
+                    ..attached.clone()
+                }
             )
         }
         Ok(Reply::Settled(settled)) => {
@@ -58,14 +84,20 @@ pub fn reply(outcome: &Outcome) -> String {
             for part in &settled.refused {
                 let positions = (part.first_position..).take(part.count.max(1) as usize);
                 refused.extend(positions.map(|position| {
-                    let token = part.first_token.wrapping_add(position - part.first_position);
+                    let token = part
+                        .first_token
+                        .wrapping_add(position - part.first_position);
                     (position, token, refusal(&part.refusal))
                 }));
             }
             refused.sort();
             let mut left: Vec<(u64, LeftHow)> = Vec::new();
             for part in &settled.left {
-                left.extend((part.first_position..).take(part.count as usize).map(|at| (at, part.how)));
+                left.extend(
+                    (part.first_position..)
+                        .take(part.count as usize)
+                        .map(|at| (at, part.how)),
+                );
             }
             left.sort();
             let mut revoked: Vec<Lease> = settled.revoked.iter().flat_map(singles).collect();
@@ -79,7 +111,11 @@ pub fn reply(outcome: &Outcome) -> String {
 /// Position by position, and whether it is a duplicate.
 fn places(runs: &[PositionRun]) -> Vec<(u64, bool)> {
     let each = |run: &PositionRun| {
-        let PositionRun { first_position: first, count, duplicate } = *run;
+        let PositionRun {
+            first_position: first,
+            count,
+            duplicate,
+        } = *run;
         // Relayed messages all have the position 0.
         (0..u64::from(count)).map(move |nth| (if first == 0 { 0 } else { first + nth }, duplicate))
     };
@@ -103,16 +139,20 @@ pub fn effects(effects: &[Effect]) -> Vec<Effect> {
     for effect in effects {
         match effect {
             Effect::Assigned { consumer, lease } => {
-                each.extend(
-                    singles(lease).into_iter().map(|lease| Effect::Assigned { consumer: *consumer, lease }),
-                );
+                each.extend(singles(lease).into_iter().map(|lease| Effect::Assigned {
+                    consumer: *consumer,
+                    lease,
+                }));
             }
             Effect::Revoked { consumer, lease } => {
-                each.extend(
-                    singles(lease).into_iter().map(|lease| Effect::Revoked { consumer: *consumer, lease }),
-                );
+                each.extend(singles(lease).into_iter().map(|lease| Effect::Revoked {
+                    consumer: *consumer,
+                    lease,
+                }));
             }
-            Effect::Attached { .. } | Effect::Ended { .. } | Effect::KvChanged { .. } => each.push(*effect),
+            Effect::Attached { .. } | Effect::Ended { .. } | Effect::KvChanged { .. } => {
+                each.push(*effect)
+            }
             // They only wake a reader, which then reads the state.
             Effect::StatusChanged { .. } | Effect::InTransit => {}
         }
@@ -124,7 +164,10 @@ pub fn effects(effects: &[Effect]) -> Vec<Effect> {
 /// The figures of a subscription, counted.
 pub fn stat(queue: &Queue, sub: &Sub, naive: &Naive) -> Stat {
     let count = |state: State| sub.open().filter(|row| state_of(sub, row) == state).count() as u64;
-    let left = || sub.open().filter(|row| !matches!(row.at, At::Done | At::Unseen));
+    let left = || {
+        sub.open()
+            .filter(|row| !matches!(row.at, At::Done | At::Unseen))
+    };
     let message = |row: &Row| queue.message(row.position);
     Stat {
         length: left().count() as u64,
@@ -136,10 +179,20 @@ pub fn stat(queue: &Queue, sub: &Sub, naive: &Naive) -> Stat {
         bytes: left().map(|row| message(row).bytes.len() as u64).sum(),
         first_position: left().next().map_or(0, |row| row.position),
         last_position: queue.next_position() - 1,
-        published: queue.before + queue.messages.iter().filter(|message| !message.is_lost).count() as u64,
-        oldest_age_ms: left().next().map_or(0, |row| naive.now_ms - message(row).published_at_ms),
-        consumers: naive.consumers.values().filter(|row| (row.queue, row.sub) == (queue.id, sub.id)).count()
-            as u32,
+        published: queue.before
+            + queue
+                .messages
+                .iter()
+                .filter(|message| !message.is_lost)
+                .count() as u64,
+        oldest_age_ms: left()
+            .next()
+            .map_or(0, |row| naive.now_ms - message(row).published_at_ms),
+        consumers: naive
+            .consumers
+            .values()
+            .filter(|row| (row.queue, row.sub) == (queue.id, sub.id))
+            .count() as u32,
         counts: sub.counts,
         saved_bytes: 0,
         pending_copies: naive.pending(queue.id).0,
@@ -161,10 +214,18 @@ pub fn state_of(sub: &Sub, row: &Row) -> State {
 }
 
 /// What a peek with no bounds would find; without a state, all that are not done.
-pub fn peek(naive: &Naive, queue: &Queue, sub: &Sub, from: u64, state: Option<State>) -> Vec<Peeked> {
+pub fn peek(
+    naive: &Naive,
+    queue: &Queue,
+    sub: &Sub,
+    from: u64,
+    state: Option<State>,
+) -> Vec<Peeked> {
     let wanted = |row: &Peeked| state.map_or(row.state != State::Done, |state| state == row.state);
     let rows = sub.open().filter(|row| row.position >= from);
-    rows.map(|row| peeked(naive, queue, sub, row)).filter(wanted).collect()
+    rows.map(|row| peeked(naive, queue, sub, row))
+        .filter(wanted)
+        .collect()
 }
 
 pub(crate) fn peeked(naive: &Naive, queue: &Queue, sub: &Sub, row: &Row) -> Peeked {
@@ -173,7 +234,9 @@ pub(crate) fn peeked(naive: &Naive, queue: &Queue, sub: &Sub, row: &Row) -> Peek
         _ => None,
     };
     let (token, due_at_ms) = match row.at {
-        At::Leased { token, deadline_ms, .. } => (token, deadline_ms),
+        At::Leased {
+            token, deadline_ms, ..
+        } => (token, deadline_ms),
         At::Retrying { at_ms } => (0, at_ms),
         At::Delayed => (0, row.due_ms),
         At::Ready | At::Parked { .. } | At::Done | At::Unseen => (0, 0),
@@ -205,16 +268,33 @@ pub fn next_deadline(naive: &Naive) -> Option<u64> {
     let of_expiries = naive.queues.values().flat_map(expiries);
     let of_producers = naive.producers.values().map(|row| row.look_at_ms);
     let of_jobs = naive.jobs.values().map(|job| job.due_ms);
-    let of_state = naive.kv.values().flat_map(|kept| kept.expires_ms.into_iter().chain(kept.join_due_ms()));
+    let of_state = naive
+        .kv
+        .values()
+        .flat_map(|kept| kept.expires_ms.into_iter().chain(kept.join_due_ms()));
     let of_ages = naive.queues.values().filter_map(|queue| {
         let mut within = queue.batches.iter().filter(|batch| !batch.is_past);
         within.next().and_then(|batch| queue.too_old_ms(batch))
     });
-    let of_unused = naive.queues.values().filter_map(|queue| queue.declared.expires_at_ms);
-    let of_options = naive.queues.values().flat_map(|queue| queue.subs.values()).flat_map(|sub| {
-        let of_statuses = sub.statuses.values().filter_map(|one| Some(one.at_ms? + one.keep_ms));
-        of_statuses.chain(sub.buckets.values().filter_map(|(_, empty_until)| *empty_until))
-    });
+    let of_unused = naive
+        .queues
+        .values()
+        .filter_map(|queue| queue.declared.expires_at_ms);
+    let of_options = naive
+        .queues
+        .values()
+        .flat_map(|queue| queue.subs.values())
+        .flat_map(|sub| {
+            let of_statuses = sub
+                .statuses
+                .values()
+                .filter_map(|one| Some(one.at_ms? + one.keep_ms));
+            of_statuses.chain(
+                sub.buckets
+                    .values()
+                    .filter_map(|(_, empty_until)| *empty_until),
+            )
+        });
     of_rows
         .chain(of_options)
         .chain(of_unused)
@@ -230,7 +310,12 @@ pub fn next_deadline(naive: &Naive) -> Option<u64> {
 /// A message has a deadline for its expiry until a tick has passed over it, or it is no longer stored:
 /// whoever is done with it.
 fn expiries(queue: &Queue) -> impl Iterator<Item = u64> {
-    let stored = queue.batches.iter().flat_map(|batch| batch.first..batch.end);
+    let stored = queue
+        .batches
+        .iter()
+        .flat_map(|batch| batch.first..batch.end);
     let messages = stored.map(|position| queue.message(position));
-    messages.filter(|message| message.expiry_is_ahead).filter_map(|message| message.expires_ms())
+    messages
+        .filter(|message| message.expiry_is_ahead)
+        .filter_map(|message| message.expires_ms())
 }

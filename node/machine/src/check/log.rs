@@ -10,21 +10,32 @@ use crate::tables::key::LogRow;
 use crate::tables::row::{self, Appender, Queue};
 use crate::tables::{QueueId, Table, key};
 
-pub(super) fn check(store: &impl Read, view: &mut View, id: QueueId, queue: &Queue) -> Result<(), String> {
+pub(super) fn check(
+    store: &impl Read,
+    view: &mut View,
+    id: QueueId,
+    queue: &Queue,
+) -> Result<(), String> {
     let mut open = Vec::new();
     for (place, value) in scan(store, &key::log_rows(id, LogRow::Appender))? {
         let row: Appender = row::decode(&place, value).map_err(failed)?;
         let producer = key::Fields::of(&place).appender().map_err(failed)?;
-        view.expected.insert(key::deadline_appender(row.due_ms, id, producer).to_vec());
+        view.expected
+            .insert(key::deadline_appender(row.due_ms, id, producer).to_vec());
         open.extend((row.transaction != 0).then_some(row.transaction));
     }
-    let Some(state) = queue.log else { return ensure(open.is_empty(), || format!("{id:?} is no log")) };
-    view.expected.extend((state.due_ms != 0).then(|| key::deadline_compaction(state.due_ms, id).to_vec()));
+    let Some(state) = queue.log else {
+        return ensure(open.is_empty(), || format!("{id:?} is no log"));
+    };
+    view.expected
+        .extend((state.due_ms != 0).then(|| key::deadline_compaction(state.due_ms, id).to_vec()));
     let mut counted = BTreeMap::<u64, u64>::new();
     let mut latest = BTreeMap::new();
     let chunks = scan(store, &key::of_queue(Table::Chunk, id))?;
     let described = scan(store, &key::log_rows(id, LogRow::Chunk))?.len();
-    ensure(described == chunks.len(), || format!("{id:?} describes {described} of {} blocks", chunks.len()))?;
+    ensure(described == chunks.len(), || {
+        format!("{id:?} describes {described} of {} blocks", chunks.len())
+    })?;
     let mut sums = [0; 3];
     for (place, value) in chunks {
         let chunk = Chunk::decode(&place, value).map_err(failed)?;
@@ -35,8 +46,11 @@ pub(super) fn check(store: &impl Read, view: &mut View, id: QueueId, queue: &Que
         let indexed = chunk.first..chunk.end().min(state.indexed_to);
         for (position, hash, _) in compact::keys(store, id, &chunk, indexed).map_err(failed)? {
             let place = key::log_latest(id, hash).to_vec();
-            let is_sole = info.is_removed(position - chunk.first) || latest.insert(place, position).is_none();
-            ensure(is_sole, || format!("{id:?}: message {position} has not replaced an earlier one"))?;
+            let is_sole =
+                info.is_removed(position - chunk.first) || latest.insert(place, position).is_none();
+            ensure(is_sole, || {
+                format!("{id:?}: message {position} has not replaced an earlier one")
+            })?;
         }
     }
     let size = state.size.unwrap_or_default();
@@ -44,10 +58,15 @@ pub(super) fn check(store: &impl Read, view: &mut View, id: QueueId, queue: &Que
         format!("{id:?} weighs {sums:?}, not {size:?}")
     })?;
     let index = scan(store, &key::log_rows(id, LogRow::Latest))?;
-    let is_indexed = index.iter().map(|(place, value)| (&place[..], row::to_u64(value).ok()));
-    ensure(is_indexed.eq(latest.iter().map(|(place, position)| (&place[..], Some(*position)))), || {
-        format!("{id:?}: the key index does not match the compacted messages")
-    })?;
+    let is_indexed = index
+        .iter()
+        .map(|(place, value)| (&place[..], row::to_u64(value).ok()));
+    ensure(
+        is_indexed.eq(latest
+            .iter()
+            .map(|(place, position)| (&place[..], Some(*position)))),
+        || format!("{id:?}: the key index does not match the compacted messages"),
+    )?;
     open.sort_unstable();
     for kind in [LogRow::Open, LogRow::Aborted] {
         let mut firsts = Vec::new();
@@ -64,7 +83,8 @@ pub(super) fn check(store: &impl Read, view: &mut View, id: QueueId, queue: &Que
             format!("{id:?} has {firsts:?} open, not {open:?}")
         })?;
     }
-    ensure(state.undecided == open.first().copied().unwrap_or(0), || {
-        format!("{id:?} has a wrong stable position")
-    })
+    ensure(
+        state.undecided == open.first().copied().unwrap_or(0),
+        || format!("{id:?} has a wrong stable position"),
+    )
 }

@@ -58,7 +58,8 @@ pub fn check(store: &impl Read) -> Result<(), String> {
     for (key, value) in scan(store, &key::all(Table::Job))? {
         let job: row::Job = row::decode(&key, value).map_err(failed)?;
         let id = key::last_u64(&key).map_err(failed)?;
-        view.expected.insert(key::deadline_job(job.due_ms, id).to_vec());
+        view.expected
+            .insert(key::deadline_job(job.due_ms, id).to_vec());
     }
     indexes(store, &view)?;
     let digest = crate::read::digest(store).map_err(failed)?;
@@ -101,7 +102,9 @@ fn is_left_over(store: &impl Read, view: &View, table: Table, key: &[u8]) -> Res
         return Ok(false);
     }
     if matches!(table, Table::Throttled | Table::Unthrottled) {
-        return Ok(!view.subs.contains_key(&key::leading_sub(key).map_err(failed)?));
+        return Ok(!view
+            .subs
+            .contains_key(&key::leading_sub(key).map_err(failed)?));
     }
     let mut fields = Fields::of(key);
     if table == Table::Held {

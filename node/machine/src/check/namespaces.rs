@@ -17,7 +17,9 @@ pub(super) fn count(
     counts: &mut BTreeMap<u32, Namespace>,
 ) -> Result<(), String> {
     for (key, _) in scan(store, &key::all(Table::Namespace))? {
-        counts.entry(Fields::of(&key).u32().map_err(failed)?).or_default();
+        counts
+            .entry(Fields::of(&key).u32().map_err(failed)?)
+            .or_default();
     }
     for (id, queue) in &view.queues {
         let counted = counts.entry(id.namespace).or_default();
@@ -35,11 +37,16 @@ pub(super) fn count(
         let id = fields.queue().map_err(failed)?;
         let link: Option<Link> = row::get(store, &key::link(id, chunk.first)).map_err(failed)?;
         let omitted = u64::from(link.map_or(0, Link::omitted));
-        counts.entry(id.namespace).or_default().bytes += chunk.bytes(chunk.first, chunk.end()) - omitted;
+        counts.entry(id.namespace).or_default().bytes +=
+            chunk.bytes(chunk.first, chunk.end()) - omitted;
     }
     for (key, _) in scan(store, &key::all(Table::BodySizes))? {
-        let chunk = store.get(&[&[Table::Chunk as u8], &key[1..]].concat()).map_err(failed)?;
-        ensure(chunk.is_some(), || "body sizes remain of a deleted message block".into())?;
+        let chunk = store
+            .get(&[&[Table::Chunk as u8], &key[1..]].concat())
+            .map_err(failed)?;
+        ensure(chunk.is_some(), || {
+            "body sizes remain of a deleted message block".into()
+        })?;
     }
     Ok(())
 }
@@ -48,22 +55,34 @@ pub(super) fn count(
 pub(super) fn check(store: &impl Read) -> Result<(), String> {
     let named = scan(store, &key::all(Table::NamespaceName))?;
     let tombstones = scan(store, &key::all(Table::NamespaceTombstone))?;
-    let all: Namespaces = row::get(store, &key::namespaces()).map_err(failed)?.unwrap_or_default();
+    let all: Namespaces = row::get(store, &key::namespaces())
+        .map_err(failed)?
+        .unwrap_or_default();
     let counted = (named.len() as u64, tombstones.len() as u64);
-    ensure((all.count, all.tombstones) == counted && all.tombstones <= NAMESPACES_MAX, || {
-        format!("namespace counters are {all:?}, expected (existing, deleted) {counted:?}")
-    })?;
+    ensure(
+        (all.count, all.tombstones) == counted && all.tombstones <= NAMESPACES_MAX,
+        || format!("namespace counters are {all:?}, expected (existing, deleted) {counted:?}"),
+    )?;
     let placed = scan(store, &key::all(Table::Placement))?.len() as u64;
-    ensure(all.placed == placed, || format!("namespace counters are {all:?}, but {placed} are placed"))?;
-    let ids: Ids = row::get(store, &key::ids()).map_err(failed)?.unwrap_or_default();
+    ensure(all.placed == placed, || {
+        format!("namespace counters are {all:?}, but {placed} are placed")
+    })?;
+    let ids: Ids = row::get(store, &key::ids())
+        .map_err(failed)?
+        .unwrap_or_default();
     let mut known = BTreeSet::from([NAMESPACE_DEFAULT]);
     for (key, value) in &named {
-        let id = value[..].try_into().map(u32::from_be_bytes).map_err(|_| "namespace record has no id")?;
+        let id = value[..]
+            .try_into()
+            .map(u32::from_be_bytes)
+            .map_err(|_| "namespace record has no id")?;
         ensure(known.insert(id) && id <= ids.last_namespace, || {
             format!("namespace id {id} is duplicated or unallocated")
         })?;
         let is_former = tombstones.iter().any(|(former, _)| former[1..] == key[1..]);
-        ensure(!is_former, || format!("namespace {id} exists but is marked as deleted"))?;
+        ensure(!is_former, || {
+            format!("namespace {id} exists but is marked as deleted")
+        })?;
     }
     let counted = counted_bytes(store)?;
     for (key, value) in scan(store, &key::all(Table::Namespace))? {
@@ -92,8 +111,8 @@ fn counted_bytes(store: &impl Read) -> Result<BTreeMap<u32, [u64; 2]>, String> {
     }
     for (key, value) in scan(store, &key::all(Table::Failures))? {
         let row: crate::tables::Failures = row::decode(&key, value).map_err(failed)?;
-        sums.entry(key::leading_sub(&key).map_err(failed)?.queue.namespace).or_default()[1] +=
-            row.counted_bytes;
+        sums.entry(key::leading_sub(&key).map_err(failed)?.queue.namespace)
+            .or_default()[1] += row.counted_bytes;
     }
     Ok(sums)
 }

@@ -13,7 +13,10 @@ pub(super) fn check(store: &impl Read, view: &mut View) -> Result<(), String> {
     let producers = scan(store, &key::all(Table::Producer))?;
     let names = scan(store, &key::all(Table::ProducerName))?.len();
     ensure(names == producers.len(), || {
-        format!("the name index has {names} entries for {} producers", producers.len())
+        format!(
+            "the name index has {names} entries for {} producers",
+            producers.len()
+        )
     })?;
     let mut counts: BTreeMap<u32, Namespace> = super::kv::check(store, view)?;
     namespaces::count(store, view, &mut counts)?;
@@ -21,27 +24,72 @@ pub(super) fn check(store: &impl Read, view: &mut View) -> Result<(), String> {
         let id = key::last_u64(key).map_err(failed)?;
         let row: Producer = row::decode(key, value.clone()).map_err(failed)?;
         counts.entry(row.namespace).or_default().producers += 1;
-        let name = key::producer_name(row.namespace, ProducerName::stored(&row.name).map_err(failed)?);
+        let name = key::producer_name(
+            row.namespace,
+            ProducerName::stored(&row.name).map_err(failed)?,
+        );
         let named = row::get_u64(store, &name).map_err(failed)?;
-        ensure(named == Some(id), || format!("the name index maps producer {id} to {named:?}"))?;
-        ensure(row.idle_check_ms <= row.used_at_ms.saturating_add(row.ttl_ms), || {
-            format!("the idle timer of producer {id} is set later than its session expires")
+        ensure(named == Some(id), || {
+            format!("the name index maps producer {id} to {named:?}")
         })?;
-        view.expected.insert(key::deadline_producer(row.idle_check_ms, id).to_vec());
+        ensure(
+            row.idle_check_ms <= row.used_at_ms.saturating_add(row.ttl_ms),
+            || format!("the idle timer of producer {id} is set later than its session expires"),
+        )?;
+        view.expected
+            .insert(key::deadline_producer(row.idle_check_ms, id).to_vec());
         receipts(store, id, &row)?;
     }
     for (key, _) in scan(store, &key::all(Table::ProducerRun))? {
-        let id = u64::from_be_bytes(key[1..9].try_into().map_err(|_| "record key is too short")?);
+        let id = u64::from_be_bytes(
+            key[1..9]
+                .try_into()
+                .map_err(|_| "record key is too short")?,
+        );
         let known = store.get(&key::producer(id)).map_err(failed)?.is_some()
-            || store.get(&key::garbage_producer(id)).map_err(failed)?.is_some();
-        ensure(known, || format!("publish receipts remain for missing producer {id}"))?;
+            || store
+                .get(&key::garbage_producer(id))
+                .map_err(failed)?
+                .is_some();
+        ensure(known, || {
+            format!("publish receipts remain for missing producer {id}")
+        })?;
     }
     for (namespace, counted) in counts {
-        let row: Namespace = row::get(store, &key::namespace(namespace)).map_err(failed)?.unwrap_or_default();
-        let Namespace { queues, subscriptions, producers, consumers, bytes, .. } = counted;
-        let Namespace { kv_keys, kv_bytes, records, record_bytes, last_version, .. } = counted;
-        let kv = Namespace { kv_keys, kv_bytes, records, record_bytes, ..row };
-        let expected = Namespace { queues, subscriptions, producers, consumers, bytes, ..kv };
+        let row: Namespace = row::get(store, &key::namespace(namespace))
+            .map_err(failed)?
+            .unwrap_or_default();
+        let Namespace {
+            queues,
+            subscriptions,
+            producers,
+            consumers,
+            bytes,
+            ..
+        } = counted;
+        let Namespace {
+            kv_keys,
+            kv_bytes,
+            records,
+            record_bytes,
+            last_version,
+            ..
+        } = counted;
+        let kv = Namespace {
+            kv_keys,
+            kv_bytes,
+            records,
+            record_bytes,
+            ..row
+        };
+        let expected = Namespace {
+            queues,
+            subscriptions,
+            producers,
+            consumers,
+            bytes,
+            ..kv
+        };
         ensure(row == expected && row.last_version >= last_version, || {
             format!("namespace {namespace} has counters {row:?}, expected {counted:?}")
         })?;
@@ -63,7 +111,9 @@ fn receipts(store: &impl Read, id: u64, row: &Producer) -> Result<(), String> {
             Some(next) => first == next,
         };
         ensure(fits, || {
-            format!("producer {id}: publish receipts resume at sequence number {first}, expected {next:?}")
+            format!(
+                "producer {id}: publish receipts resume at sequence number {first}, expected {next:?}"
+            )
         })?;
         next = Some(first + run.count);
     }

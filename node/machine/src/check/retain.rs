@@ -9,14 +9,20 @@ use crate::tables::chunk::{self, Chunk};
 use crate::tables::row::{self, Queue};
 use crate::tables::{QueueId, Table, key};
 
-pub(super) fn check(store: &impl Read, view: &mut View, id: QueueId, queue: &Queue) -> Result<(), String> {
+pub(super) fn check(
+    store: &impl Read,
+    view: &mut View,
+    id: QueueId,
+    queue: &Queue,
+) -> Result<(), String> {
     let mut chunks = Vec::new();
     for (key, value) in scan(store, &key::of_queue(Table::Chunk, id))? {
         chunks.push(Chunk::decode(&key, value).map_err(failed)?);
     }
     front(store, id, queue, &chunks)?;
     if queue.retain_due_ms != 0 {
-        view.expected.insert(key::deadline_retain(queue.retain_due_ms, id).to_vec());
+        view.expected
+            .insert(key::deadline_retain(queue.retain_due_ms, id).to_vec());
     }
     latest(store, id, queue, &chunks)
 }
@@ -24,9 +30,14 @@ pub(super) fn check(store: &impl Read, view: &mut View, id: QueueId, queue: &Que
 /// What is before `kept_from` is beyond the bounds, what comes after it is not, and a tick comes before the
 /// next one is.
 fn front(store: &impl Read, id: QueueId, queue: &Queue, chunks: &[Chunk]) -> Result<(), String> {
-    let swept = store.get(&key::garbage_retain(id)).map_err(failed)?.is_some();
+    let swept = store
+        .get(&key::garbage_retain(id))
+        .map_err(failed)?
+        .is_some();
     let bounds = queue.settings.retain;
-    ensure(bounds.until_done || bounds.has_bounds(), || format!("{id:?} has no retention policy"))?;
+    ensure(bounds.until_done || bounds.has_bounds(), || {
+        format!("{id:?} has no retention policy")
+    })?;
     ensure(bounds.has_front() || queue.kept_from == 0, || {
         format!("{id:?} has a retention start position but no retention limit")
     })?;
@@ -35,26 +46,43 @@ fn front(store: &impl Read, id: QueueId, queue: &Queue, chunks: &[Chunk]) -> Res
         format!("{id:?}: retention positions and the queue's end are out of order: {ends:?}")
     })?;
     let mut last_bytes = 0;
-    let oldest = chunks.iter().map(|chunk| chunk.first).find(|first| *first >= queue.kept_from);
+    let oldest = chunks
+        .iter()
+        .map(|chunk| chunk.first)
+        .find(|first| *first >= queue.kept_from);
     for chunk in chunks {
-        let what = |problem: &str| format!("{id:?}: the message block at {} {problem}", chunk.first);
-        ensure(chunk.bytes_before() >= last_bytes, || what("overlaps the previous message block"))?;
+        let what =
+            |problem: &str| format!("{id:?}: the message block at {} {problem}", chunk.first);
+        ensure(chunk.bytes_before() >= last_bytes, || {
+            what("overlaps the previous message block")
+        })?;
         last_bytes = chunk.bytes_before() + chunk.bytes(chunk.first, chunk.end());
-        ensure(last_bytes <= queue.bytes_published, || what("ends beyond the published bytes"))?;
+        ensure(last_bytes <= queue.bytes_published, || {
+            what("ends beyond the published bytes")
+        })?;
         let passed = chunk.first < queue.kept_from;
-        ensure(!passed || chunk.end() <= queue.kept_from, || what("spans the retention start position"))?;
+        ensure(!passed || chunk.end() <= queue.kept_from, || {
+            what("spans the retention start position")
+        })?;
         let size = queue.log.and_then(|log| log.size);
-        let info = size.map(|_| crate::log::info(store, id, chunk)).transpose().map_err(failed)?;
+        let info = size
+            .map(|_| crate::log::info(store, id, chunk))
+            .transpose()
+            .map_err(failed)?;
         // A log knows its size only after its oldest chunk.
         let is_measured = size.is_none() || oldest == Some(chunk.first);
         let is_outside = is_measured && is_beyond(queue, chunk, info.as_ref(), 0);
-        ensure(passed || swept || !is_outside, || what("is outside the retention limits"))?;
+        ensure(passed || swept || !is_outside, || {
+            what("is outside the retention limits")
+        })?;
         // By time a passed one may have been beyond them, too: that is in the past.
         let now_ms = crate::read::now_ms(store).map_err(failed)?;
         ensure(!passed || is_beyond(queue, chunk, None, now_ms), || {
             what("was expired by retention too early")
         })?;
-        let recheck_ms = size.map_or(0, |_| now_ms.saturating_add(crate::limits::RETAIN_RECHECK_MS));
+        let recheck_ms = size.map_or(0, |_| {
+            now_ms.saturating_add(crate::limits::RETAIN_RECHECK_MS)
+        });
         let is_looked_at =
             (1..=too_old_ms(queue, chunk, None).max(recheck_ms)).contains(&queue.retain_due_ms);
         ensure(passed || bounds.for_ms == 0 || is_looked_at, || {
@@ -62,7 +90,9 @@ fn front(store: &impl Read, id: QueueId, queue: &Queue, chunks: &[Chunk]) -> Res
         })?;
     }
     let has_age = bounds.for_ms != 0;
-    ensure(has_age || queue.retain_due_ms == 0, || format!("{id:?} has a retention timer but no age limit"))
+    ensure(has_age || queue.retain_due_ms == 0, || {
+        format!("{id:?} has a retention timer but no age limit")
+    })
 }
 
 /// Each row of the index names the last stored message of its key, and each chunk counts its own.
@@ -71,7 +101,10 @@ fn latest(store: &impl Read, id: QueueId, queue: &Queue, chunks: &[Chunk]) -> Re
     let mut last: BTreeMap<u128, (u64, u64)> = BTreeMap::new();
     for chunk in chunks {
         ensure(chunk.has_key_hashes() == bounds.latest_per_key, || {
-            format!("{id:?}: the message block at {} does not match the queue's retention mode", chunk.first)
+            format!(
+                "{id:?}: the message block at {} does not match the queue's retention mode",
+                chunk.first
+            )
         })?;
         for position in chunk.first..chunk.end() {
             if let Some(hash) = chunk.key_hash(position) {
@@ -83,17 +116,31 @@ fn latest(store: &impl Read, id: QueueId, queue: &Queue, chunks: &[Chunk]) -> Re
     let rows = scan(store, &key::of_queue(Table::Latest, id))?;
     // Where other bounds let go as well, or did, the latest of a key may be gone before an earlier one that
     // somebody needs.
-    ensure(bounds.has_front() || queue.passed_to != 0 || rows.len() == last.len(), || {
-        format!("{id:?} indexes the latest message of {} keys, expected {}", rows.len(), last.len())
-    })?;
+    ensure(
+        bounds.has_front() || queue.passed_to != 0 || rows.len() == last.len(),
+        || {
+            format!(
+                "{id:?} indexes the latest message of {} keys, expected {}",
+                rows.len(),
+                last.len()
+            )
+        },
+    )?;
     for (key, value) in rows {
-        let hash =
-            u128::from_be_bytes(key[13..].try_into().map_err(|_| "a stored key hash is not 16 bytes")?);
-        let position =
-            u64::from_be_bytes(value[..].try_into().map_err(|_| "a stored message position is not 8 bytes")?);
+        let hash = u128::from_be_bytes(
+            key[13..]
+                .try_into()
+                .map_err(|_| "a stored key hash is not 16 bytes")?,
+        );
+        let position = u64::from_be_bytes(
+            value[..]
+                .try_into()
+                .map_err(|_| "a stored message position is not 8 bytes")?,
+        );
         let found = last.get(&hash).filter(|(last, _)| *last == position);
-        let (_, first) = found
-            .ok_or_else(|| format!("{id:?}: message {position} is wrongly indexed as its key's latest"))?;
+        let (_, first) = found.ok_or_else(|| {
+            format!("{id:?}: message {position} is wrongly indexed as its key's latest")
+        })?;
         *counts.entry(*first).or_default() += 1;
     }
     for (key, list) in scan(store, &key::garbage_chunks(id))? {

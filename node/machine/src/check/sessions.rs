@@ -16,11 +16,15 @@ pub(super) fn check(store: &impl Read, view: &View) -> Result<(), String> {
     for table in [Table::ConsumerName, Table::SubConsumer] {
         let rows = scan(store, &key::all(table))?.len();
         ensure(rows == consumers.len(), || {
-            format!("the {table:?} index has {rows} entries for {} consumers", consumers.len())
+            format!(
+                "the {table:?} index has {rows} entries for {} consumers",
+                consumers.len()
+            )
         })?;
     }
     // These released versions may collect an expired queue's leases before its consumers, which are unusable.
-    let sweeps_early = (EXCHANGES..JOINS).contains(&crate::read::active_version(store).map_err(failed)?);
+    let sweeps_early =
+        (EXCHANGES..JOINS).contains(&crate::read::active_version(store).map_err(failed)?);
     let mut waiting = 0;
     let mut attached = BTreeMap::new();
     for (key, value) in &consumers {
@@ -31,13 +35,19 @@ pub(super) fn check(store: &impl Read, view: &View) -> Result<(), String> {
         let follows = || is_there(store, &key::following(seat));
         let is_here = view.subs.get(&sub).is_some_and(|its| its.seat == seat.sub);
         let comes = || is_there(store, &key::ending(seat)).and_then(|ends| Ok(ends || follows()?));
-        ensure(is_here || comes()?, || format!("consumer {id} has no subscription"))?;
+        ensure(is_here || comes()?, || {
+            format!("consumer {id} has no subscription")
+        })?;
         let session = SessionName::stored(&row.session).map_err(failed)?;
         let name = key::consumer_name(row.namespace, session);
         let named = row::get_u64(store, &name).map_err(failed)?;
-        ensure(named == Some(id), || format!("the session index maps consumer {id} to {named:?}"))?;
+        ensure(named == Some(id), || {
+            format!("the session index maps consumer {id} to {named:?}")
+        })?;
         let is_attached = is_there(store, &key::sub_consumer(seat, id))?;
-        ensure(is_attached, || format!("consumer {id} is missing from consumer list {seat:?}"))?;
+        ensure(is_attached, || {
+            format!("consumer {id} is missing from consumer list {seat:?}")
+        })?;
         let waits = is_there(store, &key::waiting(sub, id))?;
         ensure(waits == (row.free() > 0), || {
             format!(
@@ -52,15 +62,26 @@ pub(super) fn check(store: &impl Read, view: &View) -> Result<(), String> {
         let runs = runs::held(store, sub, id, 0, u64::MAX).map_err(failed)?;
         let held: u64 = runs.iter().map(|run| run.count).sum();
         let may_be_swept = sweeps_early && is_there(store, &key::ending(seat))?;
-        ensure(held == row.outstanding || may_be_swept && held < row.outstanding, || {
-            format!("consumer {id}: lease counter is {}, expected {held}", row.outstanding)
-        })?;
+        ensure(
+            held == row.outstanding || may_be_swept && held < row.outstanding,
+            || {
+                format!(
+                    "consumer {id}: lease counter is {}, expected {held}",
+                    row.outstanding
+                )
+            },
+        )?;
         // What it holds under a number that its subscription has no more may be on no disk any more.
         if is_here {
-            let bytes = runs.iter().map(|run| bytes_of(store, sub.queue, run.first, run.end()));
+            let bytes = runs
+                .iter()
+                .map(|run| bytes_of(store, sub.queue, run.first, run.end()));
             let bytes = bytes.sum::<Result<u64, _>>().map_err(failed)?;
             ensure(bytes == row.outstanding_bytes, || {
-                format!("consumer {id}: leased byte counter is {}, expected {bytes}", row.outstanding_bytes)
+                format!(
+                    "consumer {id}: leased byte counter is {}, expected {bytes}",
+                    row.outstanding_bytes
+                )
             })?;
         }
     }

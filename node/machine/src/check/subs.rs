@@ -14,9 +14,16 @@ pub(super) fn check(store: &impl Read, view: &mut View, id: SubId) -> Result<(),
     for (key, value) in scan(store, &key::of_sub(Table::Run, id))? {
         runs.push(Run::decode(&key, value).map_err(failed)?);
     }
-    ensure(sub.cursor <= tail, || format!("{id:?}: the read position is past the end of the queue"))?;
+    ensure(sub.cursor <= tail, || {
+        format!("{id:?}: the read position is past the end of the queue")
+    })?;
     disjoint(id, &sub, &runs)?;
-    let sum = |of: fn(&State) -> bool| runs.iter().filter(|run| of(&run.state)).map(|run| run.count).sum();
+    let sum = |of: fn(&State) -> bool| {
+        runs.iter()
+            .filter(|run| of(&run.state))
+            .map(|run| run.count)
+            .sum()
+    };
     let counted: [u64; 6] = [
         sum(|state| matches!(state, State::Leased { .. })),
         sum(|state| matches!(state, State::Ready)),
@@ -25,24 +32,41 @@ pub(super) fn check(store: &impl Read, view: &mut View, id: SubId) -> Result<(),
         sum(|state| matches!(state, State::Parked | State::Blocked)),
         sum(|state| matches!(state, State::Waiting)),
     ];
-    let kept = [sub.leased, sub.returned, sub.retrying, sub.delayed, sub.parked, sub.queued];
+    let kept = [
+        sub.leased,
+        sub.returned,
+        sub.retrying,
+        sub.delayed,
+        sub.parked,
+        sub.queued,
+    ];
     ensure(counted == kept, || {
         format!("{id:?}: message counters by state are {kept:?}, but a recount gives {counted:?}")
     })?;
-    let is_suspect =
-        |run: &&Run| run.state == State::Ready && run.goes_alone() && !sub.is_total() && run.tenant == 0;
+    let is_suspect = |run: &&Run| {
+        run.state == State::Ready && run.goes_alone() && !sub.is_total() && run.tenant == 0
+    };
     let suspects: u64 = runs.iter().filter(is_suspect).map(|run| run.count).sum();
     ensure(suspects == sub.suspects, || {
-        format!("{id:?}: the counter of suspected poison messages is {}, expected {suspects}", sub.suspects)
+        format!(
+            "{id:?}: the counter of suspected poison messages is {}, expected {suspects}",
+            sub.suspects
+        )
     })?;
     let seen_end = sub.seen_end(tail);
     let bytes = left_bytes(store, id, &runs, sub.cursor, seen_end)?;
     let kept = view.queues[&id.queue].bytes_published - sub.bytes_done;
-    ensure(bytes == kept, || format!("{id:?}: backlog byte counter is {kept}, expected {bytes}"))?;
-    let ready = runs.iter().filter(|run| matches!(run.state, State::Ready | State::Waiting));
+    ensure(bytes == kept, || {
+        format!("{id:?}: backlog byte counter is {kept}, expected {bytes}")
+    })?;
+    let ready = runs
+        .iter()
+        .filter(|run| matches!(run.state, State::Ready | State::Waiting));
     let bodies = ready.map(|run| body_sizes::total(store, id.queue, run.first, run.end()));
     let bodies = bodies.sum::<Result<u64, _>>().map_err(failed)?;
-    ensure(bodies == sub.ready_body_bytes, || format!("{id:?}: {sub:?} has {bodies} bytes of ready bodies"))?;
+    ensure(bodies == sub.ready_body_bytes, || {
+        format!("{id:?}: {sub:?} has {bodies} bytes of ready bodies")
+    })?;
     tokens(store, id, &sub, &runs)?;
     settled_order(store, id, &sub, &runs, seen_end)?;
     lanes::check(store, id, &sub, &runs)?;
@@ -50,11 +74,14 @@ pub(super) fn check(store: &impl Read, view: &mut View, id: SubId) -> Result<(),
     if sub.unseen_from != 0 {
         let looking = store.get(&key::looking(id)).map_err(failed)?.is_some();
         let waits = view.queues[&id.queue].stable_end() < view.queues[&id.queue].next_position;
-        ensure(looking || waits, || format!("{id:?} has messages left to scan, but no scan is scheduled"))?;
+        ensure(looking || waits, || {
+            format!("{id:?} has messages left to scan, but no scan is scheduled")
+        })?;
     }
     for run in runs {
         let index = runs::index(id, &run, sub.is_total());
-        view.expected.extend(index.into_iter().flatten().map(|key| key.to_vec()));
+        view.expected
+            .extend(index.into_iter().flatten().map(|key| key.to_vec()));
     }
     Ok(())
 }
@@ -67,7 +94,9 @@ fn disjoint(id: SubId, sub: &Sub, runs: &[Run]) -> Result<(), String> {
             format!("{id:?}: message ranges {left:?} and {right:?} overlap")
         })?;
         let joinable = left.end() == right.first && left.is_like(right);
-        ensure(!joinable, || format!("{id:?}: {left:?} and {right:?} should be one message range"))?;
+        ensure(!joinable, || {
+            format!("{id:?}: {left:?} and {right:?} should be one message range")
+        })?;
     }
     for run in runs {
         ensure(run.count > 0 && run.first > 0 && run.attempt > 0, || {
@@ -81,13 +110,24 @@ fn disjoint(id: SubId, sub: &Sub, runs: &[Run]) -> Result<(), String> {
 }
 
 /// Encoded size of what is not done; every such message must be there.
-fn left_bytes(store: &impl Read, id: SubId, runs: &[Run], cursor: u64, tail: u64) -> Result<u64, String> {
+fn left_bytes(
+    store: &impl Read,
+    id: SubId,
+    runs: &[Run],
+    cursor: u64,
+    tail: u64,
+) -> Result<u64, String> {
     let mut bytes = 0;
-    for (from, to) in runs.iter().map(|run| (run.first, run.end())).chain([(cursor, tail)]) {
+    for (from, to) in runs
+        .iter()
+        .map(|run| (run.first, run.end()))
+        .chain([(cursor, tail)])
+    {
         let mut at = from;
         while at < to {
             let chunk = chunk::at(store, id.queue, at).map_err(failed)?;
-            let chunk = chunk.ok_or_else(|| format!("{id:?}: unacknowledged message {at} is not stored"))?;
+            let chunk = chunk
+                .ok_or_else(|| format!("{id:?}: unacknowledged message {at} is not stored"))?;
             let stop = chunk.end().min(to);
             bytes += chunk.bytes(at, stop);
             at = stop;
@@ -100,7 +140,14 @@ fn left_bytes(store: &impl Read, id: SubId, runs: &[Run], cursor: u64, tail: u64
 fn tokens(store: &impl Read, id: SubId, sub: &Sub, runs: &[Run]) -> Result<(), String> {
     let mut spans = Vec::new();
     for run in runs {
-        let State::Leased { consumer, first_token, .. } = run.state else { continue };
+        let State::Leased {
+            consumer,
+            first_token,
+            ..
+        } = run.state
+        else {
+            continue;
+        };
         spans.push((first_token, first_token + run.count));
         let holder: Option<Consumer> = row::get(store, &key::consumer(consumer)).map_err(failed)?;
         let leaving = || store.get(&key::leaving(id, consumer)).map_err(failed);
@@ -108,62 +155,111 @@ fn tokens(store: &impl Read, id: SubId, sub: &Sub, runs: &[Run]) -> Result<(), S
             Some(holder) => holder.sub_id() == id,
             None => leaving()?.is_some(),
         };
-        ensure(here, || format!("{id:?}: messages {run:?} are leased to a detached consumer"))?;
+        ensure(here, || {
+            format!("{id:?}: messages {run:?} are leased to a detached consumer")
+        })?;
     }
     spans.sort_unstable();
     for pair in spans.windows(2) {
-        ensure(pair[0].1 <= pair[1].0, || format!("{id:?}: lease token ranges {pair:?} overlap"))?;
+        ensure(pair[0].1 <= pair[1].0, || {
+            format!("{id:?}: lease token ranges {pair:?} overlap")
+        })?;
     }
     let last = spans.last().map_or(1, |span| span.1);
     ensure(last <= sub.next_token, || {
-        format!("{id:?}: a lease has a token that was never issued (the next is {})", sub.next_token)
+        format!(
+            "{id:?}: a lease has a token that was never issued (the next is {})",
+            sub.next_token
+        )
     })
 }
 
 /// What could be leased is leased, and in order `total` there is one holder (P3).
-fn settled_order(store: &impl Read, id: SubId, sub: &Sub, runs: &[Run], seen_end: u64) -> Result<(), String> {
+fn settled_order(
+    store: &impl Read,
+    id: SubId,
+    sub: &Sub,
+    runs: &[Run],
+    seen_end: u64,
+) -> Result<(), String> {
     for reached in [false, true] {
-        if store.get(&key::unassigned(reached, id)).map_err(failed)?.is_some() {
+        if store
+            .get(&key::unassigned(reached, id))
+            .map_err(failed)?
+            .is_some()
+        {
             return Ok(()); // the next entry goes on
         }
     }
     if sub.limits.is_some() {
         return super::options::check_deliveries(store, id, sub, seen_end);
     }
-    let attached = scan(store, &key::of_sub(Table::SubConsumer, SubId { sub: sub.seat, ..id }))?;
+    let attached = scan(
+        store,
+        &key::of_sub(
+            Table::SubConsumer,
+            SubId {
+                sub: sub.seat,
+                ..id
+            },
+        ),
+    )?;
     if !sub.is_total() {
         // While something goes out alone, whoever attached first gets nothing else.
         let aside = u32::from(sub.suspects > 0);
         let ready = sub.returned - sub.suspects + (seen_end - sub.cursor);
         ensure(ready == 0 || sub.waiting <= aside || sub.paused, || {
-            format!("{id:?}: {ready} messages are ready while {} consumers wait", sub.waiting)
+            format!(
+                "{id:?}: {ready} messages are ready while {} consumers wait",
+                sub.waiting
+            )
         })?;
-        for (row, _) in attached.iter().take(16).filter(|_| sub.suspects > 0 && !sub.paused) {
+        for (row, _) in attached
+            .iter()
+            .take(16)
+            .filter(|_| sub.suspects > 0 && !sub.paused)
+        {
             let consumer = key::last_u64(row).map_err(failed)?;
-            let its: Option<Consumer> = row::get(store, &key::consumer(consumer)).map_err(failed)?;
-            let idle = its.is_some_and(|row| row.sub_id() == id && row.outstanding == 0 && row.free() > 0);
+            let its: Option<Consumer> =
+                row::get(store, &key::consumer(consumer)).map_err(failed)?;
+            let idle =
+                its.is_some_and(|row| row.sub_id() == id && row.outstanding == 0 && row.free() > 0);
             ensure(!idle || attached.len() > 16, || {
-                format!("{id:?}: suspected poison messages are ready while consumer {consumer} is idle")
+                format!(
+                    "{id:?}: suspected poison messages are ready while consumer {consumer} is idle"
+                )
             })?;
         }
         return Ok(());
     }
-    let Some((first, _)) = attached.first() else { return Ok(()) };
+    let Some((first, _)) = attached.first() else {
+        return Ok(());
+    };
     let active = key::last_u64(first).map_err(failed)?;
-    let foreign =
-        runs.iter().find(|run| matches!(run.state, State::Leased { consumer, .. } if consumer != active));
+    let foreign = runs
+        .iter()
+        .find(|run| matches!(run.state, State::Leased { consumer, .. } if consumer != active));
     ensure(foreign.is_none(), || {
-        format!("{id:?}: messages {foreign:?} are not leased to the single active consumer {active}")
+        format!(
+            "{id:?}: messages {foreign:?} are not leased to the single active consumer {active}"
+        )
     })?;
     let row: Option<Consumer> = row::get(store, &key::consumer(active)).map_err(failed)?;
-    let in_order =
-        |run: &&Run| !matches!(run.state, State::Leased { .. } | State::Delayed { .. } | State::Parked);
+    let in_order = |run: &&Run| {
+        !matches!(
+            run.state,
+            State::Leased { .. } | State::Delayed { .. } | State::Parked
+        )
+    };
     let holds_some = row.as_ref().is_some_and(|row| row.outstanding > 0);
     let next_is_ready = match runs.iter().find(in_order) {
         Some(run) => run.state == State::Ready && !(run.goes_alone() && holds_some),
         None => sub.cursor < seen_end,
     };
     // Whoever has not followed its subscription yet gets nothing.
-    let idle = row.is_some_and(|row| row.sub_id() == id && row.free() > 0) && next_is_ready && !sub.paused;
-    ensure(!idle, || format!("{id:?}: the next message is ready while consumer {active} waits"))
+    let idle =
+        row.is_some_and(|row| row.sub_id() == id && row.free() > 0) && next_is_ready && !sub.paused;
+    ensure(!idle, || {
+        format!("{id:?}: the next message is ready while consumer {active} waits")
+    })
 }

@@ -13,7 +13,9 @@ pub(super) fn check(store: &impl Read, view: &View) -> Result<(), String> {
         for (at, (key, value)) in (0..).zip(rows) {
             let number = key::last_u64(&key).map_err(failed)?;
             let expected = queue.traced_last.wrapping_add(1 + at).wrapping_sub(count);
-            ensure(number == expected, || format!("trace record {expected} of {id:?} has number {number}"))?;
+            ensure(number == expected, || {
+                format!("trace record {expected} of {id:?} has number {number}")
+            })?;
             bytes += value.len() as u64;
             let _: Traced = row::decode(&key, value).map_err(failed)?;
         }

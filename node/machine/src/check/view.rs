@@ -26,36 +26,60 @@ impl View {
     }
 
     pub(super) fn read(store: &impl Read) -> Result<Self, String> {
-        let mut view = Self { queues: BTreeMap::new(), subs: BTreeMap::new(), expected: BTreeSet::new() };
+        let mut view = Self {
+            queues: BTreeMap::new(),
+            subs: BTreeMap::new(),
+            expected: BTreeSet::new(),
+        };
         for (key, value) in scan(store, &key::all(Table::Queue))? {
             let id = Fields::of(&key).queue().map_err(failed)?;
-            view.queues.insert(id, row::decode(&key, value).map_err(failed)?);
+            view.queues
+                .insert(id, row::decode(&key, value).map_err(failed)?);
         }
         for (key, value) in scan(store, &key::all(Table::Sub))? {
             let id = Fields::of(&key).sub().map_err(failed)?;
-            view.subs.insert(id, row::decode(&key, value).map_err(failed)?);
+            view.subs
+                .insert(id, row::decode(&key, value).map_err(failed)?);
         }
-        let listed = view
+        let listed = view.queues.iter().flat_map(|(id, queue)| {
+            queue.subs.iter().map(|sub| SubId {
+                queue: *id,
+                sub: *sub,
+            })
+        });
+        ensure(listed.eq(view.subs.keys().copied()), || {
+            "queues list the wrong subscriptions".into()
+        })?;
+        let seats = view
             .queues
-            .iter()
-            .flat_map(|(id, queue)| queue.subs.iter().map(|sub| SubId { queue: *id, sub: *sub }));
-        ensure(listed.eq(view.subs.keys().copied()), || "queues list the wrong subscriptions".into())?;
-        let seats = view.queues.values().flat_map(|queue| queue.seats.iter().copied());
+            .values()
+            .flat_map(|queue| queue.seats.iter().copied());
         ensure(seats.eq(view.subs.values().map(|sub| sub.seat)), || {
             "a queue and its subscriptions refer to different consumer lists".into()
         })?;
         for (key, value) in scan(store, &key::all(Table::QueueName))? {
             let (queue, _) = row::to_queue_name(&value).map_err(failed)?;
-            let id = QueueId { namespace: u32::from_be_bytes([key[1], key[2], key[3], key[4]]), queue };
-            ensure(view.queues.contains_key(&id), || format!("the name index lists missing queue {id:?}"))?;
+            let id = QueueId {
+                namespace: u32::from_be_bytes([key[1], key[2], key[3], key[4]]),
+                queue,
+            };
+            ensure(view.queues.contains_key(&id), || {
+                format!("the name index lists missing queue {id:?}")
+            })?;
         }
         let names = scan(store, &key::all(Table::QueueName))?.len();
         ensure(names == view.queues.len(), || {
-            format!("the name index has {names} entries for {} queues", view.queues.len())
+            format!(
+                "the name index has {names} entries for {} queues",
+                view.queues.len()
+            )
         })?;
         let names = scan(store, &key::all(Table::SubName))?.len();
         ensure(names == view.subs.len(), || {
-            format!("the name index has {names} entries for {} subscriptions", view.subs.len())
+            format!(
+                "the name index has {names} entries for {} subscriptions",
+                view.subs.len()
+            )
         })?;
         Ok(view)
     }

@@ -41,10 +41,28 @@ impl Op {
     /// The batches that it publishes.
     pub(crate) fn batches(&mut self) -> impl Iterator<Item = Part<'_>> {
         let (single, namespace, several) = match self {
-            Op::Publish(Publish { namespace, queue, lengths, messages, .. })
-            | Op::Append(Append { namespace, queue, lengths, messages, .. }) => {
-                (Some(Part { queue: (namespace, queue), lengths, messages }), "", Default::default())
-            }
+            Op::Publish(Publish {
+                namespace,
+                queue,
+                lengths,
+                messages,
+                ..
+            })
+            | Op::Append(Append {
+                namespace,
+                queue,
+                lengths,
+                messages,
+                ..
+            }) => (
+                Some(Part {
+                    queue: (namespace, queue),
+                    lengths,
+                    messages,
+                }),
+                "",
+                Default::default(),
+            ),
             Op::Transact(one) => (None, &one.namespace[..], &mut one.publish[..]),
             _ => (None, "", Default::default()),
         };
@@ -59,7 +77,9 @@ impl Op {
 
 /// Appends to a log never share a chunk, and have no place.
 fn parts<'a>(ops: impl Iterator<Item = &'a mut Op>) -> Vec<Part<'a>> {
-    ops.filter(|op| !matches!(op, Op::Append(_))).flat_map(Op::batches).collect()
+    ops.filter(|op| !matches!(op, Op::Append(_)))
+        .flat_map(Op::batches)
+        .collect()
 }
 
 impl Part<'_> {
@@ -90,8 +110,15 @@ impl Taken {
         let mut parts = parts(ops);
         let mut places = vec![0; parts.len()];
         let mut queues: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for (part, place) in parts.iter_mut().zip(&mut places).filter(|(part, _)| part.may_join()) {
-            queues.entry(part.queue).or_default().push((&mut *part.messages, place));
+        for (part, place) in parts
+            .iter_mut()
+            .zip(&mut places)
+            .filter(|(part, _)| part.may_join())
+        {
+            queues
+                .entry(part.queue)
+                .or_default()
+                .push((&mut *part.messages, place));
         }
         queues.retain(|_, parts| parts.len() > 1);
         if queues.is_empty() {
@@ -104,7 +131,11 @@ impl Taken {
             length += messages.len();
             parts.push(std::mem::take(messages));
         }
-        Self { places, parts, length }
+        Self {
+            places,
+            parts,
+            length,
+        }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -126,7 +157,9 @@ impl Taken {
         uint32::encode_packed(PLACES_TAG, &self.places, entry);
         encode_key(BYTES_TAG, WireType::LengthDelimited, entry);
         encode_varint(self.length as u64, entry);
-        self.parts.iter().for_each(|part| entry.extend_from_slice(part));
+        self.parts
+            .iter()
+            .for_each(|part| entry.extend_from_slice(part));
     }
 }
 
@@ -141,12 +174,19 @@ impl Bodies {
             return Ok(batch);
         }
         let misplaced = || Unreadable::Undecodable("its messages do not match its commands".into());
-        let parts = parts(batch.commands.iter_mut().filter_map(|command| command.op.as_mut()));
+        let parts = parts(
+            batch
+                .commands
+                .iter_mut()
+                .filter_map(|command| command.op.as_mut()),
+        );
         if parts.len() != self.places.len() {
             return Err(misplaced());
         }
         for (part, place) in parts.into_iter().zip(self.places) {
-            let Some(from) = u64::from(place).checked_sub(1) else { continue };
+            let Some(from) = u64::from(place).checked_sub(1) else {
+                continue;
+            };
             let to = from + part.len();
             if to > self.bytes.len() as u64 || !part.messages.is_empty() {
                 return Err(misplaced());

@@ -264,7 +264,10 @@ impl Layout {
 
     /// Adds a node, or replaces the one of its name.
     pub fn put_node(&mut self, node: NodeEntry) {
-        match self.nodes.binary_search_by(|known| known.name.cmp(&node.name)) {
+        match self
+            .nodes
+            .binary_search_by(|known| known.name.cmp(&node.name))
+        {
             Ok(at) => self.nodes[at] = node,
             Err(at) => self.nodes.insert(at, node),
         }

@@ -61,6 +61,8 @@ impl Forward {
     /// The queues that get copies, each as often as it is named.
     pub fn queues(&self) -> impl Iterator<Item = &str> {
         let all = [&self.exhausted, &self.parked, &self.expired, &self.dropped];
-        all.into_iter().map(String::as_str).filter(|name| !name.is_empty())
+        all.into_iter()
+            .map(String::as_str)
+            .filter(|name| !name.is_empty())
     }
 }

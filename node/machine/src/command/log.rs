@@ -62,17 +62,34 @@ impl LogSettings {
         }
         let number = |name: &str, default: u64| {
             let given = self.configs.iter().find(|it| it.name == name);
-            given.and_then(|it| it.value.trim().parse().ok()).unwrap_or(default)
+            given
+                .and_then(|it| it.value.trim().parse().ok())
+                .unwrap_or(default)
         };
-        let age_ms = number("segment.ms", SEGMENT_MS).min(number("max.compaction.lag.ms", u64::MAX));
+        let age_ms =
+            number("segment.ms", SEGMENT_MS).min(number("max.compaction.lag.ms", u64::MAX));
         (age_ms, number("segment.bytes", SEGMENT_BYTES))
     }
 
     /// A log needs no subscription, so it always has a bound. One that exists still gets every message.
     pub(crate) fn retain(&self) -> Retain {
-        let for_ms = if self.retention_ms > TTL_MS_MAX { 0 } else { self.retention_ms };
-        let count = if for_ms == 0 && self.retention_bytes == 0 { UNLIMITED_COUNT } else { 0 };
-        Retain { until_done: true, for_ms, bytes: self.retention_bytes, count, latest_per_key: false }
+        let for_ms = if self.retention_ms > TTL_MS_MAX {
+            0
+        } else {
+            self.retention_ms
+        };
+        let count = if for_ms == 0 && self.retention_bytes == 0 {
+            UNLIMITED_COUNT
+        } else {
+            0
+        };
+        Retain {
+            until_done: true,
+            for_ms,
+            bytes: self.retention_bytes,
+            count,
+            latest_per_key: false,
+        }
     }
 }
 

@@ -33,33 +33,34 @@ pub use access::Access;
 pub use act::{Act, Actor, RecordAudit, Recorded};
 pub(crate) use bodies::Bodies;
 pub use catalogue::{
-    ClosePlacement, Floor, HeirCopy, Layout, NodeEntry, PlaceNamespace, Placement, PutLayout, ShardEntry,
-    SyncCatalogue, UserCopy,
+    ClosePlacement, Floor, HeirCopy, Layout, NodeEntry, PlaceNamespace, Placement, PutLayout,
+    ShardEntry, SyncCatalogue, UserCopy,
 };
 pub use consumer::{Attach, Away, Credit, Detach, Outcome, Settle, SettleRange};
 pub use forward::{Forward, ForwardOn};
 pub use join::{Join, JoinKind, JoinOutcome};
 pub use log::{
-    Append, Compaction, CreateLog, LogConfig, LogSettings, Mark, Marker, Sequence, TrimLog, UNLIMITED_COUNT,
-    UpdateLog,
+    Append, Compaction, CreateLog, LogConfig, LogSettings, Mark, Marker, Sequence, TrimLog,
+    UNLIMITED_COUNT, UpdateLog,
 };
 pub use message::{Action, Reschedule, Selector, Unpark};
 pub use namespace::{IDEMPOTENCY_PREFIX, PutNamespace, Quotas, REFUSED_TOPIC_PREFIX};
 pub use partition::{
-    AvoidPartitions, Cargo, Definition, ExchangeRoute, Parcel, PartitionQueue, Relay, SubDefinition,
-    SubjectRoute, TrimRelayed,
+    AvoidPartitions, Cargo, Definition, ExchangeRoute, Parcel, PartitionQueue, Relay,
+    SubDefinition, SubjectRoute, TrimRelayed,
 };
 pub use producer::{CloseProducer, OpenProducer, Publish};
 pub use queue::{CreateQueue, DeleteQueue, Purge, UpdateQueue};
 pub use settings::{Compression, OnExhausted, OnFull, Order, QueueSettings, Retain, Settings};
 pub use size::Measured;
 pub use subscription::{
-    CreateSub, DeleteSub, Filter, Pause, Seek, SetSubOptions, Start, StartKind, SubOptions, UpdateSub,
+    CreateSub, DeleteSub, Filter, Pause, Seek, SetSubOptions, Start, StartKind, SubOptions,
+    UpdateSub,
 };
 pub use table::{Ask, Command, Op};
 pub use topology::{
-    Bind, Binding, DeadLetter, DeclareExchange, DeclareQueue, Exchange, ExchangeKind, HeaderRule, Label,
-    QueueOptions, ReadyLimit, RemoveExchange, RemoveQueue, RenewQueue, Role, Tolerance,
+    Bind, Binding, DeadLetter, DeclareExchange, DeclareQueue, Exchange, ExchangeKind, HeaderRule,
+    Label, QueueOptions, ReadyLimit, RemoveExchange, RemoveQueue, RenewQueue, Role, Tolerance,
 };
 pub use transact::{
     Cancel, Condition, LeaseRange, PublishTo, Put, QuotaUse, Report, Require, RequireLengthBelow,
@@ -84,14 +85,22 @@ pub struct Batch {
 
 impl From<Op> for Command {
     fn from(op: Op) -> Self {
-        Self { op: Some(op), caller: None, by: None }
+        Self {
+            op: Some(op),
+            caller: None,
+            by: None,
+        }
     }
 }
 
 impl Batch {
     /// A batch of the newest version that this program writes. A leader writes what is active.
     pub fn new(time_ms: u64, commands: Vec<Command>) -> Self {
-        Self { format_version: crate::FORMAT_VERSION, time_ms, commands }
+        Self {
+            format_version: crate::FORMAT_VERSION,
+            time_ms,
+            commands,
+        }
     }
 
     /// The bytes of the entry. Done once, on the leader: network, log and apply share them.

@@ -55,7 +55,11 @@ pub struct Quotas {
 impl Quotas {
     /// The limit on keys in the KV that is in force.
     pub fn keys_max(&self) -> u64 {
-        if self.keys == 0 { KV_KEYS_MAX } else { self.keys }
+        if self.keys == 0 {
+            KV_KEYS_MAX
+        } else {
+            self.keys
+        }
     }
 
     /// The limit on the size of the KV's keys and values.
@@ -65,6 +69,10 @@ impl Quotas {
 
     /// The limit on idempotency keys that is in force.
     pub fn idempotency_keys_max(&self) -> u64 {
-        if self.idempotency_keys == 0 { IDEMPOTENCY_KEYS_DEFAULT } else { self.idempotency_keys }
+        if self.idempotency_keys == 0 {
+            IDEMPOTENCY_KEYS_DEFAULT
+        } else {
+            self.idempotency_keys
+        }
     }
 }

@@ -280,9 +280,16 @@ impl Op {
     }
 
     pub(super) fn check_unbound(&self) -> Result<(), Refusal> {
-        if self.defines().is_some_and(|(namespace, _)| partitions::split(namespace).1.is_some()) {
-            let problem = "definitions apply to all partitions, so the request must not name one".into();
-            return Err(Refusal::Invalid { field: "partition", problem });
+        if self
+            .defines()
+            .is_some_and(|(namespace, _)| partitions::split(namespace).1.is_some())
+        {
+            let problem =
+                "definitions apply to all partitions, so the request must not name one".into();
+            return Err(Refusal::Invalid {
+                field: "partition",
+                problem,
+            });
         }
         Ok(())
     }

@@ -34,10 +34,15 @@ impl QueueSettings {
     /// With the compression of the existing queue, unless they ask for another.
     pub(crate) fn for_existing(self, existing: &Self) -> Self {
         let keeps = match (self.compression(), existing.compression()) {
-            (Compression::Unspecified, _) | (Compression::Lz4, Compression::Unspecified) => existing,
+            (Compression::Unspecified, _) | (Compression::Lz4, Compression::Unspecified) => {
+                existing
+            }
             _ => &self,
         };
-        Self { compression: keeps.compression, ..self }
+        Self {
+            compression: keeps.compression,
+            ..self
+        }
     }
 }
 

@@ -34,7 +34,11 @@ impl Measured {
         let weight = command.op.as_ref().map_or(0, Op::weight);
         let bytes = command.encoded_len();
         Refusal::unless_at_most("request", bytes, COMMAND_BYTES_MAX, "bytes encoded")?;
-        Ok(Self { command, bytes, weight })
+        Ok(Self {
+            command,
+            bytes,
+            weight,
+        })
     }
 
     /// What it takes in an entry, in bytes.
@@ -54,11 +58,19 @@ impl Measured {
         policy: Policy,
         mut setting: impl FnMut((&str, &str), &[u32], &Bytes) -> Compression,
     ) {
-        let Some(op) = self.command.op.as_mut().filter(|_| self.bytes >= policy.batch_bytes_min) else {
+        let Some(op) = self
+            .command
+            .op
+            .as_mut()
+            .filter(|_| self.bytes >= policy.batch_bytes_min)
+        else {
             return;
         };
         let mut is_changed = false;
-        for part in op.batches().filter(|part| part.messages.len() >= policy.batch_bytes_min) {
+        for part in op
+            .batches()
+            .filter(|part| part.messages.len() >= policy.batch_bytes_min)
+        {
             let setting = setting(part.queue, part.lengths, part.messages);
             if let Some(compressed) = compress(setting, policy, part.lengths, part.messages) {
                 *part.messages = compressed;
@@ -80,14 +92,24 @@ impl Batch {
     /// The bytes of an entry of a version with these commands. [`crate::versions::read`] reads the same from
     /// them as from [`Batch::encode`].
     pub fn pack(format_version: u32, time_ms: u64, mut commands: Vec<Measured>) -> Bytes {
-        let head = Batch { format_version, time_ms, commands: Vec::new() };
+        let head = Batch {
+            format_version,
+            time_ms,
+            commands: Vec::new(),
+        };
         let bytes = |commands: &[Measured]| commands.iter().map(Measured::bytes).sum::<usize>();
         let mut bodies = Taken::default();
         if format_version >= BATCHED && bytes(&commands) <= GROUPED_BYTES_MAX {
-            bodies = Taken::out_of(commands.iter_mut().filter_map(|sized| sized.command.op.as_mut()));
+            bodies = Taken::out_of(
+                commands
+                    .iter_mut()
+                    .filter_map(|sized| sized.command.op.as_mut()),
+            );
         }
         if !bodies.is_empty() {
-            commands.iter_mut().for_each(|sized| sized.bytes = sized.command.encoded_len());
+            commands
+                .iter_mut()
+                .for_each(|sized| sized.bytes = sized.command.encoded_len());
         }
         let mut entry =
             BytesMut::with_capacity(ENTRY_HEAD_BYTES_MAX + bytes(&commands) + bodies.encoded_len());
@@ -112,11 +134,23 @@ mod tests {
     fn log_entry_built_from_size_checked_commands_matches_the_standard_encoding() {
         let publish = |bytes: usize| {
             let (lengths, messages) = Publish::pack(&[vec![7; bytes], Vec::new()]);
-            Op::Publish(Publish { queue: "jobs".into(), lengths, messages, ..Publish::default() })
+            Op::Publish(Publish {
+                queue: "jobs".into(),
+                lengths,
+                messages,
+                ..Publish::default()
+            })
         };
-        let create = Op::CreateQueue(CreateQueue { name: "x".repeat(90), ..CreateQueue::default() });
+        let create = Op::CreateQueue(CreateQueue {
+            name: "x".repeat(90),
+            ..CreateQueue::default()
+        });
         let verbs = [Op::Tick(Tick {}), publish(3), create, publish(200_000)];
-        let sized: Vec<Measured> = verbs.iter().cloned().map(|op| Measured::of(op).expect("short")).collect();
+        let sized: Vec<Measured> = verbs
+            .iter()
+            .cloned()
+            .map(|op| Measured::of(op).expect("short"))
+            .collect();
         let commands = verbs.map(Command::from).to_vec();
         let encoded = Batch::new(u64::MAX, commands).encode();
         let bytes: usize = sized.iter().map(Measured::bytes).sum();
@@ -128,9 +162,18 @@ mod tests {
     fn oversized_command_is_rejected() {
         let long = |bytes: usize| {
             let messages = Bytes::from(vec![0; bytes]);
-            Measured::of(Op::Publish(Publish { messages, ..Publish::default() }))
+            Measured::of(Op::Publish(Publish {
+                messages,
+                ..Publish::default()
+            }))
         };
         assert!(long(COMMAND_BYTES_MAX - 100).is_ok());
-        assert!(matches!(long(COMMAND_BYTES_MAX), Err(Refusal::Invalid { field: "request", .. })));
+        assert!(matches!(
+            long(COMMAND_BYTES_MAX),
+            Err(Refusal::Invalid {
+                field: "request",
+                ..
+            })
+        ));
     }
 }

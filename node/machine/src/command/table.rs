@@ -17,8 +17,8 @@ use super::*;
 use crate::acts::{self, AuditEvent};
 use crate::error::{Done, Stop};
 use crate::reply::{
-    Appended, Attached, PositionRun, ProducerOpened, QueueCreated, Refusal, Reply, Settled, SubCreated,
-    Transacted, Unparked,
+    Appended, Attached, PositionRun, ProducerOpened, QueueCreated, Refusal, Reply, Settled,
+    SubCreated, Transacted, Unparked,
 };
 use crate::store::{Read, Store};
 use crate::tx::Tx;

@@ -61,7 +61,9 @@ pub struct Scram {
 
 impl fmt::Debug for Scram {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Scram").field("bits", &self.bits).finish_non_exhaustive()
+        f.debug_struct("Scram")
+            .field("bits", &self.bits)
+            .finish_non_exhaustive()
     }
 }
 
@@ -172,13 +174,21 @@ impl Grant {
     /// Whether its pattern matches, whatever it permits.
     pub fn covers(&self, subject: Subject<'_>) -> bool {
         let is = |resource: Resource| self.resource == resource as i32;
-        let begins = |name: &str| self.pattern.strip_suffix('*').is_some_and(|begin| name.starts_with(begin));
+        let begins = |name: &str| {
+            self.pattern
+                .strip_suffix('*')
+                .is_some_and(|begin| name.starts_with(begin))
+        };
         match subject {
             Subject::Queue(name) => is(Resource::Queue) && (self.pattern == name || begins(name)),
             Subject::Key(name) => is(Resource::Key) && (self.pattern == name || begins(name)),
             Subject::Keys(prefix) => is(Resource::Key) && begins(prefix),
-            Subject::Subject(name) => is(Resource::Subject) && pattern::matches(&self.pattern, name),
-            Subject::Subjects(other) => is(Resource::Subject) && pattern::covers(&self.pattern, other),
+            Subject::Subject(name) => {
+                is(Resource::Subject) && pattern::matches(&self.pattern, name)
+            }
+            Subject::Subjects(other) => {
+                is(Resource::Subject) && pattern::covers(&self.pattern, other)
+            }
             Subject::Some => true,
         }
     }
@@ -192,14 +202,23 @@ impl Grant {
 impl User {
     /// Whether the user may do everything, and can always prove who it is.
     pub fn is_admin(&self) -> bool {
-        let may_all = self.grants.iter().any(|one| one.namespace == "*" && one.gives(Permission::Admin));
-        may_all && (!self.password.is_empty() || self.tokens.iter().any(|token| token.expires_ms == 0))
+        let may_all = self
+            .grants
+            .iter()
+            .any(|one| one.namespace == "*" && one.gives(Permission::Admin));
+        may_all
+            && (!self.password.is_empty() || self.tokens.iter().any(|token| token.expires_ms == 0))
     }
 }
 
 impl fmt::Debug for User {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { password, tokens, grants, scram: _ } = self;
+        let Self {
+            password,
+            tokens,
+            grants,
+            scram: _,
+        } = self;
         let has_password = !password.is_empty();
         f.debug_struct("User")
             .field("has_password", &has_password)
@@ -211,7 +230,14 @@ impl fmt::Debug for User {
 
 impl fmt::Debug for ApiToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { name, hash: _, expires_ms } = self;
-        f.debug_struct("ApiToken").field("name", name).field("expires_ms", expires_ms).finish_non_exhaustive()
+        let Self {
+            name,
+            hash: _,
+            expires_ms,
+        } = self;
+        f.debug_struct("ApiToken")
+            .field("name", name)
+            .field("expires_ms", expires_ms)
+            .finish_non_exhaustive()
     }
 }

@@ -3,7 +3,8 @@
 use quorate_terms::names::is_name;
 
 use super::{
-    Cargo, Condition, CreateQueue, DeclareQueue, Forward, Op, PutNamespace, Settle, Transact, UpdateQueue,
+    Cargo, Condition, CreateQueue, DeclareQueue, Forward, Op, PutNamespace, Settle, Transact,
+    UpdateQueue,
 };
 use crate::compression::is_compressed;
 use crate::limits::{NAME_BYTES_MAX, REASON_BYTES_MAX};
@@ -15,7 +16,8 @@ impl Op {
     /// # Errors
     /// [`Refusal::Invalid`], which says to finalize the upgrade.
     pub fn check_before_exchanges(&self) -> Result<(), Refusal> {
-        let with_rules = |queue: &str, rules: &Forward| is_plain(queue) && rules.queues().all(is_plain);
+        let with_rules =
+            |queue: &str, rules: &Forward| is_plain(queue) && rules.queues().all(is_plain);
         let is_known = match self {
             Op::DeclareQueue(_) | Op::RenewQueue(_) | Op::RemoveQueue(_) => false,
             Op::DeclareExchange(_) | Op::RemoveExchange(_) | Op::Bind(_) => false,
@@ -29,7 +31,14 @@ impl Op {
         };
         let problem = "exchanges, queue options and queue names beyond 128 characters of a-z A-Z 0-9 . _ - need \
                        format version 5: run `quorate cluster upgrade finalize`";
-        if is_known { Ok(()) } else { Err(Refusal::Invalid { field: "version", problem: problem.into() }) }
+        if is_known {
+            Ok(())
+        } else {
+            Err(Refusal::Invalid {
+                field: "version",
+                problem: problem.into(),
+            })
+        }
     }
 
     /// Refuses what the versions before [`OUTBOXES`](crate::versions::OUTBOXES) cannot read.
@@ -39,37 +48,52 @@ impl Op {
     pub fn check_before_outboxes(&self) -> Result<(), Refusal> {
         let what = match self {
             Op::CreateQueue(CreateQueue { queue, .. })
-            | Op::DeclareQueue(DeclareQueue { create: CreateQueue { queue, .. }, .. })
+            | Op::DeclareQueue(DeclareQueue {
+                create: CreateQueue { queue, .. },
+                ..
+            })
             | Op::UpdateQueue(UpdateQueue { queue, .. })
                 if queue.compression != 0 =>
             {
                 "compression"
             }
             Op::Publish(one) if is_compressed(&one.messages) => "compression",
-            Op::Transact(one) if one.publish.iter().any(|to| is_compressed(&to.messages)) => "compression",
+            Op::Transact(one) if one.publish.iter().any(|to| is_compressed(&to.messages)) => {
+                "compression"
+            }
             Op::DeclareQueue(one) if one.replace => "changing a queue's options",
             Op::DeclareQueue(DeclareQueue { options, .. })
-                if options.ready_limit.is_some() || options.single_active || options.normal_priority != 0 =>
+                if options.ready_limit.is_some()
+                    || options.single_active
+                    || options.normal_priority != 0 =>
             {
                 "this queue option"
             }
             Op::DeclareExchange(one) if one.replace => "changing an exchange",
             Op::DeclareExchange(one) if one.exchange.delays => "an exchange that delays messages",
             Op::Bind(one) if !one.binding.labels.is_empty() => "a binding with labels",
-            Op::Attach(one) if one.priority != 0 || one.discards || one.once => "this consumer option",
-            Op::PutNamespace(PutNamespace { quotas: Some(quotas), .. })
-                if quotas.keys | quotas.idempotency_keys != 0 =>
-            {
-                "a quota for keys"
+            Op::Attach(one) if one.priority != 0 || one.discards || one.once => {
+                "this consumer option"
             }
-            Op::PutLayout(_) | Op::PlaceNamespace(_) | Op::ClosePlacement(_) | Op::SyncCatalogue(_) => {
-                "a second shard"
-            }
+            Op::PutNamespace(PutNamespace {
+                quotas: Some(quotas),
+                ..
+            }) if quotas.keys | quotas.idempotency_keys != 0 => "a quota for keys",
+            Op::PutLayout(_)
+            | Op::PlaceNamespace(_)
+            | Op::ClosePlacement(_)
+            | Op::SyncCatalogue(_) => "a second shard",
             Op::PartitionQueue(_) | Op::Relay(_) | Op::TrimRelayed(_) => "a partitioned queue",
-            Op::CreateLog(_) | Op::UpdateLog(_) | Op::Append(_) | Op::Mark(_) | Op::TrimLog(_) => "Kafka",
-            Op::PutUser(one) if one.user.as_ref().is_some_and(|user| !user.scram.is_empty()) => "SCRAM",
+            Op::CreateLog(_) | Op::UpdateLog(_) | Op::Append(_) | Op::Mark(_) | Op::TrimLog(_) => {
+                "Kafka"
+            }
+            Op::PutUser(one) if one.user.as_ref().is_some_and(|user| !user.scram.is_empty()) => {
+                "SCRAM"
+            }
             Op::PutNamespace(one) if one.name.contains('@') => "a partition",
-            Op::Transact(one) if !one.routes.is_empty() || !one.exchange_routes.is_empty() => "a partition",
+            Op::Transact(one) if !one.routes.is_empty() || !one.exchange_routes.is_empty() => {
+                "a partition"
+            }
             Op::SetSubOptions(_) => "a rate limit, a concurrency limit or keeping statuses",
             Op::Transact(one) if one.cancel.iter().any(|it| it.in_any_state) => {
                 "cancelling a message that is due"
@@ -82,8 +106,12 @@ impl Op {
             }
             _ => return Ok(()),
         };
-        let problem = format!("{what} needs format version 6: run `quorate cluster upgrade finalize`");
-        Err(Refusal::Invalid { field: "version", problem: problem.into() })
+        let problem =
+            format!("{what} needs format version 6: run `quorate cluster upgrade finalize`");
+        Err(Refusal::Invalid {
+            field: "version",
+            problem: problem.into(),
+        })
     }
 
     /// Refuses what the versions before [`JOINS`](crate::versions::JOINS) cannot read.
@@ -99,12 +127,18 @@ impl Op {
             Op::Transact(one) if one.quota_use != 0 => "writing beyond a quota",
             Op::Append(one) if one.sent_bytes.is_some() => "the size of a batch",
             Op::CreateSub(one) if one.is_share_group => "marking a share group",
-            Op::RecordAudit(one) if one.act() == super::Act::AbortTransaction => "recording an abort",
+            Op::RecordAudit(one) if one.act() == super::Act::AbortTransaction => {
+                "recording an abort"
+            }
             Op::AvoidPartitions(_) => "avoiding a partition",
             _ => return Ok(()),
         };
-        let problem = format!("{what} needs format version 7: run `quorate cluster upgrade finalize`");
-        Err(Refusal::Invalid { field: "version", problem: problem.into() })
+        let problem =
+            format!("{what} needs format version 7: run `quorate cluster upgrade finalize`");
+        Err(Refusal::Invalid {
+            field: "version",
+            problem: problem.into(),
+        })
     }
 }
 
@@ -113,12 +147,15 @@ fn is_plain(queue: &str) -> bool {
 }
 
 fn queues(transaction: &Transact) -> impl Iterator<Item = &String> {
-    let required = transaction.require.iter().filter_map(|one| match one.condition.as_ref()? {
-        Condition::Version(_) => None,
-        Condition::Tail(tail) => Some(&tail.queue),
-        Condition::LengthBelow(length) => Some(&length.queue),
-        Condition::Held(leases) => Some(&leases.queue),
-    });
+    let required = transaction
+        .require
+        .iter()
+        .filter_map(|one| match one.condition.as_ref()? {
+            Condition::Version(_) => None,
+            Condition::Tail(tail) => Some(&tail.queue),
+            Condition::LengthBelow(length) => Some(&length.queue),
+            Condition::Held(leases) => Some(&leases.queue),
+        });
     required
         .chain(transaction.settle.iter().map(|one| &one.queue))
         .chain(transaction.cancel.iter().map(|one| &one.queue))

@@ -51,7 +51,14 @@ impl<'a> Block<'a> {
             && (1..=PUBLISH_BYTES_MAX).contains(&plain_bytes);
         let stored = &bytes[..HEADER_BYTES + heads.len() + data.len()];
         let checksum = u64::from_le_bytes(*header.last_chunk()?);
-        is_valid.then_some(Self { stored, plain_bytes, heads, codec, checksum, data })
+        is_valid.then_some(Self {
+            stored,
+            plain_bytes,
+            heads,
+            codec,
+            checksum,
+            data,
+        })
     }
 
     /// Appends the messages to `out`. It never writes more than the header states.
@@ -89,7 +96,10 @@ pub(super) fn next_head(stored: &Bytes, heads: &mut &[u8]) -> Option<Head> {
     let length = usize::try_from(decode_varint(heads).ok()?).ok()?;
     let (fields, rest) = heads.split_at_checked(length)?;
     *heads = rest;
-    Some(Head { fields: stored.slice_ref(fields), body_bytes })
+    Some(Head {
+        fields: stored.slice_ref(fields),
+        body_bytes,
+    })
 }
 
 /// Writes blocks, and keeps its buffers between them.
@@ -108,7 +118,12 @@ impl Writer {
             Compression::Unspecified | Compression::Lz4 => None,
             Compression::Zstd => Some(zstd::bulk::Compressor::new(ZSTD_LEVEL).ok()?),
         };
-        Some(Self { zstd, heads: Vec::new(), fields: Vec::new(), data: Vec::new() })
+        Some(Self {
+            zstd,
+            heads: Vec::new(),
+            fields: Vec::new(),
+            data: Vec::new(),
+        })
     }
 
     /// Compresses messages for the next [`Writer::finish`], and returns their size without the heads.
@@ -136,7 +151,11 @@ impl Writer {
             self.add_head(rest.split_off(..*length as usize)?)?;
         }
         out.put_slice(&MAGIC);
-        out.put_u8(if self.zstd.is_some() { Compression::Zstd } else { Compression::Lz4 } as u8);
+        out.put_u8(if self.zstd.is_some() {
+            Compression::Zstd
+        } else {
+            Compression::Lz4
+        } as u8);
         for length in [plain.len(), self.heads.len(), data_bytes] {
             out.put_u32_le(u32::try_from(length).ok()?);
         }

@@ -20,7 +20,10 @@ pub(crate) struct Body {
 
 impl Body {
     pub(crate) fn new(stored: Bytes) -> Self {
-        Self { stored, ..Self::default() }
+        Self {
+            stored,
+            ..Self::default()
+        }
     }
 
     pub(crate) fn stored(&self) -> &Bytes {
@@ -33,7 +36,9 @@ impl Body {
 
     /// The head of a message by its index, if the row is compressed.
     pub(crate) fn head(&self, index: usize) -> Option<Bytes> {
-        let heads = self.heads.get_or_init(|| super::heads(&self.stored).collect());
+        let heads = self
+            .heads
+            .get_or_init(|| super::heads(&self.stored).collect());
         heads.get(index).map(|head| head.fields.clone())
     }
 
@@ -48,8 +53,14 @@ impl Body {
     }
 
     /// The same through the store's cache, for readers that come back for each message.
-    pub(crate) fn plain_cached(&self, store: &impl Read, range: Range<usize>) -> Result<Bytes, StoreError> {
-        self.read(range, |_, block| store.decompressed(block.stored, &|| whole(block)))
+    pub(crate) fn plain_cached(
+        &self,
+        store: &impl Read,
+        range: Range<usize>,
+    ) -> Result<Bytes, StoreError> {
+        self.read(range, |_, block| {
+            store.decompressed(block.stored, &|| whole(block))
+        })
     }
 
     /// `load` gets the blocks of which only a part is wanted.
@@ -60,18 +71,27 @@ impl Body {
     ) -> Result<Bytes, StoreError> {
         let too_short = || StoreError("the body of a message block is too short".into());
         if !self.is_compressed() {
-            return self.stored.get(range).map(|bytes| self.stored.slice_ref(bytes)).ok_or_else(too_short);
+            return self
+                .stored
+                .get(range)
+                .map(|bytes| self.stored.slice_ref(bytes))
+                .ok_or_else(too_short);
         }
         let mut out = Vec::with_capacity(range.len().min(crate::limits::PUBLISH_BYTES_MAX));
         for (offset, block) in blocks(&self.stored).take_while(|(offset, _)| *offset < range.end) {
-            let part = range.start.saturating_sub(offset)..block.plain_bytes.min(range.end - offset);
+            let part =
+                range.start.saturating_sub(offset)..block.plain_bytes.min(range.end - offset);
             if part.len() == block.plain_bytes {
                 block.decompress(&mut out)?;
             } else if !part.is_empty() {
                 out.extend_from_slice(&load(offset, block)?[part]);
             }
         }
-        if out.len() == range.len() { Ok(out.into()) } else { Err(too_short()) }
+        if out.len() == range.len() {
+            Ok(out.into())
+        } else {
+            Err(too_short())
+        }
     }
 }
 

@@ -34,17 +34,31 @@ pub struct Policy {
 
 impl Policy {
     /// What a leader uses.
-    pub const DEFAULT: Self = Self { batch_bytes_min: 4096, block_bytes: 64 * 1024, must_shrink: true };
+    pub const DEFAULT: Self = Self {
+        batch_bytes_min: 4096,
+        block_bytes: 64 * 1024,
+        must_shrink: true,
+    };
     /// Compresses even the smallest batch, in tiny blocks. For tests and simulations.
-    pub const EVERYTHING: Self = Self { batch_bytes_min: 1, block_bytes: 200, must_shrink: false };
+    pub const EVERYTHING: Self = Self {
+        batch_bytes_min: 1,
+        block_bytes: 200,
+        must_shrink: false,
+    };
 }
 
 /// How much of a large batch is compressed first, to find out cheaply whether it is incompressible.
 const SAMPLE_BYTES: usize = 16 * 1024;
 
 /// Compresses plain messages. `None` if they are to stay as they are.
-pub fn compress(setting: Compression, policy: Policy, lengths: &[u32], plain: &[u8]) -> Option<Bytes> {
-    if plain.len() < policy.batch_bytes_min || total(lengths) != plain.len() || is_compressed(plain) {
+pub fn compress(
+    setting: Compression,
+    policy: Policy,
+    lengths: &[u32],
+    plain: &[u8],
+) -> Option<Bytes> {
+    if plain.len() < policy.batch_bytes_min || total(lengths) != plain.len() || is_compressed(plain)
+    {
         return None;
     }
     let mut writer = Writer::new(setting)?;
@@ -58,7 +72,9 @@ pub fn compress(setting: Compression, policy: Policy, lengths: &[u32], plain: &[
     for mut lengths in lengths.chunks(CHUNK_MESSAGES_WITH_ROWS_MAX) {
         while !lengths.is_empty() {
             let some = lengths.split_off(..block_messages(lengths, policy.block_bytes))?;
-            let messages = rest.split_off(..total(some)).filter(|bytes| !bytes.is_empty())?;
+            let messages = rest
+                .split_off(..total(some))
+                .filter(|bytes| !bytes.is_empty())?;
             let data_bytes = writer.compress(messages)?;
             writer.finish(some, messages, data_bytes, &mut out)?;
         }
@@ -114,11 +130,22 @@ pub(crate) fn is_well_formed(lengths: &[u32], stored: &Bytes) -> bool {
     }
     let mut lengths = lengths.iter();
     let mut stored_bytes = 0;
-    for (_, Block { stored: whole, mut heads, plain_bytes, .. }) in blocks(stored) {
+    for (
+        _,
+        Block {
+            stored: whole,
+            mut heads,
+            plain_bytes,
+            ..
+        },
+    ) in blocks(stored)
+    {
         let mut bytes = 0;
         while !heads.is_empty() {
             match (block::next_head(stored, &mut heads), lengths.next()) {
-                (Some(head), Some(length)) if head.body_bytes <= Some(*length) => bytes += *length as usize,
+                (Some(head), Some(length)) if head.body_bytes <= Some(*length) => {
+                    bytes += *length as usize
+                }
                 _ => return false,
             }
         }
@@ -143,11 +170,19 @@ pub(crate) fn heads(stored: &Bytes) -> impl Iterator<Item = Head> {
 /// A block is damaged.
 pub fn decompress(stored: &Bytes) -> Result<Bytes, StoreError> {
     let all = 0..plain_bytes(stored);
-    if all.is_empty() && !stored.is_empty() { Err(damaged()) } else { Body::new(stored.clone()).plain(all) }
+    if all.is_empty() && !stored.is_empty() {
+        Err(damaged())
+    } else {
+        Body::new(stored.clone()).plain(all)
+    }
 }
 
 /// The messages with these indexes. They stay compressed if they fill whole blocks.
-pub(crate) fn slice(lengths: &[u32], stored: &Bytes, some: Range<usize>) -> Result<Bytes, StoreError> {
+pub(crate) fn slice(
+    lengths: &[u32],
+    stored: &Bytes,
+    some: Range<usize>,
+) -> Result<Bytes, StoreError> {
     if some.len() == lengths.len() {
         return Ok(stored.clone());
     }

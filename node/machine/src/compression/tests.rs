@@ -7,29 +7,45 @@ use crate::message::Message;
 const CODECS: [Compression; 2] = [Compression::Lz4, Compression::Zstd];
 
 fn message(number: usize) -> Message {
-    let body = format!("{{\"order\":{number},\"state\":\"paid\"}}").repeat(number % 7).into();
+    let body = format!("{{\"order\":{number},\"state\":\"paid\"}}")
+        .repeat(number % 7)
+        .into();
     match number % 5 {
         0 => Message::default(),
-        1 => Message { body, key: format!("key-{number}").into(), ..Message::default() },
-        _ => Message { body, content_type: "application/json".into(), ..Message::default() },
+        1 => Message {
+            body,
+            key: format!("key-{number}").into(),
+            ..Message::default()
+        },
+        _ => Message {
+            body,
+            content_type: "application/json".into(),
+            ..Message::default()
+        },
     }
 }
 
 fn batch(count: usize) -> (Vec<u32>, Bytes) {
-    Publish::pack(&Vec::from_iter((0..count).map(|number| message(number).encode_to_vec())))
+    Publish::pack(&Vec::from_iter(
+        (0..count).map(|number| message(number).encode_to_vec()),
+    ))
 }
 
 #[test]
 fn every_range_of_a_compressed_batch_reads_back_unchanged() {
     let (lengths, plain) = batch(24);
     for codec in CODECS {
-        let stored = compress(codec, Policy::EVERYTHING, &lengths, &plain).expect("it is compressed");
+        let stored =
+            compress(codec, Policy::EVERYTHING, &lengths, &plain).expect("it is compressed");
         assert!(is_well_formed(&lengths, &stored) && blocks(&stored).count() > 4);
         let body = Body::new(stored.clone());
         let mut still_compressed = 0;
         for (from, to) in (0..=24).flat_map(|to| (0..=to).map(move |from| (from, to))) {
             let bytes = total(&lengths[..from])..total(&lengths[..to]);
-            assert_eq!(body.plain(bytes.clone()).expect("it is intact"), plain[bytes.clone()]);
+            assert_eq!(
+                body.plain(bytes.clone()).expect("it is intact"),
+                plain[bytes.clone()]
+            );
             let part = slice(&lengths, &stored, from..to).expect("it is intact");
             assert!(is_well_formed(&lengths[from..to], &part));
             assert_eq!(decompress(&part).expect("it is intact"), plain[bytes]);
@@ -42,11 +58,18 @@ fn every_range_of_a_compressed_batch_reads_back_unchanged() {
 #[test]
 fn compressed_batch_exposes_message_metadata_without_the_body_or_content_type() {
     let (lengths, plain) = batch(24);
-    let stored = compress(Compression::Lz4, Policy::EVERYTHING, &lengths, &plain).expect("it is compressed");
+    let stored =
+        compress(Compression::Lz4, Policy::EVERYTHING, &lengths, &plain).expect("it is compressed");
     assert_eq!(heads(&stored).count(), 24);
     for (number, head) in heads(&stored).enumerate() {
         let Message { key, body, .. } = message(number);
-        assert_eq!(Message::decode(head.fields), Ok(Message { key, ..Message::default() }));
+        assert_eq!(
+            Message::decode(head.fields),
+            Ok(Message {
+                key,
+                ..Message::default()
+            })
+        );
         assert_eq!(head.body_bytes, Some(body.len() as u32));
     }
 }
@@ -55,7 +78,8 @@ fn compressed_batch_exposes_message_metadata_without_the_body_or_content_type() 
 fn flipping_any_bit_of_a_block_never_yields_different_messages() {
     let (lengths, plain) = batch(8);
     for codec in CODECS {
-        let stored = compress(codec, Policy::EVERYTHING, &lengths, &plain).expect("it is compressed");
+        let stored =
+            compress(codec, Policy::EVERYTHING, &lengths, &plain).expect("it is compressed");
         let mut detected = 0;
         // A row that loses its magic fails the length and checksum checks of its chunk.
         for bit in 8 * block::MAGIC.len()..8 * stored.len() {
@@ -72,13 +96,22 @@ fn flipping_any_bit_of_a_block_never_yields_different_messages() {
 
 #[test]
 fn decompression_fails_as_soon_as_a_block_exceeds_its_declared_size() {
-    let encoded = Message { body: vec![0; 1 << 20].into(), ..Message::default() }.encode_to_vec();
+    let encoded = Message {
+        body: vec![0; 1 << 20].into(),
+        ..Message::default()
+    }
+    .encode_to_vec();
     for codec in CODECS {
         let stored = compress(codec, Policy::DEFAULT, &[encoded.len() as u32], &encoded);
         let mut stored = stored.expect("it shrinks").to_vec();
         stored[4..8].copy_from_slice(&100u32.to_le_bytes());
         let mut out = Vec::new();
-        assert!(Block::parse(&stored).expect("the header is valid").decompress(&mut out).is_err());
+        assert!(
+            Block::parse(&stored)
+                .expect("the header is valid")
+                .decompress(&mut out)
+                .is_err()
+        );
         assert_eq!(out.len(), 100);
         stored[4..8].copy_from_slice(&u32::MAX.to_le_bytes());
         assert!(Block::parse(&stored).is_none());
@@ -91,12 +124,18 @@ fn small_and_incompressible_batches_stay_uncompressed() {
         (0..count).flat_map(|at| twox_hash::XxHash3_64::oneshot(&at.to_le_bytes()).to_le_bytes())
     };
     let is_shrunk = |codec, body: Vec<u8>| {
-        let encoded = Message { body: body.into(), ..Message::default() }.encode_to_vec();
+        let encoded = Message {
+            body: body.into(),
+            ..Message::default()
+        }
+        .encode_to_vec();
         compress(codec, Policy::DEFAULT, &[encoded.len() as u32], &encoded).is_some()
     };
     for codec in CODECS {
         assert!(is_shrunk(codec, vec![7; 5000]) && !is_shrunk(codec, vec![7; 4000]));
-        assert!(!is_shrunk(codec, noise(1000).collect()) && !is_shrunk(codec, noise(20_000).collect()));
+        assert!(
+            !is_shrunk(codec, noise(1000).collect()) && !is_shrunk(codec, noise(20_000).collect())
+        );
     }
     assert!(!is_shrunk(Compression::None, vec![7; 5000]));
 }
@@ -110,6 +149,9 @@ fn reading_one_message_decompresses_only_its_block() {
     damaged[16] ^= 1;
     let body = Body::new(damaged.into());
     let last = total(&lengths[..2999])..plain.len();
-    assert_eq!(body.plain(last.clone()).expect("its block is intact"), plain[last]);
+    assert_eq!(
+        body.plain(last.clone()).expect("its block is intact"),
+        plain[last]
+    );
     assert!(body.plain(0..total(&lengths[..2])).is_err());
 }

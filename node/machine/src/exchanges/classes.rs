@@ -23,9 +23,16 @@ fn classes(message: &Message, names: &[String]) -> Vec<Class> {
     for key in &keys {
         hash = XxHash3_64::oneshot_with_seed(hash, key.as_bytes());
     }
-    let class = |hash| Class { hash, routing_key: Some(keys[0].to_string()) };
+    let class = |hash| Class {
+        hash,
+        routing_key: Some(keys[0].to_string()),
+    };
     let mut all = vec![class(hash)];
-    let headers = if names.is_empty() { Headers::default() } else { Headers::of(message, true) };
+    let headers = if names.is_empty() {
+        Headers::default()
+    } else {
+        Headers::of(message, true)
+    };
     for name in names {
         let values = headers.values(name);
         hash = XxHash3_64::oneshot_with_seed(!hash, &[u8::from(values.is_some())]);
@@ -49,13 +56,22 @@ pub(crate) fn waiting<S: Store>(
     message: &Message,
 ) -> Result<Option<Class>, StoreError> {
     let mut all = match tx.find_queue(of.source())? {
-        Some(queue) if queue.outboxes > 0 && of.staged == 0 => classes(message, &queue.class_headers),
+        Some(queue) if queue.outboxes > 0 && of.staged == 0 => {
+            classes(message, &queue.class_headers)
+        }
         Some(queue) if queue.outboxes > 0 => vec![by_keys(message)],
         _ => return Ok(None),
     };
-    let finer = all.iter().position(|class| of.class.as_ref() == Some(class)).map_or(0, |own| own + 1);
+    let finer = all
+        .iter()
+        .position(|class| of.class.as_ref() == Some(class))
+        .map_or(0, |own| own + 1);
     for class in all.split_off(finer) {
-        if tx.rows.get(&key::outbox_of_class(of, Some(&class)))?.is_some() {
+        if tx
+            .rows
+            .get(&key::outbox_of_class(of, Some(&class)))?
+            .is_some()
+        {
             return Ok(Some(class));
         }
     }
@@ -69,7 +85,9 @@ pub(crate) fn finest<S: Store>(
     message: &Message,
     named: BTreeSet<String>,
 ) -> Result<Option<Class>, StoreError> {
-    let Some(queue) = tx.find_queue(of.source())? else { return Ok(None) };
+    let Some(queue) = tx.find_queue(of.source())? else {
+        return Ok(None);
+    };
     for name in named {
         if queue.class_headers.len() < CLASS_HEADERS_MAX && !queue.class_headers.contains(&name) {
             queue.class_headers.push(name);

@@ -16,19 +16,33 @@ fn counter<S: Store>(tx: &Tx<'_, S>, prefix: &Key) -> Result<Option<u64>, StoreE
 }
 
 pub(crate) fn of<S: Store>(tx: &Tx<'_, S>, prefix: &Key) -> Result<u64, StoreError> {
-    counter(tx, prefix)?.map_or_else(|| Ok(rows_under(&tx.rows, prefix, BINDINGS_MAX)?.len() as u64), Ok)
+    counter(tx, prefix)?.map_or_else(
+        || Ok(rows_under(&tx.rows, prefix, BINDINGS_MAX)?.len() as u64),
+        Ok,
+    )
 }
 
 /// Call when a row was added to `before` others.
-pub(crate) fn added<S: Store>(tx: &mut Tx<'_, S>, prefix: &Key, before: u64) -> Result<(), StoreError> {
+pub(crate) fn added<S: Store>(
+    tx: &mut Tx<'_, S>,
+    prefix: &Key,
+    before: u64,
+) -> Result<(), StoreError> {
     if tx.version >= OUTBOXES && before + 1 >= COUNTED_FROM || counter(tx, prefix)?.is_some() {
-        tx.rows.put(&key::binding_count(prefix), row::of_u64(before + 1))?;
+        tx.rows
+            .put(&key::binding_count(prefix), row::of_u64(before + 1))?;
     }
     Ok(())
 }
 
 pub(crate) fn removed<S: Store>(tx: &mut Tx<'_, S>, prefix: &Key) -> Result<(), StoreError> {
-    let Some(before) = counter(tx, prefix)? else { return Ok(()) };
+    let Some(before) = counter(tx, prefix)? else {
+        return Ok(());
+    };
     let after = (before > 1).then(|| row::of_u64(before - 1).to_vec());
-    tx.rows.change(&key::binding_count(prefix), Some(&row::of_u64(before)), after)
+    tx.rows.change(
+        &key::binding_count(prefix),
+        Some(&row::of_u64(before)),
+        after,
+    )
 }

@@ -19,7 +19,11 @@ pub(crate) struct DeadRoutes {
 }
 
 impl DeadRoutes {
-    pub(crate) fn of<S: Store>(tx: &Tx<'_, S>, namespace: u32, copy: &Message) -> Result<Self, Stop> {
+    pub(crate) fn of<S: Store>(
+        tx: &Tx<'_, S>,
+        namespace: u32,
+        copy: &Message,
+    ) -> Result<Self, Stop> {
         let mut walk = Walk::of_dead_letter(tx, namespace);
         let working = walk.targets(tx, copy)?;
         let mut stopped = Vec::new();

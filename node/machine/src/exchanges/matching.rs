@@ -28,14 +28,21 @@ pub(super) fn candidates(kind: ExchangeKind, key: &str) -> Vec<&str> {
     if kind != ExchangeKind::Topic {
         return vec![lookup_key(kind, key)];
     }
-    let mut all: Vec<&str> = (0..=PREFIX_WORDS).map(|words| prefix(key, words)).chain([key]).collect();
+    let mut all: Vec<&str> = (0..=PREFIX_WORDS)
+        .map(|words| prefix(key, words))
+        .chain([key])
+        .collect();
     all.dedup();
     all
 }
 
 fn prefix(key: &str, words: usize) -> &str {
-    let Some(last) = words.checked_sub(1) else { return "" };
-    key.match_indices('.').nth(last).map_or(key, |(end, _)| &key[..end])
+    let Some(last) = words.checked_sub(1) else {
+        return "";
+    };
+    key.match_indices('.')
+        .nth(last)
+        .map_or(key, |(end, _)| &key[..end])
 }
 
 /// The headers of a message that bindings see, by name. A value that is too long to compare is missing.
@@ -47,15 +54,22 @@ impl<'m> Headers<'m> {
     pub(super) fn of(message: &'m Message, with_derived: bool) -> Self {
         let mut all = Self::default();
         for header in &message.headers {
-            all.0.entry(header.name.as_bytes()).or_default().insert(&header.value);
+            all.0
+                .entry(header.name.as_bytes())
+                .or_default()
+                .insert(&header.value);
         }
         if with_derived {
-            for (name, value) in message.values(MORE_HEADERS_HEADER).flat_map(|packed| unpack_headers(packed))
+            for (name, value) in message
+                .values(MORE_HEADERS_HEADER)
+                .flat_map(|packed| unpack_headers(packed))
             {
                 all.0.entry(name).or_default().extend(value);
             }
-            let history: Vec<_> =
-                message.values(DEATH_HEADER).filter_map(|value| Death::parse(value)).collect();
+            let history: Vec<_> = message
+                .values(DEATH_HEADER)
+                .filter_map(|value| Death::parse(value))
+                .collect();
             for (name, value) in Death::summary(&history) {
                 all.0.insert(name.as_bytes(), [value.as_bytes()].into());
             }
@@ -76,10 +90,19 @@ impl<'m> Headers<'m> {
     }
 }
 
-pub(super) fn matches(kind: ExchangeKind, binding: &Binding, key: &str, headers: &Headers<'_>) -> bool {
+pub(super) fn matches(
+    kind: ExchangeKind,
+    binding: &Binding,
+    key: &str,
+    headers: &Headers<'_>,
+) -> bool {
     let has = |rule: &HeaderRule| {
         let values = headers.0.get(rule.name.as_bytes());
-        values.is_some_and(|all| rule.value.as_ref().is_none_or(|wanted| all.contains(wanted.as_bytes())))
+        values.is_some_and(|all| {
+            rule.value
+                .as_ref()
+                .is_none_or(|wanted| all.contains(wanted.as_bytes()))
+        })
     };
     match kind {
         ExchangeKind::Direct => binding.key == key,

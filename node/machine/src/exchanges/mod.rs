@@ -37,12 +37,17 @@ pub(crate) fn find(
 ) -> Result<Option<OwnedExchange>, StoreError> {
     if let Some((_, kind)) = BUILT_IN.into_iter().find(|(built_in, _)| *built_in == name) {
         return Ok(Some(OwnedExchange {
-            exchange: Exchange { kind: kind.into(), ..Exchange::default() },
+            exchange: Exchange {
+                kind: kind.into(),
+                ..Exchange::default()
+            },
             owner: None,
             charged_bytes: 0,
         }));
     }
-    Name::queue("exchange", name).map_or(Ok(None), |name| row::get(rows, &key::exchange(namespace, name)))
+    Name::queue("exchange", name).map_or(Ok(None), |name| {
+        row::get(rows, &key::exchange(namespace, name))
+    })
 }
 
 pub(crate) fn get(rows: &impl Read, namespace: u32, name: &str) -> Result<OwnedExchange, Stop> {
@@ -51,7 +56,11 @@ pub(crate) fn get(rows: &impl Read, namespace: u32, name: &str) -> Result<OwnedE
 
 /// A limit on bindings, in an entry of this version.
 pub(crate) fn limit_in(version: u32, limit: u64) -> u64 {
-    if version >= OUTBOXES { limit } else { BINDINGS_MAX }
+    if version >= OUTBOXES {
+        limit
+    } else {
+        BINDINGS_MAX
+    }
 }
 
 /// The first rows with a prefix.

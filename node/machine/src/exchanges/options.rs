@@ -11,12 +11,19 @@ use crate::tables::{QueueId, key};
 use crate::tx::Tx;
 
 pub(crate) fn of<S: Store>(tx: &mut Tx<'_, S>, id: QueueId) -> Result<Option<Options>, StoreError> {
-    if tx.queue(id)?.has_options { row::get(&tx.rows, &key::options(id)) } else { Ok(None) }
+    if tx.queue(id)?.has_options {
+        row::get(&tx.rows, &key::options(id))
+    } else {
+        Ok(None)
+    }
 }
 
 pub(crate) fn remove<S: Store>(tx: &mut Tx<'_, S>, id: QueueId) -> Result<(), StoreError> {
-    let Some(row) = of(tx, id)? else { return Ok(()) };
-    tx.rows.delete(&key::deadline_unused(row.expires_at_ms, id))?;
+    let Some(row) = of(tx, id)? else {
+        return Ok(());
+    };
+    tx.rows
+        .delete(&key::deadline_unused(row.expires_at_ms, id))?;
     tx.rows.delete(&key::options(id))
 }
 
@@ -25,7 +32,10 @@ pub(crate) struct Adapter(QueueSettings, QueueOptions);
 
 impl Adapter {
     pub(crate) fn of<S: Store>(tx: &mut Tx<'_, S>, id: QueueId) -> Result<Self, StoreError> {
-        Ok(Self(tx.queue(id)?.settings, of(tx, id)?.unwrap_or_default().options))
+        Ok(Self(
+            tx.queue(id)?.settings,
+            of(tx, id)?.unwrap_or_default().options,
+        ))
     }
 
     /// `None` if the message fits as it is.
@@ -36,18 +46,37 @@ impl Adapter {
             0 => PRIORITY_MAX,
             most => most,
         });
-        let ttl_ms = if settings.ttl_ms == 0 { message.ttl_ms } else { message.ttl_ms.min(settings.ttl_ms) };
-        let mut key = match options.key_header.as_deref().filter(|_| message.key.is_empty()) {
+        let ttl_ms = if settings.ttl_ms == 0 {
+            message.ttl_ms
+        } else {
+            message.ttl_ms.min(settings.ttl_ms)
+        };
+        let mut key = match options
+            .key_header
+            .as_deref()
+            .filter(|_| message.key.is_empty())
+        {
             None => message.key.clone(),
             Some("") => Bytes::copy_from_slice(message.routing_keys()[0].as_bytes()),
             Some(name) => message.values(name).next().cloned().unwrap_or_default(),
         };
         key.truncate(MESSAGE_KEY_BYTES_MAX);
-        let id = options.id_header.as_deref().filter(|_| message.id.is_empty());
+        let id = options
+            .id_header
+            .as_deref()
+            .filter(|_| message.id.is_empty());
         let id = id.and_then(|name| str::from_utf8(message.values(name).next()?).ok());
-        let id = id.filter(|id| id.len() <= MESSAGE_ID_BYTES_MAX).unwrap_or(&message.id);
-        let fits =
-            (priority, ttl_ms, &key, id) == (message.priority, message.ttl_ms, &message.key, &message.id);
-        (!fits).then(|| Message { priority, ttl_ms, key, id: id.into(), ..message.clone() })
+        let id = id
+            .filter(|id| id.len() <= MESSAGE_ID_BYTES_MAX)
+            .unwrap_or(&message.id);
+        let fits = (priority, ttl_ms, &key, id)
+            == (message.priority, message.ttl_ms, &message.key, &message.id);
+        (!fits).then(|| Message {
+            priority,
+            ttl_ms,
+            key,
+            id: id.into(),
+            ..message.clone()
+        })
     }
 }

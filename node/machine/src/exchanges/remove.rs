@@ -32,16 +32,22 @@ pub(crate) fn bindings<S: Store>(
     mut rows: Vec<Bytes>,
 ) -> Result<(), StoreError> {
     while let Some(row) = rows.pop() {
-        let Some(source) = binding(tx, namespace, &Key::read(&row)?)? else { continue };
+        let Some(source) = binding(tx, namespace, &Key::read(&row)?)? else {
+            continue;
+        };
         let others = key::bindings_from(namespace, &source);
         if find(&tx.rows, namespace, &source)?.is_some_and(|row| row.exchange.auto_delete)
             && tx.rows.first(&others, &others.end())?.is_none()
         {
             exchange(tx, namespace, &source)?;
             rows.extend(
-                rows_under(&tx.rows, &key::bindings_to(namespace, true, &source), BINDINGS_MAX)?
-                    .into_iter()
-                    .map(|(_, row)| row),
+                rows_under(
+                    &tx.rows,
+                    &key::bindings_to(namespace, true, &source),
+                    BINDINGS_MAX,
+                )?
+                .into_iter()
+                .map(|(_, row)| row),
             );
         }
     }
@@ -54,12 +60,21 @@ pub(crate) fn binding<S: Store>(
     namespace: u32,
     row: &Key,
 ) -> Result<Option<String>, StoreError> {
-    let Some(OwnedBinding { binding, cascades, charged_bytes, .. }) = row::get(&tx.rows, row)? else {
+    let Some(OwnedBinding {
+        binding,
+        cascades,
+        charged_bytes,
+        ..
+    }) = row::get(&tx.rows, row)?
+    else {
         return Ok(None);
     };
     tx.rows.delete(row)?;
     tx.rows.remove(&key::bound(namespace, &binding), row)?;
-    counts::removed(tx, &key::bindings_to(namespace, binding.to_exchange, &binding.target))?;
+    counts::removed(
+        tx,
+        &key::bindings_to(namespace, binding.to_exchange, &binding.target),
+    )?;
     counts::removed(tx, &key::prefix_of_binding(row)?)?;
     let counts = tx.namespace(namespace)?;
     counts.cascading = counts.cascading.saturating_sub(cascades.into());
@@ -68,11 +83,17 @@ pub(crate) fn binding<S: Store>(
 }
 
 /// Removes an exchange, but not its bindings.
-pub(crate) fn exchange<S: Store>(tx: &mut Tx<'_, S>, namespace: u32, name: &str) -> Result<(), StoreError> {
+pub(crate) fn exchange<S: Store>(
+    tx: &mut Tx<'_, S>,
+    namespace: u32,
+    name: &str,
+) -> Result<(), StoreError> {
     // Not counted, because entries of earlier versions must touch as many rows as they did.
-    let charged_bytes = find(tx.rows.uncounted(), namespace, name)?.map_or(0, |row| row.charged_bytes);
+    let charged_bytes =
+        find(tx.rows.uncounted(), namespace, name)?.map_or(0, |row| row.charged_bytes);
     let counts = tx.namespace(namespace)?;
     counts.exchanges = counts.exchanges.saturating_sub(1);
     counts.topology_bytes = counts.topology_bytes.saturating_sub(charged_bytes);
-    tx.rows.delete(&key::exchange(namespace, Name::stored(name)?))
+    tx.rows
+        .delete(&key::exchange(namespace, Name::stored(name)?))
 }

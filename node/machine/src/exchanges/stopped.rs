@@ -25,6 +25,9 @@ impl<'m> Missed<'m> {
         reached: &Targets,
     ) -> Result<Option<String>, Stop> {
         let all = self.0.targets(tx, message)?;
-        Ok(all.iter().find(|one| reached.binary_search(one).is_err()).map(|(queue, _)| queue.clone()))
+        Ok(all
+            .iter()
+            .find(|one| reached.binary_search(one).is_err())
+            .map(|(queue, _)| queue.clone()))
     }
 }

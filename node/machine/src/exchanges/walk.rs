@@ -63,12 +63,18 @@ impl<'m> Walk<'m> {
 
     /// Permits an internal exchange, and more queues, because outboxes spread the work.
     pub(super) fn of_dead_letter<S: Store>(tx: &Tx<'_, S>, namespace: u32) -> Self {
-        Self { is_dead_letter: true, ..Self::new(tx, namespace) }
+        Self {
+            is_dead_letter: true,
+            ..Self::new(tx, namespace)
+        }
     }
 
     /// Also follows bindings that are stopped because their owners lack permission.
     pub(super) fn ignoring_owners(self) -> Self {
-        Self { ignores_owners: true, ..self }
+        Self {
+            ignores_owners: true,
+            ..self
+        }
     }
 
     pub(super) fn has_met_stopped(&self) -> bool {
@@ -100,20 +106,37 @@ impl<'m> Walk<'m> {
             let first = super::get(&tx.rows, self.namespace, exchange)?.exchange;
             if first.internal && !self.is_dead_letter {
                 let problem = format!("cannot publish to internal exchange {exchange:?}").into();
-                return Err(Refusal::Invalid { field: "exchange", problem }.into());
+                return Err(Refusal::Invalid {
+                    field: "exchange",
+                    problem,
+                }
+                .into());
             }
-            self.delaying.extend(first.delays.then(|| exchange.to_string()));
+            self.delaying
+                .extend(first.delays.then(|| exchange.to_string()));
             self.follow(tx, exchange, keys, message)?
         };
-        let limit = if tx.version >= OUTBOXES { FAN_OUT_MAX } else { TRANSACTION_REACH_MAX };
+        let limit = if tx.version >= OUTBOXES {
+            FAN_OUT_MAX
+        } else {
+            TRANSACTION_REACH_MAX
+        };
         if names.len() as u64 > limit && !(self.is_dead_letter && tx.version >= OUTBOXES) {
-            return Err(Refusal::LimitReached { what: "queues for one message", limit }.into());
+            return Err(Refusal::LimitReached {
+                what: "queues for one message",
+                limit,
+            }
+            .into());
         }
         let namespace = self.namespace;
         let mut targets = Vec::new();
         for name in names {
-            let Ok(valid) = Name::queue("queue", &name) else { continue };
-            targets.extend(crate::lookup::find_queue(&tx.rows, namespace, valid)?.map(|id| (name, id)));
+            let Ok(valid) = Name::queue("queue", &name) else {
+                continue;
+            };
+            targets.extend(
+                crate::lookup::find_queue(&tx.rows, namespace, valid)?.map(|id| (name, id)),
+            );
         }
         self.check(tx)?;
         let targets = Targets::from(targets);
@@ -133,7 +156,12 @@ impl<'m> Walk<'m> {
         }
         let given = Headers::of(message, true).value(DELAY_HEADER)?;
         // Some clients send a float. A negative delay becomes 0.
-        let delay_ms = str::from_utf8(given).ok()?.split('.').next()?.parse::<u64>().ok()?;
+        let delay_ms = str::from_utf8(given)
+            .ok()?
+            .split('.')
+            .next()?
+            .parse::<u64>()
+            .ok()?;
         Some(delay_ms.min(DELAY_MS_MAX)).filter(|delay_ms| *delay_ms > 0)
     }
 
@@ -154,12 +182,18 @@ impl<'m> Walk<'m> {
             if !seen.insert(name.clone()) {
                 continue;
             }
-            let Some(row) = super::find(&tx.rows, self.namespace, &name)? else { continue };
+            let Some(row) = super::find(&tx.rows, self.namespace, &name)? else {
+                continue;
+            };
             let kind = row.exchange.kind();
             let mut is_routed = false;
             if kind == ExchangeKind::Headers && !std::mem::replace(&mut by_headers, true) {
                 headers = Headers::of(message, tx.version >= OUTBOXES);
-                tx.rows.work(if tx.version >= OUTBOXES { headers.len() as u64 / 4 } else { 0 });
+                tx.rows.work(if tx.version >= OUTBOXES {
+                    headers.len() as u64 / 4
+                } else {
+                    0
+                });
             }
             for key in keys {
                 for lookup in matching::candidates(kind, key) {
@@ -168,15 +202,22 @@ impl<'m> Walk<'m> {
                     self.check(tx)?;
                     for OwnedBinding { binding, .. } in self.under(tx, &name, lookup)? {
                         if matching::matches(kind, binding, key, &headers) {
-                            if binding.to_exchange { &mut next } else { &mut queues }
-                                .insert(binding.target.clone());
+                            if binding.to_exchange {
+                                &mut next
+                            } else {
+                                &mut queues
+                            }
+                            .insert(binding.target.clone());
                             is_routed = true;
                         }
                     }
                 }
             }
             if kind == ExchangeKind::Headers && self.is_dead_letter {
-                let rules = self.under(tx, &name, "")?.iter().flat_map(|row| &row.binding.headers);
+                let rules = self
+                    .under(tx, &name, "")?
+                    .iter()
+                    .flat_map(|row| &row.binding.headers);
                 let names: BTreeSet<String> = rules.map(|rule| rule.name.clone()).collect();
                 self.headers.extend(names);
             }
@@ -185,7 +226,10 @@ impl<'m> Walk<'m> {
             if is_routed || alternate.is_empty() {
                 continue;
             }
-            match self.owners.may_forward(&tx.rows, owner, &name, &alternate)? {
+            match self
+                .owners
+                .may_forward(&tx.rows, owner, &name, &alternate)?
+            {
                 true => drop(next.insert(alternate)),
                 false => self.has_met_stopped = true,
             }
@@ -221,7 +265,11 @@ impl<'m> Walk<'m> {
 
     fn check<S: Store>(&self, tx: &Tx<'_, S>) -> Result<(), Refusal> {
         let what = "bindings and exchanges visited to route one batch";
-        let limit = if tx.version >= OUTBOXES { ROUTING_ROWS_MAX } else { COMMAND_ROWS_MAX };
+        let limit = if tx.version >= OUTBOXES {
+            ROUTING_ROWS_MAX
+        } else {
+            COMMAND_ROWS_MAX
+        };
         if tx.rows.touched() - self.begun <= limit {
             Ok(())
         } else {
@@ -232,9 +280,17 @@ impl<'m> Walk<'m> {
 
 /// The work of comparing a message with these bindings, in rows.
 fn cost(version: u32, bindings: &[OwnedBinding], key: &str) -> u64 {
-    let of_keys = bindings.iter().map(|row| (row.binding.key.len() * key.len() / 2048) as u64).sum::<u64>();
+    let of_keys = bindings
+        .iter()
+        .map(|row| (row.binding.key.len() * key.len() / 2048) as u64)
+        .sum::<u64>();
     if version < OUTBOXES {
         return of_keys + bindings.len() as u64;
     }
-    of_keys + bindings.iter().map(|row| 1 + row.binding.headers.len() as u64).sum::<u64>().div_ceil(4)
+    of_keys
+        + bindings
+            .iter()
+            .map(|row| 1 + row.binding.headers.len() as u64)
+            .sum::<u64>()
+            .div_ceil(4)
 }

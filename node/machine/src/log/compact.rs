@@ -13,7 +13,9 @@ use quorate_simpoint::{Bug, planted};
 
 use super::{Hidden, info, size, split, state};
 use crate::command::Compaction;
-use crate::limits::{COPIES_RESERVE_BYTES, PUBLISH_BYTES_MAX, RETAIN_RECHECK_MS, SPARED_NEAR_QUOTA_MS};
+use crate::limits::{
+    COPIES_RESERVE_BYTES, PUBLISH_BYTES_MAX, RETAIN_RECHECK_MS, SPARED_NEAR_QUOTA_MS,
+};
 use crate::message::RecordFields;
 use crate::ops::log_settings;
 use crate::quotas;
@@ -40,7 +42,11 @@ enum Progress {
 }
 
 /// Has compaction run at this time, or earlier.
-pub(crate) fn wake<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, at_ms: u64) -> Result<(), StoreError> {
+pub(crate) fn wake<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: QueueId,
+    at_ms: u64,
+) -> Result<(), StoreError> {
     let log = state(tx, id)?;
     let at_ms = at_ms.max(1);
     let before = log.due_ms;
@@ -51,16 +57,25 @@ pub(crate) fn wake<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, at_ms: u64) -> Res
     if before != 0 {
         tx.rows.delete(&key::deadline_compaction(before, id))?;
     }
-    tx.rows.insert(&key::deadline_compaction(at_ms, id), Bytes::new())
+    tx.rows
+        .insert(&key::deadline_compaction(at_ms, id), Bytes::new())
 }
 
 /// Carries out a due timer.
 pub(crate) fn run<S: Store>(tx: &mut Tx<'_, S>, timer: &[u8]) -> Result<(), StoreError> {
     let id = Fields::of(timer).queue()?;
     tx.rows.delete(&Key::read(timer)?)?;
-    let Some(log) = tx.find_queue(id)?.as_mut().and_then(|queue| queue.log.as_mut()) else { return Ok(()) };
+    let Some(log) = tx
+        .find_queue(id)?
+        .as_mut()
+        .and_then(|queue| queue.log.as_mut())
+    else {
+        return Ok(());
+    };
     log.due_ms = 0;
-    let Some(settings) = log.compaction else { return Ok(()) };
+    let Some(settings) = log.compaction else {
+        return Ok(());
+    };
     for step in [rewrite, purge, index] {
         match step(tx, id, settings)? {
             // The tick goes on with it if there is room, after whatever else is due.
@@ -72,7 +87,11 @@ pub(crate) fn run<S: Store>(tx: &mut Tx<'_, S>, timer: &[u8]) -> Result<(), Stor
     Ok(())
 }
 
-fn index<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, settings: Compaction) -> Result<Progress, StoreError> {
+fn index<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: QueueId,
+    settings: Compaction,
+) -> Result<Progress, StoreError> {
     let log = *state(tx, id)?;
     let next = chunk::at_or_after(&tx.rows, id, log.indexed_to)?;
     let Some(chunk) = next.filter(|it| log.undecided == 0 || it.first < log.undecided) else {
@@ -89,14 +108,23 @@ fn index<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, settings: Compaction) -> Res
     }
     let from = log.indexed_to.max(chunk.first);
     if chunks::is_needed(tx, id, &chunk)? && (tx.version < JOINS || is_unread(tx, id, &chunk)?) {
-        return Ok(Progress::WaitsUntil(tx.now_ms.saturating_add(BLOCKED_RETRY_MS)));
+        return Ok(Progress::WaitsUntil(
+            tx.now_ms.saturating_add(BLOCKED_RETRY_MS),
+        ));
     }
     let mut to = chunk.end().min(from + STEP_MESSAGES);
-    let Hidden { mut info, is_aborted, .. } = Hidden::of(&tx.rows, id, true, &chunk)?;
-    let due_ms = chunk.published_at_ms().saturating_add(spared_for_ms(tx, id, &chunk, &info)?);
+    let Hidden {
+        mut info,
+        is_aborted,
+        ..
+    } = Hidden::of(&tx.rows, id, true, &chunk)?;
+    let due_ms = chunk
+        .published_at_ms()
+        .saturating_add(spared_for_ms(tx, id, &chunk, &info)?);
     if due_ms > tx.now_ms && !is_expired {
         // The namespace may fill up meanwhile. All logs check at the same time, so they share an entry.
-        let recheck_ms = (tx.now_ms - tx.now_ms % RETAIN_RECHECK_MS).saturating_add(RETAIN_RECHECK_MS);
+        let recheck_ms =
+            (tx.now_ms - tx.now_ms % RETAIN_RECHECK_MS).saturating_add(RETAIN_RECHECK_MS);
         return Ok(Progress::WaitsUntil(due_ms.min(recheck_ms)));
     }
     let mut replaced = Vec::new();
@@ -145,32 +173,47 @@ pub(crate) fn must_index<S: Store>(
     id: QueueId,
     chunk: &Chunk,
 ) -> Result<bool, StoreError> {
-    let is_dirty = tx.queue(id)?.log.is_some_and(|log| log.has_yet_to_index(chunk.end()));
+    let is_dirty = tx
+        .queue(id)?
+        .log
+        .is_some_and(|log| log.has_yet_to_index(chunk.end()));
     Ok(is_dirty
         && tx.version >= JOINS
         && chunk::from(&tx.rows, id, 0)?.is_some_and(|oldest| oldest.first < chunk.first))
 }
 
 /// Purges and rewrites a chunk that was skipped, once no subscription or pending copy needs it.
-pub(crate) fn resume<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, chunk: &Chunk) -> Result<(), StoreError> {
+pub(crate) fn resume<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: QueueId,
+    chunk: &Chunk,
+) -> Result<(), StoreError> {
     if tx.version < JOINS {
         return Ok(());
     }
-    let Some(log) = tx.queue(id)?.log.filter(|log| chunk.first < log.indexed_to) else { return Ok(()) };
+    let Some(log) = tx.queue(id)?.log.filter(|log| chunk.first < log.indexed_to) else {
+        return Ok(());
+    };
     let mut info = info(&tx.rows, id, chunk)?;
     if size::count_replaced(tx.queue(id)?, chunk, &mut info) {
         tx.put_message(&key::log_row(id, LogRow::Chunk, chunk.first), &info)?;
     }
-    let has_work = is_sparse(chunk, &info, tx.version) || info.has_tombstones && chunk.end() <= log.purged_to;
+    let has_work =
+        is_sparse(chunk, &info, tx.version) || info.has_tombstones && chunk.end() <= log.purged_to;
     if has_work && !chunks::is_needed(tx, id, chunk)? {
-        tx.rows.put(&key::log_row(id, LogRow::Sparse, chunk.first), Bytes::new())?;
+        tx.rows
+            .put(&key::log_row(id, LogRow::Sparse, chunk.first), Bytes::new())?;
         wake(tx, id, tx.now_ms)?;
     }
     Ok(())
 }
 
 /// [`resume`] for a chunk whose last pending copy has left. Reads nothing unless the queue is a log.
-pub(crate) fn after_unpin<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, first: u64) -> Result<(), StoreError> {
+pub(crate) fn after_unpin<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: QueueId,
+    first: u64,
+) -> Result<(), StoreError> {
     if tx.version < JOINS || tx.loaded_queue(id).is_none_or(|queue| queue.log.is_none()) {
         return Ok(());
     }
@@ -191,7 +234,10 @@ pub(crate) fn copy_allowance<S: Store>(
     if log_settings(tx.rows.uncounted(), id)?.is_none_or(|log| log.compaction.is_none()) {
         return Ok(0);
     }
-    let size = tx.find_queue(id)?.as_ref().and_then(|queue| queue.log?.size);
+    let size = tx
+        .find_queue(id)?
+        .as_ref()
+        .and_then(|queue| queue.log?.size);
     // The count leaves out chunks that retention has passed.
     let own = match chunk::at(&tx.rows, id, first)? {
         Some(chunk) => size::removed_bytes(&chunk, &info(&tx.rows, id, &chunk)?),
@@ -202,7 +248,8 @@ pub(crate) fn copy_allowance<S: Store>(
 
 fn is_sparse(chunk: &Chunk, info: &LogChunk, version: u32) -> bool {
     2 * info.removed_count() >= chunk.count()
-        || version >= JOINS && 2 * size::removed_bytes(chunk, info) > chunk.bytes(chunk.first, chunk.end())
+        || version >= JOINS
+            && 2 * size::removed_bytes(chunk, info) > chunk.bytes(chunk.first, chunk.end())
 }
 
 /// Replaced records must not use up the byte quota, nor keep out the largest batch.
@@ -218,7 +265,11 @@ fn spared_for_ms<S: Store>(
     }
     let namespace = tx.namespace(id.namespace)?;
     let headroom = namespace.stored_bytes().max(PUBLISH_BYTES_MAX as u64);
-    Ok(if quotas::check_bytes(namespace, headroom).is_err() { SPARED_NEAR_QUOTA_MS } else { age_ms })
+    Ok(if quotas::check_bytes(namespace, headroom).is_err() {
+        SPARED_NEAR_QUOTA_MS
+    } else {
+        age_ms
+    })
 }
 
 /// The last chunk stays, as in Kafka. Many clients cannot pass a gap at the end of a log.
@@ -226,10 +277,16 @@ fn is_last<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, chunk: &Chunk) -> Result<b
     Ok(tx.version >= JOINS && chunk.end() == tx.queue(id)?.next_position)
 }
 
-fn purge<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, settings: Compaction) -> Result<Progress, StoreError> {
+fn purge<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: QueueId,
+    settings: Compaction,
+) -> Result<Progress, StoreError> {
     let log = *state(tx, id)?;
     let next = chunk::at_or_after(&tx.rows, id, log.purged_to)?;
-    let Some(chunk) = next.filter(|it| it.end() <= log.indexed_to) else { return Ok(Progress::Idle) };
+    let Some(chunk) = next.filter(|it| it.end() <= log.indexed_to) else {
+        return Ok(Progress::Idle);
+    };
     let info = info(&tx.rows, id, &chunk)?;
     if info.has_tombstones {
         if is_last(tx, id, &chunk)? {
@@ -243,7 +300,9 @@ fn purge<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, settings: Compaction) -> Res
         if tx.version < JOINS || !chunks::is_needed(tx, id, &chunk)? {
             remove_tombstones(tx, id, &chunk, info)?;
         } else if is_unread(tx, id, &chunk)? {
-            return Ok(Progress::WaitsUntil(tx.now_ms.saturating_add(BLOCKED_RETRY_MS)));
+            return Ok(Progress::WaitsUntil(
+                tx.now_ms.saturating_add(BLOCKED_RETRY_MS),
+            ));
         }
     }
     state(tx, id)?.purged_to = chunk.end();
@@ -262,7 +321,10 @@ fn remove_tombstones<S: Store>(
         tx.rows.delete(&key::log_latest(id, *hash))?;
     }
     if tx.version >= JOINS {
-        let info = LogChunk { has_tombstones: false, ..info };
+        let info = LogChunk {
+            has_tombstones: false,
+            ..info
+        };
         tx.put_message(&key::log_row(id, LogRow::Chunk, chunk.first), &info)?;
     }
     remove(tx, id, &Vec::from_iter(tombstones.iter().map(|it| it.0)))
@@ -279,7 +341,11 @@ pub(crate) fn keys(
     let mut found = Vec::new();
     for position in positions {
         let fields = RecordFields::of(chunk.head(&body, position)?);
-        found.extend(fields.has_key().then(|| (position, hash_of(&fields.key), fields.has_null_body)));
+        found.extend(
+            fields
+                .has_key()
+                .then(|| (position, hash_of(&fields.key), fields.has_null_body)),
+        );
     }
     Ok(found)
 }
@@ -288,20 +354,32 @@ pub(crate) fn keys(
 fn remove<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, positions: &[u64]) -> Result<(), StoreError> {
     let mut by_chunk = BTreeMap::<u64, (Chunk, Vec<u64>)>::new();
     for position in positions.iter().copied() {
-        let known = by_chunk.range(..=position).next_back().filter(|(_, (it, _))| position < it.end());
-        let chunk =
-            known.map_or_else(|| chunk::holding(&tx.rows, id, position), |(_, it)| Ok(it.0.clone()))?;
-        by_chunk.entry(chunk.first).or_insert_with(|| (chunk, Vec::new())).1.push(position);
+        let known = by_chunk
+            .range(..=position)
+            .next_back()
+            .filter(|(_, (it, _))| position < it.end());
+        let chunk = known.map_or_else(
+            || chunk::holding(&tx.rows, id, position),
+            |(_, it)| Ok(it.0.clone()),
+        )?;
+        by_chunk
+            .entry(chunk.first)
+            .or_insert_with(|| (chunk, Vec::new()))
+            .1
+            .push(position);
     }
     for (first, (chunk, positions)) in by_chunk {
         let mut info = info(&tx.rows, id, &chunk)?;
         size::subtract(tx.queue(id)?, &chunk, &info);
-        positions.into_iter().for_each(|position| info.remove(position - first));
+        positions
+            .into_iter()
+            .for_each(|position| info.remove(position - first));
         size::add(tx.queue(id)?, &chunk, &info);
         size::count_replaced(tx.queue(id)?, &chunk, &mut info);
         tx.put_message(&key::log_row(id, LogRow::Chunk, first), &info)?;
         if is_sparse(&chunk, &info, tx.version) {
-            tx.rows.put(&key::log_row(id, LogRow::Sparse, first), Bytes::new())?;
+            tx.rows
+                .put(&key::log_row(id, LogRow::Sparse, first), Bytes::new())?;
         }
     }
     Ok(())
@@ -314,7 +392,8 @@ pub(super) fn unindex<S: Store>(
     chunk: &Chunk,
     info: &LogChunk,
 ) -> Result<(), StoreError> {
-    tx.rows.delete(&key::log_row(id, LogRow::Sparse, chunk.first))?;
+    tx.rows
+        .delete(&key::log_row(id, LogRow::Sparse, chunk.first))?;
     if info.removed_count() == chunk.count() {
         return Ok(());
     }
@@ -327,16 +406,24 @@ pub(super) fn unindex<S: Store>(
     Ok(())
 }
 
-fn rewrite<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, _: Compaction) -> Result<Progress, StoreError> {
+fn rewrite<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: QueueId,
+    _: Compaction,
+) -> Result<Progress, StoreError> {
     let all = key::log_rows(id, LogRow::Sparse);
-    let Some((place, _)) = tx.rows.first(&all, &all.end())? else { return Ok(Progress::Idle) };
+    let Some((place, _)) = tx.rows.first(&all, &all.end())? else {
+        return Ok(Progress::Idle);
+    };
     let chunk = chunk::holding(&tx.rows, id, key::last_u64(&place)?)?;
     let info = info(&tx.rows, id, &chunk)?;
     let is_empty = info.removed_count() == chunk.count();
     // Dead letters refer to their original's body.
-    let is_referenced =
-        !tx.unsent.is_empty() || tx.has_unsent()? || tx.version < JOINS && tx.queue(id)?.pending > 0;
-    let is_pinned = tx.version >= JOINS && !is_empty && tx.rows.get(&key::pin(id, chunk.first))?.is_some();
+    let is_referenced = !tx.unsent.is_empty()
+        || tx.has_unsent()?
+        || tx.version < JOINS && tx.queue(id)?.pending > 0;
+    let is_pinned =
+        tx.version >= JOINS && !is_empty && tx.rows.get(&key::pin(id, chunk.first))?.is_some();
     let is_needed = chunks::is_needed(tx, id, &chunk)?;
     if is_pinned || is_needed && tx.version >= JOINS && !is_unread(tx, id, &chunk)? {
         // It must not delay the others; see `resume`.
@@ -344,12 +431,15 @@ fn rewrite<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, _: Compaction) -> Result<P
         return Ok(Progress::Made);
     }
     if is_needed || is_referenced && !is_empty {
-        return Ok(Progress::WaitsUntil(tx.now_ms.saturating_add(BLOCKED_RETRY_MS)));
+        return Ok(Progress::WaitsUntil(
+            tx.now_ms.saturating_add(BLOCKED_RETRY_MS),
+        ));
     }
     tx.rows.delete(&Key::read(&place)?)?;
     if is_empty {
         chunks::delete(tx, id, &chunk)?;
-    } else if tx.version >= JOINS && info.has_tombstones && chunk.end() <= state(tx, id)?.purged_to {
+    } else if tx.version >= JOINS && info.has_tombstones && chunk.end() <= state(tx, id)?.purged_to
+    {
         remove_tombstones(tx, id, &chunk, info)?;
         resume(tx, id, &chunk)?;
     } else if split::is_possible(tx, id, &chunk)? {

@@ -24,13 +24,23 @@ pub(crate) struct Appending {
 }
 
 /// The state of a queue that is known to be a log.
-pub(crate) fn state<'t, S: Store>(tx: &'t mut Tx<'_, S>, id: QueueId) -> Result<&'t mut Log, StoreError> {
-    tx.queue(id)?.log.as_mut().ok_or_else(|| StoreError(format!("{id:?} is not a log")))
+pub(crate) fn state<'t, S: Store>(
+    tx: &'t mut Tx<'_, S>,
+    id: QueueId,
+) -> Result<&'t mut Log, StoreError> {
+    tx.queue(id)?
+        .log
+        .as_mut()
+        .ok_or_else(|| StoreError(format!("{id:?} is not a log")))
 }
 
 pub(crate) fn info(rows: &impl Read, id: QueueId, chunk: &Chunk) -> Result<LogChunk, StoreError> {
-    row::get(rows, &key::log_row(id, LogRow::Chunk, chunk.first))?
-        .ok_or_else(|| StoreError(format!("the message block at {} has no log record", chunk.first)))
+    row::get(rows, &key::log_row(id, LogRow::Chunk, chunk.first))?.ok_or_else(|| {
+        StoreError(format!(
+            "the message block at {} has no log record",
+            chunk.first
+        ))
+    })
 }
 
 /// The messages of a chunk that were compacted or aborted.
@@ -43,14 +53,25 @@ pub(crate) struct Hidden {
 
 impl Hidden {
     /// Reads nothing unless the queue is a log.
-    pub(crate) fn of(rows: &impl Read, id: QueueId, is_log: bool, chunk: &Chunk) -> Result<Self, StoreError> {
+    pub(crate) fn of(
+        rows: &impl Read,
+        id: QueueId,
+        is_log: bool,
+        chunk: &Chunk,
+    ) -> Result<Self, StoreError> {
         if !is_log {
             return Ok(Self::default());
         }
         let info = info(rows, id, chunk)?;
         let is_aborted = info.transaction != 0
-            && rows.get(&key::log_row(id, LogRow::Aborted, info.transaction))?.is_some();
-        Ok(Self { first: chunk.first, info, is_aborted })
+            && rows
+                .get(&key::log_row(id, LogRow::Aborted, info.transaction))?
+                .is_some();
+        Ok(Self {
+            first: chunk.first,
+            info,
+            is_aborted,
+        })
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -63,10 +84,20 @@ impl Hidden {
 }
 
 /// Records a new chunk, if its queue is a log.
-pub(crate) fn note<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, chunk: &Chunk) -> Result<(), StoreError> {
-    let Appending { time_ms, transaction, byte_weight } = tx.appending;
+pub(crate) fn note<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: QueueId,
+    chunk: &Chunk,
+) -> Result<(), StoreError> {
+    let Appending {
+        time_ms,
+        transaction,
+        byte_weight,
+    } = tx.appending;
     let now_ms = tx.now_ms;
-    let Some(log) = &mut tx.queue(id)?.log else { return Ok(()) };
+    let Some(log) = &mut tx.queue(id)?.log else {
+        return Ok(());
+    };
     let time_ms = time_ms.unwrap_or(now_ms);
     log.latest_ms = log.latest_ms.max(time_ms);
     if log.undecided == 0 {
@@ -74,32 +105,53 @@ pub(crate) fn note<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, chunk: &Chunk) -> 
     }
     let latest_ms = log.latest_ms;
     let compaction = log.compaction;
-    let mut info = LogChunk { time_ms, latest_ms, transaction, ..LogChunk::default() };
+    let mut info = LogChunk {
+        time_ms,
+        latest_ms,
+        transaction,
+        ..LogChunk::default()
+    };
     if log.size.is_some() {
-        let stored = size::byte_weight(chunk.bytes(chunk.first, chunk.end()), chunk.compressed_bytes());
+        let stored = size::byte_weight(
+            chunk.bytes(chunk.first, chunk.end()),
+            chunk.compressed_bytes(),
+        );
         info.byte_weight = stored.min(byte_weight.unwrap_or(stored));
         size::add(tx.queue(id)?, chunk, &info);
     }
     tx.put_message(&key::log_row(id, LogRow::Chunk, chunk.first), &info)?;
     if transaction != 0 {
         let open = key::log_row(id, LogRow::Open, transaction);
-        tx.rows.put(&open, row::of_u64(row::get_u64(&tx.rows, &open)?.unwrap_or(0) + 1))?;
+        tx.rows.put(
+            &open,
+            row::of_u64(row::get_u64(&tx.rows, &open)?.unwrap_or(0) + 1),
+        )?;
     }
-    compaction.map_or(Ok(()), |it| compact::wake(tx, id, now_ms.saturating_add(it.lag_ms)))
+    compaction.map_or(Ok(()), |it| {
+        compact::wake(tx, id, now_ms.saturating_add(it.lag_ms))
+    })
 }
 
 /// Removes the rows about a chunk that is deleted. Its body has to be there still.
-pub(crate) fn forget<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, chunk: &Chunk) -> Result<(), StoreError> {
+pub(crate) fn forget<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: QueueId,
+    chunk: &Chunk,
+) -> Result<(), StoreError> {
     if tx.loaded_queue(id).is_none_or(|queue| queue.log.is_none()) {
         return Ok(());
     }
     let info = info(&tx.rows, id, chunk)?;
     size::subtract(tx.queue(id)?, chunk, &info);
-    tx.rows.delete(&key::log_row(id, LogRow::Chunk, chunk.first))?;
+    tx.rows
+        .delete(&key::log_row(id, LogRow::Chunk, chunk.first))?;
     if info.indexed_at_ms != 0 {
         compact::unindex(tx, id, chunk, &info)?;
     }
-    for kind in [LogRow::Open, LogRow::Aborted].into_iter().filter(|_| info.transaction != 0) {
+    for kind in [LogRow::Open, LogRow::Aborted]
+        .into_iter()
+        .filter(|_| info.transaction != 0)
+    {
         let place = key::log_row(id, kind, info.transaction);
         match row::get_u64(&tx.rows, &place)? {
             Some(1) if kind == LogRow::Aborted => tx.rows.delete(&place)?,

@@ -31,7 +31,10 @@ pub(crate) fn configure<S: Store>(tx: &mut Tx<'_, S>, id: QueueId) -> Result<(),
         tx.rows.put(&key::garbage_chunks(id), bytes::Bytes::new())?;
     }
     let uncounted_to = tx.queue(id)?.bytes_published;
-    let size = state(tx, id)?.size.get_or_insert_with(|| LogSize { uncounted_to, ..LogSize::default() });
+    let size = state(tx, id)?.size.get_or_insert_with(|| LogSize {
+        uncounted_to,
+        ..LogSize::default()
+    });
     (size.segment_ms, size.segment_bytes) = settings.segment();
     Ok(())
 }
@@ -54,9 +57,16 @@ pub(crate) fn upgrade<S: Store>(
     let all = key::all(Table::Queue);
     // Entries of version 6 can still follow the one that raised the version.
     while tx.version >= JOINS && tx.rows.touched() < until {
-        let Some((row, _)) = tx.rows.first(at.as_ref().unwrap_or(&all), &all.end())? else { return Ok(true) };
+        let Some((row, _)) = tx.rows.first(at.as_ref().unwrap_or(&all), &all.end())? else {
+            return Ok(true);
+        };
         let id = key::Fields::of(&row).queue()?;
-        if tx.find_queue(id)?.as_ref().and_then(|queue| queue.log).is_some_and(|log| log.size.is_none()) {
+        if tx
+            .find_queue(id)?
+            .as_ref()
+            .and_then(|queue| queue.log)
+            .is_some_and(|log| log.size.is_none())
+        {
             configure(tx, id)?;
         }
         *at = Some(Key::read(&row)?.next());
@@ -87,8 +97,11 @@ pub(crate) fn weights(queue: &Queue, chunk: &Chunk, info: &LogChunk) -> [u64; 3]
 }
 
 pub(super) fn removed_bytes(chunk: &Chunk, info: &LogChunk) -> u64 {
-    let marked = (0..chunk.count().min(8 * info.removed.len() as u64)).filter(|nth| info.is_removed(*nth));
-    marked.map(|nth| chunk.bytes(chunk.first + nth, chunk.first + nth + 1)).sum()
+    let marked =
+        (0..chunk.count().min(8 * info.removed.len() as u64)).filter(|nth| info.is_removed(*nth));
+    marked
+        .map(|nth| chunk.bytes(chunk.first + nth, chunk.first + nth + 1))
+        .sum()
 }
 
 /// Counts a chunk that is new, or has just changed.
@@ -116,7 +129,11 @@ pub(crate) fn counted<S: Store>(
     id: QueueId,
     chunk: &Chunk,
 ) -> Result<Option<LogChunk>, StoreError> {
-    tx.queue(id)?.log.and_then(|log| log.size).map(|_| info(&tx.rows, id, chunk)).transpose()
+    tx.queue(id)?
+        .log
+        .and_then(|log| log.size)
+        .map(|_| info(&tx.rows, id, chunk))
+        .transpose()
 }
 
 /// The bytes that retention counts after the oldest chunk. What compaction still spares does not count,
@@ -129,12 +146,19 @@ pub(crate) fn retained_after(queue: &Queue, oldest: &Chunk, info: &LogChunk) -> 
     if log.compaction.is_some() {
         return bytes.saturating_sub(size.dirty.saturating_sub(dirty) / BYTE);
     }
-    bytes + size.uncounted_to.saturating_sub(oldest.bytes_up_to(oldest.end()))
+    bytes
+        + size
+            .uncounted_to
+            .saturating_sub(oldest.bytes_up_to(oldest.end()))
 }
 
 /// The age up to which compaction spares the first chunk that it has not indexed.
 pub(crate) fn spared_for_ms(queue: &Queue, chunk: &Chunk, info: &LogChunk) -> u64 {
     let size = queue.log.and_then(|log| log.size).unwrap_or_default();
     let [_, own, _] = weights(queue, chunk, info);
-    if size.dirty.saturating_sub(own) / BYTE >= size.segment_bytes { 0 } else { size.segment_ms }
+    if size.dirty.saturating_sub(own) / BYTE >= size.segment_bytes {
+        0
+    } else {
+        size.segment_ms
+    }
 }

@@ -36,7 +36,8 @@ pub(super) fn split<S: Store>(
     let is_removed = |position: u64| info.is_removed(position - chunk.first);
     let body = chunk::body(&tx.rows, id, chunk)?;
     tx.rows.delete(&key::chunk(id, chunk.first))?;
-    tx.rows.delete(&key::log_row(id, LogRow::Chunk, chunk.first))?;
+    tx.rows
+        .delete(&key::log_row(id, LogRow::Chunk, chunk.first))?;
     chunks::forget_accounts(tx, id, chunk)?;
     ids::forget_some(
         tx,
@@ -53,8 +54,13 @@ pub(super) fn split<S: Store>(
         let bytes = Bytes::copy_from_slice(&chunk.stretch(&body, first, end)?);
         let lengths = Vec::from_iter(stretch.iter().map(|at| chunk.bytes(*at, at + 1) as u32));
         let columns = columns(chunk, first..end);
-        let row =
-            Chunk::encode(chunk.published_at_ms(), chunk.bytes_up_to(first), &lengths, &bytes, &columns);
+        let row = Chunk::encode(
+            chunk.published_at_ms(),
+            chunk.bytes_up_to(first),
+            &lengths,
+            &bytes,
+            &columns,
+        );
         tx.namespace(id.namespace)?.bytes += bytes.len() as u64;
         tx.rows.insert(&key::chunk(id, first), row.clone())?;
         tx.rows.insert(&key::body(id, first), bytes)?;
@@ -65,7 +71,11 @@ pub(super) fn split<S: Store>(
             }
         }
         // Its transaction has committed, or nothing would remain.
-        let info = LogChunk { removed: Vec::new(), transaction: 0, ..*info };
+        let info = LogChunk {
+            removed: Vec::new(),
+            transaction: 0,
+            ..*info
+        };
         size::add(tx.queue(id)?, &part, &info);
         tx.put_message(&key::log_row(id, LogRow::Chunk, first), &info)?;
     }
@@ -74,12 +84,23 @@ pub(super) fn split<S: Store>(
 
 fn columns(chunk: &Chunk, positions: Range<u64>) -> Columns {
     let with = |attribute| positions.clone().filter(move |_| chunk.has(attribute));
-    let id_at = |position| chunk.ids_within(position, position + 1).next().map_or(0, |(_, id)| id);
+    let id_at = |position| {
+        chunk
+            .ids_within(position, position + 1)
+            .next()
+            .map_or(0, |(_, id)| id)
+    };
     Columns {
         lanes: with(KEYED).map(|position| chunk.lane(position)).collect(),
-        due_ms: with(DELAYED).map(|position| chunk.due_ms(position)).collect(),
-        expires_ms: with(EXPIRES).map(|position| chunk.expires_ms(position)).collect(),
-        priorities: with(PRIORITISED).map(|position| chunk.priority(position)).collect(),
+        due_ms: with(DELAYED)
+            .map(|position| chunk.due_ms(position))
+            .collect(),
+        expires_ms: with(EXPIRES)
+            .map(|position| chunk.expires_ms(position))
+            .collect(),
+        priorities: with(PRIORITISED)
+            .map(|position| chunk.priority(position))
+            .collect(),
         ids: with(IDENTIFIED).map(id_at).collect(),
         forwarded: chunk.was_forwarded(),
         saved_before: chunk.saved_up_to(positions.start),

@@ -48,7 +48,13 @@ pub(super) fn plan_or_defer<'a, S: Store>(
     messages: Messages<'a>,
 ) -> Result<Plan<'a>, Stop> {
     if deferred::admits(tx, queue.namespace, &[(queue, messages)], 0)? {
-        return Ok(Plan { queue, messages, known: Vec::new(), is_deferred: true, split: None });
+        return Ok(Plan {
+            queue,
+            messages,
+            known: Vec::new(),
+            is_deferred: true,
+            split: None,
+        });
     }
     deferred::write(tx)?;
     plan(tx, queue, messages)
@@ -68,7 +74,8 @@ pub(super) fn plan<'a, S: Store>(
             Some(split) => admit(tx, queue, messages.like(&split.local)),
             None => admit(tx, queue, messages),
         };
-        let may_rotate = tx.version >= JOINS && split.as_ref().is_some_and(|split| split.rotated.is_some());
+        let may_rotate =
+            tx.version >= JOINS && split.as_ref().is_some_and(|split| split.rotated.is_some());
         match admitted {
             // Otherwise the turn would stay with this partition, and the others would get nothing.
             Err(Stop::Refused(Refusal::QueueFull { .. } | Refusal::LagReached { .. }))
@@ -76,7 +83,15 @@ pub(super) fn plan<'a, S: Store>(
             {
                 is_own_full = true;
             }
-            admitted => return Ok(Plan { queue, messages, known: admitted?, is_deferred: false, split }),
+            admitted => {
+                return Ok(Plan {
+                    queue,
+                    messages,
+                    known: admitted?,
+                    is_deferred: false,
+                    split,
+                });
+            }
         }
     }
 }
@@ -91,20 +106,30 @@ fn admit<S: Store>(
     if messages.attributes & IDENTIFIED != 0 {
         let ids: Vec<u128> = messages
             .heads()
-            .map(
-                |message| {
-                    if tx.joining != Joining::No && is_waiter(&message) { 0 } else { id_of(&message.id) }
-                },
-            )
+            .map(|message| {
+                if tx.joining != Joining::No && is_waiter(&message) {
+                    0
+                } else {
+                    id_of(&message.id)
+                }
+            })
             .collect();
         known = ids::resolve(tx, queue, &ids)?;
     }
     let fresh = |all: &[u32]| -> Vec<u32> {
         let is_fresh = |(at, _): &(usize, &u32)| known.get(*at).is_none_or(Option::is_none);
-        all.iter().enumerate().filter(is_fresh).map(|(_, size)| *size).collect()
+        all.iter()
+            .enumerate()
+            .filter(is_fresh)
+            .map(|(_, size)| *size)
+            .collect()
     };
     let lengths = messages.whole_lengths();
-    let lengths = if known.is_empty() { lengths } else { fresh(&lengths).into() };
+    let lengths = if known.is_empty() {
+        lengths
+    } else {
+        fresh(&lengths).into()
+    };
     check_room(tx, queue, &lengths, messages.omitted(), messages.is_copy)?;
     if !lengths.is_empty() && !is_excepted(tx, queue, &lengths)? {
         ready_limit::check_room(tx, queue, || fresh(&messages.body_sizes()))?;
@@ -114,11 +139,25 @@ fn admit<S: Store>(
 
 impl Plan<'_> {
     /// The messages enter the queue. Returns where all of them are.
-    pub(super) fn carry_out<S: Store>(self, tx: &mut Tx<'_, S>) -> Result<Vec<PositionRun>, StoreError> {
-        let Self { queue, messages, known, is_deferred, split } = self;
+    pub(super) fn carry_out<S: Store>(
+        self,
+        tx: &mut Tx<'_, S>,
+    ) -> Result<Vec<PositionRun>, StoreError> {
+        let Self {
+            queue,
+            messages,
+            known,
+            is_deferred,
+            split,
+        } = self;
         if let Some(split) = split {
-            let local =
-                Plan { queue, messages: messages.like(&split.local), known, is_deferred, split: None };
+            let local = Plan {
+                queue,
+                messages: messages.like(&split.local),
+                known,
+                is_deferred,
+                split: None,
+            };
             let positions = local.carry_out(tx)?;
             return split.send(tx, queue, &positions);
         }
@@ -126,16 +165,26 @@ impl Plan<'_> {
             return deferred::push(tx, queue, messages);
         }
         if !known.is_empty() && tx.queue(queue)?.status_bytes > 0 {
-            for (message, _) in
-                messages.heads().zip(&known).filter(|(one, at)| at.is_none() && !one.id.is_empty())
+            for (message, _) in messages
+                .heads()
+                .zip(&known)
+                .filter(|(one, at)| at.is_none() && !one.id.is_empty())
             {
                 crate::subs::status::supersede(tx, queue, id_of(&message.id))?;
             }
         }
         // Duplicates cut through blocks.
         let is_cut = known.iter().any(Option::is_some) && known.iter().any(Option::is_none);
-        let plain = if is_cut { Some(messages.plain(tx)?) } else { None };
-        let Messages { lengths, attributes, .. } = messages;
+        let plain = if is_cut {
+            Some(messages.plain(tx)?)
+        } else {
+            None
+        };
+        let Messages {
+            lengths,
+            attributes,
+            ..
+        } = messages;
         let mut positions = Vec::new();
         let mut superseded = Vec::new();
         let mut at = 0;
@@ -144,7 +193,11 @@ impl Plan<'_> {
         let have_rows = attributes & (IDENTIFIED | EXPIRES) != 0
             || row.settings.retain.latest_per_key
             || row.log.is_some();
-        let longest = if have_rows { CHUNK_MESSAGES_WITH_ROWS_MAX } else { PUBLISH_MESSAGES_MAX };
+        let longest = if have_rows {
+            CHUNK_MESSAGES_WITH_ROWS_MAX
+        } else {
+            PUBLISH_MESSAGES_MAX
+        };
         while at < lengths.len() {
             if let Some(position) = known.get(at).copied().flatten() {
                 push(&mut positions, position, 1, true);
@@ -152,14 +205,27 @@ impl Plan<'_> {
                 at += 1;
                 continue;
             }
-            let new = known.iter().skip(at).take_while(|known| known.is_none()).count();
-            let end = if known.is_empty() { lengths.len() } else { at + new }.min(at + longest);
+            let new = known
+                .iter()
+                .skip(at)
+                .take_while(|known| known.is_none())
+                .count();
+            let end = if known.is_empty() {
+                lengths.len()
+            } else {
+                at + new
+            }
+            .min(at + longest);
             let size: usize = lengths[at..end].iter().map(|length| *length as usize).sum();
             let slice = match &plain {
                 Some(plain) => plain.slice(offset..offset + size),
                 None => messages.slice(at..end)?,
             };
-            let part = Messages { lengths: &lengths[at..end], bytes: &slice, ..messages };
+            let part = Messages {
+                lengths: &lengths[at..end],
+                bytes: &slice,
+                ..messages
+            };
             let (first, older) = write(tx, queue, part)?;
             superseded.extend(older);
             push(&mut positions, first, (end - at) as u64, false);
@@ -172,7 +238,12 @@ impl Plan<'_> {
             // It would drop everything, itself included.
             if !is_oversized(tx, queue, lengths) {
                 ready_limit::make_room(tx, queue, count as u64)?;
-                make_room(tx, queue, count as u64, messages.size() + u64::from(messages.omitted()))?;
+                make_room(
+                    tx,
+                    queue,
+                    count as u64,
+                    messages.size() + u64::from(messages.omitted()),
+                )?;
             }
             superseded.sort_unstable();
             sweep::after_publish(tx, queue, &superseded)?;
@@ -182,11 +253,22 @@ impl Plan<'_> {
 }
 
 /// Adds messages to the positions of a batch, which is at most [`crate::limits::PUBLISH_MESSAGES_MAX`] long.
-pub(super) fn push(positions: &mut Vec<PositionRun>, first_position: u64, count: u64, duplicate: bool) {
+pub(super) fn push(
+    positions: &mut Vec<PositionRun>,
+    first_position: u64,
+    count: u64,
+    duplicate: bool,
+) {
     let count = count as u32;
     match positions.last_mut() {
-        Some(last) if last.end() == first_position && last.duplicate == duplicate => last.count += count,
-        _ => positions.push(PositionRun { first_position, count, duplicate }),
+        Some(last) if last.end() == first_position && last.duplicate == duplicate => {
+            last.count += count
+        }
+        _ => positions.push(PositionRun {
+            first_position,
+            count,
+            duplicate,
+        }),
     }
 }
 
@@ -197,8 +279,17 @@ pub(super) fn write<S: Store>(
     id: QueueId,
     messages: Messages<'_>,
 ) -> Result<(u64, Vec<u64>), StoreError> {
-    let published_at_ms = if planted(Bug::NondeterministicApply) { local_clock_ms() } else { tx.now_ms };
-    let Messages { lengths, bytes, producer, .. } = messages;
+    let published_at_ms = if planted(Bug::NondeterministicApply) {
+        local_clock_ms()
+    } else {
+        tx.now_ms
+    };
+    let Messages {
+        lengths,
+        bytes,
+        producer,
+        ..
+    } = messages;
     skip_lost(tx, id)?;
     if tx.queue(id)?.log.is_some_and(|log| log.size.is_none()) {
         log::size::configure(tx, id)?;
@@ -207,12 +298,24 @@ pub(super) fn write<S: Store>(
     trace::note_all(tx, id, all, EventKind::Published, producer)?;
     let size = messages.size();
     tx.namespace(id.namespace)?.bytes += size;
-    let priority_max = if tx.version >= crate::versions::EXCHANGES { PRIORITY_MAX } else { 9 };
+    let priority_max = if tx.version >= crate::versions::EXCHANGES {
+        PRIORITY_MAX
+    } else {
+        9
+    };
     let queue = tx.queue(id)?;
     let columns = columns(messages, published_at_ms, &queue.settings, priority_max);
-    let columns = Columns { saved_before: queue.bytes_saved, ..columns };
-    let row =
-        Chunk::encode(published_at_ms, queue.bytes_published, &messages.whole_lengths(), bytes, &columns);
+    let columns = Columns {
+        saved_before: queue.bytes_saved,
+        ..columns
+    };
+    let row = Chunk::encode(
+        published_at_ms,
+        queue.bytes_published,
+        &messages.whole_lengths(),
+        bytes,
+        &columns,
+    );
     let first_position = queue.next_position;
     queue.next_position += lengths.len() as u64;
     queue.bytes_published += size + u64::from(messages.omitted());
@@ -220,14 +323,16 @@ pub(super) fn write<S: Store>(
     let key = key::chunk(id, first_position);
     let chunk = Chunk::decode(&key, row.clone())?;
     tx.rows.insert(&key, row)?;
-    tx.rows.insert(&key::body(id, first_position), bytes.clone())?;
+    tx.rows
+        .insert(&key::body(id, first_position), bytes.clone())?;
     if let Some(link) = messages.link {
         shared::link(tx, id, first_position, link)?;
     }
     ready_limit::note_sizes(tx, id, first_position, || messages.body_sizes())?;
     for (position, message_id) in (first_position..).zip(&columns.ids) {
         if *message_id != 0 {
-            tx.rows.put(&key::message_id(id, *message_id), row::of_u64(position))?;
+            tx.rows
+                .put(&key::message_id(id, *message_id), row::of_u64(position))?;
         }
     }
     for (time_ms, first, count) in expiries(&chunk) {
@@ -240,8 +345,16 @@ pub(super) fn write<S: Store>(
 }
 
 /// What the queue has to know of the messages, if there is anything to know.
-fn columns(messages: Messages<'_>, now_ms: u64, settings: &QueueSettings, priority_max: u32) -> Columns {
-    let mut columns = Columns { forwarded: messages.forwarded, ..Columns::default() };
+fn columns(
+    messages: Messages<'_>,
+    now_ms: u64,
+    settings: &QueueSettings,
+    priority_max: u32,
+) -> Columns {
+    let mut columns = Columns {
+        forwarded: messages.forwarded,
+        ..Columns::default()
+    };
     let ttl_ms = settings.ttl_ms;
     let hashed = settings.retain.latest_per_key;
     let attributes = messages.attributes | if hashed { KEYED } else { 0 };
@@ -257,7 +370,11 @@ fn columns(messages: Messages<'_>, now_ms: u64, settings: &QueueSettings, priori
             0 => message.deliver_at_ms,
             delay_ms => now_ms.saturating_add(delay_ms),
         });
-        let ttl_ms = if message.ttl_ms == 0 { ttl_ms } else { message.ttl_ms };
+        let ttl_ms = if message.ttl_ms == 0 {
+            ttl_ms
+        } else {
+            message.ttl_ms
+        };
         if attributes & KEYED != 0 {
             columns.lanes.push(lane_of(&message.key));
         }
@@ -268,10 +385,16 @@ fn columns(messages: Messages<'_>, now_ms: u64, settings: &QueueSettings, priori
             columns.due_ms.push(due_ms);
         }
         if expire {
-            columns.expires_ms.push(if ttl_ms == 0 { 0 } else { due_ms.saturating_add(ttl_ms) });
+            columns.expires_ms.push(if ttl_ms == 0 {
+                0
+            } else {
+                due_ms.saturating_add(ttl_ms)
+            });
         }
         if attributes & PRIORITISED != 0 {
-            columns.priorities.push(message.priority.min(priority_max) as u8);
+            columns
+                .priorities
+                .push(message.priority.min(priority_max) as u8);
         }
         if attributes & IDENTIFIED != 0 {
             columns.ids.push(id_of(&message.id));

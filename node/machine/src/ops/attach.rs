@@ -27,17 +27,26 @@ pub(crate) fn attach<S: Store>(tx: &mut Tx<'_, S>, command: Attach) -> Done {
     let known = row::get_u64(&tx.rows, &key::consumer_name(queue.namespace, session))?;
     let its = known.map_or(Ok(None), |consumer| tx.sub_of(consumer))?;
     let resumed = known.filter(|_| its == Some(sub));
-    let before = resumed.map(|id| tx.consumer(id).map(Consumer::role)).transpose()?;
+    let before = resumed
+        .map(|id| tx.consumer(id).map(Consumer::role))
+        .transpose()?;
     let role = command.role();
     check_role(tx.sub(sub)?, before, role, &command.queue)?;
-    if role == Role::Exclusive && command.namespace.contains('@') && tx.queue(queue)?.partitions() > 0 {
+    if role == Role::Exclusive
+        && command.namespace.contains('@')
+        && tx.queue(queue)?.partitions() > 0
+    {
         return Err(super::partition_queue::exclusive().into());
     }
     let consumer = match (known, its) {
         (Some(consumer), Some(its)) if its == sub => consumer,
         (Some(_), Some(_)) => {
             let problem = "already attached to another subscription; detach it first";
-            return Err(Refusal::Invalid { field: "session", problem: problem.into() }.into());
+            return Err(Refusal::Invalid {
+                field: "session",
+                problem: problem.into(),
+            }
+            .into());
         }
         (over, _) => add(tx, sub, session, over)?,
     };
@@ -63,16 +72,28 @@ pub(crate) fn attach<S: Store>(tx: &mut Tx<'_, S>, command: Attach) -> Done {
     standby::elect(tx, sub)?;
     tx.touch(sub);
     let generation = tx.consumer(consumer)?.generation;
-    tx.effects.push(Effect::Attached { consumer, generation, session_timeout_ms });
+    tx.effects.push(Effect::Attached {
+        consumer,
+        generation,
+        session_timeout_ms,
+    });
     let held = runs::held(&tx.rows, sub, consumer, 0, u64::MAX)?;
     let attached = Attached {
         consumer,
         generation,
         resumed: its.is_some(),
         settings: tx.sub(sub)?.settings,
-        leases: held.iter().filter_map(|run| run.lease(sub)).map(|(_, lease)| lease).collect(),
+        leases: held
+            .iter()
+            .filter_map(|run| run.lease(sub))
+            .map(|(_, lease)| lease)
+            .collect(),
     };
-    super::lifetime::used(tx, queue, before.is_some_and(|before| before != Role::Passive))?;
+    super::lifetime::used(
+        tx,
+        queue,
+        before.is_some_and(|before| before != Role::Passive),
+    )?;
     if command.once {
         tx.attached_once.insert(consumer);
     }
@@ -87,7 +108,9 @@ pub(crate) fn end_credit_once<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreE
         _ => None,
     });
     for consumer in served.collect::<Vec<_>>() {
-        tx.set_consumer(consumer, |row| row.iter_mut().for_each(|row| row.credit = 0))?;
+        tx.set_consumer(consumer, |row| {
+            row.iter_mut().for_each(|row| row.credit = 0)
+        })?;
     }
     Ok(())
 }
@@ -102,25 +125,44 @@ fn check_role(sub: &Sub, before: Option<Role>, role: Role, queue: &str) -> Resul
         Role::Exclusive if sub.active() > own => "consumers",
         _ => return Ok(()),
     };
-    Err(Refusal::InUse { name: queue.into(), what })
+    Err(Refusal::InUse {
+        name: queue.into(),
+        what,
+    })
 }
 
 /// How long the session outlives its stream.
 pub(crate) fn session_timeout_ms(given: u64) -> Result<u64, Refusal> {
     let least = SESSION_TIMEOUT_MS_MIN;
     let most = SESSION_TIMEOUT_MS_MAX;
-    in_range("session_timeout_ms", given, SESSION_TIMEOUT_MS_DEFAULT, least, most)
+    in_range(
+        "session_timeout_ms",
+        given,
+        SESSION_TIMEOUT_MS_DEFAULT,
+        least,
+        most,
+    )
 }
 
 /// How many bytes of messages a consumer holds before it gets no more.
 pub(crate) fn credit_bytes(given: u64) -> Result<u64, Refusal> {
-    in_range("credit_bytes", given, CREDIT_BYTES_DEFAULT, 1, CREDIT_BYTES_MAX)
+    in_range(
+        "credit_bytes",
+        given,
+        CREDIT_BYTES_DEFAULT,
+        1,
+        CREDIT_BYTES_MAX,
+    )
 }
 
 /// The credit that a consumer has that asks for so much.
 pub(super) fn credit_in(sub: &Sub, credit: u32) -> u32 {
     let several_of_a_key = sub.is_keyed() && sub.settings.per_key_inflight > 1;
-    if sub.is_total() || several_of_a_key { credit.min(TOTAL_CREDIT_MAX) } else { credit }
+    if sub.is_total() || several_of_a_key {
+        credit.min(TOTAL_CREDIT_MAX)
+    } else {
+        credit
+    }
 }
 
 /// Adds a session, still without credit. Whoever has it had a subscription that was deleted, and ends.
@@ -132,7 +174,11 @@ fn add<S: Store>(
 ) -> Result<u64, Stop> {
     if tx.sub(sub)?.consumers >= CONSUMERS_MAX {
         let limit = CONSUMERS_MAX.into();
-        return Err(Refusal::LimitReached { what: "consumers of a subscription", limit }.into());
+        return Err(Refusal::LimitReached {
+            what: "consumers of a subscription",
+            limit,
+        }
+        .into());
     }
     let counts = *tx.namespace(sub.queue.namespace)?;
     let others = counts.consumers.saturating_sub(over.is_some().into());
@@ -150,8 +196,14 @@ fn add<S: Store>(
     ids.last_consumer += 1;
     tx.put_message(&key::ids(), &ids)?;
     let id = ids.last_consumer;
-    tx.rows.insert(&key::consumer_name(sub.queue.namespace, session), row::of_u64(id))?;
-    tx.rows.insert(&key::sub_consumer(SubId { sub: seat, ..sub }, id), bytes::Bytes::new())?;
+    tx.rows.insert(
+        &key::consumer_name(sub.queue.namespace, session),
+        row::of_u64(id),
+    )?;
+    tx.rows.insert(
+        &key::sub_consumer(SubId { sub: seat, ..sub }, id),
+        bytes::Bytes::new(),
+    )?;
     tx.set_consumer(id, |row| {
         *row = Some(Consumer {
             namespace: sub.queue.namespace,

@@ -22,7 +22,13 @@ pub(crate) fn begin_epoch<S: Store>(tx: &mut Tx<'_, S>, command: BeginEpoch) -> 
     tx.forget_numbers();
     let progress = crate::read::catalogue_progress(&tx.rows)?;
     if progress.begun > 0 && progress.shard == 0 {
-        tx.put_message(&key::catalogue(), &Progress { is_recovering: true, ..progress })?;
+        tx.put_message(
+            &key::catalogue(),
+            &Progress {
+                is_recovering: true,
+                ..progress
+            },
+        )?;
     }
     Ok(Reply::Done)
 }

@@ -22,7 +22,12 @@ pub(super) struct Bounds {
 
 impl Bounds {
     pub(super) fn new(begun: u64) -> Self {
-        Self { begun, rows_max: COMMAND_ROWS_MAX, reached: 0, deferred: BTreeSet::new() }
+        Self {
+            begun,
+            rows_max: COMMAND_ROWS_MAX,
+            reached: 0,
+            deferred: BTreeSet::new(),
+        }
     }
 
     /// Adds room for routing, which cannot be left to later entries.
@@ -35,23 +40,39 @@ impl Bounds {
             return Ok(());
         }
         let what = "rows that a transaction touches (settle, publish or put less in it)";
-        Err(Refusal::LimitReached { what, limit: self.rows_max }.into())
+        Err(Refusal::LimitReached {
+            what,
+            limit: self.rows_max,
+        }
+        .into())
     }
 
     /// Whether a queue can get its routed messages in this entry.
-    pub(super) fn has_room<S: Store>(&self, tx: &mut Tx<'_, S>, queue: QueueId) -> Result<bool, StoreError> {
+    pub(super) fn has_room<S: Store>(
+        &self,
+        tx: &mut Tx<'_, S>,
+        queue: QueueId,
+    ) -> Result<bool, StoreError> {
         Ok(self.deferred.is_empty()
             && tx.rows.touched() - self.begun <= COMMAND_ROWS_MAX
             && self.reached + tx.queue(queue)?.subs.len() as u64 <= TRANSACTION_REACH_MAX)
     }
 
-    pub(super) fn reach<S: Store>(&mut self, tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), Stop> {
+    pub(super) fn reach<S: Store>(
+        &mut self,
+        tx: &mut Tx<'_, S>,
+        queue: QueueId,
+    ) -> Result<(), Stop> {
         self.reached += tx.queue(queue)?.subs.len() as u64;
         // A later batch must not overtake deferred copies.
         if self.reached <= TRANSACTION_REACH_MAX && !self.deferred.contains(&queue) {
             return Ok(());
         }
         let what = "subscriptions that the publishes of a transaction reach";
-        Err(Refusal::LimitReached { what, limit: TRANSACTION_REACH_MAX }.into())
+        Err(Refusal::LimitReached {
+            what,
+            limit: TRANSACTION_REACH_MAX,
+        }
+        .into())
     }
 }

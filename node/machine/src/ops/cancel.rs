@@ -19,9 +19,14 @@ use crate::versions::JOINS;
 use crate::{ids, lookup};
 
 /// A part of a transaction.
-pub(super) fn cancel<S: Store>(tx: &mut Tx<'_, S>, namespace: &str, command: &Cancel) -> Result<(), Stop> {
+pub(super) fn cancel<S: Store>(
+    tx: &mut Tx<'_, S>,
+    namespace: &str,
+    command: &Cancel,
+) -> Result<(), Stop> {
     // Waiters are in partition 0.
-    let is_waiter = tx.version >= JOINS && command.position == 0 && command.id.starts_with(EVENT_PREFIX);
+    let is_waiter =
+        tx.version >= JOINS && command.position == 0 && command.id.starts_with(EVENT_PREFIX);
     let first = (is_waiter && !namespace.contains('@')).then(|| bind(namespace, 0));
     let namespace = first.as_deref().unwrap_or(namespace);
     if super::joins::cancel_waiter(tx, namespace, command)? {
@@ -34,8 +39,12 @@ pub(super) fn cancel<S: Store>(tx: &mut Tx<'_, S>, namespace: &str, command: &Ca
         false => delayed(tx, queue, named),
     };
     match found {
-        Ok((position, all)) => Ok(all.iter().try_for_each(|(sub, run)| take_out(tx, *sub, run, position))?),
-        Err(Stop::Refused(refusal)) if command.if_delayed && !matches!(refusal, Refusal::InUse { .. }) => {
+        Ok((position, all)) => Ok(all
+            .iter()
+            .try_for_each(|(sub, run)| take_out(tx, *sub, run, position))?),
+        Err(Stop::Refused(refusal))
+            if command.if_delayed && !matches!(refusal, Refusal::InUse { .. }) =>
+        {
             Ok(())
         }
         Err(stop) => Err(stop),
@@ -55,7 +64,10 @@ pub(super) fn position_of<S: Store>(
         (position, _) => position,
     };
     let row = tx.queue(queue)?;
-    let is_skipped = row.skipped.iter().any(|one| (one.from..one.to).contains(&position));
+    let is_skipped = row
+        .skipped
+        .iter()
+        .any(|one| (one.from..one.to).contains(&position));
     if is_skipped || !(1..row.next_position).contains(&position) {
         return Err(Refusal::UnknownMessage(position).into());
     }
@@ -74,12 +86,20 @@ fn unfinished<S: Store>(
         let id = SubId { queue, sub };
         if position >= tx.sub(id)?.seen_end(u64::MAX) {
             let what = "a subscription that has not scanned the message yet";
-            return Err(Refusal::InUse { name: name.into(), what }.into());
+            return Err(Refusal::InUse {
+                name: name.into(),
+                what,
+            }
+            .into());
         }
         end_tail(tx, id, position + 1)?;
         found.extend(runs::at(&tx.rows, id, position)?.map(|run| (id, run)));
     }
-    if found.is_empty() { Err(Refusal::UnknownMessage(position).into()) } else { Ok((position, found)) }
+    if found.is_empty() {
+        Err(Refusal::UnknownMessage(position).into())
+    } else {
+        Ok((position, found))
+    }
 }
 
 /// Whoever holds the message is told, and what was parked with it goes on.
@@ -90,9 +110,17 @@ pub(super) fn take_out<S: Store>(
     position: u64,
 ) -> Result<(), StoreError> {
     let part = run.part(position, position + 1);
-    tx.effects.extend(part.lease(sub).map(|(consumer, lease)| Effect::Revoked { consumer, lease }));
-    let may_park_key = matches!(run.state, State::Parked | State::Blocked) && tx.sub(sub)?.is_keyed();
-    let lane = if may_park_key { lanes::lane_at(&tx.rows, sub.queue, position)? } else { 0 };
+    tx.effects.extend(
+        part.lease(sub)
+            .map(|(consumer, lease)| Effect::Revoked { consumer, lease }),
+    );
+    let may_park_key =
+        matches!(run.state, State::Parked | State::Blocked) && tx.sub(sub)?.is_keyed();
+    let lane = if may_park_key {
+        lanes::lane_at(&tx.rows, sub.queue, position)?
+    } else {
+        0
+    };
     tx.touch(sub);
     trace::note(tx, sub, &part, EventKind::Cancelled, "")?;
     let_go(tx, sub, run, position, position + 1, Why::Cancelled)?;

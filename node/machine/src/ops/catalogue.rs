@@ -4,7 +4,9 @@
 
 use super::put_namespace::{bury, check_limit, unbury};
 use crate::catalogue::Progress;
-use crate::command::{ClosePlacement, PlaceNamespace, Placement, PutLayout, PutNamespace, ShardEntry};
+use crate::command::{
+    ClosePlacement, PlaceNamespace, Placement, PutLayout, PutNamespace, ShardEntry,
+};
 use crate::error::{Done, Stop};
 use crate::names::Name;
 use crate::reply::{Refusal, Reply};
@@ -25,27 +27,53 @@ pub(super) fn owned<S: Store>(tx: &Tx<'_, S>) -> Result<Progress, Stop> {
 
 /// Raises the revision after a change, if the catalogue was started.
 pub(super) fn changed<S: Store>(tx: &mut Tx<'_, S>, progress: Progress) -> Result<(), StoreError> {
-    if progress.begun == 0 { Ok(()) } else { raise(tx, progress) }
+    if progress.begun == 0 {
+        Ok(())
+    } else {
+        raise(tx, progress)
+    }
 }
 
 fn raise<S: Store>(tx: &mut Tx<'_, S>, progress: Progress) -> Result<(), StoreError> {
     let revision = progress.begun.saturating_add(1);
-    tx.put_message(&key::catalogue(), &Progress { begun: revision, complete: revision, ..progress })
+    tx.put_message(
+        &key::catalogue(),
+        &Progress {
+            begun: revision,
+            complete: revision,
+            ..progress
+        },
+    )
 }
 
-pub(crate) fn put_layout<S: Store>(tx: &mut Tx<'_, S>, PutLayout { mut layout }: PutLayout) -> Done {
+pub(crate) fn put_layout<S: Store>(
+    tx: &mut Tx<'_, S>,
+    PutLayout { mut layout }: PutLayout,
+) -> Done {
     let mut progress = read::catalogue_progress(&tx.rows)?;
     let before = read::layout(&tx.rows)?;
     if progress.shard != 0 {
         return Err(Refusal::AccessChanged.into());
     }
     if layout.revision != before.revision {
-        return Err(Refusal::RevisionChanged { given: layout.revision, current: before.revision }.into());
+        return Err(Refusal::RevisionChanged {
+            given: layout.revision,
+            current: before.revision,
+        }
+        .into());
     }
     let is_kept = |old: &ShardEntry| layout.shard(old.id).is_some_and(ShardEntry::has_served);
-    if before.shards.iter().any(|old| old.has_served() && !is_kept(old)) {
+    if before
+        .shards
+        .iter()
+        .any(|old| old.has_served() && !is_kept(old))
+    {
         let problem = "a shard that was active cannot be deleted".into();
-        return Err(Refusal::Invalid { field: "shards", problem }.into());
+        return Err(Refusal::Invalid {
+            field: "shards",
+            problem,
+        }
+        .into());
     }
     if std::mem::take(&mut progress.is_recovering) {
         // Copies that were out of reach may have used higher revisions and user ids.
@@ -57,7 +85,9 @@ pub(crate) fn put_layout<S: Store>(tx: &mut Tx<'_, S>, PutLayout { mut layout }:
     layout.revision = layout.revision.saturating_add(1);
     tx.put_message(&key::layout(), &layout)?;
     raise(tx, progress)?;
-    Ok(Reply::Updated { revision: layout.revision })
+    Ok(Reply::Updated {
+        revision: layout.revision,
+    })
 }
 
 pub(crate) fn place_namespace<S: Store>(tx: &mut Tx<'_, S>, command: &PlaceNamespace) -> Done {
@@ -66,8 +96,15 @@ pub(crate) fn place_namespace<S: Store>(tx: &mut Tx<'_, S>, command: &PlaceNames
     if lookup::find_namespace(&tx.rows, name)?.is_some() || find(tx, name)?.is_some() {
         return Err(Refusal::NamespaceExists(command.name.clone()).into());
     }
-    if !read::layout(&tx.rows)?.shard(command.shard).is_some_and(|shard| shard.is_active) {
-        return Err(Refusal::Invalid { field: "shard", problem: "must be an active shard".into() }.into());
+    if !read::layout(&tx.rows)?
+        .shard(command.shard)
+        .is_some_and(|shard| shard.is_active)
+    {
+        return Err(Refusal::Invalid {
+            field: "shard",
+            problem: "must be an active shard".into(),
+        }
+        .into());
     }
     let mut all: Namespaces = row::get(&tx.rows, &key::namespaces())?.unwrap_or_default();
     check_limit(&all)?;
@@ -76,17 +113,30 @@ pub(crate) fn place_namespace<S: Store>(tx: &mut Tx<'_, S>, command: &PlaceNames
     tx.put_message(&key::namespaces(), &all)?;
     let quotas = command.quotas;
     let shards = vec![command.shard];
-    let placement =
-        Placement { name: command.name.clone(), revision: 1, quotas, shards, is_closing: false, floor };
+    let placement = Placement {
+        name: command.name.clone(),
+        revision: 1,
+        quotas,
+        shards,
+        is_closing: false,
+        floor,
+    };
     store(tx, name, &placement, progress)
 }
 
-pub(super) fn find<S: Store>(tx: &Tx<'_, S>, name: Name<'_>) -> Result<Option<Placement>, StoreError> {
+pub(super) fn find<S: Store>(
+    tx: &Tx<'_, S>,
+    name: Name<'_>,
+) -> Result<Option<Placement>, StoreError> {
     row::get(&tx.rows, &key::placement(name))
 }
 
 /// [`PutNamespace`] of a placed namespace. A deletion only begins, since its shard knows whether it is empty.
-pub(super) fn put_placed<S: Store>(tx: &mut Tx<'_, S>, command: &PutNamespace, old: Placement) -> Done {
+pub(super) fn put_placed<S: Store>(
+    tx: &mut Tx<'_, S>,
+    command: &PutNamespace,
+    old: Placement,
+) -> Done {
     let name = Name::stored_namespace("name", &command.name)?;
     let progress = owned(tx)?;
     let given = command.revision;
@@ -94,11 +144,25 @@ pub(super) fn put_placed<S: Store>(tx: &mut Tx<'_, S>, command: &PutNamespace, o
         return Err(Refusal::NamespaceExists(old.name).into());
     }
     if given != old.revision || old.is_closing {
-        return Err(Refusal::RevisionChanged { given, current: old.revision }.into());
+        return Err(Refusal::RevisionChanged {
+            given,
+            current: old.revision,
+        }
+        .into());
     }
     let quotas = command.quotas.unwrap_or(old.quotas);
     let is_closing = command.quotas.is_none();
-    store(tx, name, &Placement { revision: given.saturating_add(1), quotas, is_closing, ..old }, progress)
+    store(
+        tx,
+        name,
+        &Placement {
+            revision: given.saturating_add(1),
+            quotas,
+            is_closing,
+            ..old
+        },
+        progress,
+    )
 }
 
 pub(crate) fn close_placement<S: Store>(tx: &mut Tx<'_, S>, command: &ClosePlacement) -> Done {
@@ -107,23 +171,48 @@ pub(crate) fn close_placement<S: Store>(tx: &mut Tx<'_, S>, command: &ClosePlace
     let given = command.revision;
     let old = find(tx, name)?.ok_or_else(|| Refusal::UnknownNamespace(command.name.clone()))?;
     if given != old.revision || !old.is_closing {
-        return Err(Refusal::RevisionChanged { given, current: old.revision }.into());
+        return Err(Refusal::RevisionChanged {
+            given,
+            current: old.revision,
+        }
+        .into());
     }
     let revision = given.saturating_add(1);
     let Some(ended_at) = command.ended_at else {
-        return store(tx, name, &Placement { revision, is_closing: false, ..old }, progress);
+        return store(
+            tx,
+            name,
+            &Placement {
+                revision,
+                is_closing: false,
+                ..old
+            },
+            progress,
+        );
     };
     let mut all: Namespaces = row::get(&tx.rows, &key::namespaces())?.unwrap_or_default();
     all.placed = all.placed.saturating_sub(1);
-    bury(tx, &mut all, name, Ends::from(ended_at).max(old.floor.into()))?;
+    bury(
+        tx,
+        &mut all,
+        name,
+        Ends::from(ended_at).max(old.floor.into()),
+    )?;
     tx.put_message(&key::namespaces(), &all)?;
     tx.rows.delete(&key::placement(name))?;
     changed(tx, progress)?;
     Ok(Reply::Updated { revision })
 }
 
-fn store<S: Store>(tx: &mut Tx<'_, S>, name: Name<'_>, placement: &Placement, progress: Progress) -> Done {
+fn store<S: Store>(
+    tx: &mut Tx<'_, S>,
+    name: Name<'_>,
+    placement: &Placement,
+    progress: Progress,
+) -> Done {
     tx.put_message(&key::placement(name), placement)?;
     changed(tx, progress)?;
-    Ok(Reply::Updated { revision: placement.revision })
+    Ok(Reply::Updated {
+        revision: placement.revision,
+    })
 }

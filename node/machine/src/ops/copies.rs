@@ -46,7 +46,10 @@ struct One {
 impl One {
     fn of(decoded: Message, link: Option<Link>) -> Self {
         Self {
-            stored: StagedMessage { encoded: decoded.encode_to_vec().into(), link },
+            stored: StagedMessage {
+                encoded: decoded.encode_to_vec().into(),
+                link,
+            },
             decoded,
             offset: None,
         }
@@ -57,21 +60,55 @@ impl Copies {
     pub(super) fn of_batch(namespace: u32, batch: Messages<'_>) -> Self {
         let one = |((decoded, offset), length): ((Message, usize), &u32)| {
             let end = offset + *length as usize;
-            let encoded = if batch.is_compressed() { Bytes::new() } else { batch.bytes.slice(offset..end) };
-            One { decoded, stored: StagedMessage { encoded, link: None }, offset: Some(offset) }
+            let encoded = if batch.is_compressed() {
+                Bytes::new()
+            } else {
+                batch.bytes.slice(offset..end)
+            };
+            One {
+                decoded,
+                stored: StagedMessage {
+                    encoded,
+                    link: None,
+                },
+                offset: Some(offset),
+            }
         };
-        let all = batch.heads().zip(batch.offsets()).zip(batch.lengths).map(one).collect();
-        let Messages { producer, is_copy, .. } = batch;
+        let all = batch
+            .heads()
+            .zip(batch.offsets())
+            .zip(batch.lengths)
+            .map(one)
+            .collect();
+        let Messages {
+            producer, is_copy, ..
+        } = batch;
         let compressed = batch.is_compressed().then(|| batch.lengths.to_vec());
-        Self { namespace, all, batch: batch.bytes.clone(), compressed, producer, is_copy, ..Self::default() }
+        Self {
+            namespace,
+            all,
+            batch: batch.bytes.clone(),
+            compressed,
+            producer,
+            is_copy,
+            ..Self::default()
+        }
     }
 
     /// Call before a message is changed, or stored apart from the others.
     fn decompress<S: Store>(&mut self, tx: &Tx<'_, S>) -> Result<(), StoreError> {
         if let Some(lengths) = self.compressed.take() {
-            let batch =
-                Messages { is_copy: self.is_copy, ..Messages::new(&lengths, &self.batch, 0, self.producer) };
-            *self = Self::of_batch(self.namespace, Messages { bytes: &batch.plain(tx)?, ..batch });
+            let batch = Messages {
+                is_copy: self.is_copy,
+                ..Messages::new(&lengths, &self.batch, 0, self.producer)
+            };
+            *self = Self::of_batch(
+                self.namespace,
+                Messages {
+                    bytes: &batch.plain(tx)?,
+                    ..batch
+                },
+            );
         }
         Ok(())
     }
@@ -85,7 +122,13 @@ impl Copies {
     ) -> Result<Self, StoreError> {
         let link = share(tx, namespace, &mut message, queues)?;
         let all = vec![One::of(message, link)];
-        Ok(Self { namespace, all, is_dead_letter: true, is_copy: true, ..Self::default() })
+        Ok(Self {
+            namespace,
+            all,
+            is_dead_letter: true,
+            is_copy: true,
+            ..Self::default()
+        })
     }
 
     /// Reads the staged messages of a pending row.
@@ -98,8 +141,17 @@ impl Copies {
         };
         let all = staged.messages.into_iter().map(one).collect();
         let is_dead_letter = !of.is_published();
-        let Unsent { namespace, staged, .. } = *of;
-        Ok(Self { namespace, all, is_dead_letter, is_copy: true, staged, ..Self::default() })
+        let Unsent {
+            namespace, staged, ..
+        } = *of;
+        Ok(Self {
+            namespace,
+            all,
+            is_dead_letter,
+            is_copy: true,
+            staged,
+            ..Self::default()
+        })
     }
 
     pub(super) fn messages(&self) -> impl Iterator<Item = &Message> {
@@ -114,14 +166,21 @@ impl Copies {
         queues: usize,
         delay_ms: Option<u64>,
     ) -> Result<(), StoreError> {
-        if delay_ms.is_some() || queues > 1 && self.length(number as u32) as usize >= SHARED_BYTES_MIN {
+        if delay_ms.is_some()
+            || queues > 1 && self.length(number as u32) as usize >= SHARED_BYTES_MIN
+        {
             self.decompress(tx)?;
         }
         let message = &mut self.all[number].decoded;
         // If the quota has no room for the body, each queue refuses the whole message.
         let fits = queues > 1
-            && quotas::check_bytes(tx.namespace(self.namespace)?, message.body.len() as u64).is_ok();
-        let link = if fits { share(tx, self.namespace, message, queues)? } else { None };
+            && quotas::check_bytes(tx.namespace(self.namespace)?, message.body.len() as u64)
+                .is_ok();
+        let link = if fits {
+            share(tx, self.namespace, message, queues)?
+        } else {
+            None
+        };
         if link.is_some() || delay_ms.is_some() {
             message.delay_ms = delay_ms.unwrap_or(message.delay_ms);
             self.all[number] = One::of(std::mem::take(message), link);
@@ -131,7 +190,10 @@ impl Copies {
 
     /// Whether these can be appended in one call. A message with a shared body needs a chunk of its own.
     pub(super) fn go_together(&self, some: &[u32]) -> bool {
-        some.len() == 1 || some.iter().all(|at| self.all[*at as usize].stored.link.is_none())
+        some.len() == 1
+            || some
+                .iter()
+                .all(|at| self.all[*at as usize].stored.link.is_none())
     }
 
     /// Appends the messages with these ascending indexes, all or none.
@@ -142,7 +204,10 @@ impl Copies {
         adapter: &Adapter,
         some: &[u32],
     ) -> Result<Vec<PositionRun>, Stop> {
-        let is_unchanged = || self.messages().all(|message| adapter.adapt(message).is_none());
+        let is_unchanged = || {
+            self.messages()
+                .all(|message| adapter.adapt(message).is_none())
+        };
         if self.compressed.is_some() && !(some.len() == self.all.len() && is_unchanged()) {
             self.decompress(tx)?;
         }
@@ -150,7 +215,9 @@ impl Copies {
         let adapted: Vec<Option<Message>> = each().map(|one| adapter.adapt(&one.decoded)).collect();
         let first = &self.all[some[0] as usize];
         let is_slice = (some[some.len() - 1] - some[0]) as usize + 1 == some.len()
-            && each().zip(&adapted).all(|(one, adapted)| one.offset.is_some() && adapted.is_none());
+            && each()
+                .zip(&adapted)
+                .all(|(one, adapted)| one.offset.is_some() && adapted.is_none());
         let (lengths, bytes) = match (&self.compressed, first.offset.filter(|_| is_slice)) {
             // A slice of the entry stays in the log, however many queues get it.
             (Some(lengths), _) => (lengths.clone(), self.batch.clone()),
@@ -161,22 +228,30 @@ impl Copies {
             }
             (None, None) => {
                 let encode = |(one, adapted): (&One, &Option<Message>)| {
-                    adapted
-                        .as_ref()
-                        .map_or_else(|| one.stored.encoded.clone(), |own| own.encode_to_vec().into())
+                    adapted.as_ref().map_or_else(
+                        || one.stored.encoded.clone(),
+                        |own| own.encode_to_vec().into(),
+                    )
                 };
-                let copied = Publish::pack(&each().zip(&adapted).map(encode).collect::<Vec<Bytes>>());
+                let copied =
+                    Publish::pack(&each().zip(&adapted).map(encode).collect::<Vec<Bytes>>());
                 tx.rows.work((copied.1.len() / LONG_ROW_BYTES) as u64);
                 copied
             }
         };
-        let all =
-            each().zip(&adapted).map(|(one, adapted)| attributes(adapted.as_ref().unwrap_or(&one.decoded)));
+        let all = each()
+            .zip(&adapted)
+            .map(|(one, adapted)| attributes(adapted.as_ref().unwrap_or(&one.decoded)));
         let messages = Messages {
             forwarded: self.is_dead_letter,
             is_copy: self.is_copy,
             link: first.stored.link,
-            ..Messages::new(&lengths, &bytes, all.fold(0, |all, one| all | one), self.producer)
+            ..Messages::new(
+                &lengths,
+                &bytes,
+                all.fold(0, |all, one| all | one),
+                self.producer,
+            )
         };
         messages.check_attributes(tx, id)?;
         Ok(append::plan(tx, id, messages)?.carry_out(tx)?)
@@ -186,22 +261,32 @@ impl Copies {
     pub(super) fn length(&self, number: u32) -> u32 {
         let StagedMessage { encoded, link } = &self.all[number as usize].stored;
         let plain = || encoded.len() as u32 + link.map_or(0, Link::omitted);
-        self.compressed.as_ref().map_or_else(plain, |lengths| lengths[number as usize])
+        self.compressed
+            .as_ref()
+            .map_or_else(plain, |lengths| lengths[number as usize])
     }
 
     /// What staging them adds to the namespace's bytes, roughly.
     pub(super) fn unshared_bytes(&self) -> u64 {
         let plain = || self.all.iter().map(|one| one.stored.encoded.len()).sum();
-        self.compressed.as_deref().map_or_else(plain, crate::compression::total) as u64
+        self.compressed
+            .as_deref()
+            .map_or_else(plain, crate::compression::total) as u64
     }
 
     /// Stores them for later entries, unless they are stored already.
     pub(super) fn stage<S: Store>(&mut self, tx: &mut Tx<'_, S>) -> Result<u64, StoreError> {
         if self.staged == 0 {
             self.decompress(tx)?;
-            let staged = Staged { messages: self.all.iter().map(|one| one.stored.clone()).collect() };
-            self.staged =
-                shared::create(tx, self.namespace, staged.encode_to_vec().into(), self.bodies().collect())?;
+            let staged = Staged {
+                messages: self.all.iter().map(|one| one.stored.clone()).collect(),
+            };
+            self.staged = shared::create(
+                tx,
+                self.namespace,
+                staged.encode_to_vec().into(),
+                self.bodies().collect(),
+            )?;
         }
         Ok(self.staged)
     }
@@ -209,11 +294,15 @@ impl Copies {
     /// From now on, only queues and pending copies keep the shared rows.
     pub(super) fn release<S: Store>(self, tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
         let staged = Some(self.staged).filter(|id| *id != 0);
-        self.bodies().chain(staged).try_for_each(|id| shared::release(tx, self.namespace, id))
+        self.bodies()
+            .chain(staged)
+            .try_for_each(|id| shared::release(tx, self.namespace, id))
     }
 
     fn bodies(&self) -> impl Iterator<Item = u64> {
-        self.all.iter().filter_map(|one| Some(one.stored.link?.shared))
+        self.all
+            .iter()
+            .filter_map(|one| Some(one.stored.link?.shared))
     }
 }
 
@@ -229,5 +318,8 @@ fn share<S: Store>(
     }
     let body = std::mem::take(&mut message.body);
     let bytes = body.len() as u32;
-    Ok(Some(Link { shared: shared::create(tx, namespace, body, Vec::new())?, bytes }))
+    Ok(Some(Link {
+        shared: shared::create(tx, namespace, body, Vec::new())?,
+        bytes,
+    }))
 }

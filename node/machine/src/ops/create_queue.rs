@@ -32,13 +32,24 @@ pub(crate) fn create_queue<S: Store>(tx: &mut Tx<'_, S>, command: &CreateQueue) 
     forward::find(tx, namespace, &command.forward)?;
     let mut counts = *tx.namespace(namespace)?;
     if counts.queues >= QUEUES_MAX {
-        return Err(Refusal::LimitReached { what: "queues in a namespace", limit: QUEUES_MAX }.into());
+        return Err(Refusal::LimitReached {
+            what: "queues in a namespace",
+            limit: QUEUES_MAX,
+        }
+        .into());
     }
     quotas::check("queues", counts.queues + 1, counts.quotas().queues)?;
-    quotas::check("subscriptions", counts.subscriptions + 1, counts.quotas().subscriptions)?;
+    quotas::check(
+        "subscriptions",
+        counts.subscriptions + 1,
+        counts.quotas().subscriptions,
+    )?;
     let mut ids: Ids = row::get(&tx.rows, &key::ids())?.unwrap_or_default();
     ids.last_queue += 1;
-    let id = QueueId { namespace, queue: ids.last_queue };
+    let id = QueueId {
+        namespace,
+        queue: ids.last_queue,
+    };
     routes::set(tx, id, &command.namespace, &command.name, &command.routes)?;
     tx.put_message(&key::ids(), &ids)?;
     counts.queues += 1;
@@ -51,8 +62,8 @@ pub(crate) fn create_queue<S: Store>(tx: &mut Tx<'_, S>, command: &CreateQueue) 
     let queue = queue_settings;
     let next_position = former.next_position;
     let is_recent = |time_ms: u64| created_at_ms < time_ms.saturating_add(LOST_OFFSETS_MS);
-    let may_replace_lost =
-        tx.version >= JOINS && loss_time_ms(next_position.max(ids.numbers_from)).is_some_and(is_recent);
+    let may_replace_lost = tx.version >= JOINS
+        && loss_time_ms(next_position.max(ids.numbers_from)).is_some_and(is_recent);
     *tx.find_queue(id)? = Some(Queue {
         may_replace_lost,
         created_at_ms,
@@ -64,8 +75,20 @@ pub(crate) fn create_queue<S: Store>(tx: &mut Tx<'_, S>, command: &CreateQueue) 
         ..Queue::default()
     });
     let sub = add_sub(tx, id, Name::DEFAULT, resolved, filter, next_position)?;
-    forward::set(tx, sub, &command.namespace, &command.name, Name::DEFAULT, &command.forward)?;
-    Ok(Reply::QueueCreated { settings: resolved, created: true, created_at_ms, queue })
+    forward::set(
+        tx,
+        sub,
+        &command.namespace,
+        &command.name,
+        Name::DEFAULT,
+        &command.forward,
+    )?;
+    Ok(Reply::QueueCreated {
+        settings: resolved,
+        created: true,
+        created_at_ms,
+        queue,
+    })
 }
 
 /// The queue is there already: is it the same?
@@ -78,7 +101,9 @@ fn again<S: Store>(
     filter: Option<&Filter>,
 ) -> Done {
     let other = || Refusal::QueueExists(command.name.clone());
-    let Ok(sub) = lookup::sub(&tx.rows, id, Name::DEFAULT.as_str()) else { return Err(other().into()) };
+    let Ok(sub) = lookup::sub(&tx.rows, id, Name::DEFAULT.as_str()) else {
+        return Err(other().into());
+    };
     let known: Option<Filter> = row::get(&tx.rows, &key::filter(sub))?;
     let same = tx.sub(sub)?.settings == settings
         && known.as_ref() == filter
@@ -89,5 +114,10 @@ fn again<S: Store>(
         return Err(other().into());
     }
     let created_at_ms = row.created_at_ms;
-    Ok(Reply::QueueCreated { settings, created: false, created_at_ms, queue })
+    Ok(Reply::QueueCreated {
+        settings,
+        created: false,
+        created_at_ms,
+        queue,
+    })
 }

@@ -24,26 +24,50 @@ pub(crate) fn create_sub<S: Store>(tx: &mut Tx<'_, S>, command: &CreateSub) -> D
     if let Ok(sub) = lookup::sub(&tx.rows, queue, &command.name) {
         let known: Option<Filter> = row::get(&tx.rows, &key::filter(sub))?;
         let forwards = forward::of(&tx.rows, sub)?;
-        if tx.sub(sub)?.settings != resolved || known.as_ref() != filter || forwards != command.forward {
+        if tx.sub(sub)?.settings != resolved
+            || known.as_ref() != filter
+            || forwards != command.forward
+        {
             return Err(Refusal::SubscriptionExists(command.name.clone()).into());
         }
-        return Ok(Reply::SubCreated { settings: resolved, created: false });
+        return Ok(Reply::SubCreated {
+            settings: resolved,
+            created: false,
+        });
     }
     forward::find(tx, queue.namespace, &command.forward)?;
     let row = tx.queue(queue)?;
     settings::check_priorities("order", &row.settings, resolved.order())?;
     if row.subs.len() >= SUBSCRIPTIONS_MAX {
         let limit = SUBSCRIPTIONS_MAX as u64;
-        return Err(Refusal::LimitReached { what: "subscriptions of a queue", limit }.into());
+        return Err(Refusal::LimitReached {
+            what: "subscriptions of a queue",
+            limit,
+        }
+        .into());
     }
     let start = position_of(tx, queue, &command.start)?;
     let counts = tx.namespace(queue.namespace)?;
-    quotas::check("subscriptions", counts.subscriptions + 1, counts.quotas().subscriptions)?;
+    quotas::check(
+        "subscriptions",
+        counts.subscriptions + 1,
+        counts.quotas().subscriptions,
+    )?;
     counts.subscriptions += 1;
     let sub = add_sub(tx, queue, name, resolved, filter, start)?;
-    forward::set(tx, sub, &command.namespace, &command.queue, name, &command.forward)?;
+    forward::set(
+        tx,
+        sub,
+        &command.namespace,
+        &command.queue,
+        name,
+        &command.forward,
+    )?;
     begin_to_look(tx, sub)?;
-    Ok(Reply::SubCreated { settings: resolved, created: true })
+    Ok(Reply::SubCreated {
+        settings: resolved,
+        created: true,
+    })
 }
 
 /// Adds a subscription that begins at a position, and has not looked yet at what is there.
@@ -58,15 +82,24 @@ pub(super) fn add_sub<S: Store>(
     let now_ms = tx.now_ms;
     let row = tx.queue(queue)?;
     row.last_sub += 1;
-    let id = SubId { queue, sub: row.last_sub };
+    let id = SubId {
+        queue,
+        sub: row.last_sub,
+    };
     row.subs.push(id.sub);
     row.seats.push(id.sub);
     let bytes_done = row.bytes_published;
     let next_token = row.first_token;
     let unseen_from = if start < row.next_position { start } else { 0 };
-    tx.rows.insert(&key::sub_name(queue, name), Bytes::copy_from_slice(&id.sub.to_be_bytes()))?;
+    tx.rows.insert(
+        &key::sub_name(queue, name),
+        Bytes::copy_from_slice(&id.sub.to_be_bytes()),
+    )?;
     if let Some(filter) = filter {
-        tx.rows.insert(&key::filter(id), prost::Message::encode_to_vec(filter).into())?;
+        tx.rows.insert(
+            &key::filter(id),
+            prost::Message::encode_to_vec(filter).into(),
+        )?;
     }
     *tx.find_sub(id)? = Some(Sub {
         settings,
@@ -105,15 +138,31 @@ pub(super) fn relayed_start<S: Store>(
     if start.kind() != StartKind::Latest || !is_late {
         return Ok(start);
     }
-    let by_time = position_of(tx, queue, &Start { kind: StartKind::Time.into(), ..start })?;
-    Ok(Start { kind: StartKind::Position.into(), at: by_time.min(position_of(tx, queue, &start)?) })
+    let by_time = position_of(
+        tx,
+        queue,
+        &Start {
+            kind: StartKind::Time.into(),
+            ..start
+        },
+    )?;
+    Ok(Start {
+        kind: StartKind::Position.into(),
+        at: by_time.min(position_of(tx, queue, &start)?),
+    })
 }
 
 /// The position that a start means.
-pub(super) fn position_of<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId, start: &Start) -> Result<u64, Stop> {
+pub(super) fn position_of<S: Store>(
+    tx: &mut Tx<'_, S>,
+    queue: QueueId,
+    start: &Start,
+) -> Result<u64, Stop> {
     let next = tx.queue(queue)?.next_position;
     let trimmed_to = tx.queue(queue)?.log.map_or(0, |log| log.start.min(next));
-    let first = chunk::from(&tx.rows, queue, 0)?.map_or(next, |chunk| chunk.first).max(trimmed_to);
+    let first = chunk::from(&tx.rows, queue, 0)?
+        .map_or(next, |chunk| chunk.first)
+        .max(trimmed_to);
     let position = match StartKind::try_from(start.kind) {
         Ok(StartKind::Unspecified | StartKind::Earliest) => first,
         Ok(StartKind::Latest) => tx.queue(queue)?.stable_end().max(first),
@@ -124,11 +173,20 @@ pub(super) fn position_of<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId, start: &
         }
         Err(_) => {
             let problem = format!("unknown value {}", start.kind);
-            return Err(Refusal::Invalid { field: "start", problem: problem.into() }.into());
+            return Err(Refusal::Invalid {
+                field: "start",
+                problem: problem.into(),
+            }
+            .into());
         }
     };
     if !(first..=next).contains(&position) {
-        return Err(Refusal::OutOfRange { position, first, next }.into());
+        return Err(Refusal::OutOfRange {
+            position,
+            first,
+            next,
+        }
+        .into());
     }
     Ok(position)
 }

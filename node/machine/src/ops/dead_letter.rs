@@ -2,7 +2,9 @@
 
 use bytes::Bytes;
 use quorate_simpoint::{Bug, planted};
-use quorate_terms::routing::{DEATH_HEADER, Death, EXCHANGE_HEADER, ROUTING_KEY_HEADER, is_at_most_once};
+use quorate_terms::routing::{
+    DEATH_HEADER, Death, EXCHANGE_HEADER, ROUTING_KEY_HEADER, is_at_most_once,
+};
 
 use super::copies::Copies;
 use super::fan_out;
@@ -39,14 +41,27 @@ pub(super) fn publish<S: Store>(
     };
     let keeps = tx.version >= OUTBOXES;
     let until = tx.rows.touched() + COMMAND_ROWS_MAX;
-    let DeadRoutes { working, stopped, headers, delay_ms } = match DeadRoutes::of(tx, of.namespace, &copy) {
+    let DeadRoutes {
+        working,
+        stopped,
+        headers,
+        delay_ms,
+    } = match DeadRoutes::of(tx, of.namespace, &copy) {
         Ok(routes) if keeps || !routes.working.is_empty() => routes,
         Ok(_) | Err(Stop::Refused(_)) => return Ok(Sent::Blocked(Blocked::Unroutable)),
         Err(Stop::Store(error)) => return Err(error),
     };
     copy.delay_ms = delay_ms;
-    let mut permits =
-        |tx: &Tx<'_, S>, queue: &str| permits(tx, if to.exchange.is_empty() { queue } else { &to.exchange });
+    let mut permits = |tx: &Tx<'_, S>, queue: &str| {
+        permits(
+            tx,
+            if to.exchange.is_empty() {
+                queue
+            } else {
+                &to.exchange
+            },
+        )
+    };
     if !keeps {
         let mut copies = Copies::of_dead_letter(tx, of.namespace, copy, working.len())?;
         return store_or_drop(tx, &mut copies, &working, &visited, until, permits);
@@ -54,9 +69,21 @@ pub(super) fn publish<S: Store>(
     if working.is_empty() && stopped.is_empty() && !has_waited && drops_unroutable(tx, of)? {
         return Ok(Sent::Dropped(Blocked::Unroutable.as_reason()));
     }
-    let mut why = if working.is_empty() { Blocked::Unroutable } else { Blocked::Unspecified };
-    for (queue, _) in working.iter().take(if to.exchange.is_empty() { usize::MAX } else { 1 }) {
-        why = if permits(tx, queue)? { why } else { Blocked::NotPermitted };
+    let mut why = if working.is_empty() {
+        Blocked::Unroutable
+    } else {
+        Blocked::Unspecified
+    };
+    for (queue, _) in working.iter().take(if to.exchange.is_empty() {
+        usize::MAX
+    } else {
+        1
+    }) {
+        why = if permits(tx, queue)? {
+            why
+        } else {
+            Blocked::NotPermitted
+        };
     }
     let mut class = classes::waiting(tx, of, &copy)?;
     if class.is_none() && others_may_pass(tx, of, to, why)? {
@@ -69,16 +96,34 @@ pub(super) fn publish<S: Store>(
         return Ok(Sent::Blocked(why));
     }
     let count = working.len() + stopped.len();
-    let [working, stopped] = [working.iter().map(|(queue, _)| queue.clone()).collect(), stopped].map(|all| {
+    let [working, stopped] = [
+        working.iter().map(|(queue, _)| queue.clone()).collect(),
+        stopped,
+    ]
+    .map(|all| {
         let fresh = all.into_iter().filter(|queue| !visited.contains(queue));
-        fresh.map(|queue| Target { queue, numbers: vec![0] }).collect::<Vec<_>>()
+        fresh
+            .map(|queue| Target {
+                queue,
+                numbers: vec![0],
+            })
+            .collect::<Vec<_>>()
     });
     let fresh = working.len() + stopped.len();
     let like = fan_out::like(of, number);
     let mut copies = Copies::of_dead_letter(tx, of.namespace, copy, fresh)?;
     let sent = spread(tx, &mut copies, &like, &working, until)?;
     if !stopped.is_empty() && !planted(Bug::StoppedBindingSkipped) {
-        spread(tx, &mut copies, &Unsent { stopped: true, ..like }, &stopped, until)?;
+        spread(
+            tx,
+            &mut copies,
+            &Unsent {
+                stopped: true,
+                ..like
+            },
+            &stopped,
+            until,
+        )?;
     }
     copies.release(tx)?;
     Ok(if fresh < count { CYCLE } else { sent })
@@ -110,7 +155,11 @@ fn spread<S: Store>(
     until: u64,
 ) -> Result<Sent, StoreError> {
     // It must not overtake an earlier dead letter whose fan-out is not complete.
-    let at_once = if outbox::exists(tx, of)? { 0 } else { tx.copies_at_once().min(targets.len()) };
+    let at_once = if outbox::exists(tx, of)? {
+        0
+    } else {
+        tx.copies_at_once().min(targets.len())
+    };
     let mut result = Sent::HandedOn;
     let mut done = 0;
     while done < at_once && tx.rows.touched() <= until {
@@ -158,8 +207,13 @@ fn drops_unroutable<S: Store>(tx: &mut Tx<'_, S>, of: &Unsent) -> Result<bool, S
     if tx.find_queue(of.source())?.is_none() {
         return Ok(false);
     }
-    let labels = options::of(tx, of.source())?.unwrap_or_default().options.labels;
-    Ok(is_at_most_once(labels.iter().map(|label| (&*label.name, &*label.value))))
+    let labels = options::of(tx, of.source())?
+        .unwrap_or_default()
+        .options
+        .labels;
+    Ok(is_at_most_once(
+        labels.iter().map(|label| (&*label.name, &*label.value)),
+    ))
 }
 
 /// The copy, and the queues that it must not return to; or why the message is not copied.
@@ -172,7 +226,8 @@ fn prepare<S: Store>(
     let exchange = message.exchange();
     let keys = message.routing_keys();
     // A message that was published straight to the queue has its name as the routing key.
-    let routing_key = if exchange.is_empty() && message.values(ROUTING_KEY_HEADER).next().is_none() {
+    let routing_key = if exchange.is_empty() && message.values(ROUTING_KEY_HEADER).next().is_none()
+    {
         &of.from_queue
     } else {
         &*keys[0]
@@ -188,7 +243,10 @@ fn prepare<S: Store>(
     if !is_rejected && unrejected(&deaths).any(|visited| visited == queue) {
         return Err("it came from there");
     }
-    let latest = match deaths.iter().position(|death| (death.queue, death.reason) == (queue, reason)) {
+    let latest = match deaths
+        .iter()
+        .position(|death| (death.queue, death.reason) == (queue, reason))
+    {
         Some(at) => deaths.remove(at),
         None => Death {
             queue,
@@ -200,7 +258,13 @@ fn prepare<S: Store>(
             routing_key,
         },
     };
-    deaths.insert(0, Death { count: latest.count.saturating_add(1), ..latest });
+    deaths.insert(
+        0,
+        Death {
+            count: latest.count.saturating_add(1),
+            ..latest
+        },
+    );
     let visited: Vec<String> = unrejected(&deaths).map(str::to_owned).collect();
     // Records before the last rejection are not needed to detect a cycle.
     if tx.version >= OUTBOXES && visited.len() <= DEATH_RECORDS_MAX {
@@ -211,12 +275,16 @@ fn prepare<S: Store>(
     }
     let mut copy = copy(message, to, routing_key, &deaths);
     // Exchanges refuse longer keys, so such a copy would block its outbox whatever is bound.
-    for header in
-        copy.headers.iter_mut().filter(|header| tx.version >= OUTBOXES && header.name == ROUTING_KEY_HEADER)
+    for header in copy
+        .headers
+        .iter_mut()
+        .filter(|header| tx.version >= OUTBOXES && header.name == ROUTING_KEY_HEADER)
     {
         let key = String::from_utf8_lossy(&header.value);
         if key.len() > ROUTING_KEY_BYTES_MAX {
-            header.value = key[..key.floor_char_boundary(ROUTING_KEY_BYTES_MAX)].to_owned().into();
+            header.value = key[..key.floor_char_boundary(ROUTING_KEY_BYTES_MAX)]
+                .to_owned()
+                .into();
         }
     }
     Ok((copy, visited))
@@ -224,20 +292,43 @@ fn prepare<S: Store>(
 
 /// The queues in which the message died since a consumer last rejected it. A return to one would never end.
 fn unrejected<'a>(deaths: &[Death<'a>]) -> impl Iterator<Item = &'a str> {
-    deaths.iter().take_while(|death| death.reason != ForwardOn::Parked.as_word()).map(|death| death.queue)
+    deaths
+        .iter()
+        .take_while(|death| death.reason != ForwardOn::Parked.as_word())
+        .map(|death| death.queue)
 }
 
 fn copy(message: &Message, to: &DeadLetter, routing_key: &str, deaths: &[Death<'_>]) -> Message {
-    let header =
-        |name: &str, value: &[u8]| Header { name: name.into(), value: Bytes::copy_from_slice(value) };
-    let mut copy = Message { id: String::new(), delay_ms: 0, deliver_at_ms: 0, ttl_ms: 0, ..message.clone() };
+    let header = |name: &str, value: &[u8]| Header {
+        name: name.into(),
+        value: Bytes::copy_from_slice(value),
+    };
+    let mut copy = Message {
+        id: String::new(),
+        delay_ms: 0,
+        deliver_at_ms: 0,
+        ttl_ms: 0,
+        ..message.clone()
+    };
+    copy.headers.retain(|one| {
+        ![DEATH_HEADER, EXCHANGE_HEADER, ROUTING_KEY_HEADER].contains(&one.name.as_str())
+    });
     copy.headers
-        .retain(|one| ![DEATH_HEADER, EXCHANGE_HEADER, ROUTING_KEY_HEADER].contains(&one.name.as_str()));
-    copy.headers.push(header(EXCHANGE_HEADER, to.exchange.as_bytes()));
+        .push(header(EXCHANGE_HEADER, to.exchange.as_bytes()));
+    copy.headers.push(header(
+        ROUTING_KEY_HEADER,
+        to.routing_key.as_deref().unwrap_or(routing_key).as_bytes(),
+    ));
+    let further = message
+        .values(ROUTING_KEY_HEADER)
+        .skip(1)
+        .filter(|_| to.routing_key.is_none());
     copy.headers
-        .push(header(ROUTING_KEY_HEADER, to.routing_key.as_deref().unwrap_or(routing_key).as_bytes()));
-    let further = message.values(ROUTING_KEY_HEADER).skip(1).filter(|_| to.routing_key.is_none());
-    copy.headers.extend(further.map(|key| header(ROUTING_KEY_HEADER, key)));
-    copy.headers.extend(deaths.iter().map(|death| header(DEATH_HEADER, death.encode().as_bytes())));
+        .extend(further.map(|key| header(ROUTING_KEY_HEADER, key)));
+    copy.headers.extend(
+        deaths
+            .iter()
+            .map(|death| header(DEATH_HEADER, death.encode().as_bytes())),
+    );
     copy
 }

@@ -18,19 +18,34 @@ use crate::tx::Tx;
 use crate::{lookup, routes};
 
 /// The definition of a queue, or that of a deleted one.
-pub(super) fn of<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, name: &str) -> Result<Definition, StoreError> {
+pub(super) fn of<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: QueueId,
+    name: &str,
+) -> Result<Definition, StoreError> {
     let key_partitions = tx.namespace(id.namespace)?.key_partitions;
-    let mut found = Definition { name: name.into(), key_partitions, ..Definition::default() };
-    let Some(row) = tx.find_queue(id)? else { return Ok(found) };
+    let mut found = Definition {
+        name: name.into(),
+        key_partitions,
+        ..Definition::default()
+    };
+    let Some(row) = tx.find_queue(id)? else {
+        return Ok(found);
+    };
     found.partitions = row.partitions();
     found.queue = row.settings;
     found.origin = row.origin().unwrap_or(0);
-    found.log = if row.log.is_some() { super::log_settings(&tx.rows, id)? } else { None };
+    found.log = if row.log.is_some() {
+        super::log_settings(&tx.rows, id)?
+    } else {
+        None
+    };
     if found.log.is_some() && tx.version >= crate::versions::JOINS {
         found.used_partitions = found.partitions;
     }
     for (name, sub) in lookup::subs(&tx.rows, id)? {
-        let Forwarding { rules, owner, .. } = row::get(&tx.rows, &key::forward(sub))?.unwrap_or_default();
+        let Forwarding { rules, owner, .. } =
+            row::get(&tx.rows, &key::forward(sub))?.unwrap_or_default();
         found.subs.push(SubDefinition {
             name,
             settings: tx.sub(sub)?.settings,
@@ -64,8 +79,15 @@ pub(super) fn set_partitions<S: Store>(
     counts.partitioned_queues += u64::from(before.is_none());
     let name_text = name.into();
     let before = before.unwrap_or_default();
-    tx.queue(id)?.partitioning =
-        Some(Partitioning { namespace, name: name_text, count, own, turn: 0, origin, ..before });
+    tx.queue(id)?.partitioning = Some(Partitioning {
+        namespace,
+        name: name_text,
+        count,
+        own,
+        turn: 0,
+        origin,
+        ..before
+    });
     let place = key::queue_name(id.namespace, Name::queue("name", name)?);
     Ok(tx.rows.put(&place, row::of_queue_name(id.queue, count))?)
 }
@@ -100,7 +122,10 @@ pub(super) fn adopt<S: Store>(
     let mut found = lookup::find_queue(&tx.rows, space, Name::queue("name", &name)?)?;
     // A restored partition can have an earlier queue or subscription of the same name. What never changes in
     // one shows that it has been deleted since.
-    let routes = found.map(|id| routes::of(&tx.rows, id)).transpose()?.unwrap_or_default();
+    let routes = found
+        .map(|id| routes::of(&tx.rows, id))
+        .transpose()?
+        .unwrap_or_default();
     if let Some(id) = found {
         let restored_at = tx.numbers_from()?;
         let row = tx.queue(id)?;
@@ -108,7 +133,14 @@ pub(super) fn adopt<S: Store>(
         let differs = row.settings.retain.latest_per_key != wanted.queue.retain.latest_per_key
             || row.log.is_some() != wanted.log.is_some();
         if !is_wanted || (differs && !has_new_messages && row.origin() < Some(wanted.origin)) {
-            run(tx, namespace, DeleteQueue { namespace: plain.into(), name: name.clone() })?;
+            run(
+                tx,
+                namespace,
+                DeleteQueue {
+                    namespace: plain.into(),
+                    name: name.clone(),
+                },
+            )?;
             found = None;
         } else if differs {
             // Nobody has deleted these messages.
@@ -119,15 +151,30 @@ pub(super) fn adopt<S: Store>(
     if !is_wanted {
         return Ok(());
     }
-    let main =
-        wanted.subs.iter().find(|sub| sub.name == Name::DEFAULT.as_str()).or_else(|| wanted.subs.first());
+    let main = wanted
+        .subs
+        .iter()
+        .find(|sub| sub.name == Name::DEFAULT.as_str())
+        .or_else(|| wanted.subs.first());
     let of_log = wanted.log.as_ref().map(|_| Settings::default());
-    let settings = main.map(|sub| sub.settings).or(of_log).ok_or(Refusal::LastSubscription)?;
+    let settings = main
+        .map(|sub| sub.settings)
+        .or(of_log)
+        .ok_or(Refusal::LastSubscription)?;
     if found.is_none() {
         let namespace = namespace.into();
         let name = name.clone();
         let queue = wanted.queue;
-        super::create_queue(tx, &CreateQueue { namespace, name, settings, queue, ..CreateQueue::default() })?;
+        super::create_queue(
+            tx,
+            &CreateQueue {
+                namespace,
+                name,
+                settings,
+                queue,
+                ..CreateQueue::default()
+            },
+        )?;
     }
     let (id, _) = lookup::whole_queue(&tx.rows, namespace, &name)?;
     set_partitions(tx, id, namespace, &name, wanted.partitions, wanted.origin)?;
@@ -138,8 +185,13 @@ pub(super) fn adopt<S: Store>(
         }
     }
     let mut old = of(tx, id, &name)?.subs;
-    let identity =
-        |sub: &SubDefinition| (sub.name.clone(), sub.settings.order, sub.settings.per_key_inflight);
+    let identity = |sub: &SubDefinition| {
+        (
+            sub.name.clone(),
+            sub.settings.order,
+            sub.settings.per_key_inflight,
+        )
+    };
     let stays: BTreeSet<_> = wanted.subs.iter().map(identity).collect();
     for gone in old.extract_if(.., |old| !stays.contains(&identity(old))) {
         let sub = lookup::sub(&tx.rows, id, &gone.name)?;
@@ -155,7 +207,17 @@ pub(super) fn adopt<S: Store>(
     // Last, because a change of retention deletes what no subscription needs.
     let plain = plain.into();
     let queue = wanted.queue;
-    run(tx, namespace, UpdateQueue { namespace: plain, name, queue, routes, revision: 0 })
+    run(
+        tx,
+        namespace,
+        UpdateQueue {
+            namespace: plain,
+            name,
+            queue,
+            routes,
+            revision: 0,
+        },
+    )
 }
 
 fn adopt_sub<S: Store>(
@@ -165,22 +227,76 @@ fn adopt_sub<S: Store>(
     wanted: SubDefinition,
     exists: bool,
 ) -> Result<(), Stop> {
-    let SubDefinition { name, settings, filter, forward, owner, options, is_paused: paused, start } = wanted;
-    let names = || (partitions::split(bound).0.to_owned(), queue.to_owned(), name.clone());
+    let SubDefinition {
+        name,
+        settings,
+        filter,
+        forward,
+        owner,
+        options,
+        is_paused: paused,
+        start,
+    } = wanted;
+    let names = || {
+        (
+            partitions::split(bound).0.to_owned(),
+            queue.to_owned(),
+            name.clone(),
+        )
+    };
     tx.caller = owner;
     let (namespace, queue, name) = names();
     match exists {
-        true => run(tx, bound, UpdateSub { namespace, queue, name, settings, filter, revision: 0, forward })?,
+        true => run(
+            tx,
+            bound,
+            UpdateSub {
+                namespace,
+                queue,
+                name,
+                settings,
+                filter,
+                revision: 0,
+                forward,
+            },
+        )?,
         false => run(
             tx,
             bound,
-            CreateSub { namespace, queue, name, settings, filter, start, forward, ..CreateSub::default() },
+            CreateSub {
+                namespace,
+                queue,
+                name,
+                settings,
+                filter,
+                start,
+                forward,
+                ..CreateSub::default()
+            },
         )?,
     }
     let (namespace, queue, name) = names();
-    run(tx, bound, SetSubOptions { namespace, queue, name, options })?;
+    run(
+        tx,
+        bound,
+        SetSubOptions {
+            namespace,
+            queue,
+            name,
+            options,
+        },
+    )?;
     let (namespace, queue, name) = names();
-    run(tx, bound, Pause { namespace, queue, name, paused })
+    run(
+        tx,
+        bound,
+        Pause {
+            namespace,
+            queue,
+            name,
+            paused,
+        },
+    )
 }
 
 /// Validates an operation, and applies it in the partition `bound`.

@@ -28,20 +28,33 @@ pub(crate) fn remove_queue<S: Store>(tx: &mut Tx<'_, S>, command: &RemoveQueue) 
     let mut has_consumers = false;
     let mut has_messages = outbox::has_outbound(tx, id)?;
     for sub in &queue.subs {
-        let sub = tx.sub(SubId { queue: id, sub: *sub })?;
+        let sub = tx.sub(SubId {
+            queue: id,
+            sub: *sub,
+        })?;
         has_consumers |= sub.active() > 0;
         has_messages |= sub.length(&queue) > sub.parked + sub.leased;
     }
-    let obstacles =
-        [(command.if_unused && has_consumers, "consumers"), (command.if_empty && has_messages, "messages")];
+    let obstacles = [
+        (command.if_unused && has_consumers, "consumers"),
+        (command.if_empty && has_messages, "messages"),
+    ];
     if let Some((_, what)) = obstacles.into_iter().find(|(applies, _)| *applies) {
-        return Err(Refusal::InUse { name: command.name.clone(), what }.into());
+        return Err(Refusal::InUse {
+            name: command.name.clone(),
+            what,
+        }
+        .into());
     }
     delete(tx, id, Name::queue("name", &command.name)?)?;
     Ok(Reply::Done)
 }
 
-pub(super) fn delete<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, name: Name<'_>) -> Result<(), StoreError> {
+pub(super) fn delete<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: QueueId,
+    name: Name<'_>,
+) -> Result<(), StoreError> {
     if tx.version >= crate::versions::EXCHANGES {
         exchanges::options::remove(tx, id)?;
         exchanges::remove::bindings_to(tx, id.namespace, false, name.as_str())?;
@@ -50,12 +63,23 @@ pub(super) fn delete<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, name: Name<'_>) 
         super::passed::keep_older(tx, id, name.as_str())?;
     }
     tx.rows.delete(&key::queue_name(id.namespace, name))?;
-    let Queue { subs, next_position, first_token: mut next_token, .. } = tx.queue(id)?.clone();
+    let Queue {
+        subs,
+        next_position,
+        first_token: mut next_token,
+        ..
+    } = tx.queue(id)?.clone();
     let held = subs.len() as u64;
     let mut seats = Vec::new();
     for sub in subs {
         let sub = SubId { queue: id, sub };
-        let Sub { next_token: of_sub, seat, consumers, unseen_from, .. } = *tx.sub(sub)?;
+        let Sub {
+            next_token: of_sub,
+            seat,
+            consumers,
+            unseen_from,
+            ..
+        } = *tx.sub(sub)?;
         next_token = next_token.max(of_sub);
         if consumers > 0 {
             seats.push(SubId { sub: seat, ..sub });
@@ -70,20 +94,37 @@ pub(super) fn delete<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, name: Name<'_>) 
     while let Some((name, _)) = tx.rows.first(&names, &names.end())? {
         tx.rows.delete(&Key::read(&name)?)?;
     }
-    let Queue { retain_due_ms: due_ms, status_bytes, .. } = *tx.queue(id)?;
+    let Queue {
+        retain_due_ms: due_ms,
+        status_bytes,
+        ..
+    } = *tx.queue(id)?;
     if due_ms != 0 {
         tx.rows.remove(&key::deadline_retain(due_ms, id), &[])?;
     }
     routes::remove(tx, id)?;
-    let was_partitioned = tx.find_queue(id)?.take().is_some_and(|row| row.partitions() > 0);
+    let was_partitioned = tx
+        .find_queue(id)?
+        .take()
+        .is_some_and(|row| row.partitions() > 0);
     let mut counts = *tx.namespace(id.namespace)?;
-    counts.partitioned_queues = counts.partitioned_queues.saturating_sub(was_partitioned.into());
+    counts.partitioned_queues = counts
+        .partitioned_queues
+        .saturating_sub(was_partitioned.into());
     counts.subscriptions = counts.subscriptions.saturating_sub(held);
     counts.status_bytes = counts.status_bytes.saturating_sub(status_bytes);
     counts.queues = counts.queues.saturating_sub(1);
-    tombstone::keep(tx, &mut counts, id.namespace, name, next_position, next_token)?;
+    tombstone::keep(
+        tx,
+        &mut counts,
+        id.namespace,
+        name,
+        next_position,
+        next_token,
+    )?;
     *tx.namespace(id.namespace)? = counts;
-    tx.rows.insert(&key::garbage_queue(id), bytes::Bytes::new())?;
+    tx.rows
+        .insert(&key::garbage_queue(id), bytes::Bytes::new())?;
     for seat in seats {
         following::begin_to_end(tx, seat)?;
     }

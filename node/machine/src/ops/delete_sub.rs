@@ -29,7 +29,9 @@ pub(crate) fn delete_sub<S: Store>(tx: &mut Tx<'_, S>, command: &DeleteSub) -> D
 pub(super) fn remove<S: Store>(tx: &mut Tx<'_, S>, id: SubId, name: Name<'_>) -> Result<(), Stop> {
     let queue = id.queue;
     tx.rows.delete(&key::sub_name(queue, name))?;
-    let Sub { next_token, seat, .. } = *tx.sub(id)?;
+    let Sub {
+        next_token, seat, ..
+    } = *tx.sub(id)?;
     let row = tx.queue(queue)?;
     if !planted(Bug::TokensBeginAgain) {
         row.first_token = row.first_token.max(next_token);

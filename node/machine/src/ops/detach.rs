@@ -16,7 +16,9 @@ pub(crate) fn detach<S: Store>(tx: &mut Tx<'_, S>, command: Detach) -> Done {
     session_end::begin(tx, sub, command.consumer, command.died)?;
     following::forget(tx, command.consumer)?;
     standby::elect(tx, sub)?;
-    tx.effects.push(Effect::Ended { consumer: command.consumer });
+    tx.effects.push(Effect::Ended {
+        consumer: command.consumer,
+    });
     tx.touch(sub);
     super::lifetime::used(tx, sub.queue, was_active)?;
     Ok(Reply::Done)

@@ -6,7 +6,9 @@ use prost::Message as _;
 use crate::command::{Bind, Binding, DeclareExchange, Exchange, RemoveExchange};
 use crate::error::{Done, Stop};
 use crate::exchanges::{self, counts, matching, remove, rows_under};
-use crate::limits::{BINDINGS_MAX, EXCHANGES_MAX, FAN_OUT_MAX, TARGET_BINDINGS_MAX, TOPOLOGY_OVERHEAD_BYTES};
+use crate::limits::{
+    BINDINGS_MAX, EXCHANGES_MAX, FAN_OUT_MAX, TARGET_BINDINGS_MAX, TOPOLOGY_OVERHEAD_BYTES,
+};
 use crate::names::Name;
 use crate::reply::{Refusal, Reply};
 use crate::store::{Read, Store};
@@ -22,27 +24,45 @@ pub(crate) fn declare_exchange<S: Store>(tx: &mut Tx<'_, S>, command: &DeclareEx
         replace(tx, namespace, command)?;
     } else if let Some(mut row) = exchanges::find(&tx.rows, namespace, &command.name)? {
         // Declaring the same alternate exchange again makes the caller one of its owners.
-        let is_same =
-            !row.exchange.alternate.is_empty() && row.exchange.alternate == command.exchange.alternate;
+        let is_same = !row.exchange.alternate.is_empty()
+            && row.exchange.alternate == command.exchange.alternate;
         if tx.version >= OUTBOXES && is_same && row.owner.is_some() {
             row.owner = owner::joined(tx, &command.namespace, row.owner.as_ref())?;
-            tx.put_message(&key::exchange(namespace, Name::queue("name", &command.name)?), &row)?;
+            tx.put_message(
+                &key::exchange(namespace, Name::queue("name", &command.name)?),
+                &row,
+            )?;
         }
     } else {
-        below("exchanges in a namespace", tx.namespace(namespace)?.exchanges, EXCHANGES_MAX)?;
+        below(
+            "exchanges in a namespace",
+            tx.namespace(namespace)?.exchanges,
+            EXCHANGES_MAX,
+        )?;
         let row = OwnedExchange {
-            charged_bytes: charge(tx, namespace, command.name.len() + command.exchange.encoded_len())?,
+            charged_bytes: charge(
+                tx,
+                namespace,
+                command.name.len() + command.exchange.encoded_len(),
+            )?,
             exchange: command.exchange.clone(),
             owner: owner::current(tx, &command.namespace),
         };
-        tx.put_message(&key::exchange(namespace, Name::queue("name", &command.name)?), &row)?;
+        tx.put_message(
+            &key::exchange(namespace, Name::queue("name", &command.name)?),
+            &row,
+        )?;
         tx.namespace(namespace)?.exchanges += 1;
     }
     Ok(Reply::Done)
 }
 
 /// Changes an exchange's alternate and labels. The rest determines where its bindings are stored.
-fn replace<S: Store>(tx: &mut Tx<'_, S>, namespace: u32, command: &DeclareExchange) -> Result<(), Stop> {
+fn replace<S: Store>(
+    tx: &mut Tx<'_, S>,
+    namespace: u32,
+    command: &DeclareExchange,
+) -> Result<(), Stop> {
     let mut row = exchanges::get(&tx.rows, namespace, &command.name)?;
     unless_built_in(&command.name, "changed")?;
     row.owner = match row.exchange.alternate == command.exchange.alternate {
@@ -60,11 +80,17 @@ fn replace<S: Store>(tx: &mut Tx<'_, S>, namespace: u32, command: &DeclareExchan
     }
     counts.topology_bytes = total;
     row.charged_bytes = bytes;
-    Ok(tx.put_message(&key::exchange(namespace, Name::queue("name", &command.name)?), &row)?)
+    Ok(tx.put_message(
+        &key::exchange(namespace, Name::queue("name", &command.name)?),
+        &row,
+    )?)
 }
 
 fn unless_built_in(name: &str, verb: &str) -> Result<(), Refusal> {
-    match exchanges::BUILT_IN.iter().any(|(built_in, _)| *built_in == name) {
+    match exchanges::BUILT_IN
+        .iter()
+        .any(|(built_in, _)| *built_in == name)
+    {
         true => Err(Refusal::Invalid {
             field: "name",
             problem: format!("a built-in exchange cannot be {verb}").into(),
@@ -80,7 +106,11 @@ pub(crate) fn remove_exchange<S: Store>(tx: &mut Tx<'_, S>, command: &RemoveExch
     unless_built_in(name, "deleted")?;
     let own = rows_under(&tx.rows, &key::bindings_from(namespace, name), BINDINGS_MAX)?;
     if command.if_unused && !own.is_empty() {
-        return Err(Refusal::InUse { name: name.clone(), what: "bindings" }.into());
+        return Err(Refusal::InUse {
+            name: name.clone(),
+            what: "bindings",
+        }
+        .into());
     }
     for (row, _) in &own {
         remove::binding(tx, namespace, &Key::read(row)?)?;
@@ -99,24 +129,41 @@ pub(crate) fn bind<S: Store>(tx: &mut Tx<'_, S>, command: &Bind) -> Done {
     let index = key::bound(namespace, binding);
     let known = tx.rows.get(&index)?;
     if command.remove {
-        let twin = if binding.labels.is_empty() { None } else { unlabelled_twin(tx, namespace, binding)? };
+        let twin = if binding.labels.is_empty() {
+            None
+        } else {
+            unlabelled_twin(tx, namespace, binding)?
+        };
         remove::bindings(tx, namespace, known.into_iter().chain(twin).collect())?;
         return Ok(Reply::Done);
     }
-    let kind = exchanges::get(&tx.rows, namespace, &binding.source)?.exchange.kind();
+    let kind = exchanges::get(&tx.rows, namespace, &binding.source)?
+        .exchange
+        .kind();
     let cascades = match binding.to_exchange {
         true => match exchanges::get(&tx.rows, namespace, &binding.target)?.exchange {
             Exchange { delays: true, .. } => {
-                let problem = "an exchange that delays messages cannot be the target of a binding".into();
-                return Err(Refusal::Invalid { field: "target", problem }.into());
+                let problem =
+                    "an exchange that delays messages cannot be the target of a binding".into();
+                return Err(Refusal::Invalid {
+                    field: "target",
+                    problem,
+                }
+                .into());
             }
             target => target.auto_delete,
         },
-        false => lookup::whole_queue(&tx.rows, &command.namespace, &binding.target).map(|_| false)?,
+        false => {
+            lookup::whole_queue(&tx.rows, &command.namespace, &binding.target).map(|_| false)?
+        }
     };
     let lookup = matching::lookup_key(kind, &binding.key);
     let row = key::binding(namespace, binding, lookup);
-    let before: Option<OwnedBinding> = if tx.version >= OUTBOXES { row::get(&tx.rows, &row)? } else { None };
+    let before: Option<OwnedBinding> = if tx.version >= OUTBOXES {
+        row::get(&tx.rows, &row)?
+    } else {
+        None
+    };
     let mut charged_bytes = before.as_ref().map_or(0, |before| before.charged_bytes);
     if known.is_none() {
         let to_target = key::bindings_to(namespace, binding.to_exchange, &binding.target);
@@ -124,34 +171,67 @@ pub(crate) fn bind<S: Store>(tx: &mut Tx<'_, S>, command: &Bind) -> Done {
         let mut counted = Vec::new();
         for (what, prefix, limit) in [
             ("bindings to one target", to_target, TARGET_BINDINGS_MAX),
-            ("bindings of an exchange with the same key or prefix", with_key, FAN_OUT_MAX),
+            (
+                "bindings of an exchange with the same key or prefix",
+                with_key,
+                FAN_OUT_MAX,
+            ),
         ] {
             let count = counts::of(tx, &prefix)?;
             below(what, count, exchanges::limit_in(tx.version, limit))?;
             counted.push((prefix, count));
         }
         if cascades {
-            below("bindings to auto-delete exchanges", tx.namespace(namespace)?.cascading, BINDINGS_MAX)?;
+            below(
+                "bindings to auto-delete exchanges",
+                tx.namespace(namespace)?.cascading,
+                BINDINGS_MAX,
+            )?;
         }
         charged_bytes = charge(tx, namespace, binding.encoded_len())?;
         if cascades {
             tx.namespace(namespace)?.cascading += 1;
         }
         tx.rows.insert(&index, Bytes::copy_from_slice(&row))?;
-        counted.iter().try_for_each(|(prefix, count)| counts::added(tx, prefix, *count))?;
+        counted
+            .iter()
+            .try_for_each(|(prefix, count)| counts::added(tx, prefix, *count))?;
     }
     // Binding again adds an owner, so that an application can change its user. Earlier versions replace it.
-    let owner = owner::joined(tx, &command.namespace, before.and_then(|before| before.owner).as_ref())?;
-    tx.put_message(&row, &OwnedBinding { binding: binding.clone(), owner, cascades, charged_bytes })?;
+    let owner = owner::joined(
+        tx,
+        &command.namespace,
+        before.and_then(|before| before.owner).as_ref(),
+    )?;
+    tx.put_message(
+        &row,
+        &OwnedBinding {
+            binding: binding.clone(),
+            owner,
+            cascades,
+            charged_bytes,
+        },
+    )?;
     Ok(Reply::Done)
 }
 
 /// The row of the same binding from before version 6, which could not record its labels.
-fn unlabelled_twin<S: Store>(tx: &Tx<'_, S>, namespace: u32, of: &Binding) -> Result<Option<Bytes>, Stop> {
-    let twin = Binding { labels: Vec::new(), ..of.clone() };
-    let Some(place) = tx.rows.get(&key::bound(namespace, &twin))? else { return Ok(None) };
+fn unlabelled_twin<S: Store>(
+    tx: &Tx<'_, S>,
+    namespace: u32,
+    of: &Binding,
+) -> Result<Option<Bytes>, Stop> {
+    let twin = Binding {
+        labels: Vec::new(),
+        ..of.clone()
+    };
+    let Some(place) = tx.rows.get(&key::bound(namespace, &twin))? else {
+        return Ok(None);
+    };
     let row: Option<OwnedBinding> = row::get(&tx.rows, &Key::read(&place)?)?;
-    Ok(row.is_some_and(|row| row.charged_bytes == 0).then_some(place))
+    Ok(row
+        .is_some_and(|row| row.charged_bytes == 0)
+        .then_some(place))
 }
 
 /// Counts a new exchange or binding of this encoded size against the byte quota. Returns what it costs.
@@ -162,11 +242,19 @@ fn charge<S: Store>(tx: &mut Tx<'_, S>, namespace: u32, encoded: usize) -> Resul
     let bytes = TOPOLOGY_OVERHEAD_BYTES + encoded as u64;
     let counts = tx.namespace(namespace)?;
     // Messages may be waiting for this binding, so they must not be able to keep it out.
-    quotas::check("bytes", counts.topology_bytes + bytes, counts.quotas().bytes)?;
+    quotas::check(
+        "bytes",
+        counts.topology_bytes + bytes,
+        counts.quotas().bytes,
+    )?;
     counts.topology_bytes += bytes;
     Ok(bytes)
 }
 
 fn below(what: &'static str, count: u64, limit: u64) -> Result<(), Stop> {
-    if count < limit { Ok(()) } else { Err(Refusal::LimitReached { what, limit }.into()) }
+    if count < limit {
+        Ok(())
+    } else {
+        Err(Refusal::LimitReached { what, limit }.into())
+    }
 }

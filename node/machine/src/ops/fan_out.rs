@@ -25,12 +25,23 @@ const TARGETS_PER_ROW: usize = 64;
 
 /// Stands for the fan-outs of a namespace's publishes.
 pub(super) fn of_publishes(namespace: u32) -> Unsent {
-    Unsent { namespace, staged: u64::MAX, ..Unsent::default() }
+    Unsent {
+        namespace,
+        staged: u64::MAX,
+        ..Unsent::default()
+    }
 }
 
 /// Stands for the fan-out of one of these messages, with their source and without any target yet.
 pub(super) fn like(of: &Unsent, number: usize) -> Unsent {
-    let Unsent { namespace, queue, sub, on, stopped, .. } = *of;
+    let Unsent {
+        namespace,
+        queue,
+        sub,
+        on,
+        stopped,
+        ..
+    } = *of;
     let first_position = of.position(number);
     let to = of.to.clone();
     let dead_letter = of.dead_letter.clone();
@@ -55,8 +66,13 @@ pub(crate) fn backlog(rows: &impl Read, namespace: u32) -> Result<Option<(u64, u
         return Ok(None);
     };
     let all = key::all_pending(outbox.id);
-    let Some((place, value)) = rows.first(&all, &all.end())? else { return Ok(None) };
-    Ok(Some((outbox.messages, row::decode::<Unsent>(&place, value)?.staged)))
+    let Some((place, value)) = rows.first(&all, &all.end())? else {
+        return Ok(None);
+    };
+    Ok(Some((
+        outbox.messages,
+        row::decode::<Unsent>(&place, value)?.staged,
+    )))
 }
 
 /// Leaves these queues to later entries.
@@ -67,7 +83,11 @@ pub(super) fn defer<S: Store>(
     targets: &[Target],
 ) -> Result<(), StoreError> {
     for some in targets.chunks(TARGETS_PER_ROW) {
-        let row = Unsent { staged: copies.stage(tx)?, targets: some.to_vec(), ..of.clone() };
+        let row = Unsent {
+            staged: copies.stage(tx)?,
+            targets: some.to_vec(),
+            ..of.clone()
+        };
         outbox::push(tx, row, Blocked::Unspecified)?;
     }
     Ok(())
@@ -110,7 +130,9 @@ pub(super) fn resume<S: Store>(
         true => tx.find_queue(of.source())?.is_some().then(|| of.source()),
         false => find(&tx.rows, of.namespace, &of.only)?,
     };
-    id.map_or(Ok(Sent::Blocked(Blocked::NoQueue)), |id| store(tx, copies, of, id, &target.numbers))
+    id.map_or(Ok(Sent::Blocked(Blocked::NoQueue)), |id| {
+        store(tx, copies, of, id, &target.numbers)
+    })
 }
 
 /// Gives a queue its copies. Those that it cannot accept move to its own outbox.
@@ -118,7 +140,10 @@ pub(super) fn first_attempt<S: Store>(
     tx: &mut Tx<'_, S>,
     copies: &mut Copies,
     of: &Unsent,
-    Target { queue: name, numbers }: &Target,
+    Target {
+        queue: name,
+        numbers,
+    }: &Target,
 ) -> Result<Sent, StoreError> {
     let id = find(&tx.rows, of.namespace, name)?;
     let queue = match id {
@@ -127,7 +152,11 @@ pub(super) fn first_attempt<S: Store>(
         // Its deletion would have removed the copies as well.
         None => return Ok(Sent::HandedOn),
     };
-    let mut own = Unsent { queue, only: name.clone(), ..like(of, 0) };
+    let mut own = Unsent {
+        queue,
+        only: name.clone(),
+        ..like(of, 0)
+    };
     let mut rest = &numbers[..];
     let mut sent = Sent::Blocked(Blocked::NoQueue);
     if of.stopped || outbox::exists(tx, &own)? || waiting_class(tx, copies, &own)?.is_some() {
@@ -146,11 +175,23 @@ pub(super) fn first_attempt<S: Store>(
         }
     }
     match sent {
-        Sent::Blocked(why) if planted(Bug::BlockedCopyDropped) => Ok(Sent::Dropped(why.as_reason())),
+        Sent::Blocked(why) if planted(Bug::BlockedCopyDropped) => {
+            Ok(Sent::Dropped(why.as_reason()))
+        }
         Sent::Blocked(why) => {
             own.staged = copies.stage(tx)?;
-            own.targets = rest.iter().map(|at| Target { queue: String::new(), numbers: vec![*at] }).collect();
-            own.lengths = rest.iter().filter(|_| !of.is_published()).map(|at| copies.length(*at)).collect();
+            own.targets = rest
+                .iter()
+                .map(|at| Target {
+                    queue: String::new(),
+                    numbers: vec![*at],
+                })
+                .collect();
+            own.lengths = rest
+                .iter()
+                .filter(|_| !of.is_published())
+                .map(|at| copies.length(*at))
+                .collect();
             outbox::push(tx, own, why).map(|()| Sent::HandedOn)
         }
         done => Ok(done),
@@ -163,7 +204,11 @@ fn waiting_class<S: Store>(
     copies: &Copies,
     of: &Unsent,
 ) -> Result<Option<Class>, StoreError> {
-    match copies.messages().next().filter(|_| of.class.is_none() && !of.is_published()) {
+    match copies
+        .messages()
+        .next()
+        .filter(|_| of.class.is_none() && !of.is_published())
+    {
         Some(copy) => classes::waiting(tx, of, copy),
         None => Ok(None),
     }

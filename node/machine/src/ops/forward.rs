@@ -52,11 +52,21 @@ pub(crate) fn forward<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     let begun = tx.steps.len();
     let mut copies = 0;
     let mut postponed = 0;
-    tx.steps.push(Step { time_ms: tx.now_ms, kind: Kind::Forwarded, queue: 0, sub: 0, first: 0, end: 0 });
+    tx.steps.push(Step {
+        time_ms: tx.now_ms,
+        kind: Kind::Forwarded,
+        queue: 0,
+        sub: 0,
+        first: 0,
+        end: 0,
+    });
     while copies == 0 || tx.rows.touched() < until {
         let stored = oldest(&tx.rows)?;
         let (row, next) = match stored {
-            Some((number, value)) => (Some((number, value.clone())), row::decode(b"unsent", value)?),
+            Some((number, value)) => (
+                Some((number, value.clone())),
+                row::decode(b"unsent", value)?,
+            ),
             None => match copier.fresh.pop_front() {
                 Some(next) => (None, next),
                 None => break,
@@ -76,7 +86,9 @@ pub(crate) fn forward<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
                 outbox::push(tx, next.behind(sent), Blocked::Unspecified)?;
             }
             // Its number is that of its first message.
-            Some((number, _)) => tx.put_message(&key::unsent(number + sent as u64), &next.behind(sent))?,
+            Some((number, _)) => {
+                tx.put_message(&key::unsent(number + sent as u64), &next.behind(sent))?
+            }
             None => copier.fresh.push_front(next.behind(sent)),
         }
     }
@@ -99,7 +111,9 @@ fn take_noted<S: Store>(tx: &mut Tx<'_, S>, fresh: &mut VecDeque<Unsent>) {
 fn oldest(rows: &impl Read) -> Result<Option<(u64, Bytes)>, StoreError> {
     let all = key::all_unsent();
     let found = rows.first(&all, &all.end())?;
-    found.map(|(key, value)| Ok((key::last_u64(&key)?, value))).transpose()
+    found
+        .map(|(key, value)| Ok((key::last_u64(&key)?, value)))
+        .transpose()
 }
 
 /// Leaves messages to the next entries, behind those that wait already. Entries before version 6 drop the
@@ -139,7 +153,9 @@ fn forget_bodies<S: Store>(tx: &mut Tx<'_, S>, until: u64) -> Result<(), StoreEr
     let all = key::all_garbage_bodies();
     let mut begun = false;
     while !begun || tx.rows.touched() < until {
-        let Some((garbage, value)) = tx.rows.first(&all, &all.end())? else { break };
+        let Some((garbage, value)) = tx.rows.first(&all, &all.end())? else {
+            break;
+        };
         let mut fields = key::Fields::of(&garbage);
         let first_position = fields.u64()?;
         shared::release_body(tx, fields.queue()?, first_position)?;
@@ -178,9 +194,12 @@ impl Copier {
             match self.send(tx, of, sent, None, false)? {
                 // The next entry sets it aside.
                 Sent::Aside(..) if !planted(Bug::BlockedCopyDropped) => {
-                    return outbox::push(tx, of.clone().behind(sent), Blocked::Unspecified).map(|()| count);
+                    return outbox::push(tx, of.clone().behind(sent), Blocked::Unspecified)
+                        .map(|()| count);
                 }
-                Sent::Blocked(why) if tx.version >= OUTBOXES && !planted(Bug::BlockedCopyDropped) => {
+                Sent::Blocked(why)
+                    if tx.version >= OUTBOXES && !planted(Bug::BlockedCopyDropped) =>
+                {
                     return outbox::push(tx, of.clone().behind(sent), why).map(|()| count);
                 }
                 done => done.account(tx, of, sent)?,
@@ -208,8 +227,11 @@ impl Copier {
             take_noted(tx, &mut self.fresh);
             return Ok(sent);
         }
-        let mut owners =
-            if of.dead_letter.is_some() { Owners::of_topology(tx.version) } else { Owners::default() };
+        let mut owners = if of.dead_letter.is_some() {
+            Owners::of_topology(tx.version)
+        } else {
+            Owners::default()
+        };
         let mut permits = |tx: &Tx<'_, S>, to: &str| {
             let mut may = |owner| owners.may_forward(&tx.rows, owner, &of.from_queue, to);
             Ok(may(of.owner.as_ref())? || successor.is_some() && may(successor)?)
@@ -229,18 +251,27 @@ impl Copier {
         Ok(sent)
     }
 
-    fn read<S: Store>(&mut self, tx: &Tx<'_, S>, of: &Unsent, number: usize) -> Result<Message, StoreError> {
+    fn read<S: Store>(
+        &mut self,
+        tx: &Tx<'_, S>,
+        of: &Unsent,
+        number: usize,
+    ) -> Result<Message, StoreError> {
         let queue = of.source();
         let chunk = of.chunk;
         let body = match self.body.take() {
             Some((known, first, body)) if (known, first) == (queue, chunk) => body,
             _ => {
-                let missing =
-                    || StoreError(format!("{queue:?}: missing body at {chunk} for a pending forward"));
+                let missing = || {
+                    StoreError(format!(
+                        "{queue:?}: missing body at {chunk} for a pending forward"
+                    ))
+                };
                 let mut body = tx.rows.get(&key::body(queue, chunk))?.ok_or_else(missing)?;
                 let size = compression::plain_bytes(&body);
                 // Decompressing it counts like reading the plain row.
-                tx.rows.work((size.saturating_sub(body.len()) / crate::limits::LONG_ROW_BYTES) as u64);
+                tx.rows
+                    .work((size.saturating_sub(body.len()) / crate::limits::LONG_ROW_BYTES) as u64);
                 if (size as u64) < of.bytes(1) {
                     body = shared::join(&tx.rows, queue, chunk, body)?;
                 }
@@ -278,7 +309,12 @@ impl Sent {
             Self::Aside(..) => Err(Blocked::Unroutable.as_reason()),
             Self::Dropped(why) => Err(why),
         };
-        account(tx, of, &Run::fresh(of.position(number), 1, State::Ready), done)
+        account(
+            tx,
+            of,
+            &Run::fresh(of.position(number), 1, State::Ready),
+            done,
+        )
     }
 }
 
@@ -289,8 +325,13 @@ fn account<S: Store>(
     run: &Run,
     done: Result<(), &'static str>,
 ) -> Result<(), StoreError> {
-    let id = SubId { queue: of.source(), sub: of.sub };
-    let Some(sub) = tx.find_sub(id)? else { return Ok(()) };
+    let id = SubId {
+        queue: of.source(),
+        sub: of.sub,
+    };
+    let Some(sub) = tx.find_sub(id)? else {
+        return Ok(());
+    };
     match done {
         Ok(()) => {
             sub.counts.forwarded += run.count;
@@ -298,7 +339,13 @@ fn account<S: Store>(
         }
         Err(why) => {
             sub.counts.not_forwarded += run.count;
-            trace::note(tx, id, run, EventKind::NotForwarded, &format!("{}: {why}", of.to))
+            trace::note(
+                tx,
+                id,
+                run,
+                EventKind::NotForwarded,
+                &format!("{}: {why}", of.to),
+            )
         }
     }
 }

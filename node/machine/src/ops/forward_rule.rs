@@ -28,18 +28,27 @@ pub(super) fn publish<S: Store>(
 ) -> Result<Sent, StoreError> {
     Ok(match append(tx, of, position, message) {
         Ok(()) => Sent::Stored,
-        Err(Stop::Refused(Refusal::Invalid { field: "forward", .. })) => Sent::Dropped("it came from there"),
+        Err(Stop::Refused(Refusal::Invalid {
+            field: "forward", ..
+        })) => Sent::Dropped("it came from there"),
         Err(Stop::Refused(refusal)) => Sent::refused(&refusal),
         Err(Stop::Store(error)) => return Err(error),
     })
 }
 
-fn append<S: Store>(tx: &mut Tx<'_, S>, of: &Unsent, position: u64, message: Message) -> Result<(), Stop> {
+fn append<S: Store>(
+    tx: &mut Tx<'_, S>,
+    of: &Unsent,
+    position: u64,
+    message: Message,
+) -> Result<(), Stop> {
     let to = lookup::find_queue(&tx.rows, of.namespace, Name::stored(&of.to)?)?;
     let source = match to {
         None if tx.version >= OUTBOXES => {
             let row = tx.rows.uncounted().get(&key::queue(of.source()))?;
-            row.map(|row| row::decode::<Queue>(b"queue", row)).transpose()?.and_then(|row| row.partitioning)
+            row.map(|row| row::decode::<Queue>(b"queue", row))
+                .transpose()?
+                .and_then(|row| row.partitioning)
         }
         _ => None,
     };
@@ -56,8 +65,11 @@ fn append<S: Store>(tx: &mut Tx<'_, S>, of: &Unsent, position: u64, message: Mes
     let bytes = Bytes::from(copy.encode_to_vec());
     let lengths = [bytes.len() as u32]; // no message is nearly that long
     let forwarded = tx.version >= OWNERS;
-    let messages =
-        Messages { forwarded, is_copy: true, ..Messages::new(&lengths, &bytes, attributes(&copy), 0) };
+    let messages = Messages {
+        forwarded,
+        is_copy: true,
+        ..Messages::new(&lengths, &bytes, attributes(&copy), 0)
+    };
     let Some(to) = to else {
         let Partitioning { namespace, own, .. } = source.unwrap_or_default();
         return split::pass_to_first(tx, (of.namespace, &namespace, own), &of.to, messages);
@@ -71,10 +83,15 @@ fn append<S: Store>(tx: &mut Tx<'_, S>, of: &Unsent, position: u64, message: Mes
 /// from there, or through too many queues.
 fn copy(of: &Unsent, position: u64, message: Message, version: u32) -> Result<Message, Refusal> {
     let name_of = |what: &str| format!("{FORWARD_HEADER_PREFIX}{what}");
-    let through = message.headers.iter().find(|header| header.name == name_of("through"));
+    let through = message
+        .headers
+        .iter()
+        .find(|header| header.name == name_of("through"));
     // A client that publishes a message again starts its history anew.
     let through = through.filter(|_| of.were_forwarded || version < OWNERS);
-    let through = through.map_or_else(String::new, |header| String::from_utf8_lossy(&header.value).into());
+    let through = through.map_or_else(String::new, |header| {
+        String::from_utf8_lossy(&header.value).into()
+    });
     let mut through: Vec<&str> = through.split(',').filter(|name| !name.is_empty()).collect();
     // No name has a tab.
     let [from, to] = [&of.from_queue, &of.to].map(|name| name.replace(',', "\t"));
@@ -82,7 +99,10 @@ fn copy(of: &Unsent, position: u64, message: Message, version: u32) -> Result<Me
         through.push(&from);
     }
     if through.len() > FORWARD_THROUGH_MAX || through.contains(&to.as_str()) {
-        return Err(Refusal::Invalid { field: "forward", problem: "a circle".into() });
+        return Err(Refusal::Invalid {
+            field: "forward",
+            problem: "a circle".into(),
+        });
     }
     let on = ForwardOn::try_from(of.on).unwrap_or(ForwardOn::Unspecified);
     let mut headers = message.headers;
@@ -102,12 +122,23 @@ fn copy(of: &Unsent, position: u64, message: Message, version: u32) -> Result<Me
         ("through", through.join(",")),
     ] {
         if !value.is_empty() {
-            headers.push(Header { name: name_of(what), value: value.into() });
+            headers.push(Header {
+                name: name_of(what),
+                value: value.into(),
+            });
         }
     }
     let id = String::new();
     let delay_ms = 0;
     let deliver_at_ms = 0;
     let ttl_ms = 0;
-    Ok(Message { id, headers, delay_ms, deliver_at_ms, ttl_ms, partition: None, ..message })
+    Ok(Message {
+        id,
+        headers,
+        delay_ms,
+        deliver_at_ms,
+        ttl_ms,
+        partition: None,
+        ..message
+    })
 }

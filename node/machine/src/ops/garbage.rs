@@ -28,8 +28,13 @@ const OF_SUBS: [Table; 10] = [
 ];
 
 /// The same for a subscription with options. Buckets go by themselves.
-const OF_OPTIONS: [Table; 5] =
-    [Table::SubOptions, Table::Tenant, Table::Throttled, Table::Unthrottled, Table::Status];
+const OF_OPTIONS: [Table; 5] = [
+    Table::SubOptions,
+    Table::Tenant,
+    Table::Throttled,
+    Table::Unthrottled,
+    Table::Status,
+];
 
 /// The tables in which a deleted queue leaves rows, in the order of their keys. Bodies go with their chunks.
 fn of_queues() -> impl Iterator<Item = Table> {
@@ -52,7 +57,9 @@ pub(super) fn sweep<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
             None => tx.rows.first(&later, &end)?,
             found => found,
         };
-        let Some((row, progress)) = found else { return Ok(()) };
+        let Some((row, progress)) = found else {
+            return Ok(());
+        };
         let garbage = Key::read(&row)?;
         if row.get(1) == Some(&13) {
             let mut fields = Fields::of(&row);
@@ -74,11 +81,16 @@ pub(super) fn sweep<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
         }
         // The sweep goes on where the last one stopped: a scan from the start would wade through what is
         // gone.
-        let mut at = if progress.is_empty() { None } else { Some(Key::read(&progress)?) };
+        let mut at = if progress.is_empty() {
+            None
+        } else {
+            Some(Key::read(&progress)?)
+        };
         if sweep_one(tx, &row, &mut at, until)? {
             tx.rows.remove(&garbage, &progress)?;
         } else if let Some(at) = at {
-            tx.rows.replace(&garbage, Some(&progress), Bytes::copy_from_slice(&at))?;
+            tx.rows
+                .replace(&garbage, Some(&progress), Bytes::copy_from_slice(&at))?;
         }
     }
     Ok(())
@@ -99,9 +111,15 @@ fn sweep_one<S: Store>(
         }
         Some(3) => {
             let id = fields.sub()?;
-            OF_SUBS.into_iter().chain(OF_OPTIONS).map(|table| key::of_sub(table, id)).collect()
+            OF_SUBS
+                .into_iter()
+                .chain(OF_OPTIONS)
+                .map(|table| key::of_sub(table, id))
+                .collect()
         }
-        Some(4) if *row == *key::unmeasured_logs() => return crate::log::size::upgrade(tx, at, until),
+        Some(4) if *row == *key::unmeasured_logs() => {
+            return crate::log::size::upgrade(tx, at, until);
+        }
         Some(4) => return sweep_chunks(tx, fields.queue()?, at, until),
         Some(5) => return sweep::sweep(tx, fields.queue()?, at, until),
         Some(6) => {
@@ -126,7 +144,9 @@ fn sweep_one<S: Store>(
     };
     for range in ranges {
         // Entries before version 6 did not read these tables, so finding one empty must not count.
-        if range[0] >= Table::SubOptions as u8 && tx.rows.uncounted().first(&range, &range.end())?.is_none() {
+        if range[0] >= Table::SubOptions as u8
+            && tx.rows.uncounted().first(&range, &range.end())?.is_none()
+        {
             continue;
         }
         if !sweep_range(tx, &range, at, until)? {
@@ -144,12 +164,17 @@ fn sweep_range<S: Store>(
     until: u64,
 ) -> Result<bool, StoreError> {
     let end = prefix.end();
-    let mut from = at.clone().filter(|at| at[..] > prefix[..]).unwrap_or_else(|| prefix.clone());
+    let mut from = at
+        .clone()
+        .filter(|at| at[..] > prefix[..])
+        .unwrap_or_else(|| prefix.clone());
     while from[..] < end[..] {
         if tx.rows.touched() >= until {
             return Ok(false);
         }
-        let Some((row, value)) = tx.rows.first(&from, &end)? else { break };
+        let Some((row, value)) = tx.rows.first(&from, &end)? else {
+            break;
+        };
         let found = Key::read(&row)?;
         match row.first() == Some(&(Table::Status as u8)) {
             true => status::remove(tx, &found)?,
@@ -165,7 +190,11 @@ fn sweep_range<S: Store>(
         } else if row.first() == Some(&(Table::Failures as u8)) {
             crate::subs::failures::count(tx, &row, &value, u64::saturating_sub)?;
         } else if let Some(queue) = key::queue_of_appender(&row) {
-            super::log_append::uncount(tx, queue.namespace, &crate::tables::row::decode(&row, value)?)?;
+            super::log_append::uncount(
+                tx,
+                queue.namespace,
+                &crate::tables::row::decode(&row, value)?,
+            )?;
         }
         from = found.next();
         *at = Some(from.clone());
@@ -192,7 +221,9 @@ pub(super) fn sweep_unneeded<S: Store>(tx: &mut Tx<'_, S>, id: QueueId) -> Resul
     }
     let all = key::garbage_chunks_singly(id);
     while tx.rows.touched() < until {
-        let Some((row, value)) = tx.rows.first(&all, &all.end())? else { break };
+        let Some((row, value)) = tx.rows.first(&all, &all.end())? else {
+            break;
+        };
         sweep_chunk(tx, id, key::last_u64(&row)?)?;
         tx.rows.remove(&Key::read(&row)?, &value)?;
     }
@@ -223,7 +254,9 @@ fn sweep_chunks<S: Store>(
     let all = key::of_queue(Table::Chunk, id);
     while tx.rows.touched() < until {
         let from = at.as_ref().unwrap_or(&all);
-        let Some((row, value)) = tx.rows.first(from, &all.end())? else { return Ok(true) };
+        let Some((row, value)) = tx.rows.first(from, &all.end())? else {
+            return Ok(true);
+        };
         let chunk = Chunk::decode(&row, value)?;
         collect(tx, id, &chunk)?;
         *at = Some(Key::read(&row)?.next());

@@ -13,8 +13,15 @@ use crate::tx::Tx;
 pub(crate) fn give_node_ids<S: Store>(tx: &mut Tx<'_, S>, command: GiveNodeIds) -> Done {
     let mut ids: Ids = row::get(&tx.rows, &key::ids())?.unwrap_or_default();
     let last = ids.last_node.max(command.above);
-    let Some(last) = last.checked_add(command.count).filter(|last| *last <= NODE_IDS_MAX) else {
-        return Err(Refusal::LimitReached { what: "ids of nodes", limit: NODE_IDS_MAX }.into());
+    let Some(last) = last
+        .checked_add(command.count)
+        .filter(|last| *last <= NODE_IDS_MAX)
+    else {
+        return Err(Refusal::LimitReached {
+            what: "ids of nodes",
+            limit: NODE_IDS_MAX,
+        }
+        .into());
     };
     if last != ids.last_node {
         ids.last_node = last;

@@ -19,7 +19,11 @@ use crate::work::{Kind, Step};
 use crate::{lookup, outbox, owner};
 
 pub(crate) fn declare_queue<S: Store>(tx: &mut Tx<'_, S>, command: &DeclareQueue) -> Done {
-    let DeclareQueue { create, options, replace } = command;
+    let DeclareQueue {
+        create,
+        options,
+        replace,
+    } = command;
     let id = match lookup::queue(&tx.rows, &create.namespace, &create.name) {
         Err(Stop::Refused(Refusal::UnknownQueue(_))) if !replace => {
             create_queue(tx, create)?;
@@ -27,8 +31,16 @@ pub(crate) fn declare_queue<S: Store>(tx: &mut Tx<'_, S>, command: &DeclareQueue
             if *options != QueueOptions::default() {
                 let name = create.name.clone();
                 let owner = owner::current(tx, &create.namespace);
-                let default =
-                    set(tx, id, &Options { options: options.clone(), name, owner, expires_at_ms: 0 })?;
+                let default = set(
+                    tx,
+                    id,
+                    &Options {
+                        options: options.clone(),
+                        name,
+                        owner,
+                        expires_at_ms: 0,
+                    },
+                )?;
                 if let Some(default) = default {
                     tx.sub(default)?.single_active = options.single_active;
                 }
@@ -43,10 +55,20 @@ pub(crate) fn declare_queue<S: Store>(tx: &mut Tx<'_, S>, command: &DeclareQueue
 }
 
 /// Declaring a queue again with the same dead-letter exchange makes the caller one of its owners.
-fn redeclare<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, command: &DeclareQueue) -> Result<(), Stop> {
-    let DeclareQueue { create, options, replace } = command;
-    let mut row =
-        options::of(tx, id)?.unwrap_or_else(|| Options { name: create.name.clone(), ..Options::default() });
+fn redeclare<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: QueueId,
+    command: &DeclareQueue,
+) -> Result<(), Stop> {
+    let DeclareQueue {
+        create,
+        options,
+        replace,
+    } = command;
+    let mut row = options::of(tx, id)?.unwrap_or_else(|| Options {
+        name: create.name.clone(),
+        ..Options::default()
+    });
     let is_same = row.options.dead_letter == options.dead_letter;
     if !replace && (!is_same || options.dead_letter.is_none()) {
         return Ok(());
@@ -57,8 +79,14 @@ fn redeclare<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, command: &DeclareQueue) 
         row.owner = owner::joined(tx, &create.namespace, row.owner.as_ref())?.or(row.owner);
     }
     if *replace {
-        tx.rows.delete(&key::deadline_unused(std::mem::take(&mut row.expires_at_ms), id))?;
-        row.options = QueueOptions { single_active: row.options.single_active, ..options.clone() };
+        tx.rows.delete(&key::deadline_unused(
+            std::mem::take(&mut row.expires_at_ms),
+            id,
+        ))?;
+        row.options = QueueOptions {
+            single_active: row.options.single_active,
+            ..options.clone()
+        };
         return set(tx, id, &row).map(drop);
     }
     Ok(tx.put_message(&key::options(id), &row)?)
@@ -82,18 +110,28 @@ fn set<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, row: &Options) -> Result<Optio
 }
 
 pub(crate) fn renew_queue<S: Store>(tx: &mut Tx<'_, S>, command: &RenewQueue) -> Done {
-    used(tx, lookup::queue(&tx.rows, &command.namespace, &command.name)?, false)?;
+    used(
+        tx,
+        lookup::queue(&tx.rows, &command.namespace, &command.name)?,
+        false,
+    )?;
     Ok(Reply::Done)
 }
 
 /// Call after a queue was renewed or its consumers changed. `had_consumer`: the session that changed was not
 /// passive before.
-pub(super) fn used<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, had_consumer: bool) -> Result<(), StoreError> {
+pub(super) fn used<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: QueueId,
+    had_consumer: bool,
+) -> Result<(), StoreError> {
     // Older entries must not read more rows than they did.
     if tx.version < crate::versions::EXCHANGES {
         return Ok(());
     }
-    let Some(row) = options::of(tx, id)? else { return Ok(()) };
+    let Some(row) = options::of(tx, id)? else {
+        return Ok(());
+    };
     let mut is_consumed = false;
     for sub in tx.queue(id)?.subs.clone() {
         is_consumed |= tx.sub(SubId { queue: id, sub })?.active() > 0;
@@ -109,7 +147,11 @@ pub(super) fn used<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, had_consumer: bool
 }
 
 /// Nobody asked for this deletion, so it waits until the queue's pending copies are delivered.
-fn delete_unused<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, row: Options) -> Result<(), StoreError> {
+fn delete_unused<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: QueueId,
+    row: Options,
+) -> Result<(), StoreError> {
     match outbox::has_outbound(tx, id)? {
         true => expire_after(tx, id, row, DELETION_RETRY_MS),
         false => delete(tx, id, Name::stored(&row.name)?),
@@ -123,11 +165,13 @@ fn expire_after<S: Store>(
     mut row: Options,
     after_ms: u64,
 ) -> Result<(), StoreError> {
-    tx.rows.delete(&key::deadline_unused(row.expires_at_ms, id))?;
+    tx.rows
+        .delete(&key::deadline_unused(row.expires_at_ms, id))?;
     row.expires_at_ms = 0;
     if after_ms > 0 {
         row.expires_at_ms = tx.now_ms.saturating_add(after_ms);
-        tx.rows.insert(&key::deadline_unused(row.expires_at_ms, id), Bytes::new())?;
+        tx.rows
+            .insert(&key::deadline_unused(row.expires_at_ms, id), Bytes::new())?;
     }
     tx.put_message(&key::options(id), &row)
 }
@@ -135,7 +179,9 @@ fn expire_after<S: Store>(
 /// Deletes the queue of a deadline.
 pub(super) fn expire<S: Store>(tx: &mut Tx<'_, S>, deadline: &[u8]) -> Result<(), StoreError> {
     let id = key::Fields::of(deadline).queue()?;
-    let Some(row) = options::of(tx, id)? else { return Ok(()) };
+    let Some(row) = options::of(tx, id)? else {
+        return Ok(());
+    };
     tx.steps.push(Step {
         time_ms: row.expires_at_ms,
         kind: Kind::Unused,

@@ -18,17 +18,27 @@ pub(super) fn on_count<S: Store>(
     before: u32,
     command: &PartitionQueue,
 ) -> Result<u32, StoreError> {
-    let PartitionQueue { partitions, remaps_keys, is_idempotent, .. } = *command;
+    let PartitionQueue {
+        partitions,
+        remaps_keys,
+        is_idempotent,
+        ..
+    } = *command;
     let is_topic = tx.version >= JOINS && tx.queue(id)?.log.is_some();
     let claims = !is_topic || !tx.queue(id)?.subs.is_empty();
     let is_sole_user = is_topic && claims && !has_peer_with_workers(tx, id, before)?;
     let row = tx.namespace(id.namespace)?;
-    let keys_before = if row.partitioned_queues == 0 { 0 } else { row.key_partitions };
+    let keys_before = if row.partitioned_queues == 0 {
+        0
+    } else {
+        row.key_partitions
+    };
     // The same number with `remaps_keys` lets a queue take over the local keys.
     let takes_over = remaps_keys && before == partitions && !is_idempotent;
     // A Kafka client cannot confirm that other queues lose them.
-    let follow =
-        remaps_keys && before == keys_before && (!is_topic || is_sole_user || row.partitioned_queues == 1);
+    let follow = remaps_keys
+        && before == keys_before
+        && (!is_topic || is_sole_user || row.partitioned_queues == 1);
     if keys_before == 0 {
         row.has_unclaimed_keys = !claims;
     } else if takes_over || row.has_unclaimed_keys && !is_topic {
@@ -41,13 +51,22 @@ pub(super) fn on_count<S: Store>(
 }
 
 /// Whether another queue with this partition count may have subscriptions.
-fn has_peer_with_workers<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, count: u32) -> Result<bool, StoreError> {
+fn has_peer_with_workers<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: QueueId,
+    count: u32,
+) -> Result<bool, StoreError> {
     let mut from = key::queue_names(id.namespace);
     let end = from.end();
     for _ in 0..SEARCHED_QUEUES_MAX {
-        let Some((place, value)) = tx.rows.first(&from, &end)? else { return Ok(false) };
+        let Some((place, value)) = tx.rows.first(&from, &end)? else {
+            return Ok(false);
+        };
         let (queue, partitions) = row::to_queue_name(&value)?;
-        if queue != id.queue && partitions == count && !tx.queue(QueueId { queue, ..id })?.subs.is_empty() {
+        if queue != id.queue
+            && partitions == count
+            && !tx.queue(QueueId { queue, ..id })?.subs.is_empty()
+        {
             return Ok(true);
         }
         from = Key::read(&place)?.next();

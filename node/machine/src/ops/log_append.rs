@@ -9,8 +9,8 @@ use super::messages::Messages;
 use crate::command::{Append, Mark, Marker, OnFull, Sequence};
 use crate::error::{Done, Stop};
 use crate::limits::{
-    APPEND_INDEXED_MESSAGES_MAX, APPENDER_BATCHES, APPENDER_BYTES, APPENDER_TTL_MS, APPENDERS_RESERVE_BYTES,
-    PUBLISH_MESSAGES_MAX, TOMBSTONES_RESERVE_BYTES,
+    APPEND_INDEXED_MESSAGES_MAX, APPENDER_BATCHES, APPENDER_BYTES, APPENDER_TTL_MS,
+    APPENDERS_RESERVE_BYTES, PUBLISH_MESSAGES_MAX, TOMBSTONES_RESERVE_BYTES,
 };
 use crate::log::{self, Appending, compact};
 use crate::message::KEYED;
@@ -27,14 +27,22 @@ const SEQUENCE_MASK: u32 = i32::MAX as u32;
 
 pub(crate) fn append<S: Store>(tx: &mut Tx<'_, S>, command: &Append) -> Done {
     let id = lookup::queue(&tx.rows, &command.namespace, &command.queue)?;
-    tx.quota_allowance = if deletes_keys(tx, id, command)? { TOMBSTONES_RESERVE_BYTES } else { 0 };
+    tx.quota_allowance = if deletes_keys(tx, id, command)? {
+        TOMBSTONES_RESERVE_BYTES
+    } else {
+        0
+    };
     let done = append_to(tx, id, command);
     tx.quota_allowance = 0;
     done
 }
 
 /// Whether the batch has only tombstones for a compacted log, which is how such a log shrinks.
-fn deletes_keys<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, command: &Append) -> Result<bool, StoreError> {
+fn deletes_keys<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: QueueId,
+    command: &Append,
+) -> Result<bool, StoreError> {
     if tx.version < JOINS || tx.queue(id)?.log.is_none_or(|log| log.compaction.is_none()) {
         return Ok(false);
     }
@@ -42,7 +50,9 @@ fn deletes_keys<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, command: &Append) -> 
 }
 
 fn append_to<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, command: &Append) -> Done {
-    let Some(sequence) = command.sequence else { return Ok(stored(store(tx, id, command, 0)?)) };
+    let Some(sequence) = command.sequence else {
+        return Ok(stored(store(tx, id, command, 0)?));
+    };
     let producer = (sequence.producer, sequence.owner);
     let mut row = load(tx, id, producer)?;
     if row.is_open && sequence.epoch > row.epoch {
@@ -60,14 +70,21 @@ fn append_to<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, command: &Append) -> Don
         row.transaction = tx.next_position(id)?;
     }
     let batch = store(tx, id, command, row.transaction)?;
-    row.batches.push(AppendedBatch { sequence: sequence.first, ..batch });
-    row.batches.drain(..row.batches.len().saturating_sub(APPENDER_BATCHES));
+    row.batches.push(AppendedBatch {
+        sequence: sequence.first,
+        ..batch
+    });
+    row.batches
+        .drain(..row.batches.len().saturating_sub(APPENDER_BATCHES));
     save(tx, id, producer, row)?;
     Ok(stored(batch))
 }
 
 fn stored(batch: AppendedBatch) -> Reply {
-    Reply::Appended(Appended::Stored { offset: batch.offset, time_ms: batch.time_ms })
+    Reply::Appended(Appended::Stored {
+        offset: batch.offset,
+        time_ms: batch.time_ms,
+    })
 }
 
 /// The answer to a batch that is not to be stored.
@@ -78,9 +95,15 @@ fn judge(row: &Appender, given: Sequence, count: u32) -> Option<Appended> {
     };
     if given.epoch < row.epoch {
         Some(Appended::Fenced)
-    } else if let Some(known) = row.batches.iter().find(|it| (it.sequence, it.count) == (given.first, count))
+    } else if let Some(known) = row
+        .batches
+        .iter()
+        .find(|it| (it.sequence, it.count) == (given.first, count))
     {
-        Some(Appended::Stored { offset: known.offset, time_ms: known.time_ms })
+        Some(Appended::Stored {
+            offset: known.offset,
+            time_ms: known.time_ms,
+        })
     } else if given.is_transactional != row.is_open && !planted(Bug::AppendAfterResolve) {
         Some(Appended::NotInTransaction)
     } else {
@@ -110,28 +133,52 @@ fn store<S: Store>(
         || settings.on_full() == OnFull::DropOldest
         || queue.ready_limit.is_some()
     {
-        let limit = if tx.version >= JOINS { APPEND_INDEXED_MESSAGES_MAX } else { PUBLISH_MESSAGES_MAX };
+        let limit = if tx.version >= JOINS {
+            APPEND_INDEXED_MESSAGES_MAX
+        } else {
+            PUBLISH_MESSAGES_MAX
+        };
         Refusal::unless_at_most("messages", count, limit, "messages in a batch")?;
     }
-    let messages =
-        Messages::new(&command.lengths, &command.messages, if command.has_keys { KEYED } else { 0 }, 0);
+    let messages = Messages::new(
+        &command.lengths,
+        &command.messages,
+        if command.has_keys { KEYED } else { 0 },
+        0,
+    );
     if !is_log {
         messages.check_attributes(tx, id)?;
     }
     let plan = append::plan(tx, id, messages)?;
     let offset = tx.next_position(id)? - tx.queue(id)?.base();
-    let byte_weight = Some(log::size::byte_weight(messages.size(), command.sent_bytes.map(u64::from)));
-    tx.appending = Appending { time_ms: command.time_ms, transaction, byte_weight };
+    let byte_weight = Some(log::size::byte_weight(
+        messages.size(),
+        command.sent_bytes.map(u64::from),
+    ));
+    tx.appending = Appending {
+        time_ms: command.time_ms,
+        transaction,
+        byte_weight,
+    };
     plan.carry_out(tx)?;
     tx.appending = Appending::default();
-    Ok(AppendedBatch { sequence: 0, count: count as u32, offset, time_ms: tx.now_ms })
+    Ok(AppendedBatch {
+        sequence: 0,
+        count: count as u32,
+        offset,
+        time_ms: tx.now_ms,
+    })
 }
 
 pub(crate) fn mark<S: Store>(tx: &mut Tx<'_, S>, command: &Mark) -> Done {
     let id = log_queue::find(tx, &command.namespace, &command.queue)?;
     let producer = (command.producer, command.owner);
     let mut row = load(tx, id, producer)?;
-    let serial = if command.serial == 0 { row.serial } else { command.serial };
+    let serial = if command.serial == 0 {
+        row.serial
+    } else {
+        command.serial
+    };
     let begins = command.marker() == Marker::Begin;
     if serial < row.serial || serial == row.serial && begins {
         return Ok(Reply::Done);
@@ -142,7 +189,11 @@ pub(crate) fn mark<S: Store>(tx: &mut Tx<'_, S>, command: &Mark) -> Done {
         && let Err(refusal) = quotas::check_bytes(tx.namespace(id.namespace)?, APPENDER_BYTES)
     {
         // An unknown producer has nothing to resolve.
-        return if begins { Err(refusal.into()) } else { Ok(Reply::Done) };
+        return if begins {
+            Err(refusal.into())
+        } else {
+            Ok(Reply::Done)
+        };
     }
     // An earlier transaction is still open only if its coordinator has lost data.
     let commits = command.marker() == Marker::Commit && serial == row.serial;
@@ -163,15 +214,29 @@ fn resolve<S: Store>(
 ) -> Result<(), StoreError> {
     let first = std::mem::take(&mut row.transaction);
     let open = key::log_row(id, LogRow::Open, first);
-    let Some(chunks) = row::get_u64(&tx.rows, &open)? else { return Ok(()) };
+    let Some(chunks) = row::get_u64(&tx.rows, &open)? else {
+        return Ok(());
+    };
     tx.rows.delete(&open)?;
     if !commits && chunks > 0 {
-        tx.rows.put(&key::log_row(id, LogRow::Aborted, first), row::of_u64(chunks))?;
+        tx.rows.put(
+            &key::log_row(id, LogRow::Aborted, first),
+            row::of_u64(chunks),
+        )?;
     }
     let all = key::log_rows(id, LogRow::Open);
-    let oldest = tx.rows.first(&all, &all.end())?.map_or(Ok(0), |(place, _)| key::last_u64(&place))?;
+    let oldest = tx
+        .rows
+        .first(&all, &all.end())?
+        .map_or(Ok(0), |(place, _)| key::last_u64(&place))?;
     log::state(tx, id)?.undecided = oldest;
-    for sub in tx.queue(id)?.subs.clone().into_iter().map(|sub| SubId { queue: id, sub }) {
+    for sub in tx
+        .queue(id)?
+        .subs
+        .clone()
+        .into_iter()
+        .map(|sub| SubId { queue: id, sub })
+    {
         if tx.sub(sub)?.unseen_from != 0 {
             tx.rows.put(&key::looking(sub), Bytes::new())?;
         }
@@ -179,14 +244,20 @@ fn resolve<S: Store>(
     // Usually the timer is set already. It is not if compaction has stopped at this transaction.
     let log = *log::state(tx, id)?;
     match crate::tables::chunk::at_or_after(&tx.rows, id, first)?.zip(log.compaction) {
-        Some((chunk, settings)) => {
-            compact::wake(tx, id, chunk.published_at_ms().saturating_add(settings.lag_ms))
-        }
+        Some((chunk, settings)) => compact::wake(
+            tx,
+            id,
+            chunk.published_at_ms().saturating_add(settings.lag_ms),
+        ),
         None => Ok(()),
     }
 }
 
-fn load<S: Store>(tx: &Tx<'_, S>, id: QueueId, producer: AppenderId) -> Result<Appender, StoreError> {
+fn load<S: Store>(
+    tx: &Tx<'_, S>,
+    id: QueueId,
+    producer: AppenderId,
+) -> Result<Appender, StoreError> {
     Ok(row::get(&tx.rows, &key::log_appender(id, producer))?.unwrap_or_default())
 }
 
@@ -211,7 +282,10 @@ fn save<S: Store>(
     }
     if row.due_ms == 0 {
         row.due_ms = tx.now_ms.saturating_add(APPENDER_TTL_MS);
-        tx.rows.insert(&key::deadline_appender(row.due_ms, id, producer), Bytes::new())?;
+        tx.rows.insert(
+            &key::deadline_appender(row.due_ms, id, producer),
+            Bytes::new(),
+        )?;
     }
     tx.put_message(&key::log_appender(id, producer), &row)
 }
@@ -223,13 +297,23 @@ pub(super) fn expire<S: Store>(tx: &mut Tx<'_, S>, timer: &[u8]) -> Result<(), S
     let id = fields.queue()?;
     tx.rows.delete(&Key::read(timer)?)?;
     let place = key::log_appender(id, producer);
-    let Some(mut row) = row::get::<Appender>(&tx.rows, &place)? else { return Ok(()) };
-    row.due_ms = if row.is_open { tx.now_ms } else { row.used_at_ms }.saturating_add(APPENDER_TTL_MS);
+    let Some(mut row) = row::get::<Appender>(&tx.rows, &place)? else {
+        return Ok(());
+    };
+    row.due_ms = if row.is_open {
+        tx.now_ms
+    } else {
+        row.used_at_ms
+    }
+    .saturating_add(APPENDER_TTL_MS);
     if row.due_ms <= tx.now_ms || tx.find_queue(id)?.is_none() {
         uncount(tx, id.namespace, &row)?;
         return tx.rows.delete(&place);
     }
-    tx.rows.insert(&key::deadline_appender(row.due_ms, id, producer), Bytes::new())?;
+    tx.rows.insert(
+        &key::deadline_appender(row.due_ms, id, producer),
+        Bytes::new(),
+    )?;
     tx.put_message(&place, &row)
 }
 

@@ -17,13 +17,26 @@ use crate::tx::Tx;
 use crate::versions::JOINS;
 
 pub(crate) fn create_log<S: Store>(tx: &mut Tx<'_, S>, command: &CreateLog) -> Done {
-    let CreateLog { namespace, name, partitions, settings } = command;
-    if lookup::find_queue(&tx.rows, lookup::namespace(&tx.rows, namespace)?, Name::queue("name", name)?)?
-        .is_some()
+    let CreateLog {
+        namespace,
+        name,
+        partitions,
+        settings,
+    } = command;
+    if lookup::find_queue(
+        &tx.rows,
+        lookup::namespace(&tx.rows, namespace)?,
+        Name::queue("name", name)?,
+    )?
+    .is_some()
     {
         return Err(Refusal::QueueExists(name.clone()).into());
     }
-    let create = CreateQueue { namespace: namespace.clone(), name: name.clone(), ..CreateQueue::default() };
+    let create = CreateQueue {
+        namespace: namespace.clone(),
+        name: name.clone(),
+        ..CreateQueue::default()
+    };
     tx.whole(|tx| {
         create_queue(tx, &create)?;
         let id = lookup::queue(&tx.rows, namespace, name)?;
@@ -31,7 +44,16 @@ pub(crate) fn create_log<S: Store>(tx: &mut Tx<'_, S>, command: &CreateLog) -> D
         configure(tx, id, settings)?;
         if *partitions > 1 {
             let partitions = *partitions;
-            set_count(tx, &PartitionQueue { create, partitions, ..PartitionQueue::default() }, id, 0)?;
+            set_count(
+                tx,
+                &PartitionQueue {
+                    create,
+                    partitions,
+                    ..PartitionQueue::default()
+                },
+                id,
+                0,
+            )?;
         }
         Ok(Reply::Done)
     })
@@ -50,10 +72,17 @@ pub(crate) fn trim_log<S: Store>(tx: &mut Tx<'_, S>, command: &TrimLog) -> Done 
     let bounds = tx.queue(id)?.log_bounds(0);
     let offset = command.offset.unwrap_or(bounds.end);
     if offset > bounds.end {
-        return Err(Refusal::OutOfRange { position: offset, first: bounds.start, next: bounds.end }.into());
+        return Err(Refusal::OutOfRange {
+            position: offset,
+            first: bounds.start,
+            next: bounds.end,
+        }
+        .into());
     }
     if offset <= bounds.start {
-        return Ok(Reply::Sought { position: bounds.start });
+        return Ok(Reply::Sought {
+            position: bounds.start,
+        });
     }
     log::state(tx, id)?.start = bounds.base + offset;
     let position = tx.queue(id)?.log_bounds(0).start;
@@ -62,17 +91,29 @@ pub(crate) fn trim_log<S: Store>(tx: &mut Tx<'_, S>, command: &TrimLog) -> Done 
 }
 
 /// A queue that has to be a log.
-pub(super) fn find<S: Store>(tx: &mut Tx<'_, S>, namespace: &str, name: &str) -> Result<QueueId, Stop> {
+pub(super) fn find<S: Store>(
+    tx: &mut Tx<'_, S>,
+    namespace: &str,
+    name: &str,
+) -> Result<QueueId, Stop> {
     let id = lookup::queue(&tx.rows, namespace, name)?;
-    let problem =
-        || format!("{name:?} is an ordinary queue; this needs a topic that a Kafka client has created");
+    let problem = || {
+        format!("{name:?} is an ordinary queue; this needs a topic that a Kafka client has created")
+    };
     match tx.queue(id)?.log {
         Some(_) => Ok(id),
-        None => Err(Refusal::Invalid { field: "queue", problem: problem().into() }.into()),
+        None => Err(Refusal::Invalid {
+            field: "queue",
+            problem: problem().into(),
+        }
+        .into()),
     }
 }
 
-pub(crate) fn log_settings(rows: &impl Read, id: QueueId) -> Result<Option<LogSettings>, StoreError> {
+pub(crate) fn log_settings(
+    rows: &impl Read,
+    id: QueueId,
+) -> Result<Option<LogSettings>, StoreError> {
     row::get(rows, &key::log_rows(id, LogRow::Settings))
 }
 
@@ -85,7 +126,13 @@ pub(super) fn configure<S: Store>(
     tx.put_message(&key::log_rows(id, LogRow::Settings), settings)?;
     let base = tx.next_position(id)?;
     let queue = tx.queue(id)?;
-    queue.log.get_or_insert_with(|| Log { base, ..Log::default() }).compaction = settings.compaction;
+    queue
+        .log
+        .get_or_insert_with(|| Log {
+            base,
+            ..Log::default()
+        })
+        .compaction = settings.compaction;
     let before = std::mem::replace(&mut queue.settings.retain, settings.retain());
     log::size::configure(tx, id)?;
     // Since version 7, the other settings decide which bytes count.

@@ -33,11 +33,20 @@ pub(super) fn take<S: Store>(
     };
     match known {
         // After a later change, the partition answers again.
-        Some((id, row)) if at == Some(0) && sent.answers == row.defined && sent.known > row.known => {
+        Some((id, row))
+            if at == Some(0) && sent.answers == row.defined && sent.known > row.known =>
+        {
             let own = definitions::of(tx, id, &name)?;
             let known = sent.known;
             // The highest origin lets it replace a queue of another kind.
-            definitions::adopt(tx, namespace, Definition { origin: u64::MAX, ..union(sent, &own) })?;
+            definitions::adopt(
+                tx,
+                namespace,
+                Definition {
+                    origin: u64::MAX,
+                    ..union(sent, &own)
+                },
+            )?;
             let (id, _) = lookup::whole_queue(&tx.rows, namespace, &name)?;
             if let Some(new) = &mut tx.queue(id)?.partitioning {
                 new.origin = id.queue;
@@ -55,14 +64,20 @@ pub(super) fn take<S: Store>(
             let own = definitions::of(tx, id, &name)?;
             // Its number stays the lost one until partition 0 has that.
             definitions::adopt(tx, namespace, apply_change(own, sent))?;
-            let answer =
-                Definition { known: row.defined, answers: number, ..definitions::of(tx, id, &name)? };
+            let answer = Definition {
+                known: row.defined,
+                answers: number,
+                ..definitions::of(tx, id, &name)?
+            };
             send_to(tx, space, plain, row.own, &answer, 1).map(drop)
         }
         _ => {
             if let Some((id, _)) = known.filter(|(_, row)| row.defined == sent.known) {
                 // Partition 0 has this queue's definition, so it is the same queue under another id.
-                tx.queue(id)?.partitioning.iter_mut().for_each(|row| row.origin = sent.origin);
+                tx.queue(id)?
+                    .partitioning
+                    .iter_mut()
+                    .for_each(|row| row.origin = sent.origin);
             }
             definitions::adopt(tx, namespace, sent)?;
             definitions::set_defined(tx, space, &name, number)
@@ -83,14 +98,25 @@ macro_rules! take_changed {
 /// not fit the newer settings is dropped.
 fn apply_change(mut own: Definition, mut sent: Definition) -> Definition {
     let Some(before) = sent.before.take() else {
-        return Definition { origin: sent.origin, ..union(own, &sent) };
+        return Definition {
+            origin: sent.origin,
+            ..union(own, &sent)
+        };
     };
-    for old in own.subs.extract_if(.., |sub| sent.changed_subs.contains(&sub.name)) {
-        let Some(new) = sent.subs.iter_mut().find(|sub| sub.name == old.name) else { continue };
+    for old in own
+        .subs
+        .extract_if(.., |sub| sent.changed_subs.contains(&sub.name))
+    {
+        let Some(new) = sent.subs.iter_mut().find(|sub| sub.name == old.name) else {
+            continue;
+        };
         *new = match before.subs.iter().find(|sub| sub.name == old.name) {
             Some(before) => changed_sub(old, before, new),
             // One that is created again keeps its backlog.
-            None => SubDefinition { start: Start::default(), ..new.clone() },
+            None => SubDefinition {
+                start: Start::default(),
+                ..new.clone()
+            },
         };
     }
     let mut queue = own.queue;
@@ -101,16 +127,31 @@ fn apply_change(mut own: Definition, mut sent: Definition) -> Definition {
         take_changed!(log, before, after; retention_ms, retention_bytes, compaction);
         let is_changed =
             |config: &&LogConfig| before.configs.contains(config) != after.configs.contains(config);
-        let changed = Vec::from_iter(before.configs.iter().chain(&after.configs).filter(is_changed));
-        log.configs.retain(|config| changed.iter().all(|other| other.name != config.name));
-        log.configs.extend(after.configs.iter().filter(is_changed).cloned());
+        let changed = Vec::from_iter(
+            before
+                .configs
+                .iter()
+                .chain(&after.configs)
+                .filter(is_changed),
+        );
+        log.configs
+            .retain(|config| changed.iter().all(|other| other.name != config.name));
+        log.configs
+            .extend(after.configs.iter().filter(is_changed).cloned());
     }
     queue.retain = own.log.as_ref().map_or(queue.retain, LogSettings::retain);
     own.queue = settings::resolve_queue(&queue).unwrap_or(own.queue);
-    Definition { origin: sent.origin, ..union(own, &sent) }
+    Definition {
+        origin: sent.origin,
+        ..union(own, &sent)
+    }
 }
 
-fn changed_sub(mut own: SubDefinition, before: &SubDefinition, after: &SubDefinition) -> SubDefinition {
+fn changed_sub(
+    mut own: SubDefinition,
+    before: &SubDefinition,
+    after: &SubDefinition,
+) -> SubDefinition {
     let mut new = own.settings;
     take_changed!(new, before.settings, after.settings; lease_ms, backoff_first_ms, backoff_last_ms, jitter_percent);
     take_changed!(new, before.settings, after.settings; max_attempts, on_exhausted, auto_ack, max_lag, on_lag, max_deaths);
@@ -122,10 +163,18 @@ fn changed_sub(mut own: SubDefinition, before: &SubDefinition, after: &SubDefini
 /// The newer definition, with the subscriptions that only the other has: they may hold messages too.
 fn union(mut newer: Definition, other: &Definition) -> Definition {
     for sub in &other.subs {
-        if newer.subs.len() < SUBSCRIPTIONS_MAX && newer.subs.iter().all(|known| known.name != sub.name) {
+        if newer.subs.len() < SUBSCRIPTIONS_MAX
+            && newer.subs.iter().all(|known| known.name != sub.name)
+        {
             newer.subs.push(sub.clone());
         }
     }
-    newer.queue.priorities &= newer.subs.iter().all(|sub| sub.settings.order() == Order::None);
-    Definition { partitions: newer.partitions.max(other.partitions), ..newer }
+    newer.queue.priorities &= newer
+        .subs
+        .iter()
+        .all(|sub| sub.settings.order() == Order::None);
+    Definition {
+        partitions: newer.partitions.max(other.partitions),
+        ..newer
+    }
 }

@@ -36,8 +36,21 @@ pub(super) struct Messages<'a> {
 
 impl<'a> Messages<'a> {
     /// As a client publishes them.
-    pub(super) fn new(lengths: &'a [u32], bytes: &'a Bytes, attributes: u32, producer: u64) -> Self {
-        Self { lengths, bytes, attributes, producer, forwarded: false, is_copy: false, link: None }
+    pub(super) fn new(
+        lengths: &'a [u32],
+        bytes: &'a Bytes,
+        attributes: u32,
+        producer: u64,
+    ) -> Self {
+        Self {
+            lengths,
+            bytes,
+            attributes,
+            producer,
+            forwarded: false,
+            is_copy: false,
+            link: None,
+        }
     }
 
     /// A part of them, published in the same way.
@@ -45,7 +58,12 @@ impl<'a> Messages<'a> {
     where
         'a: 'p,
     {
-        Messages { lengths: &part.lengths, bytes: &part.messages, attributes: part.attributes, ..self }
+        Messages {
+            lengths: &part.lengths,
+            bytes: &part.messages,
+            attributes: part.attributes,
+            ..self
+        }
     }
 
     pub(super) fn omitted(&self) -> u32 {
@@ -77,7 +95,11 @@ impl<'a> Messages<'a> {
     /// The lengths with a shared body.
     pub(super) fn whole_lengths(&self) -> Cow<'a, [u32]> {
         match self.link {
-            Some(link) => self.lengths.iter().map(|length| length + link.omitted()).collect(),
+            Some(link) => self
+                .lengths
+                .iter()
+                .map(|length| length + link.omitted())
+                .collect(),
             None => self.lengths.into(),
         }
     }
@@ -91,10 +113,18 @@ impl<'a> Messages<'a> {
     }
 
     /// Whether a queue takes what is special about them.
-    pub(super) fn check_attributes<S: Store>(&self, tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), Stop> {
+    pub(super) fn check_attributes<S: Store>(
+        &self,
+        tx: &mut Tx<'_, S>,
+        queue: QueueId,
+    ) -> Result<(), Stop> {
         if self.attributes & PRIORITISED != 0 && !tx.queue(queue)?.settings.priorities {
             let problem = "priorities are not enabled in the queue's settings";
-            return Err(Refusal::Invalid { field: "priority", problem: problem.into() }.into());
+            return Err(Refusal::Invalid {
+                field: "priority",
+                problem: problem.into(),
+            }
+            .into());
         }
         let row = tx.queue(queue)?;
         // Compaction leaves a copy without a key alone, which is better than blocking its outbox.
@@ -102,7 +132,11 @@ impl<'a> Messages<'a> {
         let keys_only = row.settings.retain.latest_per_key || is_compacted;
         if keys_only && self.heads().any(|message| message.key.is_empty()) {
             let problem = "required, because the queue retains the latest message per key";
-            return Err(Refusal::Invalid { field: "key", problem: problem.into() }.into());
+            return Err(Refusal::Invalid {
+                field: "key",
+                problem: problem.into(),
+            }
+            .into());
         }
         Ok(())
     }
@@ -110,7 +144,12 @@ impl<'a> Messages<'a> {
     /// Some of the messages, by their numbers in ascending order: lengths, bytes and attributes. They are
     /// copied, because a chunk is one stretch of bytes. `plain` and `offsets` are from the methods of those
     /// names.
-    pub(super) fn some(&self, plain: &Bytes, numbers: &[usize], offsets: &[usize]) -> (Vec<u32>, Bytes, u32) {
+    pub(super) fn some(
+        &self,
+        plain: &Bytes,
+        numbers: &[usize],
+        offsets: &[usize],
+    ) -> (Vec<u32>, Bytes, u32) {
         let mut lengths = Vec::new();
         let mut bytes = BytesMut::new();
         let mut found = 0;
@@ -137,21 +176,30 @@ impl<'a> Messages<'a> {
     /// Each message, without its body and content type if the batch is compressed. One that cannot be read
     /// was not admitted, and is empty.
     pub(super) fn heads(&self) -> impl Iterator<Item = Message> {
-        self.encoded_heads().map(|head| Message::decode(head.fields).unwrap_or_default())
+        self.encoded_heads()
+            .map(|head| Message::decode(head.fields).unwrap_or_default())
     }
 
     /// Whether each is a record with a null value.
     pub(super) fn are_tombstones(&self) -> bool {
-        self.encoded_heads().all(|head| RecordFields::of(head.fields).has_null_body)
+        self.encoded_heads()
+            .all(|head| RecordFields::of(head.fields).has_null_body)
     }
 
     fn encoded_heads(&self) -> impl Iterator<Item = Head> {
-        let lengths = if self.is_compressed() { &[] } else { self.lengths };
+        let lengths = if self.is_compressed() {
+            &[]
+        } else {
+            self.lengths
+        };
         let mut at = 0;
         let plain = lengths.iter().map(move |length| {
             let from = at;
             at += *length as usize;
-            Head { fields: self.bytes.slice(from..at), body_bytes: None }
+            Head {
+                fields: self.bytes.slice(from..at),
+                body_bytes: None,
+            }
         });
         compression::heads(self.bytes).chain(plain)
     }

@@ -9,7 +9,9 @@ use quorate_simpoint::{Bug, planted};
 
 use crate::command::OpenProducer;
 use crate::error::{Done, Stop};
-use crate::limits::{PRODUCER_TTL_MS_DEFAULT, PRODUCER_TTL_MS_MAX, PRODUCER_TTL_MS_MIN, PRODUCERS_MAX};
+use crate::limits::{
+    PRODUCER_TTL_MS_DEFAULT, PRODUCER_TTL_MS_MAX, PRODUCER_TTL_MS_MIN, PRODUCERS_MAX,
+};
 use crate::lookup;
 use crate::names::ProducerName;
 use crate::reply::{ProducerOpened, Refusal, Reply};
@@ -42,15 +44,26 @@ pub(crate) fn open_producer<S: Store>(tx: &mut Tx<'_, S>, command: &OpenProducer
     row.ttl_ms = ttl_ms;
     row.used_at_ms = used_at_ms;
     row.idle_check_ms = idle_check_ms;
-    let opened = ProducerOpened { producer: id, epoch: row.epoch, last_seq: row.last_seq };
+    let opened = ProducerOpened {
+        producer: id,
+        epoch: row.epoch,
+        last_seq: row.last_seq,
+    };
     tx.rows.delete(&deadline_producer(old_check_ms, id))?;
-    tx.rows.insert(&deadline_producer(idle_check_ms, id), Bytes::new())?;
+    tx.rows
+        .insert(&deadline_producer(idle_check_ms, id), Bytes::new())?;
     Ok(Reply::ProducerOpened(opened))
 }
 
 /// How long the session is remembered without use.
 pub(crate) fn ttl_ms(given: u64) -> Result<u64, Refusal> {
-    in_range("ttl_ms", given, PRODUCER_TTL_MS_DEFAULT, PRODUCER_TTL_MS_MIN, PRODUCER_TTL_MS_MAX)
+    in_range(
+        "ttl_ms",
+        given,
+        PRODUCER_TTL_MS_DEFAULT,
+        PRODUCER_TTL_MS_MIN,
+        PRODUCER_TTL_MS_MAX,
+    )
 }
 
 fn missing(id: u64) -> StoreError {
@@ -61,8 +74,10 @@ fn missing(id: u64) -> StoreError {
 fn add<S: Store>(tx: &mut Tx<'_, S>, namespace: u32, name: ProducerName<'_>) -> Result<u64, Stop> {
     let counts = tx.namespace(namespace)?;
     if counts.producers >= PRODUCERS_MAX {
-        let refusal =
-            Refusal::LimitReached { what: "producer sessions in a namespace", limit: PRODUCERS_MAX };
+        let refusal = Refusal::LimitReached {
+            what: "producer sessions in a namespace",
+            limit: PRODUCERS_MAX,
+        };
         return Err(refusal.into());
     }
     counts.producers += 1;
@@ -70,7 +85,12 @@ fn add<S: Store>(tx: &mut Tx<'_, S>, namespace: u32, name: ProducerName<'_>) -> 
     ids.last_producer += 1;
     tx.put_message(&key::ids(), &ids)?;
     let id = ids.last_producer;
-    tx.rows.insert(&key::producer_name(namespace, name), row::of_u64(id))?;
-    *tx.find_producer(id)? = Some(Producer { namespace, name: name.as_str().into(), ..Producer::default() });
+    tx.rows
+        .insert(&key::producer_name(namespace, name), row::of_u64(id))?;
+    *tx.find_producer(id)? = Some(Producer {
+        namespace,
+        name: name.as_str().into(),
+        ..Producer::default()
+    });
     Ok(id)
 }

@@ -6,7 +6,9 @@ use quorate_terms::partitions::bind;
 use super::create_queue::create_queue;
 use super::definitions;
 use super::local_keys;
-use crate::command::{Cargo, Definition, Op, Order, Parcel, PartitionQueue, QueueOptions, Start, StartKind};
+use crate::command::{
+    Cargo, Definition, Op, Order, Parcel, PartitionQueue, QueueOptions, Start, StartKind,
+};
 use crate::error::{Done, Stop};
 use crate::exchanges::options;
 use crate::lookup;
@@ -20,16 +22,30 @@ use crate::tx::Tx;
 use crate::versions::{JOINS, OUTBOXES};
 
 pub(crate) fn partition_queue<S: Store>(tx: &mut Tx<'_, S>, command: &PartitionQueue) -> Done {
-    let PartitionQueue { ref create, partitions, raises, .. } = *command;
+    let PartitionQueue {
+        ref create,
+        partitions,
+        raises,
+        ..
+    } = *command;
     tx.whole(|tx| {
-        let reply = if raises { Reply::Done } else { create_queue(tx, create)? };
+        let reply = if raises {
+            Reply::Done
+        } else {
+            create_queue(tx, create)?
+        };
         let (id, before) = lookup::whole_queue(&tx.rows, &create.namespace, &create.name)?;
         match reply {
             Reply::QueueCreated { created: false, .. } if before == partitions => return Ok(reply),
             Reply::QueueCreated { created: false, .. } => {
                 let name = create.name.clone();
                 let settings = "partitions".into();
-                return Err(Refusal::SettingsDiffer { is_queue: true, name, settings }.into());
+                return Err(Refusal::SettingsDiffer {
+                    is_queue: true,
+                    name,
+                    settings,
+                }
+                .into());
             }
             Reply::Done if before != partitions => check_raise(tx, id, before, command)?,
             _ => {}
@@ -46,16 +62,33 @@ pub(super) fn set_count<S: Store>(
     id: QueueId,
     before: u32,
 ) -> Result<(), Stop> {
-    let PartitionQueue { ref create, partitions, lacks_partitions, .. } = *command;
+    let PartitionQueue {
+        ref create,
+        partitions,
+        lacks_partitions,
+        ..
+    } = *command;
     let targets_end = local_keys::on_count(tx, id, before, command)?;
-    definitions::set_partitions(tx, id, &bind(&create.namespace, 0), &create.name, partitions, id.queue)?;
+    definitions::set_partitions(
+        tx,
+        id,
+        &bind(&create.namespace, 0),
+        &create.name,
+        partitions,
+        id.queue,
+    )?;
     let mut definition = definitions::of(tx, id, &create.name)?;
     definition.used_partitions = definition.used_partitions.min(before);
     check(tx, id, &definition)?;
     if lacks_partitions {
         return Err(Refusal::TooFewPartitions(partitions).into());
     }
-    send(tx, (id.namespace, &create.namespace), definition, targets_end)
+    send(
+        tx,
+        (id.namespace, &create.namespace),
+        definition,
+        targets_end,
+    )
 }
 
 fn check_raise<S: Store>(
@@ -77,13 +110,19 @@ fn check_raise<S: Store>(
     } else {
         return Ok(());
     };
-    Err(Refusal::Invalid { field: "partitions", problem: problem.into() }.into())
+    Err(Refusal::Invalid {
+        field: "partitions",
+        problem: problem.into(),
+    }
+    .into())
 }
 
 /// Applies an operation. If it changes a partitioned queue, the other partitions get the result.
 pub(super) fn apply<S: Store>(tx: &mut Tx<'_, S>, mut op: Op) -> Done {
     let is_relayed = tx.version >= OUTBOXES && op.relayed_namespace().is_some();
-    let Some((namespace, name)) = op.defines().filter(|_| is_relayed) else { return op.apply(tx) };
+    let Some((namespace, name)) = op.defines().filter(|_| is_relayed) else {
+        return op.apply(tx);
+    };
     let (id, partitions) = match lookup::whole_queue(tx.rows.uncounted(), namespace, name) {
         Ok(found @ (_, 2..)) => found,
         Ok(_) | Err(Stop::Refused(_)) => return op.apply(tx),
@@ -107,21 +146,34 @@ pub(super) fn apply<S: Store>(tx: &mut Tx<'_, S>, mut op: Op) -> Done {
         let mut before = definitions::of(tx, id, &name)?;
         let has_workers = matches!(&op, Op::CreateSub(one) if !one.is_share_group);
         let reply = op.apply(tx)?;
-        let targets_end = if has_workers { local_keys::on_workers(tx, id, partitions)? } else { partitions };
+        let targets_end = if has_workers {
+            local_keys::on_workers(tx, id, partitions)?
+        } else {
+            partitions
+        };
         let mut after = definitions::of(tx, id, &name)?;
         if after.partitions > 0 {
             check(tx, id, &after)?;
         }
         if after != before {
             let is_new = |name: &String| before.subs.iter().all(|old| old.name != *name);
-            after.subs.iter_mut().filter(|sub| is_new(&sub.name)).for_each(|sub| sub.start = start);
+            after
+                .subs
+                .iter_mut()
+                .filter(|sub| is_new(&sub.name))
+                .for_each(|sub| sub.start = start);
             let differing = |one: &Definition, other: &Definition| {
                 Vec::from_iter(
-                    one.subs.iter().filter(|sub| !other.subs.contains(sub)).map(|sub| sub.name.clone()),
+                    one.subs
+                        .iter()
+                        .filter(|sub| !other.subs.contains(sub))
+                        .map(|sub| sub.name.clone()),
                 )
             };
             after.changed_subs = [differing(&before, &after), differing(&after, &before)].concat();
-            before.subs.retain(|sub| after.changed_subs.contains(&sub.name));
+            before
+                .subs
+                .retain(|sub| after.changed_subs.contains(&sub.name));
             after.before = Some(before.into());
             send(tx, (id.namespace, &namespace), after, targets_end)?;
         }
@@ -150,9 +202,11 @@ fn start_of(op: &Op) -> Result<Start, Refusal> {
 fn check<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, definition: &Definition) -> Result<(), Stop> {
     for sub in &definition.subs {
         if sub.settings.order() == Order::Total {
-            return Err(
-                unsupported("order", "total order, since its partitions are independent; use key").into()
-            );
+            return Err(unsupported(
+                "order",
+                "total order, since its partitions are independent; use key",
+            )
+            .into());
         }
         if sub.options.rate != 0 || sub.options.max_concurrency != 0 {
             let what = "rate or concurrency limits, since each partition would apply them alone";
@@ -160,9 +214,20 @@ fn check<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, definition: &Definition) -> 
         }
     }
     // The other options act where a message is published, which is partition 0.
-    let QueueOptions { auto_delete, expires_ms, single_active, ready_limit, dead_letter, .. } =
-        options::of(tx, id)?.unwrap_or_default().options;
-    if auto_delete || expires_ms != 0 || single_active || ready_limit.is_some() || dead_letter.is_some() {
+    let QueueOptions {
+        auto_delete,
+        expires_ms,
+        single_active,
+        ready_limit,
+        dead_letter,
+        ..
+    } = options::of(tx, id)?.unwrap_or_default().options;
+    if auto_delete
+        || expires_ms != 0
+        || single_active
+        || ready_limit.is_some()
+        || dead_letter.is_some()
+    {
         let what = "AMQP options such as auto-delete, expiry, a single active consumer, a length limit or a \
                     dead-letter exchange; use its own settings and a forward rule";
         return Err(unsupported("options", what).into());
@@ -176,11 +241,17 @@ fn check<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, definition: &Definition) -> 
 }
 
 pub(super) fn exclusive() -> Refusal {
-    unsupported("role", "an exclusive consumer, since each partition has its own sessions")
+    unsupported(
+        "role",
+        "an exclusive consumer, since each partition has its own sessions",
+    )
 }
 
 fn unsupported(field: &'static str, what: &str) -> Refusal {
-    Refusal::Invalid { field, problem: format!("a partitioned queue does not support {what}").into() }
+    Refusal::Invalid {
+        field,
+        problem: format!("a partitioned queue does not support {what}").into(),
+    }
 }
 
 /// Sends a definition from partition 0 to the others.
@@ -213,14 +284,31 @@ pub(super) fn send_to<S: Store>(
     definition: &Definition,
     targets_end: u32,
 ) -> Result<u64, Stop> {
-    let namespace = if namespace.is_empty() { "default" } else { namespace }.into();
-    let to = Transit { namespace, source, cargo: Cargo::Definitions.into(), ..Transit::default() };
+    let namespace = if namespace.is_empty() {
+        "default"
+    } else {
+        namespace
+    }
+    .into();
+    let to = Transit {
+        namespace,
+        source,
+        cargo: Cargo::Definitions.into(),
+        ..Transit::default()
+    };
     transit::check_room(tx, id, &to)?;
     let encoded = definition.encode_to_vec();
-    let parcel =
-        Parcel { lengths: vec![encoded.len() as u32], messages: encoded.into(), ..Parcel::default() };
-    let stored =
-        StoredParcel { parcel, targets_end, queue: definition.name.clone(), ..StoredParcel::default() };
+    let parcel = Parcel {
+        lengths: vec![encoded.len() as u32],
+        messages: encoded.into(),
+        ..Parcel::default()
+    };
+    let stored = StoredParcel {
+        parcel,
+        targets_end,
+        queue: definition.name.clone(),
+        ..StoredParcel::default()
+    };
     transit::push(tx, id, to, stored)?;
     Ok(tx.sent.span.map_or(0, |span| span.last))
 }

@@ -13,7 +13,10 @@ const EXAMINED: usize = 4;
 
 /// The number below which the partition has everything of the command's outbox.
 pub(super) fn next(rows: &impl Read, namespace: u32, command: &Relay) -> Result<u64, StoreError> {
-    let marker = number(rows, &key::passed(namespace, command.source, &command.queue))?;
+    let marker = number(
+        rows,
+        &key::passed(namespace, command.source, &command.queue),
+    )?;
     Ok(marker.max(number(rows, &key::passed_floor(namespace, command.source))?))
 }
 
@@ -36,7 +39,9 @@ pub(super) fn advance<S: Store>(
     // The floor takes over from the markers that it covers: a relay of a deposed leader may still arrive.
     let mut from = place.next();
     for _ in 0..if before == 0 { EXAMINED } else { 0 } {
-        let Some((found, value)) = tx.rows.first(&from, &all.end())? else { break };
+        let Some((found, value)) = tx.rows.first(&from, &all.end())? else {
+            break;
+        };
         let found = Key::read(&found)?;
         if row::to_u64(&value)? <= known.max(command.floor) {
             tx.rows.remove(&found, &value)?;
@@ -47,12 +52,18 @@ pub(super) fn advance<S: Store>(
 }
 
 /// Before a queue is deleted: takes over the markers that version 6 has stored with it.
-pub(super) fn keep_older<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId, name: &str) -> Result<(), StoreError> {
+pub(super) fn keep_older<S: Store>(
+    tx: &mut Tx<'_, S>,
+    queue: QueueId,
+    name: &str,
+) -> Result<(), StoreError> {
     let all = key::of_queue(Table::Relayed, queue);
     let mut from = all.clone();
     while let Some((found, value)) = tx.rows.first(&from, &all.end())? {
         from = Key::read(&found)?.next();
-        let Some(with_source) = found.strip_suffix(&[Cargo::Unplaced as u8]) else { continue };
+        let Some(with_source) = found.strip_suffix(&[Cargo::Unplaced as u8]) else {
+            continue;
+        };
         let place = key::passed(queue.namespace, key::Fields::of(with_source).u32()?, name);
         let row::Relayed { next, .. } = row::decode(&found, value)?;
         if next > number(&tx.rows, &place)? {

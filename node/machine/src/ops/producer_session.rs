@@ -17,7 +17,11 @@ pub(super) fn current_in<'t, S: Store>(
     producer: u64,
     epoch: u64,
 ) -> Result<&'t mut Producer, Stop> {
-    if tx.find_producer(producer)?.as_ref().is_some_and(|row| row.namespace != namespace) {
+    if tx
+        .find_producer(producer)?
+        .as_ref()
+        .is_some_and(|row| row.namespace != namespace)
+    {
         return Err(Refusal::UnknownProducer.into());
     }
     current(tx, producer, epoch)
@@ -29,19 +33,33 @@ pub(super) fn current<'t, S: Store>(
     producer: u64,
     epoch: u64,
 ) -> Result<&'t mut Producer, Stop> {
-    let row = tx.find_producer(producer)?.as_mut().ok_or(Refusal::UnknownProducer)?;
+    let row = tx
+        .find_producer(producer)?
+        .as_mut()
+        .ok_or(Refusal::UnknownProducer)?;
     if row.epoch != epoch && !planted(Bug::EpochNotChecked) {
-        return Err(Refusal::ProducerFenced { given: epoch, current: row.epoch }.into());
+        return Err(Refusal::ProducerFenced {
+            given: epoch,
+            current: row.epoch,
+        }
+        .into());
     }
     Ok(row)
 }
 
 /// Removes a session; its id is not used again, so that its receipts can wait for the sweep.
 pub(super) fn forget_producer<S: Store>(tx: &mut Tx<'_, S>, id: u64) -> Result<(), StoreError> {
-    let Some(row) = tx.find_producer(id)?.take() else { return Ok(()) };
-    tx.rows.delete(&key::producer_name(row.namespace, ProducerName::stored(&row.name)?))?;
-    tx.rows.delete(&key::deadline_producer(row.idle_check_ms, id))?;
+    let Some(row) = tx.find_producer(id)?.take() else {
+        return Ok(());
+    };
+    tx.rows.delete(&key::producer_name(
+        row.namespace,
+        ProducerName::stored(&row.name)?,
+    ))?;
+    tx.rows
+        .delete(&key::deadline_producer(row.idle_check_ms, id))?;
     let counts = tx.namespace(row.namespace)?;
     counts.producers = counts.producers.saturating_sub(1);
-    tx.rows.insert(&key::garbage_producer(id), bytes::Bytes::new())
+    tx.rows
+        .insert(&key::garbage_producer(id), bytes::Bytes::new())
 }

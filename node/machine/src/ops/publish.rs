@@ -22,7 +22,12 @@ use crate::tx::Tx;
 use crate::versions::PAGED_LANES;
 
 pub(crate) fn publish<S: Store>(tx: &mut Tx<'_, S>, command: Publish) -> Done {
-    let Publish { lengths, messages: bytes, attributes, .. } = &command;
+    let Publish {
+        lengths,
+        messages: bytes,
+        attributes,
+        ..
+    } = &command;
     let lengths = &lengths[..];
     let attributes = *attributes;
     let all = Messages::new(lengths, bytes, attributes, command.producer);
@@ -38,11 +43,26 @@ pub(crate) fn publish<S: Store>(tx: &mut Tx<'_, S>, command: Publish) -> Done {
     let known = check_session(tx, id.namespace, &command)?;
     let (mut positions, earlier) = receipts(tx, id, &command, known)?;
     let rest = all.slice(known as usize..lengths.len())?;
-    let plan =
-        append::plan_or_defer(tx, id, Messages { lengths: &lengths[known as usize..], bytes: &rest, ..all })?;
+    let plan = append::plan_or_defer(
+        tx,
+        id,
+        Messages {
+            lengths: &lengths[known as usize..],
+            bytes: &rest,
+            ..all
+        },
+    )?;
     if planted(Bug::DedupIgnored) && known > 0 {
         let again = all.slice(0..known as usize)?;
-        append::write(tx, id, Messages { lengths: &lengths[..known as usize], bytes: &again, ..all })?;
+        append::write(
+            tx,
+            id,
+            Messages {
+                lengths: &lengths[..known as usize],
+                bytes: &again,
+                ..all
+            },
+        )?;
     }
 
     let count = lengths.len() as u64;
@@ -53,10 +73,20 @@ pub(crate) fn publish<S: Store>(tx: &mut Tx<'_, S>, command: Publish) -> Done {
     row.last_seq = row.last_seq.max(command.first_seq + count - 1);
     let acked_seq = row.acked_seq;
     let mut seq = command.first_seq + known;
-    for PositionRun { first_position, count, duplicate } in plan.carry_out(tx)? {
+    for PositionRun {
+        first_position,
+        count,
+        duplicate,
+    } in plan.carry_out(tx)?
+    {
         let count = u64::from(count);
         let transit = tx.sent.span.filter(|_| first_position == 0);
-        let run = ProducerRun { queue: id.queue, first_position, count, transit };
+        let run = ProducerRun {
+            queue: id.queue,
+            first_position,
+            count,
+            transit,
+        };
         keep_receipts(tx, command.producer, seq, run)?;
         push(&mut positions, first_position, count, duplicate);
         seq += count;
@@ -73,28 +103,48 @@ fn reply(positions: Vec<PositionRun>, transit: Option<Span>) -> Reply {
 }
 
 /// Checks the session and the sequence. Returns how many of the messages it published before.
-fn check_session<S: Store>(tx: &mut Tx<'_, S>, namespace: u32, command: &Publish) -> Result<u64, Stop> {
+fn check_session<S: Store>(
+    tx: &mut Tx<'_, S>,
+    namespace: u32,
+    command: &Publish,
+) -> Result<u64, Stop> {
     let row = current_in(tx, namespace, command.producer, command.epoch)?;
     let first = command.first_seq;
     let count = command.lengths.len() as u64;
     if command.acked_seq > row.last_seq {
-        let problem =
-            format!("{} is beyond the last published sequence number, {}", command.acked_seq, row.last_seq);
-        return Err(Refusal::Invalid { field: "acked_seq", problem: problem.into() }.into());
+        let problem = format!(
+            "{} is beyond the last published sequence number, {}",
+            command.acked_seq, row.last_seq
+        );
+        return Err(Refusal::Invalid {
+            field: "acked_seq",
+            problem: problem.into(),
+        }
+        .into());
     }
     let acked = row.acked_seq.max(command.acked_seq);
     if first <= acked {
-        return Err(Refusal::ReceiptForgotten { given: first, acked }.into());
+        return Err(Refusal::ReceiptForgotten {
+            given: first,
+            acked,
+        }
+        .into());
     }
     if first - 1 > row.last_seq {
-        return Err(Refusal::SequenceGap { given: first, last: row.last_seq }.into());
+        return Err(Refusal::SequenceGap {
+            given: first,
+            last: row.last_seq,
+        }
+        .into());
     }
     let known = count.min(row.last_seq - (first - 1));
     // `first` is at most one above the last, so these sums stay far below the type's end.
     if known < count && first + count - 1 - acked > PRODUCER_UNACKED_MAX {
-        return Err(
-            Refusal::LimitReached { what: "unacknowledged receipts", limit: PRODUCER_UNACKED_MAX }.into()
-        );
+        return Err(Refusal::LimitReached {
+            what: "unacknowledged receipts",
+            limit: PRODUCER_UNACKED_MAX,
+        }
+        .into());
     }
     Ok(known)
 }
@@ -113,7 +163,9 @@ fn receipts<S: Store>(
     let end = command.first_seq + known;
     while seq < end {
         let from = key::producer_runs(command.producer);
-        let found = tx.rows.last(&from, &key::producer_run(command.producer, seq).next())?;
+        let found = tx
+            .rows
+            .last(&from, &key::producer_run(command.producer, seq).next())?;
         let (key, value) = found.ok_or_else(|| lost(seq))?;
         let first_seq = key::last_u64(&key)?;
         let run: ProducerRun = row::decode(&key, value)?;
@@ -126,12 +178,20 @@ fn receipts<S: Store>(
                 "sequence number {seq} was already used for another queue, or for a deleted queue of this \
                  name"
             );
-            return Err(Refusal::Invalid { field: "queue", problem: problem.into() }.into());
+            return Err(Refusal::Invalid {
+                field: "queue",
+                problem: problem.into(),
+            }
+            .into());
         }
         let count = (run.count - skipped).min(end - seq);
         push(
             &mut positions,
-            if run.transit.is_some() { 0 } else { run.first_position + skipped },
+            if run.transit.is_some() {
+                0
+            } else {
+                run.first_position + skipped
+            },
             count,
             true,
         );
@@ -160,24 +220,42 @@ fn keep_receipts<S: Store>(
             && last.transit.is_none()
             && last.first_position + last.count == run.first_position;
         if continues {
-            let joined = ProducerRun { count: last.count + run.count, ..last };
-            return tx.rows.replace(&Key::read(&key)?, Some(&value), joined.encode_to_vec().into());
+            let joined = ProducerRun {
+                count: last.count + run.count,
+                ..last
+            };
+            return tx.rows.replace(
+                &Key::read(&key)?,
+                Some(&value),
+                joined.encode_to_vec().into(),
+            );
         }
     }
-    tx.rows.insert(&key::producer_run(producer, first_seq), run.encode_to_vec().into())
+    tx.rows.insert(
+        &key::producer_run(producer, first_seq),
+        run.encode_to_vec().into(),
+    )
 }
 
 /// Forgets the rows whose receipts the producer has, as far as there is room: nobody asks for the others any
 /// more, and the next publish goes on.
-fn drop_receipts<S: Store>(tx: &mut Tx<'_, S>, producer: u64, acked_seq: u64) -> Result<(), StoreError> {
+fn drop_receipts<S: Store>(
+    tx: &mut Tx<'_, S>,
+    producer: u64,
+    acked_seq: u64,
+) -> Result<(), StoreError> {
     let from = key::producer_runs(producer);
     let to = key::producer_run(producer, acked_seq).next();
     let mut dropped = 0;
     while dropped < RECEIPTS_DROPPED_MIN || !tx.is_full() {
-        let Some((key, value)) = tx.rows.first(&from, &to)? else { break };
+        let Some((key, value)) = tx.rows.first(&from, &to)? else {
+            break;
+        };
         dropped += 1;
         let run: ProducerRun = row::decode(&key, value.clone())?;
-        let last_seq = key::last_u64(&key)?.saturating_add(run.count).saturating_sub(1);
+        let last_seq = key::last_u64(&key)?
+            .saturating_add(run.count)
+            .saturating_sub(1);
         if last_seq > acked_seq {
             break;
         }

@@ -19,7 +19,11 @@ use crate::versions::{BATCHED, JOINS, OUTBOXES};
 use crate::{joins, quotas};
 
 /// The version of a key; 0 if it is absent.
-pub(super) fn version<S: Store>(tx: &Tx<'_, S>, namespace: u32, key: KvKey<'_>) -> Result<u64, StoreError> {
+pub(super) fn version<S: Store>(
+    tx: &Tx<'_, S>,
+    namespace: u32,
+    key: KvKey<'_>,
+) -> Result<u64, StoreError> {
     let found: Option<Value> = row::get(&tx.rows, &key::kv(namespace, key))?;
     Ok(found.map_or(0, |value| value.version))
 }
@@ -51,7 +55,10 @@ pub(super) fn write<S: Store>(
     let name = KvKey::of(&put.key)?;
     let key = key::kv(namespace, name);
     let stored = tx.rows.get(&key)?;
-    let old: Option<Value> = stored.clone().map(|value| row::decode(&key, value)).transpose()?;
+    let old: Option<Value> = stored
+        .clone()
+        .map(|value| row::decode(&key, value))
+        .transpose()?;
     let from = tx.numbers_from()?;
     let mut counts = *tx.namespace(namespace)?;
     counts.last_version = (counts.last_version + 1).max(from);
@@ -59,9 +66,12 @@ pub(super) fn write<S: Store>(
     let size = |value: &[u8]| (put.key.len() + value.len()) as u64;
     if let Some(old) = &old {
         uncount(&mut counts, &put.key, old);
-        joins::index_rows(namespace, name, old).iter().try_for_each(|row| tx.rows.remove(row, &[]))?;
+        joins::index_rows(namespace, name, old)
+            .iter()
+            .try_for_each(|row| tx.rows.remove(row, &[]))?;
         if old.expires_ms != 0 {
-            tx.rows.remove(&key::deadline_kv(old.expires_ms, namespace, name), &[])?;
+            tx.rows
+                .remove(&key::deadline_kv(old.expires_ms, namespace, name), &[])?;
         }
     }
     if put.delete {
@@ -79,17 +89,31 @@ pub(super) fn write<S: Store>(
                 check_growth(tx.namespace(namespace)?, &counts)?;
                 // An open fan-in may exceed the quota when it ends, so it needs quota like a new key.
                 let reopens = |old: &&Value| tx.version >= JOINS && joins::reopens(put, &old.value);
-                let before = old.as_ref().filter(|old| !reopens(old)).map_or(0, |old| size(&old.value));
+                let before = old
+                    .as_ref()
+                    .filter(|old| !reopens(old))
+                    .map_or(0, |old| size(&old.value));
                 quotas::check_stored(tx, namespace, size(&put.value).saturating_sub(before))?;
             }
         }
-        let expires_ms = if put.ttl_ms == 0 { 0 } else { tx.now_ms.saturating_add(put.ttl_ms) };
+        let expires_ms = if put.ttl_ms == 0 {
+            0
+        } else {
+            tx.now_ms.saturating_add(put.ttl_ms)
+        };
         if expires_ms != 0 {
-            tx.rows.insert(&key::deadline_kv(expires_ms, namespace, name), Bytes::new())?;
+            tx.rows
+                .insert(&key::deadline_kv(expires_ms, namespace, name), Bytes::new())?;
         }
         *tx.namespace(namespace)? = counts;
         let is_join = matches!(writer, Writer::Join { .. });
-        let value = Value { version, value: put.value.clone(), expires_ms, is_record, is_join };
+        let value = Value {
+            version,
+            value: put.value.clone(),
+            expires_ms,
+            is_record,
+            is_join,
+        };
         for row in joins::index_rows(namespace, name, &value) {
             tx.rows.insert(&row, Bytes::new())?;
         }
@@ -107,11 +131,18 @@ pub(super) fn write<S: Store>(
 fn check_growth(before: &Namespace, after: &Namespace) -> Result<(), Refusal> {
     let quotas = after.quotas();
     if after.records > before.records {
-        quotas::check("idempotency_keys", after.records, quotas.idempotency_keys_max())?;
+        quotas::check(
+            "idempotency_keys",
+            after.records,
+            quotas.idempotency_keys_max(),
+        )?;
     }
     if after.kv_keys > before.kv_keys.max(quotas.keys_max()) {
         quotas::check("keys", after.kv_keys, quotas.keys)?;
-        return Err(Refusal::LimitReached { what: "keys in the KV of a namespace", limit: KV_KEYS_MAX });
+        return Err(Refusal::LimitReached {
+            what: "keys in the KV of a namespace",
+            limit: KV_KEYS_MAX,
+        });
     }
     if after.kv_bytes > before.kv_bytes.max(quotas.kv_bytes_max()) {
         return Err(Refusal::LimitReached {
@@ -125,11 +156,19 @@ fn check_growth(before: &Namespace, after: &Namespace) -> Result<(), Refusal> {
 fn check_reserve(before: &Namespace, after: &Namespace) -> Result<(), Refusal> {
     let quotas = after.quotas();
     if after.kv_keys > before.kv_keys {
-        quotas::check("keys", after.kv_keys.saturating_sub(KV_RESERVE_KEYS), quotas.keys_max())?;
+        quotas::check(
+            "keys",
+            after.kv_keys.saturating_sub(KV_RESERVE_KEYS),
+            quotas.keys_max(),
+        )?;
     }
     if after.kv_bytes > before.kv_bytes {
         for limit in [quotas.bytes, quotas.kv_bytes_max()] {
-            quotas::check("bytes", after.kv_bytes.saturating_sub(KV_RESERVE_BYTES), limit)?;
+            quotas::check(
+                "bytes",
+                after.kv_bytes.saturating_sub(KV_RESERVE_BYTES),
+                limit,
+            )?;
         }
     }
     Ok(())
@@ -159,5 +198,8 @@ pub(super) fn expire<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<(), Sto
 }
 
 fn changed(namespace: u32, key: &str) -> Effect {
-    Effect::KvChanged { namespace, key: crate::effect::key_hash(key) }
+    Effect::KvChanged {
+        namespace,
+        key: crate::effect::key_hash(key),
+    }
 }

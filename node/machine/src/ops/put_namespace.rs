@@ -31,7 +31,9 @@ pub(crate) fn put_namespace<S: Store>(tx: &mut Tx<'_, S>, command: &PutNamespace
     }
     let known = lookup::find_namespace(&tx.rows, name)?;
     match (known, command.quotas) {
-        (Some(_), _) if given == 0 => return Err(Refusal::NamespaceExists(command.name.clone()).into()),
+        (Some(_), _) if given == 0 => {
+            return Err(Refusal::NamespaceExists(command.name.clone()).into());
+        }
         (Some(id), quotas) => {
             let current = tx.namespace(id)?.revision.max(1);
             if given != current {
@@ -49,7 +51,9 @@ pub(crate) fn put_namespace<S: Store>(tx: &mut Tx<'_, S>, command: &PutNamespace
         }
         (None, _) => return Err(Refusal::UnknownNamespace(command.name.clone()).into()),
     }
-    Ok(Reply::Updated { revision: given + 1 })
+    Ok(Reply::Updated {
+        revision: given + 1,
+    })
 }
 
 pub(super) fn change(row: &mut Namespace, revision: u64, quotas: Quotas) {
@@ -59,7 +63,10 @@ pub(super) fn change(row: &mut Namespace, revision: u64, quotas: Quotas) {
 
 pub(super) fn check_limit(all: &Namespaces) -> Result<(), Refusal> {
     if all.count + all.placed >= NAMESPACES_MAX {
-        return Err(Refusal::LimitReached { what: "namespaces", limit: NAMESPACES_MAX });
+        return Err(Refusal::LimitReached {
+            what: "namespaces",
+            limit: NAMESPACES_MAX,
+        });
     }
     Ok(())
 }
@@ -90,7 +97,10 @@ pub(super) fn bury<S: Store>(
     if ends.max(floor) != floor {
         // Only a recovered shard 0 can have one already.
         let former: Option<Ends> = row::get(&tx.rows, &key::namespace_tombstone(name))?;
-        tx.put_message(&key::namespace_tombstone(name), &ends.max(former.unwrap_or_default()))?;
+        tx.put_message(
+            &key::namespace_tombstone(name),
+            &ends.max(former.unwrap_or_default()),
+        )?;
         all.tombstones += u64::from(former.is_none());
         if all.tombstones > NAMESPACES_MAX {
             forget_one(tx, all)?;
@@ -100,7 +110,11 @@ pub(super) fn bury<S: Store>(
 }
 
 /// Returns the new namespace's id. Its numbers start at `floor` or above.
-pub(super) fn create<S: Store>(tx: &mut Tx<'_, S>, name: Name<'_>, floor: Ends) -> Result<u32, StoreError> {
+pub(super) fn create<S: Store>(
+    tx: &mut Tx<'_, S>,
+    name: Name<'_>,
+    floor: Ends,
+) -> Result<u32, StoreError> {
     let mut all: Namespaces = row::get(&tx.rows, &key::namespaces())?.unwrap_or_default();
     let begin = unbury(tx, &mut all, name)?.max(floor);
     all.count += 1;
@@ -108,7 +122,8 @@ pub(super) fn create<S: Store>(tx: &mut Tx<'_, S>, name: Name<'_>, floor: Ends) 
     ids.last_namespace = ids.last_namespace.max(NAMESPACE_DEFAULT) + 1;
     tx.put_message(&key::ids(), &ids)?;
     tx.put_message(&key::namespaces(), &all)?;
-    tx.rows.insert(&key::namespace_name(name), row::of_u32(ids.last_namespace))?;
+    tx.rows
+        .insert(&key::namespace_name(name), row::of_u32(ids.last_namespace))?;
     let row = tx.namespace(ids.last_namespace)?;
     row.floor_position = begin.position;
     row.floor_token = begin.token;
@@ -120,23 +135,53 @@ pub(super) fn delete<S: Store>(tx: &mut Tx<'_, S>, id: u32, name: Name<'_>) -> R
     let row = *tx.namespace(id)?;
     let keys = row.kv_keys + row.records;
     let may_dispose = tx.version >= JOINS && row.queues == 0 && keys > 0 && !tx.is_full();
-    let disposable = if may_dispose { read::disposable_keys(&tx.rows, id)? } else { Vec::new() };
+    let disposable = if may_dispose {
+        read::disposable_keys(&tx.rows, id)?
+    } else {
+        Vec::new()
+    };
     if row.queues > 0 || keys > disposable.len() as u64 {
-        return Err(Refusal::NamespaceInUse { queues: row.queues, keys }.into());
+        return Err(Refusal::NamespaceInUse {
+            queues: row.queues,
+            keys,
+        }
+        .into());
     }
-    let has = |all: Key| tx.rows.uncounted().first(&all, &all.end()).map(|found| found.is_some());
+    let has = |all: Key| {
+        tx.rows
+            .uncounted()
+            .first(&all, &all.end())
+            .map(|found| found.is_some())
+    };
     if row.exchanges > 0 || has(key::bindings(id))? {
-        return Err(Refusal::InUse { name: name.as_str().into(), what: "exchanges" }.into());
+        return Err(Refusal::InUse {
+            name: name.as_str().into(),
+            what: "exchanges",
+        }
+        .into());
     }
     if has(key::transits(id))? {
-        return Err(Refusal::InUse { name: name.as_str().into(), what: "messages in transit" }.into());
+        return Err(Refusal::InUse {
+            name: name.as_str().into(),
+            what: "messages in transit",
+        }
+        .into());
     }
-    let has_relayed = has(key::of_queue(Table::Relayed, QueueId::shared(id)))? || has(key::all_passed(id))?;
+    let has_relayed =
+        has(key::of_queue(Table::Relayed, QueueId::shared(id)))? || has(key::all_passed(id))?;
     if has(key::avoided(id))? {
         tx.rows.delete(&key::avoided(id))?;
     }
     for key in disposable {
-        super::put::put(tx, id, &Put { key, delete: true, ..Put::default() })?;
+        super::put::put(
+            tx,
+            id,
+            &Put {
+                key,
+                delete: true,
+                ..Put::default()
+            },
+        )?;
     }
     let mut all: Namespaces = row::get(&tx.rows, &key::namespaces())?.unwrap_or_default();
     all.count = all.count.saturating_sub(1);
@@ -147,16 +192,31 @@ pub(super) fn delete<S: Store>(tx: &mut Tx<'_, S>, id: u32, name: Name<'_>) -> R
         tx.rows.insert(&key::garbage_namespace(id), Bytes::new())?;
     }
     // Sessions of producers end by themselves, what deleted queues left is swept: then nothing is left of it.
-    let Namespace { producers, consumers, bytes, pinned_bytes, inbound, .. } = row;
-    *tx.namespace(id)? =
-        Namespace { producers, consumers, bytes, pinned_bytes, inbound, ..Namespace::default() };
+    let Namespace {
+        producers,
+        consumers,
+        bytes,
+        pinned_bytes,
+        inbound,
+        ..
+    } = row;
+    *tx.namespace(id)? = Namespace {
+        producers,
+        consumers,
+        bytes,
+        pinned_bytes,
+        inbound,
+        ..Namespace::default()
+    };
     Ok(())
 }
 
 /// One of the remembered names becomes part of the floor.
 fn forget_one<S: Store>(tx: &mut Tx<'_, S>, all: &mut Namespaces) -> Result<(), StoreError> {
     let tombstones = key::all(Table::NamespaceTombstone);
-    let Some((key, value)) = tx.rows.first(&tombstones, &tombstones.end())? else { return Ok(()) };
+    let Some((key, value)) = tx.rows.first(&tombstones, &tombstones.end())? else {
+        return Ok(());
+    };
     let ends: Ends = row::decode(&key, value.clone())?;
     all.floor = Some(all.floor.unwrap_or_default().max(ends));
     all.tombstones = all.tombstones.saturating_sub(1);

@@ -17,14 +17,26 @@ use crate::tx::Tx;
 use crate::versions::OUTBOXES;
 
 pub(crate) fn put_user<S: Store>(tx: &mut Tx<'_, S>, command: PutUser) -> Done {
-    let PutUser { name, revision: given, user } = command;
-    let progress = if tx.version >= OUTBOXES { catalogue::owned(tx)? } else { Default::default() };
+    let PutUser {
+        name,
+        revision: given,
+        user,
+    } = command;
+    let progress = if tx.version >= OUTBOXES {
+        catalogue::owned(tx)?
+    } else {
+        Default::default()
+    };
     let name_key = key::user(UserName::of(&name)?);
     let before: Option<row::User> = row::get(&tx.rows, &name_key)?;
     match &before {
         Some(_) if given == 0 => return Err(Refusal::UserExists(name).into()),
         Some(row) if given != row.revision => {
-            return Err(Refusal::RevisionChanged { given, current: row.revision }.into());
+            return Err(Refusal::RevisionChanged {
+                given,
+                current: row.revision,
+            }
+            .into());
         }
         None if given != 0 || user.is_none() => return Err(Refusal::UnknownUser(name).into()),
         _ => {}
@@ -32,7 +44,11 @@ pub(crate) fn put_user<S: Store>(tx: &mut Tx<'_, S>, command: PutUser) -> Done {
     let mut access: Access = row::get(&tx.rows, &key::access())?.unwrap_or_default();
     access.users = access.users + u64::from(user.is_some()) - u64::from(before.is_some());
     if access.users > USERS_MAX {
-        return Err(Refusal::LimitReached { what: "users", limit: USERS_MAX }.into());
+        return Err(Refusal::LimitReached {
+            what: "users",
+            limit: USERS_MAX,
+        }
+        .into());
     }
     let was_admin = before.as_ref().is_some_and(|row| row.user.is_admin());
     access.admins =
@@ -56,7 +72,13 @@ pub(crate) fn put_user<S: Store>(tx: &mut Tx<'_, S>, command: PutUser) -> Done {
             tx.put_message(&name_key, &row::User { id, revision, user })?;
             tx.put_message(&key::caller(id), &row::Caller { revision, name })?;
             // From the first user on, nobody is just anybody.
-            tx.put_message(&key::caller(0), &row::Caller { revision: 1, name: String::new() })?;
+            tx.put_message(
+                &key::caller(0),
+                &row::Caller {
+                    revision: 1,
+                    name: String::new(),
+                },
+            )?;
         }
         None => {
             tx.rows.delete(&name_key)?;

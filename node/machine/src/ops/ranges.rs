@@ -57,7 +57,14 @@ impl Range {
             Outcome::Retry | Outcome::Release if range.delay_ms > BACKOFF_MS_MAX => {
                 let found = range.delay_ms;
                 let limit = BACKOFF_MS_MAX;
-                return refused("delay_ms", Problem::Over { found, limit, unit: "ms" });
+                return refused(
+                    "delay_ms",
+                    Problem::Over {
+                        found,
+                        limit,
+                        unit: "ms",
+                    },
+                );
             }
             Outcome::Extend if !matches!(range.delay_ms, 0 | LEASE_MS_MIN..=LEASE_MS_MAX) => {
                 let found = range.delay_ms;
@@ -73,7 +80,10 @@ impl Range {
         };
         if reason != 0 {
             if reason == SettleRange::REASON_TOO_LONG {
-                return invalid("reason", &format!("is longer than {REASON_BYTES_MAX} bytes"));
+                return invalid(
+                    "reason",
+                    &format!("is longer than {REASON_BYTES_MAX} bytes"),
+                );
             }
             if reasons.get(reason as usize - 1).is_none() {
                 return invalid("reason", "index is outside the list of reasons");
@@ -82,7 +92,14 @@ impl Range {
         let first = range.first_position;
         let first_token = range.first_token;
         let delay_ms = range.delay_ms;
-        Ok(Self { first, end, first_token, outcome, delay_ms, reason })
+        Ok(Self {
+            first,
+            end,
+            first_token,
+            outcome,
+            delay_ms,
+            reason,
+        })
     }
 
     /// Whether its messages may revoke what is leased behind them: such ranges are carried out last.
@@ -100,11 +117,19 @@ impl Range {
     }
 
     /// When its messages are ready again after their failed attempt `attempt`.
-    pub(super) fn retried<S: Store>(&self, tx: &Tx<'_, S>, attempt: u32, settings: &Settings) -> Again {
+    pub(super) fn retried<S: Store>(
+        &self,
+        tx: &Tx<'_, S>,
+        attempt: u32,
+        settings: &Settings,
+    ) -> Again {
         // 0 selects the backoff, so 1 stands for no delay: later messages must not overtake these.
         match self.delay_ms == 1 && tx.version >= OUTBOXES {
             true => Again::Now,
-            false => Again::At(tx.now_ms.saturating_add(self.backoff_ms(attempt, settings, tx.now_ms))),
+            false => Again::At(
+                tx.now_ms
+                    .saturating_add(self.backoff_ms(attempt, settings, tx.now_ms)),
+            ),
         }
     }
 
@@ -114,7 +139,10 @@ impl Range {
         }
         // 2^30 times the shortest first backoff is above the longest last one.
         let doublings = attempt.saturating_sub(1).min(32);
-        let full_ms = settings.backoff_first_ms.saturating_mul(1 << doublings).min(settings.backoff_last_ms);
+        let full_ms = settings
+            .backoff_first_ms
+            .saturating_mul(1 << doublings)
+            .min(settings.backoff_last_ms);
         let mut seed = [0; 16];
         seed[..8].copy_from_slice(&self.first_token.to_be_bytes());
         seed[8..].copy_from_slice(&now_ms.to_be_bytes());
@@ -142,7 +170,9 @@ impl Range {
         for run in runs::held(&tx.rows, sub, consumer, self.first, self.end)? {
             let from = run.first.max(self.first);
             let to = run.end().min(self.end);
-            let State::Leased { first_token, .. } = run.state else { continue };
+            let State::Leased { first_token, .. } = run.state else {
+                continue;
+            };
             let current = first_token + (from - run.first) == self.token(from);
             if current || planted(Bug::StaleSettleAccepted) {
                 self.refuse(bounds, at, from, &mut refused);
@@ -166,8 +196,10 @@ impl Range {
             from,
             1,
             tail,
-            self.first.saturating_add(1u64.saturating_sub(self.first_token)),
-            self.first.saturating_add(next_token.saturating_sub(self.first_token)),
+            self.first
+                .saturating_add(1u64.saturating_sub(self.first_token)),
+            self.first
+                .saturating_add(next_token.saturating_sub(self.first_token)),
             to,
         ];
         cuts.sort_unstable();
@@ -177,21 +209,37 @@ impl Range {
             if start >= stop {
                 continue;
             }
-            let refusal = if never(start) { Refusal::NeverLeased } else { Refusal::StaleLease };
+            let refusal = if never(start) {
+                Refusal::NeverLeased
+            } else {
+                Refusal::StaleLease
+            };
             push(refused, start, stop - start, self.token(start), refusal);
         }
     }
 }
 
-fn push(refused: &mut Vec<NotSettled>, first_position: u64, count: u64, first_token: u64, refusal: Refusal) {
+fn push(
+    refused: &mut Vec<NotSettled>,
+    first_position: u64,
+    count: u64,
+    first_token: u64,
+    refusal: Refusal,
+) {
     // The messages of a settle are fewer than SETTLE_MESSAGES_MAX.
     let count = count as u32;
     match refused.last_mut() {
         Some(last)
-            if last.refusal == refusal && last.first_position + u64::from(last.count) == first_position =>
+            if last.refusal == refusal
+                && last.first_position + u64::from(last.count) == first_position =>
         {
             last.count += count;
         }
-        _ => refused.push(NotSettled { first_position, count, first_token, refusal }),
+        _ => refused.push(NotSettled {
+            first_position,
+            count,
+            first_token,
+            refusal,
+        }),
     }
 }

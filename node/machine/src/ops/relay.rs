@@ -25,21 +25,29 @@ use crate::versions::JOINS;
 use crate::{lookup, outbox};
 
 pub(crate) fn relay<S: Store>(tx: &mut Tx<'_, S>, command: &Relay) -> Done {
-    let is_by_name =
-        tx.version >= JOINS && command.cargo() == Cargo::Unplaced && !planted(Bug::MarkerDiesWithQueue);
+    let is_by_name = tx.version >= JOINS
+        && command.cargo() == Cargo::Unplaced
+        && !planted(Bug::MarkerDiesWithQueue);
     let queue = match command.queue.as_str() {
         "" => QueueId::shared(lookup::namespace(&tx.rows, &command.namespace)?),
         name => match lookup::queue(&tx.rows, &command.namespace, name) {
             Err(Stop::Refused(_)) if planted(Bug::RelayOvertakesDefinition) => {
                 let next = command.parcels.last().map_or(0, Parcel::end);
-                return Ok(Reply::Relayed { next, blocked: None, onward: None });
+                return Ok(Reply::Relayed {
+                    next,
+                    blocked: None,
+                    onward: None,
+                });
             }
             // A missing namespace proves nothing: a node with an old catalogue sends to the wrong shard.
             Err(Stop::Refused(refusal @ Refusal::UnknownQueue(_))) => {
                 let mut taken = 0;
                 if is_by_name {
-                    taken =
-                        passed::next(&tx.rows, lookup::namespace(&tx.rows, &command.namespace)?, command)?;
+                    taken = passed::next(
+                        &tx.rows,
+                        lookup::namespace(&tx.rows, &command.namespace)?,
+                        command,
+                    )?;
                 }
                 return without_queue(command, taken, refusal);
             }
@@ -49,29 +57,59 @@ pub(crate) fn relay<S: Store>(tx: &mut Tx<'_, S>, command: &Relay) -> Done {
     if command.cargo() == Cargo::Placed {
         // The queue was deleted and created again, and one of the two partitions does not know yet.
         let origin = tx.queue(queue)?.origin();
-        if command.parcels.iter().any(|parcel| Some(parcel.origin) != origin) {
+        if command
+            .parcels
+            .iter()
+            .any(|parcel| Some(parcel.origin) != origin)
+        {
             return Err(Refusal::UnknownQueue(command.queue.clone()).into());
         }
         // Partition 0 is behind another only after a data loss, and would stay so.
-        let own = tx.queue(queue)?.partitioning.as_ref().filter(|row| row.own > 0);
-        if own.is_some_and(|row| command.parcels.iter().any(|parcel| parcel.defined > row.defined)) {
+        let own = tx
+            .queue(queue)?
+            .partitioning
+            .as_ref()
+            .filter(|row| row.own > 0);
+        if own.is_some_and(|row| {
+            command
+                .parcels
+                .iter()
+                .any(|parcel| parcel.defined > row.defined)
+        }) {
             let problem = "an earlier change of it has not reached this partition yet".into();
-            return Err(Refusal::Invalid { field: "queue", problem }.into());
+            return Err(Refusal::Invalid {
+                field: "queue",
+                problem,
+            }
+            .into());
         }
     }
     let place = key::relayed(queue, command.source, command.cargo());
     let mut before: Relayed = row::get(&tx.rows, &place)?.unwrap_or_default();
     if is_by_name {
-        before.next = before.next.max(passed::next(&tx.rows, queue.namespace, command)?);
+        before.next = before
+            .next
+            .max(passed::next(&tx.rows, queue.namespace, command)?);
     }
-    tx.placing = if command.cargo().is_passed_on() { Placing::Passing } else { Placing::Arrived };
-    let mut next = if planted(Bug::RelayRepeatStored) { 0 } else { before.next };
+    tx.placing = if command.cargo().is_passed_on() {
+        Placing::Passing
+    } else {
+        Placing::Arrived
+    };
+    let mut next = if planted(Bug::RelayRepeatStored) {
+        0
+    } else {
+        before.next
+    };
     let mut blocked = None;
     for parcel in &command.parcels {
-        tx.sent.via =
-            transit::is_passing(tx).then_some(Via { source: command.source, number: parcel.number });
+        tx.sent.via = transit::is_passing(tx).then_some(Via {
+            source: command.source,
+            number: parcel.number,
+        });
         tx.sent.is_behind = parcel.is_behind && command.cargo() == Cargo::Joins;
-        let taken = Joining::of(parcel).during(tx, |tx| take(tx, (command, queue), parcel, &mut next));
+        let taken =
+            Joining::of(parcel).during(tx, |tx| take(tx, (command, queue), parcel, &mut next));
         tx.sent.via = None;
         tx.sent.is_behind = false;
         match taken {
@@ -84,25 +122,49 @@ pub(crate) fn relay<S: Store>(tx: &mut Tx<'_, S>, command: &Relay) -> Done {
     }
     if is_by_name {
         passed::advance(tx, queue.namespace, command, next)?;
-        return Ok(Reply::Relayed { next, blocked, onward: None });
+        return Ok(Reply::Relayed {
+            next,
+            blocked,
+            onward: None,
+        });
     }
-    let is_repeat = command.parcels.first().is_some_and(|first| first.number < before.next);
+    let is_repeat = command
+        .parcels
+        .first()
+        .is_some_and(|first| first.number < before.next);
     // An answer to a definition leads to the next one, which would wait behind this relay.
-    let sent = tx.sent.span.filter(|_| command.cargo() != Cargo::Definitions && !transit::is_passing(tx));
+    let sent = tx
+        .sent
+        .span
+        .filter(|_| command.cargo() != Cargo::Definitions && !transit::is_passing(tx));
     let onward = Span::join(before.onward.filter(|_| is_repeat), sent);
     if next > before.next {
         tx.put_message(&place, &Relayed { next, onward })?;
     }
-    Ok(Reply::Relayed { next, blocked, onward })
+    Ok(Reply::Relayed {
+        next,
+        blocked,
+        onward,
+    })
 }
 
 /// Skips the parcels that a deleted queue had taken, and the copies that an exchange routed to it, which its
 /// deletion would have removed as well. The others wait until the queue exists.
 fn without_queue(command: &Relay, taken: u64, refusal: Refusal) -> Done {
     let is_gone = |parcel: &&Parcel| parcel.is_routed || parcel.end() <= taken;
-    let Some(last) = command.parcels.iter().take_while(is_gone).last() else { return Err(refusal.into()) };
-    let blocked = command.parcels.iter().any(|parcel| !is_gone(&parcel)).then(|| Box::new(refusal));
-    Ok(Reply::Relayed { next: last.end().max(taken), blocked, onward: None })
+    let Some(last) = command.parcels.iter().take_while(is_gone).last() else {
+        return Err(refusal.into());
+    };
+    let blocked = command
+        .parcels
+        .iter()
+        .any(|parcel| !is_gone(&parcel))
+        .then(|| Box::new(refusal));
+    Ok(Reply::Relayed {
+        next: last.end().max(taken),
+        blocked,
+        onward: None,
+    })
 }
 
 /// Stores the messages of a parcel from `next` on, and advances that.
@@ -124,7 +186,16 @@ fn take<S: Store>(
         let lengths = &parcel.lengths[at..at + step];
         let bytes = parcel.messages.slice(offset..offset + size(lengths));
         let some = Messages::new(lengths, &bytes, parcel.attributes, 0);
-        match store(tx, to, Messages { forwarded: parcel.is_forwarded, is_copy: true, ..some }, parcel) {
+        match store(
+            tx,
+            to,
+            Messages {
+                forwarded: parcel.is_forwarded,
+                is_copy: true,
+                ..some
+            },
+            parcel,
+        ) {
             // The queue may have room for fewer.
             Err(Stop::Refused(_)) if step > 1 => step = 1,
             stored => {
@@ -147,8 +218,10 @@ fn store<S: Store>(
     mut messages: Messages<'_>,
     parcel: &Parcel,
 ) -> Result<(), Stop> {
-    let invalid =
-        |e: prost::DecodeError| Refusal::Invalid { field: "parcels", problem: e.to_string().into() };
+    let invalid = |e: prost::DecodeError| Refusal::Invalid {
+        field: "parcels",
+        problem: e.to_string().into(),
+    };
     if command.cargo() == Cargo::Joins {
         let join = Join::decode(messages.bytes.clone()).map_err(invalid)?;
         return joins::take_relayed(tx, queue.namespace, &command.namespace, &join);
@@ -159,12 +232,30 @@ fn store<S: Store>(
         return tx.whole(|tx| lost_definitions::take(tx, partition, parcel.number, definition));
     }
     if queue == QueueId::shared(queue.namespace) {
-        let Messages { lengths, bytes, attributes, .. } = messages;
+        let Messages {
+            lengths,
+            bytes,
+            attributes,
+            ..
+        } = messages;
         let queue = command.queue.clone();
         let lengths = lengths.to_vec();
-        let publish = vec![PublishTo { queue, lengths, messages: bytes.clone(), attributes }];
+        let publish = vec![PublishTo {
+            queue,
+            lengths,
+            messages: bytes.clone(),
+            attributes,
+        }];
         let namespace = command.namespace.clone();
-        return super::transact(tx, &Transact { namespace, publish, ..Transact::default() }).map(drop);
+        return super::transact(
+            tx,
+            &Transact {
+                namespace,
+                publish,
+                ..Transact::default()
+            },
+        )
+        .map(drop);
     }
     let is_passed_on = transit::is_passing(tx) && tx.queue(queue)?.partitioning.is_some();
     if !messages.forwarded && !is_passed_on {
@@ -176,7 +267,9 @@ fn store<S: Store>(
         }
         let adapter = Adapter::of(tx, queue)?;
         let all = Vec::from_iter(0..messages.lengths.len() as u32);
-        return Copies::of_batch(queue.namespace, messages).append(tx, queue, &adapter, &all).map(drop);
+        return Copies::of_batch(queue.namespace, messages)
+            .append(tx, queue, &adapter, &all)
+            .map(drop);
     }
     // Their source has checked that, or could not. A queue without priorities still gets them.
     if !tx.queue(queue)?.settings.priorities {

@@ -24,19 +24,30 @@ pub(super) fn require<S: Store>(
     let found = match &require.condition {
         None => {
             let problem = "a precondition is empty or unsupported by this version";
-            return Err(Refusal::Invalid { field: "require", problem: problem.into() }.into());
+            return Err(Refusal::Invalid {
+                field: "require",
+                problem: problem.into(),
+            }
+            .into());
         }
         Some(Condition::Version(RequireVersion { key, version })) => {
             let namespace = lookup::namespace(&tx.rows, &command.namespace)?;
             let found = put::version(tx, namespace, KvKey::of(key)?)?;
             (found != *version).then_some(Found::Version(found))
         }
-        Some(Condition::Tail(RequireTail { queue: name, position })) => {
+        Some(Condition::Tail(RequireTail {
+            queue: name,
+            position,
+        })) => {
             let id = queue(tx, name)?;
             let last = tx.queue(id)?.next_position - 1;
             (last != *position).then_some(Found::Tail(last))
         }
-        Some(Condition::LengthBelow(RequireLengthBelow { queue: name, subscription, length })) => {
+        Some(Condition::LengthBelow(RequireLengthBelow {
+            queue: name,
+            subscription,
+            length,
+        })) => {
             let id = queue(tx, name)?;
             let sub = lookup::sub(&tx.rows, id, subscription)?;
             let row = tx.queue(id)?.clone();
@@ -44,7 +55,11 @@ pub(super) fn require<S: Store>(
             (found >= *length).then_some(Found::Length(found))
         }
         Some(Condition::Held(leases)) => {
-            let LeaseRange { queue: name, subscription, .. } = leases;
+            let LeaseRange {
+                queue: name,
+                subscription,
+                ..
+            } = leases;
             let id = queue(tx, name)?;
             let sub = lookup::sub(&tx.rows, id, subscription)?;
             not_held(tx, sub, leases)?.map(Found::NotHeld)
@@ -52,7 +67,12 @@ pub(super) fn require<S: Store>(
     };
     match found {
         None => Ok(()),
-        Some(found) => Err(Refusal::PreconditionFailed { part: Part::Require, nth, found }.into()),
+        Some(found) => Err(Refusal::PreconditionFailed {
+            part: Part::Require,
+            nth,
+            found,
+        }
+        .into()),
     }
 }
 
@@ -82,7 +102,9 @@ fn not_held<S: Store>(
     let mut at = leases.first_position;
     let end = first.saturating_add(leases.count.into());
     for run in runs::held(&tx.rows, sub, consumer, first, end)? {
-        let State::Leased { first_token, .. } = run.state else { continue };
+        let State::Leased { first_token, .. } = run.state else {
+            continue;
+        };
         let current = first_token.wrapping_sub(run.first) == leases.first_token.wrapping_sub(first);
         if run.first > at || !current {
             break;

@@ -18,13 +18,21 @@ pub(crate) fn reschedule<S: Store>(tx: &mut Tx<'_, S>, command: &Reschedule) -> 
     let queue = lookup::queue(&tx.rows, &command.namespace, &command.queue)?;
     deliver_at(command.deliver_at_ms, tx.now_ms)?;
     if command.position == 0
-        && super::joins::reschedule_untimed(tx, queue, &command.queue, &command.id, command.deliver_at_ms)?
+        && super::joins::reschedule_untimed(
+            tx,
+            queue,
+            &command.queue,
+            &command.id,
+            command.deliver_at_ms,
+        )?
     {
         return Ok(Reply::Done);
     }
     let (position, found) = delayed(tx, queue, (command.position, &command.id))?;
     if command.deliver_at_ms == 0 {
-        found.iter().try_for_each(|(sub, run)| take_out(tx, *sub, run, position))?;
+        found
+            .iter()
+            .try_for_each(|(sub, run)| take_out(tx, *sub, run, position))?;
         return Ok(Reply::Done);
     }
     let deliver_at_ms =
@@ -36,7 +44,9 @@ pub(crate) fn reschedule<S: Store>(tx: &mut Tx<'_, S>, command: &Reschedule) -> 
         if deliver_at_ms <= tx.now_ms {
             make_ready(tx, sub, part)?;
         } else {
-            let state = State::Delayed { at_ms: deliver_at_ms };
+            let state = State::Delayed {
+                at_ms: deliver_at_ms,
+            };
             runs::place(tx, sub, Run { state, ..part })?;
         }
     }
@@ -95,8 +105,9 @@ fn move_times<S: Store>(
     let chunk_key = key::chunk(queue, chunk.first);
     let chunk = Chunk::decode(&chunk_key, row.clone())?;
     for (time_ms, first, count) in expiries(&chunk) {
-        let of_this =
-            |pending: &std::ops::Range<u64>| pending.start < first + u64::from(count) && first < pending.end;
+        let of_this = |pending: &std::ops::Range<u64>| {
+            pending.start < first + u64::from(count) && first < pending.end
+        };
         if pending.iter().any(of_this) {
             note_expiry(tx, queue, time_ms, first, count)?;
         }

@@ -22,7 +22,10 @@ pub(super) fn retry<S: Store>(tx: &mut Tx<'_, S>, copier: &mut Copier) -> Result
             .ok_or_else(|| StoreError("a timer refers to a missing outbox".into()))?;
         if tx.version < OUTBOXES || nth > 0 && tx.rows.touched() >= until {
             // It keeps its time, so that it goes before those that had their turn.
-            tx.rows.insert(&key::deadline_outbox(outbox.due_ms, outbox.id, place), Bytes::new())?;
+            tx.rows.insert(
+                &key::deadline_outbox(outbox.due_ms, outbox.id, place),
+                Bytes::new(),
+            )?;
             continue;
         }
         let blocked = drain(tx, copier, &mut outbox, until)?;
@@ -89,13 +92,18 @@ fn drain<S: Store>(
 /// Whether the source has discarded the copies, by a purge or deletion, and who owns their rule now. A
 /// deleted user never returns, so its copies would wait forever without a successor.
 fn source<S: Store>(tx: &mut Tx<'_, S>, of: &Unsent) -> Result<(bool, Option<Owner>), StoreError> {
-    let Some(queue) = tx.find_queue(of.source())? else { return Ok((true, None)) };
+    let Some(queue) = tx.find_queue(of.source())? else {
+        return Ok((true, None));
+    };
     let is_purged = queue.purges != of.purges;
     if of.staged != 0 {
         return Ok((is_purged, None));
     }
     if of.dead_letter.is_some() {
-        return Ok((is_purged, options::of(tx, of.source())?.and_then(|row| row.owner)));
+        return Ok((
+            is_purged,
+            options::of(tx, of.source())?.and_then(|row| row.owner),
+        ));
     }
     let rule: Option<Forwarding> = match lookup::sub(&tx.rows, of.source(), &of.from_subscription) {
         Ok(sub) => row::get(&tx.rows, &key::forward(sub))?,
@@ -103,5 +111,9 @@ fn source<S: Store>(tx: &mut Tx<'_, S>, of: &Unsent) -> Result<(bool, Option<Own
         Err(Stop::Store(error)) => return Err(error),
     };
     // The owner of a rule with another target has not agreed to this one.
-    Ok((is_purged, rule.filter(|rule| rule.rules.to(of.on()) == of.to).and_then(|rule| rule.owner)))
+    Ok((
+        is_purged,
+        rule.filter(|rule| rule.rules.to(of.on()) == of.to)
+            .and_then(|rule| rule.owner),
+    ))
 }

@@ -31,15 +31,22 @@ pub(super) fn choose<S: Store>(
     if tx.version < JOINS {
         return Ok(row.turn % row.count);
     }
-    let down: AvoidPartitions = row::get(&tx.rows, &key::avoided(queue.namespace))?.unwrap_or_default();
-    let mut to = Transit { queue: row.name.clone(), queue_id: queue.queue, ..Transit::default() };
+    let down: AvoidPartitions =
+        row::get(&tx.rows, &key::avoided(queue.namespace))?.unwrap_or_default();
+    let mut to = Transit {
+        queue: row.name.clone(),
+        queue_id: queue.queue,
+        ..Transit::default()
+    };
     for target in (0..row.count).map(|skipped| (row.turn + skipped) % row.count) {
         if down.partitions.binary_search(&target).is_ok() || is_own_full && target == row.own {
             continue;
         }
         to.target = target;
         let outbox: Option<Transit> = row::get(&tx.rows, &key::transit(queue.namespace, &to))?;
-        if outbox.is_none_or(|outbox| tx.now_ms < outbox.progress_ms.saturating_add(STALLED_OUTBOX_MS)) {
+        if outbox
+            .is_none_or(|outbox| tx.now_ms < outbox.progress_ms.saturating_add(STALLED_OUTBOX_MS))
+        {
             return Ok(target);
         }
     }

@@ -45,18 +45,36 @@ pub(super) fn publish<S: Store>(
     if let (name, Some(source @ 1..)) = partitions::split(&command.namespace) {
         return pass(tx, (namespace, name, source), (command, nth), bounds, done);
     }
-    let PublishTo { lengths, messages, attributes, .. } = &command.publish[nth as usize];
-    let copies = Copies::of_batch(namespace, Messages::new(lengths, messages, *attributes, command.producer));
+    let PublishTo {
+        lengths,
+        messages,
+        attributes,
+        ..
+    } = &command.publish[nth as usize];
+    let copies = Copies::of_batch(
+        namespace,
+        Messages::new(lengths, messages, *attributes, command.producer),
+    );
     let rejected = (command.tolerance() == Tolerance::Rejected).then(BTreeSet::new);
-    let mut batch = Batch { namespace, copies, rejected };
+    let mut batch = Batch {
+        namespace,
+        copies,
+        rejected,
+    };
     let before = count(&command.publish[..nth as usize]);
 
     let targets = batch.route(tx, bounds, command.tolerance())?;
     let mut queues: BTreeMap<&(String, QueueId), Vec<u32>> = BTreeMap::new();
     for (at, targets) in (0..).zip(&targets) {
-        let is_rejected = batch.rejected.as_ref().is_some_and(|rejected| rejected.contains(&at));
-        done.unroutable.extend((targets.is_empty() && !is_rejected).then_some(before + at));
-        targets.iter().for_each(|target| queues.entry(target).or_default().push(at));
+        let is_rejected = batch
+            .rejected
+            .as_ref()
+            .is_some_and(|rejected| rejected.contains(&at));
+        done.unroutable
+            .extend((targets.is_empty() && !is_rejected).then_some(before + at));
+        targets
+            .iter()
+            .for_each(|target| queues.entry(target).or_default().push(at));
     }
     // Partitioned queues go first and are never deferred: the reply has to name what is in transit.
     let mut queues = Vec::from_iter(queues);
@@ -64,33 +82,46 @@ pub(super) fn publish<S: Store>(
     let mut partitioned = BTreeSet::new();
     if tx.namespace(namespace)?.partitioned_queues > 0 {
         for ((name, id), _) in &queues {
-            let found = lookup::find_partitioned(tx.rows.uncounted(), namespace, Name::stored(name)?)?;
+            let found =
+                lookup::find_partitioned(tx.rows.uncounted(), namespace, Name::stored(name)?)?;
             partitioned.extend(found.filter(|(_, count)| *count > 0).map(|_| *id));
         }
         queues.sort_by_key(|((_, id), _)| !partitioned.contains(id));
     }
     for (at, (target @ (queue, id), some)) in queues.into_iter().enumerate() {
-        let has_room =
-            |tx: &mut Tx<'_, S>| Ok::<_, Stop>(at < tx.copies_at_once() && bounds.has_room(tx, *id)?);
-        if tx.version >= OUTBOXES && !partitioned.contains(id) && !(later.is_empty() && has_room(tx)?) {
+        let has_room = |tx: &mut Tx<'_, S>| {
+            Ok::<_, Stop>(at < tx.copies_at_once() && bounds.has_room(tx, *id)?)
+        };
+        if tx.version >= OUTBOXES
+            && !partitioned.contains(id)
+            && !(later.is_empty() && has_room(tx)?)
+        {
             later.push((target, some));
             continue;
         }
         bounds.reach(tx, *id)?;
         let positions = batch.append(tx, *id, &some, bounds)?;
         bounds.check(tx)?;
-        done.published.push(Placed { queue: queue.clone(), positions, nth });
+        done.published.push(Placed {
+            queue: queue.clone(),
+            positions,
+            nth,
+        });
     }
     if !later.is_empty() {
         batch.defer(tx, later, bounds)?;
         done.fan_out = done.fan_out.max(batch.copies.staged);
     }
-    done.rejected.extend(batch.rejected.into_iter().flatten().map(|at| before + at));
+    done.rejected
+        .extend(batch.rejected.into_iter().flatten().map(|at| before + at));
     Ok(batch.copies.release(tx)?)
 }
 
 fn count<'a>(batches: impl IntoIterator<Item = &'a PublishTo>) -> u32 {
-    batches.into_iter().map(|batch| batch.lengths.len() as u32).sum()
+    batches
+        .into_iter()
+        .map(|batch| batch.lengths.len() as u32)
+        .sum()
 }
 
 /// In a partition after the first, the command has the routes. Each queue's copies go to partition 0 in an
@@ -113,25 +144,49 @@ fn pass<S: Store>(
     let mut parcels = BTreeMap::<Vec<usize>, StoredParcel>::new();
     for ExchangeRoute { queue, numbers, id } in &command.exchange_routes {
         let later = numbers[numbers.partition_point(|at| *at < first)..].iter();
-        let some =
-            Vec::from_iter(later.map(|at| (at - first) as usize).take_while(|at| *at < is_routed.len()));
+        let some = Vec::from_iter(
+            later
+                .map(|at| (at - first) as usize)
+                .take_while(|at| *at < is_routed.len()),
+        );
         if some.is_empty() {
             continue;
         }
         some.iter().for_each(|at| is_routed[*at] = true);
         let stored = parcels.entry(some.clone()).or_insert_with(|| {
             let (lengths, messages, attributes) = all.some(&plain, &some, &offsets);
-            let parcel = Parcel { lengths, messages, attributes, is_routed: true, ..Parcel::default() };
-            StoredParcel { parcel, ..StoredParcel::default() }
+            let parcel = Parcel {
+                lengths,
+                messages,
+                attributes,
+                is_routed: true,
+                ..Parcel::default()
+            };
+            StoredParcel {
+                parcel,
+                ..StoredParcel::default()
+            }
         });
         stored.parcel.origin = *id;
         stored.shared = split::pass_parcel(tx, from, queue, stored.clone(), false)?;
         tx.rows.work(some.len() as u64 / 8);
         bounds.check(tx)?;
-        let positions = vec![PositionRun { first_position: 0, count: some.len() as u32, duplicate: false }];
-        done.published.push(Placed { queue: queue.clone(), positions, nth });
+        let positions = vec![PositionRun {
+            first_position: 0,
+            count: some.len() as u32,
+            duplicate: false,
+        }];
+        done.published.push(Placed {
+            queue: queue.clone(),
+            positions,
+            nth,
+        });
     }
-    for ((at, message), _) in (count(earlier)..).zip(all.heads()).zip(is_routed).filter(|(_, is)| !is) {
+    for ((at, message), _) in (count(earlier)..)
+        .zip(all.heads())
+        .zip(is_routed)
+        .filter(|(_, is)| !is)
+    {
         if command.tolerance() == Tolerance::None {
             return Err(Refusal::Unroutable(message.routing_keys()[0].to_string()).into());
         }
@@ -169,12 +224,20 @@ impl Batch {
             bounds.allow_routing();
             if count > ROUTED_COPIES_MAX {
                 let what = "copies of the messages in one batch (publish fewer at a time)";
-                return Err(Refusal::LimitReached { what, limit: ROUTED_COPIES_MAX }.into());
+                return Err(Refusal::LimitReached {
+                    what,
+                    limit: ROUTED_COPIES_MAX,
+                }
+                .into());
             }
         }
         tx.rows.work(count / 8);
         bounds.check(tx)?;
-        let unroutable = self.copies.messages().zip(&targets).find(|(_, queues)| queues.is_empty());
+        let unroutable = self
+            .copies
+            .messages()
+            .zip(&targets)
+            .find(|(_, queues)| queues.is_empty());
         if let (Some((message, _)), Tolerance::None) = (unroutable, tolerance) {
             return Err(Refusal::Unroutable(message.routing_keys()[0].to_string()).into());
         }
@@ -203,7 +266,10 @@ impl Batch {
             }
         }
         for at in some {
-            match (self.copies.append(tx, id, &adapter, &[*at]), &mut self.rejected) {
+            match (
+                self.copies.append(tx, id, &adapter, &[*at]),
+                &mut self.rejected,
+            ) {
                 (Err(Stop::Refused(_)), Some(rejected)) => drop(rejected.insert(*at)),
                 (appended, _) => positions.extend(appended?),
             }
@@ -222,9 +288,10 @@ impl Batch {
     ) -> Result<(), Stop> {
         let counts = *tx.namespace(self.namespace)?;
         let for_all = match fan_out::backlog(&tx.rows, self.namespace)? {
-            Some((messages @ FAN_OUT_PENDING_MAX.., _)) => {
-                Err(Refusal::CopiesPending { messages, bytes: counts.pinned_bytes })
-            }
+            Some((messages @ FAN_OUT_PENDING_MAX.., _)) => Err(Refusal::CopiesPending {
+                messages,
+                bytes: counts.pinned_bytes,
+            }),
             _ => quotas::check_bytes(&counts, self.copies.unshared_bytes()),
         };
         let mut targets = Vec::new();
@@ -234,12 +301,20 @@ impl Batch {
                 false => for_all.clone(),
             };
             match (admitted, &mut self.rejected) {
-                (Ok(()), _) => targets.push(Target { queue: queue.clone(), numbers }),
+                (Ok(()), _) => targets.push(Target {
+                    queue: queue.clone(),
+                    numbers,
+                }),
                 (Err(_), Some(rejected)) => rejected.extend(numbers),
                 (Err(refusal), None) => return Err(refusal.into()),
             }
             bounds.deferred.insert(*id);
         }
-        Ok(fan_out::defer(tx, &mut self.copies, &fan_out::of_publishes(self.namespace), &targets)?)
+        Ok(fan_out::defer(
+            tx,
+            &mut self.copies,
+            &fan_out::of_publishes(self.namespace),
+            &targets,
+        )?)
     }
 }

@@ -38,8 +38,13 @@ pub(crate) fn seek<S: Store>(tx: &mut Tx<'_, S>, command: &Seek) -> Done {
 pub(crate) fn purge<S: Store>(tx: &mut Tx<'_, S>, command: &Purge) -> Done {
     let queue = lookup::queue(&tx.rows, &command.namespace, &command.name)?;
     if tx.queue(queue)?.log.is_some_and(|log| log.undecided != 0) {
-        let problem = "it has an open Kafka transaction, which would lose records; try again when that ends";
-        return Err(Refusal::Invalid { field: "queue", problem: problem.into() }.into());
+        let problem =
+            "it has an open Kafka transaction, which would lose records; try again when that ends";
+        return Err(Refusal::Invalid {
+            field: "queue",
+            problem: problem.into(),
+        }
+        .into());
     }
     let mut subs = Vec::new();
     let mut left = PURGE_HELD_MAX;
@@ -53,7 +58,12 @@ pub(crate) fn purge<S: Store>(tx: &mut Tx<'_, S>, command: &Purge) -> Done {
     let next = row.next_position;
     trace::note_all(tx, queue, (1, next.saturating_sub(1)), EventKind::Purged, 0)?;
     for (name, sub, held) in subs {
-        purge_sub(tx, sub, Name::of("name", &name).map_err(|e| StoreError(e.to_string()))?, held)?;
+        purge_sub(
+            tx,
+            sub,
+            Name::of("name", &name).map_err(|e| StoreError(e.to_string()))?,
+            held,
+        )?;
     }
     // Kafka consumers read a log without a subscription.
     if let Some(log) = &mut tx.queue(queue)?.log {
@@ -78,9 +88,14 @@ fn held_in<S: Store>(tx: &mut Tx<'_, S>, id: SubId, left: &mut u64) -> Result<Ve
     while let Some((row, _)) = tx.rows.first(&from, &held.end())? {
         from = Key::read(&row)?.next();
         let first = key::last_u64(&row)?;
-        let run = runs::get(&tx.rows, id, first)?
-            .ok_or_else(|| StoreError(format!("missing record for the leased messages at {first}")))?;
-        let cost = if sub.is_keyed() || run.noted { run.count } else { 1 };
+        let run = runs::get(&tx.rows, id, first)?.ok_or_else(|| {
+            StoreError(format!("missing record for the leased messages at {first}"))
+        })?;
+        let cost = if sub.is_keyed() || run.noted {
+            run.count
+        } else {
+            1
+        };
         *left = left.checked_sub(cost).ok_or(Refusal::LimitReached {
             what: "leases that are held while a queue is purged (a seek of each subscription to the latest message takes leases away)",
             limit: PURGE_HELD_MAX,
@@ -113,7 +128,12 @@ fn purge_sub<S: Store>(
 }
 
 /// A lease goes along with its holder from a subscription's former number to the new one.
-fn bring_along<S: Store>(tx: &mut Tx<'_, S>, old: SubId, new: SubId, run: &Run) -> Result<(), StoreError> {
+fn bring_along<S: Store>(
+    tx: &mut Tx<'_, S>,
+    old: SubId,
+    new: SubId,
+    run: &Run,
+) -> Result<(), StoreError> {
     runs::erase_abandoned(tx, old, run)?;
     if let State::Leased { consumer, .. } = run.state
         && tx.consumer(consumer)?.sub_id() == old

@@ -22,7 +22,9 @@ use crate::tables::{EventKind, SubId};
 use crate::tx::Tx;
 
 pub(crate) fn settle<S: Store>(tx: &mut Tx<'_, S>, command: &Settle) -> Done {
-    let sub = tx.sub_of(command.consumer)?.ok_or(Refusal::UnknownConsumer)?;
+    let sub = tx
+        .sub_of(command.consumer)?
+        .ok_or(Refusal::UnknownConsumer)?;
 
     let mut ranges: Vec<Result<Range, NotSettled>> = Vec::with_capacity(command.ranges.len());
     for given in &command.ranges {
@@ -30,7 +32,12 @@ pub(crate) fn settle<S: Store>(tx: &mut Tx<'_, S>, command: &Settle) -> Done {
         let count = given.count;
         let first_token = given.first_token;
         let range = Range::check(given, &command.reasons);
-        let range = range.map_err(|refusal| NotSettled { first_position, count, first_token, refusal });
+        let range = range.map_err(|refusal| NotSettled {
+            first_position,
+            count,
+            first_token,
+            refusal,
+        });
         match (&range, ranges.last_mut()) {
             (Ok(range), Some(Ok(last))) if last.is_continued_by(range) => last.end = range.end,
             _ => ranges.push(range),
@@ -43,7 +50,14 @@ pub(crate) fn settle<S: Store>(tx: &mut Tx<'_, S>, command: &Settle) -> Done {
         for (range, refused) in ranges.iter().zip(&mut refused) {
             match range {
                 Ok(range) if range.gives_up() == gives_up => {
-                    *refused = carry_out(tx, sub, command.consumer, range, &command.reasons, &mut left)?;
+                    *refused = carry_out(
+                        tx,
+                        sub,
+                        command.consumer,
+                        range,
+                        &command.reasons,
+                        &mut left,
+                    )?;
                 }
                 Ok(_) => {}
                 Err(invalid) => *refused = vec![invalid.clone()],
@@ -51,11 +65,17 @@ pub(crate) fn settle<S: Store>(tx: &mut Tx<'_, S>, command: &Settle) -> Done {
         }
     }
     tx.touch(sub);
-    let revoked = tx.effects[before..].iter().filter_map(|effect| match effect {
-        Effect::Revoked { lease, .. } => Some(*lease),
-        _ => None,
-    });
-    Ok(Reply::Settled(Settled { refused: refused.concat(), left, revoked: revoked.collect() }))
+    let revoked = tx.effects[before..]
+        .iter()
+        .filter_map(|effect| match effect {
+            Effect::Revoked { lease, .. } => Some(*lease),
+            _ => None,
+        });
+    Ok(Reply::Settled(Settled {
+        refused: refused.concat(),
+        left,
+        revoked: revoked.collect(),
+    }))
 }
 
 /// Carries out a range. Returns what of it is not settled; in `left` what was to go back and left.
@@ -68,18 +88,34 @@ pub(super) fn carry_out<S: Store>(
     left: &mut Vec<Left>,
 ) -> Result<Vec<NotSettled>, StoreError> {
     let (parts, refused) = range.judge(tx, sub, consumer)?;
-    let reason = reasons.get((range.reason as usize).wrapping_sub(1)).map_or("", String::as_str);
+    let reason = reasons
+        .get((range.reason as usize).wrapping_sub(1))
+        .map_or("", String::as_str);
     let settings = tx.sub(sub)?.settings;
     let mut behind = Behind::default();
     for Part { run, from, to } in &parts {
         if range.outcome == Outcome::Extend {
             let part = runs::carve(tx, sub, run, *from, *to)?;
             let longer = extended(part, range.delay_ms, &settings, tx.now_ms);
-            runs::write(tx, sub, if planted(Bug::ExtendIgnored) { &part } else { &longer })?;
+            runs::write(
+                tx,
+                sub,
+                if planted(Bug::ExtendIgnored) {
+                    &part
+                } else {
+                    &longer
+                },
+            )?;
             continue;
         }
         let mut part = runs::take(tx, sub, run, *from, *to)?;
-        trace::note(tx, sub, &part, event_of(range.outcome), failures::split(tx.version, reason).0)?;
+        trace::note(
+            tx,
+            sub,
+            &part,
+            event_of(range.outcome),
+            failures::split(tx.version, reason).0,
+        )?;
         match range.outcome {
             Outcome::Ack => {
                 tx.sub(sub)?.counts.acknowledged += part.count;
@@ -89,7 +125,9 @@ pub(super) fn carry_out<S: Store>(
                 let attempt = part.attempt + u32::from(planted(Bug::AttemptCountedOnRelease));
                 let state = match range.delay_ms {
                     0 => State::Ready,
-                    delay_ms => State::Retrying { at_ms: tx.now_ms.saturating_add(delay_ms) },
+                    delay_ms => State::Retrying {
+                        at_ms: tx.now_ms.saturating_add(delay_ms),
+                    },
                 };
                 go_back(tx, sub, Run { attempt, ..part }, state, &mut behind)?;
             }
@@ -127,11 +165,26 @@ fn event_of(outcome: Outcome) -> EventKind {
 }
 
 fn extended(part: Run, delay_ms: u64, settings: &Settings, now_ms: u64) -> Run {
-    let length_ms = if delay_ms == 0 { settings.lease_ms } else { delay_ms };
+    let length_ms = if delay_ms == 0 {
+        settings.lease_ms
+    } else {
+        delay_ms
+    };
     match part.state {
-        State::Leased { consumer, first_token, .. } => {
+        State::Leased {
+            consumer,
+            first_token,
+            ..
+        } => {
             let deadline_ms = now_ms.saturating_add(length_ms);
-            Run { state: State::Leased { consumer, first_token, deadline_ms }, ..part }
+            Run {
+                state: State::Leased {
+                    consumer,
+                    first_token,
+                    deadline_ms,
+                },
+                ..part
+            }
         }
         _ => part,
     }

@@ -49,8 +49,9 @@ pub(super) fn homes<S: Store>(
     messages: Messages<'_>,
     is_own_full: bool,
 ) -> Result<Option<Homes>, Stop> {
-    let Some(row @ Partitioning { count, own, .. }) =
-        tx.loaded_queue(queue).and_then(|row| row.partitioning.as_ref())
+    let Some(row @ Partitioning { count, own, .. }) = tx
+        .loaded_queue(queue)
+        .and_then(|row| row.partitioning.as_ref())
     else {
         return Ok(None);
     };
@@ -60,12 +61,25 @@ pub(super) fn homes<S: Store>(
     {
         return Ok(None);
     }
-    let mut homes = Homes { each: Vec::with_capacity(messages.lengths.len()), rotated: None };
+    let mut homes = Homes {
+        each: Vec::with_capacity(messages.lengths.len()),
+        rotated: None,
+    };
     for message in messages.heads() {
         let home = match message.partition {
-            Some(given) if given >= *count && !messages.is_copy && tx.placing != Placing::Passing => {
-                let problem = Problem::NotWithin { found: given.into(), min: 0, max: u64::from(count - 1) };
-                return Err(Refusal::Invalid { field: "partition", problem }.into());
+            Some(given)
+                if given >= *count && !messages.is_copy && tx.placing != Placing::Passing =>
+            {
+                let problem = Problem::NotWithin {
+                    found: given.into(),
+                    min: 0,
+                    max: u64::from(count - 1),
+                };
+                return Err(Refusal::Invalid {
+                    field: "partition",
+                    problem,
+                }
+                .into());
             }
             Some(given) => Some(given % count),
             None => partitions::of_message(&message.key, &message.id, *count),
@@ -86,23 +100,45 @@ pub(super) fn plan<S: Store>(
     messages: Messages<'_>,
     is_own_full: bool,
 ) -> Result<Option<Split>, Stop> {
-    let Some(Homes { each: homes, rotated }) = homes(tx, queue, messages, is_own_full)? else {
+    let Some(Homes {
+        each: homes,
+        rotated,
+    }) = homes(tx, queue, messages, is_own_full)?
+    else {
         return Ok(None);
     };
-    let Partitioning { namespace, name, own, .. } = tx.queue(queue)?.partitioning.clone().unwrap_or_default();
+    let Partitioning {
+        namespace,
+        name,
+        own,
+        ..
+    } = tx.queue(queue)?.partitioning.clone().unwrap_or_default();
     let mut numbers = BTreeMap::<u32, Vec<usize>>::new();
-    homes.iter().enumerate().for_each(|(at, home)| numbers.entry(*home).or_default().push(at));
+    homes
+        .iter()
+        .enumerate()
+        .for_each(|(at, home)| numbers.entry(*home).or_default().push(at));
     let offsets = messages.offsets();
     let staying = (!transit::is_passing(tx)).then_some(own);
     let stays = homes.iter().map(|home| Some(*home) == staying).collect();
-    let mut split = Split { stays, local: Parcel::default(), foreign: Vec::new(), rotated };
+    let mut split = Split {
+        stays,
+        local: Parcel::default(),
+        foreign: Vec::new(),
+        rotated,
+    };
     // Outboxes hold plain messages.
     let stays_whole = numbers.keys().eq(&staying);
-    let bytes = &if stays_whole { messages.bytes.clone() } else { messages.plain(tx)? };
+    let bytes = &if stays_whole {
+        messages.bytes.clone()
+    } else {
+        messages.plain(tx)?
+    };
     for (target, some) in numbers {
         let mut parcel = parcel_of(Messages { bytes, ..messages });
         if some.len() < homes.len() {
-            (parcel.lengths, parcel.messages, parcel.attributes) = messages.some(bytes, &some, &offsets);
+            (parcel.lengths, parcel.messages, parcel.attributes) =
+                messages.some(bytes, &some, &offsets);
         }
         if Some(target) == staying {
             split.local = parcel;
@@ -110,20 +146,36 @@ pub(super) fn plan<S: Store>(
         }
         if let Some(link) = messages.link {
             let body = shared::read(&tx.rows, queue.namespace, link.shared)?;
-            let whole = Message { body, ..messages.heads().next().unwrap_or_default() }.encode_to_vec();
+            let whole = Message {
+                body,
+                ..messages.heads().next().unwrap_or_default()
+            }
+            .encode_to_vec();
             parcel.lengths = vec![whole.len() as u32];
             parcel.messages = Bytes::from(whole);
         }
         let namespace = namespace.clone();
         let queue_id = queue.queue;
-        let to =
-            Transit { namespace, source: own, target, queue: name.clone(), queue_id, ..Transit::default() };
+        let to = Transit {
+            namespace,
+            source: own,
+            target,
+            queue: name.clone(),
+            queue_id,
+            ..Transit::default()
+        };
         transit::check_room(tx, queue.namespace, &to)?;
         // A message that can never fit would hold up its outbox.
         let limit = tx.queue(queue)?.settings.max_bytes;
         let more = parcel.lengths.iter().max().map_or(0, |it| u64::from(*it));
         if limit != 0 && more > limit && tx.placing != Placing::Passing {
-            return Err(Refusal::QueueFull { what: "bytes", holds: 0, more, limit }.into());
+            return Err(Refusal::QueueFull {
+                what: "bytes",
+                holds: 0,
+                more,
+                limit,
+            }
+            .into());
         }
         split.foreign.push((to, parcel));
     }
@@ -134,7 +186,13 @@ pub(super) fn plan<S: Store>(
 }
 
 fn parcel_of(messages: Messages<'_>) -> Parcel {
-    let Messages { lengths, bytes, attributes, forwarded: is_forwarded, .. } = messages;
+    let Messages {
+        lengths,
+        bytes,
+        attributes,
+        forwarded: is_forwarded,
+        ..
+    } = messages;
     Parcel {
         lengths: lengths.to_vec(),
         messages: bytes.clone(),
@@ -153,13 +211,25 @@ impl Split {
         local: &[PositionRun],
     ) -> Result<Vec<PositionRun>, StoreError> {
         for (to, parcel) in self.foreign {
-            transit::push(tx, queue.namespace, to, StoredParcel { parcel, ..StoredParcel::default() })?;
+            transit::push(
+                tx,
+                queue.namespace,
+                to,
+                StoredParcel {
+                    parcel,
+                    ..StoredParcel::default()
+                },
+            )?;
         }
         if let Some((row, rotated)) = tx.queue(queue)?.partitioning.as_mut().zip(self.rotated) {
             row.turn = (rotated + 1) % row.count;
         }
         let each = |run: &PositionRun| {
-            let PositionRun { first_position, count, duplicate } = *run;
+            let PositionRun {
+                first_position,
+                count,
+                duplicate,
+            } = *run;
             (0..u64::from(count)).map(move |nth| (first_position + nth, duplicate))
         };
         let mut local = local.iter().flat_map(each);
@@ -179,8 +249,14 @@ pub(super) fn pass_to_first<S: Store>(
     queue: &str,
     messages: Messages<'_>,
 ) -> Result<(), Stop> {
-    let parcel = parcel_of(Messages { bytes: &messages.plain(tx)?, ..messages });
-    let stored = StoredParcel { parcel, ..StoredParcel::default() };
+    let parcel = parcel_of(Messages {
+        bytes: &messages.plain(tx)?,
+        ..messages
+    });
+    let stored = StoredParcel {
+        parcel,
+        ..StoredParcel::default()
+    };
     pass_parcel(tx, from, queue, stored, messages.is_copy).map(drop)
 }
 
@@ -195,7 +271,13 @@ pub(super) fn pass_parcel<S: Store>(
     let namespace = namespace.into();
     let queue = queue.into();
     let cargo = Cargo::Unplaced.into();
-    let to = Transit { namespace, source, queue, cargo, ..Transit::default() };
+    let to = Transit {
+        namespace,
+        source,
+        queue,
+        cargo,
+        ..Transit::default()
+    };
     transit::check_room(tx, id, &to)?;
     if !is_copy && stored.shared == 0 {
         quotas::check_stored(tx, id, stored.parcel.messages.len() as u64)?;
@@ -210,8 +292,15 @@ pub(super) fn pass_if_unknown<S: Store>(
     command: &Transact,
     nth: u32,
 ) -> Result<Option<Placed>, Stop> {
-    let (_, Some(1..)) = partitions::split(&command.namespace) else { return Ok(None) };
-    let PublishTo { queue, lengths, messages, attributes } = &command.publish[nth as usize];
+    let (_, Some(1..)) = partitions::split(&command.namespace) else {
+        return Ok(None);
+    };
+    let PublishTo {
+        queue,
+        lengths,
+        messages,
+        attributes,
+    } = &command.publish[nth as usize];
     if queue == EXCHANGES || queue.is_empty() && !command.routes.is_empty() {
         return Ok(None);
     }
@@ -220,8 +309,18 @@ pub(super) fn pass_if_unknown<S: Store>(
     {
         return Ok(None);
     }
-    let positions = pass(tx, id, command, queue, Messages::new(lengths, messages, *attributes, 0))?;
-    Ok(Some(Placed { queue: queue.clone(), positions, nth }))
+    let positions = pass(
+        tx,
+        id,
+        command,
+        queue,
+        Messages::new(lengths, messages, *attributes, 0),
+    )?;
+    Ok(Some(Placed {
+        queue: queue.clone(),
+        positions,
+        nth,
+    }))
 }
 
 /// Passes a transaction's messages to partition 0.
@@ -236,7 +335,11 @@ pub(super) fn pass<S: Store>(
         return Err(Refusal::UnknownQueue(queue.into()).into());
     };
     pass_to_first(tx, (id, namespace, source), queue, messages)?;
-    Ok(vec![PositionRun { first_position: 0, count: messages.lengths.len() as u32, duplicate: false }])
+    Ok(vec![PositionRun {
+        first_position: 0,
+        count: messages.lengths.len() as u32,
+        duplicate: false,
+    }])
 }
 
 /// The queues of a subject, each with its id if this partition has it.
@@ -248,33 +351,59 @@ pub(super) fn routed_to<S: Store>(
     owners: &mut Owners,
 ) -> Result<BTreeMap<String, Option<QueueId>>, Stop> {
     if command.routes.is_empty() {
-        let found = routes::find(&tx.rows, id, subject, owners)?.unless_stopped(tx.version >= JOINS)?;
-        return Ok(found.into_iter().map(|(name, queue)| (name, Some(queue))).collect());
+        let found =
+            routes::find(&tx.rows, id, subject, owners)?.unless_stopped(tx.version >= JOINS)?;
+        return Ok(found
+            .into_iter()
+            .map(|(name, queue)| (name, Some(queue)))
+            .collect());
     }
-    let names = command.routes.iter().find(|route| route.subject == subject).map_or(&[][..], |it| &it.queues);
-    let find =
-        |name: &String| Ok((name.clone(), lookup::find_queue(&tx.rows, id, Name::queue("routes", name)?)?));
+    let names = command
+        .routes
+        .iter()
+        .find(|route| route.subject == subject)
+        .map_or(&[][..], |it| &it.queues);
+    let find = |name: &String| {
+        Ok((
+            name.clone(),
+            lookup::find_queue(&tx.rows, id, Name::queue("routes", name)?)?,
+        ))
+    };
     names.iter().map(find).collect()
 }
 
 /// Refuses KV keys beside a lease whose queue places keys differently from the namespace's other queues.
-pub(super) fn check_keys<S: Store>(tx: &mut Tx<'_, S>, id: u32, command: &Transact) -> Result<(), Stop> {
+pub(super) fn check_keys<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: u32,
+    command: &Transact,
+) -> Result<(), Stop> {
     if !command.namespace.contains('@') {
         return Ok(());
     }
-    let required = command.require.iter().filter_map(|one| match &one.condition {
-        Some(Condition::Version(version)) => Some(&version.key),
-        _ => None,
-    });
-    let is_own =
-        |key: &String| !key.starts_with(partitions::REPLY_PREFIX) && !key.starts_with(IDEMPOTENCY_PREFIX);
-    if !required.chain(command.put.iter().map(|put| &put.key)).any(is_own) {
+    let required = command
+        .require
+        .iter()
+        .filter_map(|one| match &one.condition {
+            Some(Condition::Version(version)) => Some(&version.key),
+            _ => None,
+        });
+    let is_own = |key: &String| {
+        !key.starts_with(partitions::REPLY_PREFIX) && !key.starts_with(IDEMPOTENCY_PREFIX)
+    };
+    if !required
+        .chain(command.put.iter().map(|put| &put.key))
+        .any(is_own)
+    {
         return Ok(());
     }
-    let held = command.require.iter().filter_map(|one| match &one.condition {
-        Some(Condition::Held(leases)) => Some(&leases.queue),
-        _ => None,
-    });
+    let held = command
+        .require
+        .iter()
+        .filter_map(|one| match &one.condition {
+            Some(Condition::Held(leases)) => Some(&leases.queue),
+            _ => None,
+        });
     let keys = tx.namespace(id)?.key_partitions;
     let mut last = None;
     for queue in command.settle.iter().map(|lease| &lease.queue).chain(held) {
@@ -282,7 +411,12 @@ pub(super) fn check_keys<S: Store>(tx: &mut Tx<'_, S>, id: u32, command: &Transa
             && let (_, partitions @ 2..) = lookup::whole_queue(&tx.rows, &command.namespace, queue)?
             && partitions != keys
         {
-            return Err(Refusal::CrossPartition { queue: queue.clone(), partitions, keys }.into());
+            return Err(Refusal::CrossPartition {
+                queue: queue.clone(),
+                partitions,
+                keys,
+            }
+            .into());
         }
     }
     Ok(())

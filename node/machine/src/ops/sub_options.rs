@@ -15,12 +15,21 @@ pub(crate) fn set_sub_options<S: Store>(tx: &mut Tx<'_, S>, command: SetSubOptio
     let new = command.options.resolved();
     let old: SubOptions = row::get(&tx.rows, &key::sub_options(id))?.unwrap_or_default();
     if tx.sub(id)?.is_total() && !new.limit_per.is_empty() {
-        let problem = "cannot be combined with total order, in which one tenant would hold up the others";
-        return Err(Refusal::Invalid { field: "limit_per", problem: problem.into() }.into());
+        let problem =
+            "cannot be combined with total order, in which one tenant would hold up the others";
+        return Err(Refusal::Invalid {
+            field: "limit_per",
+            problem: problem.into(),
+        }
+        .into());
     }
     status::keep_for(tx, id, new.keep_status_ms)?;
     let sub = tx.sub(id)?;
-    if (SubOptions { keep_status_ms: new.keep_status_ms, ..old }) != new {
+    if (SubOptions {
+        keep_status_ms: new.keep_status_ms,
+        ..old
+    }) != new
+    {
         sub.limits = (new.rate != 0 || new.max_concurrency != 0).then(|| Limits {
             // Rounded up, so that the rate is never exceeded.
             interval_ns: (new.rate_period_ms * 1_000_000).div_ceil(new.rate.max(1).into()),

@@ -15,25 +15,53 @@ use crate::tx::Tx;
 use crate::{lookup, read};
 
 pub(crate) fn sync_catalogue<S: Store>(tx: &mut Tx<'_, S>, command: SyncCatalogue) -> Done {
-    let SyncCatalogue { shard, revision, step, users, heirs, placements, layout, numbers_from } = command;
+    let SyncCatalogue {
+        shard,
+        revision,
+        step,
+        users,
+        heirs,
+        placements,
+        layout,
+        numbers_from,
+    } = command;
     let before = read::catalogue_progress(&tx.rows)?;
-    let is_copy = if shard == 0 { before.is_recovering } else { before.begun == 0 || before.shard == shard };
+    let is_copy = if shard == 0 {
+        before.is_recovering
+    } else {
+        before.begun == 0 || before.shard == shard
+    };
     if !is_copy {
         return Err(Refusal::AccessChanged.into());
     }
     if revision < before.begun && !planted(Bug::OlderCatalogueApplied) {
-        return Err(Refusal::RevisionChanged { given: revision, current: before.begun }.into());
+        return Err(Refusal::RevisionChanged {
+            given: revision,
+            current: before.begun,
+        }
+        .into());
     }
     if step != before.steps {
-        return Err(Refusal::RevisionChanged { given: step, current: before.steps }.into());
+        return Err(Refusal::RevisionChanged {
+            given: step,
+            current: before.steps,
+        }
+        .into());
     }
     for HeirCopy { id, heir, grants } in heirs {
         tx.put_message(&key::heir(id), &Heir { user: heir, grants })?;
     }
     users.into_iter().try_for_each(|user| put_user(tx, user))?;
     let floor = skip_lost_numbers(tx, numbers_from)?;
-    placements.iter().try_for_each(|placement| put_placement(tx, shard, placement, floor))?;
-    let mut progress = Progress { begun: revision, steps: step.saturating_add(1), shard, ..before };
+    placements
+        .iter()
+        .try_for_each(|placement| put_placement(tx, shard, placement, floor))?;
+    let mut progress = Progress {
+        begun: revision,
+        steps: step.saturating_add(1),
+        shard,
+        ..before
+    };
     if let Some(layout) = layout {
         tx.put_message(&key::layout(), &layout)?;
         progress.complete = revision;
@@ -52,12 +80,22 @@ fn skip_lost_numbers<S: Store>(tx: &mut Tx<'_, S>, from: u64) -> Result<Ends, St
     ids.last_producer = ids.last_producer.max(from);
     ids.last_consumer = ids.last_consumer.max(from);
     tx.put_message(&key::ids(), &ids)?;
-    Ok(Floor { position: from, token: from, version: from }.into())
+    Ok(Floor {
+        position: from,
+        token: from,
+        version: from,
+    }
+    .into())
 }
 
 fn put_user<S: Store>(
     tx: &mut Tx<'_, S>,
-    UserCopy { name, id, revision, user }: UserCopy,
+    UserCopy {
+        name,
+        id,
+        revision,
+        user,
+    }: UserCopy,
 ) -> Result<(), Stop> {
     let mut access: Access = row::get(&tx.rows, &key::access())?.unwrap_or_default();
     remove_user(tx, &mut access, &name)?;
@@ -68,11 +106,26 @@ fn put_user<S: Store>(
         }
         access.users += 1;
         access.admins += u64::from(user.is_admin());
-        tx.put_message(&key::user(UserName::of(&name)?), &row::User { id, revision, user })?;
+        tx.put_message(
+            &key::user(UserName::of(&name)?),
+            &row::User { id, revision, user },
+        )?;
         tx.put_message(&key::caller(id), &Caller { revision, name })?;
-        tx.put_message(&key::caller(0), &Caller { revision: 1, name: String::new() })?;
+        tx.put_message(
+            &key::caller(0),
+            &Caller {
+                revision: 1,
+                name: String::new(),
+            },
+        )?;
         let ids: Ids = row::get(&tx.rows, &key::ids())?.unwrap_or_default();
-        tx.put_message(&key::ids(), &Ids { last_user: ids.last_user.max(id), ..ids })?;
+        tx.put_message(
+            &key::ids(),
+            &Ids {
+                last_user: ids.last_user.max(id),
+                ..ids
+            },
+        )?;
     }
     tx.forget_callers();
     Ok(tx.put_message(&key::access(), &access)?)
@@ -80,7 +133,9 @@ fn put_user<S: Store>(
 
 fn remove_user<S: Store>(tx: &mut Tx<'_, S>, access: &mut Access, name: &str) -> Result<(), Stop> {
     let name_key = key::user(UserName::of(name)?);
-    let Some(old) = row::get::<row::User>(&tx.rows, &name_key)? else { return Ok(()) };
+    let Some(old) = row::get::<row::User>(&tx.rows, &name_key)? else {
+        return Ok(());
+    };
     access.users -= 1;
     access.admins -= u64::from(old.user.is_admin());
     tx.rows.delete(&name_key)?;
@@ -117,7 +172,11 @@ fn put_placement<S: Store>(
     Ok(())
 }
 
-fn record<S: Store>(tx: &mut Tx<'_, S>, name: Name<'_>, placement: &Placement) -> Result<(), StoreError> {
+fn record<S: Store>(
+    tx: &mut Tx<'_, S>,
+    name: Name<'_>,
+    placement: &Placement,
+) -> Result<(), StoreError> {
     let mut all: Namespaces = row::get(&tx.rows, &key::namespaces())?.unwrap_or_default();
     all.placed -= u64::from(super::catalogue::find(tx, name)?.is_some());
     all.placed += u64::from(!placement.shards.is_empty());

@@ -32,20 +32,35 @@ pub(crate) fn tick<S: Store>(tx: &mut Tx<'_, S>) -> Done {
 
 fn pass_time<S: Store>(tx: &mut Tx<'_, S>) -> Done {
     let all = key::all(Table::Deadline);
-    let now_ms = if planted(Bug::ExpireByLocalClock) { local_clock_ms() } else { tx.now_ms };
-    tx.steps.push(Step { time_ms: tx.now_ms, kind: Kind::Tick, queue: 0, sub: 0, first: 0, end: 0 });
+    let now_ms = if planted(Bug::ExpireByLocalClock) {
+        local_clock_ms()
+    } else {
+        tx.now_ms
+    };
+    tx.steps.push(Step {
+        time_ms: tx.now_ms,
+        kind: Kind::Tick,
+        queue: 0,
+        sub: 0,
+        first: 0,
+        end: 0,
+    });
     // What ended sessions hold must not be taken for leases that nobody kept.
     let through = session_end::go_on(tx)? && following::go_on(tx)?;
     let before = tx.steps.len();
     // Something is done in any case: a tick that did nothing would be followed by another.
     while through && (!tx.is_full() || tx.steps.len() == before) {
-        let Some((row, value)) = tx.rows.first(&all, &all.end())? else { break };
+        let Some((row, value)) = tx.rows.first(&all, &all.end())? else {
+            break;
+        };
         let (time_ms, due) = key::deadline(&row)?;
         if time_ms > now_ms {
             break;
         }
         match carry_out(tx, &row, &value, due)? {
-            Some(part) if part.first < part.end => tx.steps.extend(due.map(|due| part.step(time_ms, due))),
+            Some(part) if part.first < part.end => {
+                tx.steps.extend(due.map(|due| part.step(time_ms, due)))
+            }
             Some(_) => {}
             // Its queue was deleted: the sweep of the runs need not come by here any more.
             None => tx.rows.delete(&Key::read(&row)?)?,
@@ -61,7 +76,10 @@ fn pass_time<S: Store>(tx: &mut Tx<'_, S>) -> Done {
 
 /// The active version counts too, because entries of the former one may follow a raise.
 fn awaits_consumers<S: Store>(tx: &Tx<'_, S>) -> Result<bool, StoreError> {
-    Ok(following::is_ending(tx)? && tx.version.max(versions::active(tx.rows.uncounted())?) >= JOINS)
+    Ok(
+        following::is_ending(tx)?
+            && tx.version.max(versions::active(tx.rows.uncounted())?) >= JOINS,
+    )
 }
 
 /// What was carried out of a deadline.
@@ -74,17 +92,39 @@ struct Part {
 
 impl Part {
     fn of_sub(sub: SubId, first: u64, end: u64) -> Self {
-        Self { queue: sub.queue.queue, sub: sub.sub, first, end }
+        Self {
+            queue: sub.queue.queue,
+            sub: sub.sub,
+            first,
+            end,
+        }
     }
 
     /// Something that is neither in a queue nor has positions.
     fn single(id: u64) -> Self {
-        Self { queue: 0, sub: 0, first: id, end: id.saturating_add(1) }
+        Self {
+            queue: 0,
+            sub: 0,
+            first: id,
+            end: id.saturating_add(1),
+        }
     }
 
     fn step(self, time_ms: u64, due: Due) -> Step {
-        let Self { queue, sub, first, end } = self;
-        Step { time_ms, kind: due.kind(), queue, sub, first, end }
+        let Self {
+            queue,
+            sub,
+            first,
+            end,
+        } = self;
+        Step {
+            time_ms,
+            kind: due.kind(),
+            queue,
+            sub,
+            first,
+            end,
+        }
     }
 }
 
@@ -102,9 +142,14 @@ fn carry_out<S: Store>(
         Some(Due::IdleProducer) => check_idle(tx, row),
         Some(Due::Delay) => delay_over(tx, row),
         Some(Due::Expiry) => expiry(tx, row, value),
-        Some(Due::Job) => {
-            unpark::carry_on(tx, row).map(|()| Some(Part { queue: 0, sub: 0, first: 0, end: 0 }))
-        }
+        Some(Due::Job) => unpark::carry_on(tx, row).map(|()| {
+            Some(Part {
+                queue: 0,
+                sub: 0,
+                first: 0,
+                end: 0,
+            })
+        }),
         Some(Due::Unused) => super::lifetime::expire(tx, row).map(|()| None),
         Some(Due::Outbox) => {
             let (id, outbox) = key::of_deadline_outbox(row)?;
@@ -112,20 +157,32 @@ fn carry_out<S: Store>(
             tx.due_outboxes.push(outbox);
             Ok(Some(Part::single(id)))
         }
-        Some(Due::Status) => status::remove(tx, &key::row_of_deadline(row)?).map(|()| Some(Part::single(0))),
+        Some(Due::Status) => {
+            status::remove(tx, &key::row_of_deadline(row)?).map(|()| Some(Part::single(0)))
+        }
         Some(Due::Refill) => {
             limits::refill(tx, row).map(|(sub, tenant)| Some(Part::of_sub(sub, tenant, tenant + 1)))
         }
         Some(Due::Compaction) => crate::log::compact::run(tx, row).map(|()| Some(Part::single(0))),
         Some(Due::Appender) => super::log_append::expire(tx, row).map(|()| Some(Part::single(0))),
         Some(Due::Kv) => put::expire(tx, row).map(|()| Some(Part::single(0))),
-        Some(Due::Join) => {
-            super::joins::time_out(tx, row).map(|()| Some(Part { queue: 0, sub: 0, first: 0, end: 0 }))
-        }
+        Some(Due::Join) => super::joins::time_out(tx, row).map(|()| {
+            Some(Part {
+                queue: 0,
+                sub: 0,
+                first: 0,
+                end: 0,
+            })
+        }),
         Some(Due::Retain) => {
             let queue = Fields::of(row).queue()?;
             let (first, end) = sweep::due(tx, row)?;
-            Ok(Some(Part { queue: queue.queue, sub: 0, first, end }))
+            Ok(Some(Part {
+                queue: queue.queue,
+                sub: 0,
+                first,
+                end,
+            }))
         }
         None => Ok(None),
     }
@@ -140,7 +197,8 @@ fn run_of<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<(SubId, Run
         return Ok(None);
     }
     let run = runs::get(&tx.rows, sub, first)?;
-    let run = run.ok_or_else(|| StoreError(format!("{sub:?} has a timer for unknown message {first}")))?;
+    let run =
+        run.ok_or_else(|| StoreError(format!("{sub:?} has a timer for unknown message {first}")))?;
     tx.touch(sub);
     Ok(Some((sub, run)))
 }
@@ -159,7 +217,9 @@ fn end_of_leases<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, run: &Run) -> Result<
 
 /// Leases are over.
 fn lease_over<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<Part>, StoreError> {
-    let Some((sub, run)) = run_of(tx, row)? else { return Ok(None) };
+    let Some((sub, run)) = run_of(tx, row)? else {
+        return Ok(None);
+    };
     if !matches!(run.state, State::Leased { .. }) {
         return Ok(None);
     }
@@ -170,43 +230,77 @@ fn lease_over<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<Part>, 
     }
     // In order `total` everything behind the first goes back with it, whether it is of the same run or of
     // another.
-    let to = if tx.sub(sub)?.is_total() { run.end() } else { end_of_leases(tx, sub, &run)? };
+    let to = if tx.sub(sub)?.is_total() {
+        run.end()
+    } else {
+        end_of_leases(tx, sub, &run)?
+    };
     requeue::expire(tx, sub, &run, to)?;
     Ok(Some(Part::of_sub(sub, run.first, to)))
 }
 
 /// Backoffs are over.
 fn retry<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<Part>, StoreError> {
-    let Some((sub, run)) = run_of(tx, row)? else { return Ok(None) };
+    let Some((sub, run)) = run_of(tx, row)? else {
+        return Ok(None);
+    };
     let keyed = tx.sub(sub)?.is_keyed();
-    let to = if keyed { end_of_part(tx, sub, &run)? } else { run.end() };
+    let to = if keyed {
+        end_of_part(tx, sub, &run)?
+    } else {
+        run.end()
+    };
     let part = runs::take(tx, sub, &run, run.first, to)?;
     if keyed {
         for (position, lane) in lanes::of(&tx.rows, sub.queue, part.first, part.end())? {
             let single = part.part(position, position + 1);
             match lane {
-                0 => runs::place(tx, sub, Run { state: State::Ready, ..single })?,
+                0 => runs::place(
+                    tx,
+                    sub,
+                    Run {
+                        state: State::Ready,
+                        ..single
+                    },
+                )?,
                 lane => lanes::retried(tx, LaneId { sub, lane }, single)?,
             }
         }
     } else {
-        runs::place(tx, sub, Run { state: State::Ready, ..part })?;
+        runs::place(
+            tx,
+            sub,
+            Run {
+                state: State::Ready,
+                ..part
+            },
+        )?;
     }
     Ok(Some(Part::of_sub(sub, run.first, to)))
 }
 
 /// Delayed messages are due.
 fn delay_over<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<Part>, StoreError> {
-    let Some((sub, run)) = run_of(tx, row)? else { return Ok(None) };
+    let Some((sub, run)) = run_of(tx, row)? else {
+        return Ok(None);
+    };
     let keyed = tx.sub(sub)?.is_keyed();
-    let to = if keyed { end_of_part(tx, sub, &run)? } else { run.end() };
+    let to = if keyed {
+        end_of_part(tx, sub, &run)?
+    } else {
+        run.end()
+    };
     let part = runs::take(tx, sub, &run, run.first, to)?;
     scan::make_ready(tx, sub, part)?;
     Ok(Some(Part::of_sub(sub, run.first, to)))
 }
 
 /// Messages expire, in every subscription in which nobody holds them and they are not parked.
-fn expiry<S: Store>(tx: &mut Tx<'_, S>, row: &[u8], value: &[u8]) -> Result<Option<Part>, StoreError> {
+fn expiry<S: Store>(
+    tx: &mut Tx<'_, S>,
+    row: &[u8],
+    value: &[u8],
+) -> Result<Option<Part>, StoreError> {
     let mut fields = Fields::of(row);
     let first = fields.u64()?;
     let queue = fields.queue()?;
@@ -215,18 +309,27 @@ fn expiry<S: Store>(tx: &mut Tx<'_, S>, row: &[u8], value: &[u8]) -> Result<Opti
     tx.rows.remove(&deadline, value)?;
     let from = first.saturating_add(done.into());
     let end = first.saturating_add(count.into());
-    let part = |to| Part { queue: queue.queue, sub: 0, first: from, end: to };
+    let part = |to| Part {
+        queue: queue.queue,
+        sub: 0,
+        first: from,
+        end: to,
+    };
     if tx.find_queue(queue)?.is_none() {
         return Ok(Some(part(end)));
     }
     let to = from.saturating_add(tx.room_everywhere(queue)?).min(end);
     for at in 0..tx.queue(queue)?.subs.len() {
-        let sub = SubId { queue, sub: tx.queue(queue)?.subs[at] };
+        let sub = SubId {
+            queue,
+            sub: tx.queue(queue)?.subs[at],
+        };
         tx.touch(sub);
         expire::expire(tx, sub, from, to)?;
     }
     chunks::release(tx, queue, from, to)?;
-    if to < end && chunk::at(&tx.rows, queue, to)?.is_some() && !planted(Bug::RestOfExpiryForgotten) {
+    if to < end && chunk::at(&tx.rows, queue, to)?.is_some() && !planted(Bug::RestOfExpiryForgotten)
+    {
         let mut left = BytesMut::from(&count.to_be_bytes()[..]);
         left.put_u32((to - first) as u32); // it is less than the count
         tx.rows.insert(&deadline, left.freeze())?;
@@ -239,7 +342,9 @@ fn expiry<S: Store>(tx: &mut Tx<'_, S>, row: &[u8], value: &[u8]) -> Result<Opti
 fn check_idle<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<Part>, StoreError> {
     let id = key::last_u64(row)?;
     let now_ms = tx.now_ms;
-    let Some(producer) = tx.find_producer(id)?.as_mut() else { return Ok(None) };
+    let Some(producer) = tx.find_producer(id)?.as_mut() else {
+        return Ok(None);
+    };
     let idle_at_ms = producer.used_at_ms.saturating_add(producer.ttl_ms);
     if idle_at_ms <= now_ms {
         forget_producer(tx, id)?;
@@ -247,6 +352,7 @@ fn check_idle<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<Part>, 
     }
     producer.idle_check_ms = idle_at_ms;
     tx.rows.delete(&Key::read(row)?)?;
-    tx.rows.insert(&key::deadline_producer(idle_at_ms, id), Bytes::new())?;
+    tx.rows
+        .insert(&key::deadline_producer(idle_at_ms, id), Bytes::new())?;
     Ok(Some(Part::single(id)))
 }

@@ -16,7 +16,9 @@ use super::messages::Messages;
 use super::producer_session::current_in;
 use super::ranges::Range;
 use super::{cancel, joins, put, require, settle, split};
-use crate::command::{Join, Outcome, PublishTo, Put, QuotaUse, Report, SettleLease, TakeParked, Transact};
+use crate::command::{
+    Join, Outcome, PublishTo, Put, QuotaUse, Report, SettleLease, TakeParked, Transact,
+};
 use crate::error::{Done, Stop};
 use crate::limits::{ENTRY_ROWS, TRANSACTIONS_UNACKED_MAX};
 use crate::reply::{Found, Part, Placed, PositionRun, Refusal, Reply, Transacted};
@@ -37,7 +39,12 @@ pub(crate) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Done
     let begun = tx.rows.touched();
     let is_routed = command.publish.iter().any(|one| one.queue == EXCHANGES);
     // Only the state knows what routing costs, so the leader cannot limit it when it fills the entry.
-    if is_routed && tx.version >= OUTBOXES && tx.routed.get(&namespace).is_some_and(|rows| *rows > ENTRY_ROWS)
+    if is_routed
+        && tx.version >= OUTBOXES
+        && tx
+            .routed
+            .get(&namespace)
+            .is_some_and(|rows| *rows > ENTRY_ROWS)
     {
         return Err(Refusal::Postponed.into());
     }
@@ -64,7 +71,9 @@ pub(crate) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Done
                 continue;
             }
             match publish.queue == EXCHANGES {
-                true => super::routed::publish(tx, namespace, command, nth, &mut bounds, &mut done)?,
+                true => {
+                    super::routed::publish(tx, namespace, command, nth, &mut bounds, &mut done)?
+                }
                 false => publish_to(tx, command, nth, publish, &mut bounds, &mut done.published)?,
             }
         }
@@ -77,12 +86,18 @@ pub(crate) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Done
             bounds.check(tx)?;
         }
         // The steps may have ended a name that its deletion has spared.
-        for put in command.put.iter().filter(|put| put.delete && Join::is_continued(&command.joins, &put.key))
+        for put in command
+            .put
+            .iter()
+            .filter(|put| put.delete && Join::is_continued(&command.joins, &put.key))
         {
             joins::write_key(tx, namespace, &command.namespace, put, true)?;
             bounds.check(tx)?;
         }
-        Ok(Transacted { transit: tx.sent.span, ..done })
+        Ok(Transacted {
+            transit: tx.sent.span,
+            ..done
+        })
     });
     tx.quota_allowance = 0;
     if is_routed {
@@ -100,30 +115,53 @@ fn write_key<S: Store>(
     if command.quota_use() != QuotaUse::Normal {
         return put::write(tx, namespace, put, put::Writer::Node(command.quota_use()));
     }
-    joins::write_key(tx, namespace, &command.namespace, put, Join::is_continued(&command.joins, &put.key))
+    joins::write_key(
+        tx,
+        namespace,
+        &command.namespace,
+        put,
+        Join::is_continued(&command.joins, &put.key),
+    )
 }
 
 /// Acknowledgements and extensions first, then what goes back or is parked, as [`super::settle()`] does it.
-fn settle_all<S: Store>(tx: &mut Tx<'_, S>, command: &Transact, bounds: &Bounds) -> Result<(), Stop> {
+fn settle_all<S: Store>(
+    tx: &mut Tx<'_, S>,
+    command: &Transact,
+    bounds: &Bounds,
+) -> Result<(), Stop> {
     let mut ranges = Vec::with_capacity(command.settle.len());
-    for SettleLease { queue, subscription, range } in &command.settle {
+    for SettleLease {
+        queue,
+        subscription,
+        range,
+    } in &command.settle
+    {
         let queue = lookup::queue(&tx.rows, &command.namespace, queue)?;
-        ranges.push((lookup::sub(&tx.rows, queue, subscription)?, Range::check(range, &command.reasons)?));
+        ranges.push((
+            lookup::sub(&tx.rows, queue, subscription)?,
+            Range::check(range, &command.reasons)?,
+        ));
     }
     for gives_up in [false, true] {
-        for (nth, (sub, range)) in (0..).zip(&ranges).filter(|(_, (_, range))| range.gives_up() == gives_up) {
+        for (nth, (sub, range)) in (0..)
+            .zip(&ranges)
+            .filter(|(_, (_, range))| range.gives_up() == gives_up)
+        {
             let unmet = |position| Refusal::PreconditionFailed {
                 part: Part::Settle,
                 nth,
                 found: Found::NotHeld(position),
             };
-            let consumer = require::holder(tx, *sub, range.first)?.ok_or_else(|| unmet(range.first))?;
+            let consumer =
+                require::holder(tx, *sub, range.first)?.ok_or_else(|| unmet(range.first))?;
             let report = command.reports.iter().find(|report| report.nth == nth);
             let tracked = match report {
                 Some(_) => status::tracked(tx, *sub, range.first, range.end)?.pop(),
                 None => None,
             };
-            let refused = settle::carry_out(tx, *sub, consumer, range, &command.reasons, &mut Vec::new())?;
+            let refused =
+                settle::carry_out(tx, *sub, consumer, range, &command.reasons, &mut Vec::new())?;
             if let Some(position) = refused.iter().map(|part| part.first_position).min() {
                 return Err(unmet(position).into());
             }
@@ -153,7 +191,12 @@ fn take_parked<S: Store>(
     let sub = lookup::sub(&tx.rows, queue, &one.subscription)?;
     if !park::take_one(tx, sub, one.position)? {
         let found = Found::NotParked(one.position);
-        return Err(Refusal::PreconditionFailed { part: Part::TakeParked, nth, found }.into());
+        return Err(Refusal::PreconditionFailed {
+            part: Part::TakeParked,
+            nth,
+            found,
+        }
+        .into());
     }
     tx.touch(sub);
     Ok(())
@@ -168,14 +211,23 @@ fn publish_to<S: Store>(
     bounds: &mut Bounds,
     published: &mut Vec<Placed>,
 ) -> Result<(), Stop> {
-    let PublishTo { queue, lengths, messages: bytes, attributes } = publish;
+    let PublishTo {
+        queue,
+        lengths,
+        messages: bytes,
+        attributes,
+    } = publish;
     let messages = Messages::new(lengths, bytes, *attributes, command.producer);
     if queue.is_empty() {
         return route(tx, command, nth, messages, bounds, published);
     }
     let (id, _) = lookup::whole_queue(&tx.rows, &command.namespace, queue)?;
     let positions = append(tx, id, messages, bounds)?;
-    published.push(Placed { queue: queue.clone(), positions, nth });
+    published.push(Placed {
+        queue: queue.clone(),
+        positions,
+        nth,
+    });
     Ok(())
 }
 
@@ -218,19 +270,34 @@ fn route<S: Store>(
             return Err(Refusal::Unroutable(message.subject).into());
         }
         for (name, id) in found {
-            queues.entry(name.clone()).or_insert_with(|| (*id, Vec::new())).1.push(at);
+            queues
+                .entry(name.clone())
+                .or_insert_with(|| (*id, Vec::new()))
+                .1
+                .push(at);
         }
     }
-    let is_divided = queues.values().any(|(_, some)| some.len() < messages.lengths.len());
+    let is_divided = queues
+        .values()
+        .any(|(_, some)| some.len() < messages.lengths.len());
     let offsets = messages.offsets();
-    let plain = if is_divided { Some(messages.plain(tx)?) } else { None };
+    let plain = if is_divided {
+        Some(messages.plain(tx)?)
+    } else {
+        None
+    };
     for (queue, (id, some)) in queues {
-        let part = plain.as_ref().filter(|_| some.len() < messages.lengths.len());
+        let part = plain
+            .as_ref()
+            .filter(|_| some.len() < messages.lengths.len());
         let part = part.map(|plain| messages.some(plain, &some, &offsets));
         let some = match &part {
-            Some((lengths, bytes, attributes)) => {
-                Messages { lengths, bytes, attributes: *attributes, ..messages }
-            }
+            Some((lengths, bytes, attributes)) => Messages {
+                lengths,
+                bytes,
+                attributes: *attributes,
+                ..messages
+            },
             None => messages,
         };
         let positions = match id {
@@ -238,7 +305,11 @@ fn route<S: Store>(
             None => split::pass(tx, namespace, command, &queue, some)?,
         };
         bounds.check(tx)?;
-        published.push(Placed { queue, positions, nth });
+        published.push(Placed {
+            queue,
+            positions,
+            nth,
+        });
     }
     Ok(())
 }
@@ -260,7 +331,11 @@ pub(super) fn check_session<S: Store>(
     }
     if given - acked > TRANSACTIONS_UNACKED_MAX {
         let what = "transactions without an acknowledged receipt";
-        return Err(Refusal::LimitReached { what, limit: TRANSACTIONS_UNACKED_MAX }.into());
+        return Err(Refusal::LimitReached {
+            what,
+            limit: TRANSACTIONS_UNACKED_MAX,
+        }
+        .into());
     }
     Ok(Some(acked))
 }
@@ -274,7 +349,10 @@ pub(super) fn receipt<S: Store>(
         return Ok(None);
     }
     let found = receipts::find(tx, command.producer, command.seq)?;
-    Ok(found.map(|receipt| Transacted { duplicate: true, ..receipt }))
+    Ok(found.map(|receipt| Transacted {
+        duplicate: true,
+        ..receipt
+    }))
 }
 
 /// Keeps the receipt if there is a session, and replies.

@@ -22,8 +22,17 @@ use crate::tx::Tx;
 use crate::work::{Kind, Step};
 
 pub(crate) fn unpark<S: Store>(tx: &mut Tx<'_, S>, command: &Unpark) -> Done {
-    let id = find(tx, &command.namespace, &command.queue, &command.subscription)?;
-    let Selector { from_position, to_position, .. } = command.selector;
+    let id = find(
+        tx,
+        &command.namespace,
+        &command.queue,
+        &command.subscription,
+    )?;
+    let Selector {
+        from_position,
+        to_position,
+        ..
+    } = command.selector;
     let filter = filter::check(command.selector.filter.as_ref())?.cloned();
     let tail = tx.queue(id.queue)?.next_position;
     let mut job = Job {
@@ -31,34 +40,56 @@ pub(crate) fn unpark<S: Store>(tx: &mut Tx<'_, S>, command: &Unpark) -> Done {
         queue: id.queue.queue,
         sub: id.sub,
         action: command.action,
-        selector: Selector { filter, ..command.selector.clone() },
+        selector: Selector {
+            filter,
+            ..command.selector.clone()
+        },
         per_second: command.per_second,
         started_at_ms: tx.now_ms,
         done: 0,
         next_position: from_position,
-        end: if to_position == 0 { tail } else { tail.min(to_position.saturating_add(1)) },
+        end: if to_position == 0 {
+            tail
+        } else {
+            tail.min(to_position.saturating_add(1))
+        },
         due_ms: 0,
         lane: None,
     };
     tx.did(Kind::Unpark, id, 0, 0);
     if step(tx, &mut job)? {
-        return Ok(Reply::Unparked { messages: job.done, job: 0 });
+        return Ok(Reply::Unparked {
+            messages: job.done,
+            job: 0,
+        });
     }
     let mut ids: Ids = row::get(&tx.rows, &key::ids())?.unwrap_or_default();
     ids.last_job += 1;
     tx.put_message(&key::ids(), &ids)?;
     put(tx, ids.last_job, &job)?;
-    Ok(Reply::Unparked { messages: job.done, job: ids.last_job })
+    Ok(Reply::Unparked {
+        messages: job.done,
+        job: ids.last_job,
+    })
 }
 
 /// A tick carries on with a job whose time has come.
 pub(super) fn carry_on<S: Store>(tx: &mut Tx<'_, S>, deadline: &[u8]) -> Result<(), StoreError> {
     let id = key::last_u64(deadline)?;
     let (time_ms, _) = key::deadline(deadline)?;
-    tx.steps.push(Step { time_ms, kind: Kind::Job, queue: 0, sub: 0, first: id, end: id.saturating_add(1) });
+    tx.steps.push(Step {
+        time_ms,
+        kind: Kind::Job,
+        queue: 0,
+        sub: 0,
+        first: id,
+        end: id.saturating_add(1),
+    });
     let job_key = key::job(id);
     tx.rows.delete(&Key::read(deadline)?)?;
-    let Some(mut job) = row::get::<Job>(&tx.rows, &job_key)? else { return Ok(()) };
+    let Some(mut job) = row::get::<Job>(&tx.rows, &job_key)? else {
+        return Ok(());
+    };
     let sub = sub_of(&job);
     if tx.find_sub(sub)?.is_none() || step(tx, &mut job)? {
         tx.rows.delete(&job_key)?;
@@ -70,7 +101,13 @@ pub(super) fn carry_on<S: Store>(tx: &mut Tx<'_, S>, deadline: &[u8]) -> Result<
 }
 
 fn sub_of(job: &Job) -> SubId {
-    SubId { queue: QueueId { namespace: job.namespace, queue: job.queue }, sub: job.sub }
+    SubId {
+        queue: QueueId {
+            namespace: job.namespace,
+            queue: job.queue,
+        },
+        sub: job.sub,
+    }
 }
 
 /// How many messages a job may have redriven or discarded by now.
@@ -78,17 +115,34 @@ fn allowed(job: &Job, now_ms: u64) -> u64 {
     if job.per_second == 0 {
         return u64::MAX;
     }
-    now_ms.saturating_sub(job.started_at_ms).saturating_mul(job.per_second.into()) / 1000 + 1
+    now_ms
+        .saturating_sub(job.started_at_ms)
+        .saturating_mul(job.per_second.into())
+        / 1000
+        + 1
 }
 
 fn put<S: Store>(tx: &mut Tx<'_, S>, id: u64, job: &Job) -> Result<(), StoreError> {
     let due_ms = match u64::from(job.per_second) {
         0 => tx.now_ms,
-        per_second => job.started_at_ms.saturating_add((job.done * 1000).div_ceil(per_second)),
+        per_second => job
+            .started_at_ms
+            .saturating_add((job.done * 1000).div_ceil(per_second)),
     };
-    let job = Job { due_ms, ..job.clone() };
-    tx.steps.push(Step { time_ms: due_ms, kind: Kind::JobLeft, queue: 0, sub: 0, first: id, end: 0 });
-    tx.rows.insert(&key::deadline_job(due_ms, id), bytes::Bytes::new())?;
+    let job = Job {
+        due_ms,
+        ..job.clone()
+    };
+    tx.steps.push(Step {
+        time_ms: due_ms,
+        kind: Kind::JobLeft,
+        queue: 0,
+        sub: 0,
+        first: id,
+        end: 0,
+    });
+    tx.rows
+        .insert(&key::deadline_job(due_ms, id), bytes::Bytes::new())?;
     tx.put_message(&key::job(id), &job)
 }
 
@@ -125,11 +179,18 @@ fn most<S: Store>(tx: &mut Tx<'_, S>, job: &Job, begun: bool) -> Result<u64, Sto
     if begun && tx.is_full() {
         return Ok(0);
     }
-    Ok(tx.room_in(sub_of(job))?.min(allowed(job, tx.now_ms).saturating_sub(job.done)))
+    Ok(tx
+        .room_in(sub_of(job))?
+        .min(allowed(job, tx.now_ms).saturating_sub(job.done)))
 }
 
 /// Goes on with the parked runs; at the end it turns to the keys.
-fn step_runs<S: Store>(tx: &mut Tx<'_, S>, id: SubId, job: &mut Job, most: u64) -> Result<(), StoreError> {
+fn step_runs<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: SubId,
+    job: &mut Job,
+    most: u64,
+) -> Result<(), StoreError> {
     let next = job.next_position;
     let begins_before = runs::at(&tx.rows, id, next)?
         .filter(|run| matches!(run.state, runs::State::Parked | runs::State::Blocked));
@@ -177,7 +238,12 @@ fn step_runs<S: Store>(tx: &mut Tx<'_, S>, id: SubId, job: &mut Job, most: u64) 
 }
 
 /// Goes on with a parked key.
-fn step_key<S: Store>(tx: &mut Tx<'_, S>, id: LaneId, job: &mut Job, most: u64) -> Result<(), StoreError> {
+fn step_key<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: LaneId,
+    job: &mut Job,
+    most: u64,
+) -> Result<(), StoreError> {
     let done = match job.action() {
         Action::Redrive => lanes::unpark(tx, id)?,
         _ => discard_key(tx, id, job.end, most)?,
@@ -202,19 +268,36 @@ fn selects<S: Store>(
         return Ok(true);
     }
     let chunk = chunk::holding(&tx.rows, queue, position)?;
-    if selector.key.as_ref().is_some_and(|key| chunk.lane(position) != lane_of(key)) {
+    if selector
+        .key
+        .as_ref()
+        .is_some_and(|key| chunk.lane(position) != lane_of(key))
+    {
         return Ok(false);
     }
     let body = chunk::body(&tx.rows, queue, &chunk)?;
-    let Ok(message) = Message::decode(chunk.head(&body, position)?) else { return Ok(false) };
+    let Ok(message) = Message::decode(chunk.head(&body, position)?) else {
+        return Ok(false);
+    };
     let is_of_key = selector.key.as_ref().is_none_or(|key| message.key == key);
-    Ok(is_of_key && selector.filter.as_ref().is_none_or(|filter| takes(filter, &message)))
+    Ok(is_of_key
+        && selector
+            .filter
+            .as_ref()
+            .is_none_or(|filter| takes(filter, &message)))
 }
 
 /// The next parked key that the job concerns.
 fn next_key(rows: &impl Read, id: SubId, job: &Job) -> Result<Option<u64>, StoreError> {
-    let Selector { from_position, to_position, key, filter } = &job.selector;
-    let Some(from) = job.lane else { return Ok(None) };
+    let Selector {
+        from_position,
+        to_position,
+        key,
+        filter,
+    } = &job.selector;
+    let Some(from) = job.lane else {
+        return Ok(None);
+    };
     if *from_position != 0 || *to_position != 0 || filter.is_some() {
         return Ok(None);
     }

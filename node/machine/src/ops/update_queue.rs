@@ -17,7 +17,10 @@ pub(crate) fn update_queue<S: Store>(tx: &mut Tx<'_, S>, command: &UpdateQueue) 
     let queue = settings::resolve_queue(&command.queue)?;
     check_revision(command.revision, tx.queue(id)?.revision)?;
     for at in 0..tx.queue(id)?.subs.len() {
-        let sub = SubId { queue: id, sub: tx.queue(id)?.subs[at] };
+        let sub = SubId {
+            queue: id,
+            sub: tx.queue(id)?.subs[at],
+        };
         let order: Order = tx.sub(sub)?.settings.order();
         settings::check_priorities("priorities", &queue, order)?;
     }
@@ -27,7 +30,11 @@ pub(crate) fn update_queue<S: Store>(tx: &mut Tx<'_, S>, command: &UpdateQueue) 
     if before.retain != queue.retain && tx.queue(id)?.log.is_some() {
         let problem = "a Kafka topic's retention follows its configuration; change retention.ms or \
                        retention.bytes with a Kafka client";
-        return Err(Refusal::Invalid { field: "retain", problem: problem.into() }.into());
+        return Err(Refusal::Invalid {
+            field: "retain",
+            problem: problem.into(),
+        }
+        .into());
     }
     let has_other_routes = routes::set(tx, id, &command.namespace, &command.name, &command.routes)?;
     if before.retain != queue.retain {

@@ -19,11 +19,18 @@ pub(crate) fn update_sub<S: Store>(tx: &mut Tx<'_, S>, command: &UpdateSub) -> D
     check_revision(command.revision, sub.revision)?;
     for (field, same) in [
         ("order", sub.settings.order == resolved.order),
-        ("per_key_inflight", sub.settings.per_key_inflight == resolved.per_key_inflight),
+        (
+            "per_key_inflight",
+            sub.settings.per_key_inflight == resolved.per_key_inflight,
+        ),
     ] {
         if !same {
             let problem = "cannot be changed; create a new subscription";
-            return Err(Refusal::Invalid { field, problem: problem.into() }.into());
+            return Err(Refusal::Invalid {
+                field,
+                problem: problem.into(),
+            }
+            .into());
         }
     }
     let same = sub.settings == resolved;
@@ -31,12 +38,21 @@ pub(crate) fn update_sub<S: Store>(tx: &mut Tx<'_, S>, command: &UpdateSub) -> D
     let known: Option<Filter> = row::get(&tx.rows, &filter_key)?;
     let forwards = forward::of(&tx.rows, id)? == command.forward;
     if same && forwards && known.as_ref() == filter {
-        return Ok(Reply::Updated { revision: tx.sub(id)?.revision });
+        return Ok(Reply::Updated {
+            revision: tx.sub(id)?.revision,
+        });
     }
     if !forwards {
         forward::find(tx, id.queue.namespace, &command.forward)?;
         let name = Name::or_default("name", &command.name)?;
-        forward::set(tx, id, &command.namespace, &command.queue, name, &command.forward)?;
+        forward::set(
+            tx,
+            id,
+            &command.namespace,
+            &command.queue,
+            name,
+            &command.forward,
+        )?;
     }
     match filter {
         Some(filter) => tx.put_message(&filter_key, filter)?,
@@ -46,7 +62,9 @@ pub(crate) fn update_sub<S: Store>(tx: &mut Tx<'_, S>, command: &UpdateSub) -> D
     sub.settings = resolved;
     sub.filtered = filter.is_some();
     sub.revision += 1;
-    Ok(Reply::Updated { revision: sub.revision })
+    Ok(Reply::Updated {
+        revision: sub.revision,
+    })
 }
 
 pub(crate) fn pause<S: Store>(tx: &mut Tx<'_, S>, command: &Pause) -> Done {
@@ -62,7 +80,12 @@ pub(crate) fn pause<S: Store>(tx: &mut Tx<'_, S>, command: &Pause) -> Done {
 }
 
 /// A subscription by its names.
-pub(super) fn find<S: Store>(tx: &Tx<'_, S>, namespace: &str, queue: &str, sub: &str) -> Result<SubId, Stop> {
+pub(super) fn find<S: Store>(
+    tx: &Tx<'_, S>,
+    namespace: &str,
+    queue: &str,
+    sub: &str,
+) -> Result<SubId, Stop> {
     let queue = lookup::queue(&tx.rows, namespace, queue)?;
     lookup::sub(&tx.rows, queue, sub)
 }

@@ -19,13 +19,25 @@ pub struct Acts {
 
 /// The acts from the number `from` on (0: from the first), but none from before `since_ms`, at most `limit`
 /// (0 or more than 1000 mean 1000). With a user's name: those of that user, and fewer may come at a time.
-pub fn acts(store: &impl Read, since_ms: u64, user: &str, from: u64, limit: u32) -> Result<Acts, ReadError> {
-    let limit = if limit == 0 { PAGE_MAX } else { limit.min(PAGE_MAX) } as usize;
+pub fn acts(
+    store: &impl Read,
+    since_ms: u64,
+    user: &str,
+    from: u64,
+    limit: u32,
+) -> Result<Acts, ReadError> {
+    let limit = if limit == 0 {
+        PAGE_MAX
+    } else {
+        limit.min(PAGE_MAX)
+    } as usize;
     let end = key::all(Table::Act).end();
     let mut at = key::act(from.max(first_since(store, since_ms)?));
     let mut found = Acts::default();
     for looked in 0.. {
-        let Some((row, value)) = store.first(&at, &end)? else { break };
+        let Some((row, value)) = store.first(&at, &end)? else {
+            break;
+        };
         let number = last_u64(&row)?;
         if found.acts.len() == limit || looked == PEEK_ROWS_MAX {
             found.next = number;
@@ -43,5 +55,7 @@ pub fn acts(store: &impl Read, since_ms: u64, user: &str, from: u64, limit: u32)
 /// The number of the first act that is not from before a time. Numbers have no gaps, and time does not go
 /// back.
 fn first_since(store: &impl Read, since_ms: u64) -> Result<u64, StoreError> {
-    first_not(store, &key::all(Table::Act), key::act, |act: &Recorded| act.time_ms < since_ms)
+    first_not(store, &key::all(Table::Act), key::act, |act: &Recorded| {
+        act.time_ms < since_ms
+    })
 }

@@ -25,20 +25,32 @@ pub fn layout(store: &impl Read) -> Result<Layout, StoreError> {
 
 /// Where a namespace is, unless it is in shard 0.
 pub fn placement(store: &impl Read, name: &str) -> Result<Option<Placement>, ReadError> {
-    Ok(row::get(store, &key::placement(Name::stored_namespace("name", name)?))?)
+    Ok(row::get(
+        store,
+        &key::placement(Name::stored_namespace("name", name)?),
+    )?)
 }
 
 /// The shards of a namespace's partitions after the first, by partition.
 pub fn partition_shards(store: &impl Read, name: &str) -> Result<BTreeMap<u32, u32>, ReadError> {
     let plain = Name::or_default("name", partitions::split(name).0)?;
     let mut found = BTreeMap::new();
-    for all in [key::namespace_name(plain), key::placement(plain)].into_iter().filter_map(|it| it.then("@")) {
+    for all in [key::namespace_name(plain), key::placement(plain)]
+        .into_iter()
+        .filter_map(|it| it.then("@"))
+    {
         let mut from = all.clone();
         while let Some((place, value)) = store.first(&from, &all.end())? {
             let is_placed = place[0] == Table::Placement as u8;
-            let shards = if is_placed { row::decode::<Placement>(&place, value)?.shards } else { Vec::new() };
+            let shards = if is_placed {
+                row::decode::<Placement>(&place, value)?.shards
+            } else {
+                Vec::new()
+            };
             let partition = partitions::split(&String::from_utf8_lossy(&place[1..])).1;
-            found.extend(partition.map(|partition| (partition, shards.first().copied().unwrap_or(0))));
+            found.extend(
+                partition.map(|partition| (partition, shards.first().copied().unwrap_or(0))),
+            );
             from = Key::read(&place)?.next();
         }
     }
@@ -47,8 +59,10 @@ pub fn partition_shards(store: &impl Read, name: &str) -> Result<BTreeMap<u32, u
 
 /// Where the last namespace of this name in this shard ended.
 pub fn namespace_floor(store: &impl Read, name: &str) -> Result<Floor, ReadError> {
-    let former: Option<Ends> =
-        row::get(store, &key::namespace_tombstone(Name::stored_namespace("name", name)?))?;
+    let former: Option<Ends> = row::get(
+        store,
+        &key::namespace_tombstone(Name::stored_namespace("name", name)?),
+    )?;
     let all: Namespaces = row::get(store, &key::namespaces())?.unwrap_or_default();
     Ok(former.or(all.floor).unwrap_or_default().into())
 }
@@ -56,10 +70,20 @@ pub fn namespace_floor(store: &impl Read, name: &str) -> Result<Floor, ReadError
 /// All records. They mix two revisions unless [`Progress::is_whole`].
 pub fn catalogue(store: &impl Read) -> Result<Catalogue, StoreError> {
     let user = |key: &[u8], row::User { id, revision, user }| {
-        Ok(UserCopy { name: String::from_utf8_lossy(&key[1..]).into_owned(), id, revision, user: Some(user) })
+        Ok(UserCopy {
+            name: String::from_utf8_lossy(&key[1..]).into_owned(),
+            id,
+            revision,
+            user: Some(user),
+        })
     };
-    let heir =
-        |key: &[u8], Heir { user, grants }| Ok(HeirCopy { id: key::last_u64(key)?, heir: user, grants });
+    let heir = |key: &[u8], Heir { user, grants }| {
+        Ok(HeirCopy {
+            id: key::last_u64(key)?,
+            heir: user,
+            grants,
+        })
+    };
     Ok(Catalogue {
         revision: catalogue_progress(store)?.complete,
         layout: layout(store)?,

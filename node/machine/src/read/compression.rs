@@ -15,7 +15,12 @@ use crate::store::Read;
 
 /// The setting of the queue that a batch is published to. A routed batch is stored compressed only by queues
 /// that get all of it, so its first and last messages must reach the same queues, with one setting.
-pub fn compression(store: &impl Read, to: (&str, &str), lengths: &[u32], messages: &Bytes) -> Compression {
+pub fn compression(
+    store: &impl Read,
+    to: (&str, &str),
+    lengths: &[u32],
+    messages: &Bytes,
+) -> Compression {
     find(store, to, lengths, messages).unwrap_or(Compression::None)
 }
 

@@ -49,7 +49,9 @@ pub fn consumers(store: &impl Read) -> Result<Vec<ConsumerInfo>, StoreError> {
         from = Key::read(&key)?.next();
         let row: Consumer = row::decode(&key, value)?;
         // One whose subscription was deleted is as good as ended.
-        let Some(sub) = rows::place(store, &row)? else { continue };
+        let Some(sub) = rows::place(store, &row)? else {
+            continue;
+        };
         found.push(info(key::last_u64(&key)?, sub, row));
     }
     Ok(found)
@@ -57,7 +59,9 @@ pub fn consumers(store: &impl Read) -> Result<Vec<ConsumerInfo>, StoreError> {
 
 /// One consumer session, unless it has ended. Fails like the store.
 pub fn consumer(store: &impl Read, consumer: u64) -> Result<Option<ConsumerInfo>, StoreError> {
-    let Some(row) = row::get::<Consumer>(store, &key::consumer(consumer))? else { return Ok(None) };
+    let Some(row) = row::get::<Consumer>(store, &key::consumer(consumer))? else {
+        return Ok(None);
+    };
     Ok(rows::place(store, &row)?.map(|sub| info(consumer, sub, row)))
 }
 
@@ -70,15 +74,22 @@ pub fn consumers_of(
     sub: &str,
 ) -> Result<Vec<ConsumerInfo>, ReadError> {
     let (id, _, sub) = rows::find(store, namespace, queue, sub)?;
-    let attached = key::of_sub(Table::SubConsumer, SubId { sub: sub.seat, ..id });
+    let attached = key::of_sub(
+        Table::SubConsumer,
+        SubId {
+            sub: sub.seat,
+            ..id
+        },
+    );
     let mut from = attached.clone();
     let mut found = Vec::new();
     while let Some((key, _)) = store.first(&from, &attached.end())? {
         from = Key::read(&key)?.next();
         let consumer = key::last_u64(&key)?;
         let row: Option<Consumer> = row::get(store, &key::consumer(consumer))?;
-        let row =
-            row.ok_or_else(|| StoreError(format!("missing record for attached consumer {consumer}")))?;
+        let row = row.ok_or_else(|| {
+            StoreError(format!("missing record for attached consumer {consumer}"))
+        })?;
         found.push(info(consumer, id, row));
     }
     Ok(found)

@@ -24,15 +24,25 @@ pub fn differences(
 ) -> Result<Vec<&'static str>, ReadError> {
     let (id, queue, sub) = find(store, namespace, queue, sub)?;
     let delivery = settings::resolve(delivery)?;
-    let mut all = Vec::from(differing!(sub.settings, delivery; order, lease_ms, backoff_first_ms,
+    let mut all = Vec::from(
+        differing!(sub.settings, delivery; order, lease_ms, backoff_first_ms,
         backoff_last_ms, jitter_percent, max_attempts, on_exhausted, per_key_inflight, auto_ack, max_lag,
-        on_lag, max_deaths));
-    all.push(("filter", row::get::<Filter>(store, &key::filter(id))?.as_ref() != filter::check(wanted)?));
+        on_lag, max_deaths),
+    );
+    all.push((
+        "filter",
+        row::get::<Filter>(store, &key::filter(id))?.as_ref() != filter::check(wanted)?,
+    ));
     all.push(("forward", forward::of(store, id)? != *rules));
     if let Some(own) = own.map(settings::resolve_queue).transpose()? {
         let own = own.for_existing(&queue.settings);
-        all.extend(differing!(queue.settings, own; ttl_ms, priorities, max_length, max_bytes, on_full,
-            retain, trace_bytes, compression));
+        all.extend(
+            differing!(queue.settings, own; ttl_ms, priorities, max_length, max_bytes, on_full,
+            retain, trace_bytes, compression),
+        );
     }
-    Ok(all.into_iter().filter_map(|(name, differs)| differs.then_some(name)).collect())
+    Ok(all
+        .into_iter()
+        .filter_map(|(name, differs)| differs.then_some(name))
+        .collect())
 }

@@ -186,7 +186,9 @@ pub fn explain(
     let (id, _, sub) = find(store, namespace, queue, sub)?;
     let mut found = Vec::new();
     if sub.paused {
-        found.push(Obstacle::Paused { since_ms: sub.paused_ms });
+        found.push(Obstacle::Paused {
+            since_ms: sub.paused_ms,
+        });
     }
     consumers(store, id, &sub, &mut found)?;
     found.extend(super::limited::obstacles(store, id, &sub, stat.ready)?);
@@ -195,15 +197,22 @@ pub fn explain(
         found.push(Obstacle::Empty);
     }
     if stat.unseen > 0 {
-        found.push(Obstacle::Looking { positions: stat.unseen });
+        found.push(Obstacle::Looking {
+            positions: stat.unseen,
+        });
     }
     if stat.delayed > 0 {
-        found.push(Obstacle::Delayed { messages: stat.delayed });
+        found.push(Obstacle::Delayed {
+            messages: stat.delayed,
+        });
     }
     if sub.suspects > 0
         && let Some(run) = runs::first_suspect(store, id)?
     {
-        found.push(Obstacle::Alone { position: run.first, messages: sub.suspects });
+        found.push(Obstacle::Alone {
+            position: run.first,
+            messages: sub.suspects,
+        });
     }
     if sub.is_total() {
         found.extend(total(store, id, &sub, &stat)?);
@@ -215,16 +224,31 @@ pub fn explain(
 }
 
 /// Who could have messages and gets none.
-fn consumers(store: &impl Read, id: SubId, sub: &Sub, found: &mut Vec<Obstacle>) -> Result<(), StoreError> {
+fn consumers(
+    store: &impl Read,
+    id: SubId,
+    sub: &Sub,
+    found: &mut Vec<Obstacle>,
+) -> Result<(), StoreError> {
     if sub.consumers == 0 {
-        found.push(Obstacle::NoConsumer { since_ms: sub.left_ms });
+        found.push(Obstacle::NoConsumer {
+            since_ms: sub.left_ms,
+        });
         return Ok(());
     }
-    let attached = key::of_sub(Table::SubConsumer, SubId { sub: sub.seat, ..id });
+    let attached = key::of_sub(
+        Table::SubConsumer,
+        SubId {
+            sub: sub.seat,
+            ..id
+        },
+    );
     let mut from = attached.clone();
     let mut away = 0;
     for nth in 0..LOOKED_AT {
-        let Some((row_key, _)) = store.first(&from, &attached.end())? else { break };
+        let Some((row_key, _)) = store.first(&from, &attached.end())? else {
+            break;
+        };
         from = key::Key::read(&row_key)?.next();
         let row: Option<Consumer> = row::get(store, &key::consumer(key::last_u64(&row_key)?))?;
         let Some(row) = row else { continue };
@@ -246,46 +270,85 @@ fn consumers(store: &impl Read, id: SubId, sub: &Sub, found: &mut Vec<Obstacle>)
 }
 
 /// What is in nobody's way, and is not handed out either.
-fn others(store: &impl Read, id: SubId, stat: &Stat, found: &mut Vec<Obstacle>) -> Result<(), StoreError> {
+fn others(
+    store: &impl Read,
+    id: SubId,
+    stat: &Stat,
+    found: &mut Vec<Obstacle>,
+) -> Result<(), StoreError> {
     let has = |wanted: fn(&Obstacle) -> bool| found.iter().any(wanted);
     let failed = stat.retrying > 0 && !has(|one| matches!(one, Obstacle::Retrying { .. }));
-    let parked =
-        stat.parked > 0 && !has(|one| matches!(one, Obstacle::Blocked { .. } | Obstacle::KeyParked { .. }));
+    let parked = stat.parked > 0
+        && !has(|one| matches!(one, Obstacle::Blocked { .. } | Obstacle::KeyParked { .. }));
     let leased = stat.leased > 0 && !has(|one| matches!(one, Obstacle::Held { .. }));
-    found.extend(failed.then_some(Obstacle::Failed { messages: stat.retrying }));
-    found.extend(parked.then_some(Obstacle::Parked { messages: stat.parked }));
+    found.extend(failed.then_some(Obstacle::Failed {
+        messages: stat.retrying,
+    }));
+    found.extend(parked.then_some(Obstacle::Parked {
+        messages: stat.parked,
+    }));
     let held = key::of_sub(Table::Held, id);
     if leased && let Some((row_key, _)) = store.first(&held, &held.end())? {
         let position = key::last_u64(&row_key)?;
         let (consumer, until_ms) = holder(store, id, position)?;
-        found.push(Obstacle::Leased { messages: stat.leased, consumer, position, until_ms });
+        found.push(Obstacle::Leased {
+            messages: stat.leased,
+            consumer,
+            position,
+            until_ms,
+        });
     }
     Ok(())
 }
 
 /// Who holds a message, and until when.
 fn holder(store: &impl Read, id: SubId, position: u64) -> Result<(String, u64), StoreError> {
-    let Some(State::Leased { consumer, deadline_ms, .. }) =
-        runs::at(store, id, position)?.map(|run| run.state)
+    let Some(State::Leased {
+        consumer,
+        deadline_ms,
+        ..
+    }) = runs::at(store, id, position)?.map(|run| run.state)
     else {
         return Ok((String::new(), 0));
     };
     let consumer: Option<Consumer> = row::get(store, &key::consumer(consumer))?;
-    Ok((consumer.map(|row| row.label).unwrap_or_default(), deadline_ms))
+    Ok((
+        consumer.map(|row| row.label).unwrap_or_default(),
+        deadline_ms,
+    ))
 }
 
 /// What stands first among what is in order and not leased, if it is not leased though it could be.
-fn total(store: &impl Read, id: SubId, sub: &Sub, stat: &Stat) -> Result<Option<Obstacle>, StoreError> {
-    let Some(run) = runs::first_ready(store, id, 0)? else { return Ok(None) };
+fn total(
+    store: &impl Read,
+    id: SubId,
+    sub: &Sub,
+    stat: &Stat,
+) -> Result<Option<Obstacle>, StoreError> {
+    let Some(run) = runs::first_ready(store, id, 0)? else {
+        return Ok(None);
+    };
     let position = run.first;
     let key = Bytes::new();
     Ok(match run.state {
         State::Retrying { at_ms } => {
             let behind = stat.ready + sub.retrying - 1;
-            Some(Obstacle::Retrying { position, key, until_ms: at_ms, behind })
+            Some(Obstacle::Retrying {
+                position,
+                key,
+                until_ms: at_ms,
+                behind,
+            })
         }
-        State::Blocked => Some(Obstacle::Blocked { position, key, behind: stat.ready + sub.retrying }),
-        State::Ready if run.goes_alone() && sub.leased > 0 => Some(Obstacle::Alone { position, messages: 1 }),
+        State::Blocked => Some(Obstacle::Blocked {
+            position,
+            key,
+            behind: stat.ready + sub.retrying,
+        }),
+        State::Ready if run.goes_alone() && sub.leased > 0 => Some(Obstacle::Alone {
+            position,
+            messages: 1,
+        }),
         _ => None,
     })
 }
@@ -308,7 +371,10 @@ fn lane_obstacle(
     let low = low.map(|(row, _)| key::last_u64(&row)).transpose()?;
     if lane.parked {
         let key = low.map_or(Ok(Bytes::new()), |low| key_at(store, id.queue, low))?;
-        return Ok(Some(Obstacle::KeyParked { key, messages: lane.waiting }));
+        return Ok(Some(Obstacle::KeyParked {
+            key,
+            messages: lane.waiting,
+        }));
     }
     if let Some(position) = lane.leased.first().copied() {
         if lane.waiting == 0 {
@@ -316,15 +382,30 @@ fn lane_obstacle(
         }
         let (consumer, until_ms) = holder(store, id, position)?;
         let key = key_at(store, id.queue, position)?;
-        return Ok(Some(Obstacle::Held { key, position, consumer, until_ms, behind: lane.waiting }));
+        return Ok(Some(Obstacle::Held {
+            key,
+            position,
+            consumer,
+            until_ms,
+            behind: lane.waiting,
+        }));
     }
-    let Some(position) = low.filter(|low| lane.offered == 0 || *low < lane.offered) else { return Ok(None) };
+    let Some(position) = low.filter(|low| lane.offered == 0 || *low < lane.offered) else {
+        return Ok(None);
+    };
     let key = key_at(store, id.queue, position)?;
     Ok(match runs::at(store, id, position)?.map(|run| run.state) {
-        Some(State::Retrying { at_ms }) => {
-            Some(Obstacle::Retrying { position, key, until_ms: at_ms, behind: lane.queued - 1 })
-        }
-        Some(State::Blocked) => Some(Obstacle::Blocked { position, key, behind: lane.queued - 1 }),
+        Some(State::Retrying { at_ms }) => Some(Obstacle::Retrying {
+            position,
+            key,
+            until_ms: at_ms,
+            behind: lane.queued - 1,
+        }),
+        Some(State::Blocked) => Some(Obstacle::Blocked {
+            position,
+            key,
+            behind: lane.queued - 1,
+        }),
         _ => None,
     })
 }
@@ -332,5 +413,7 @@ fn lane_obstacle(
 fn key_at(store: &impl Read, queue: QueueId, position: u64) -> Result<Bytes, StoreError> {
     let chunk = chunk::holding(store, queue, position)?;
     let body = chunk::body(store, queue, &chunk)?;
-    Ok(Message::decode(chunk.head(&body, position)?).map(|message| message.key).unwrap_or_default())
+    Ok(Message::decode(chunk.head(&body, position)?)
+        .map(|message| message.key)
+        .unwrap_or_default())
 }

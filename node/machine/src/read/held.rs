@@ -24,8 +24,9 @@ pub struct Held {
 impl Held {
     /// Whether the lease with this token was held at the look, or assigned after it.
     pub fn may_hold(&self, token: u64) -> bool {
-        let within =
-            |lease: &Lease| (lease.first_token..lease.first_token + u64::from(lease.count)).contains(&token);
+        let within = |lease: &Lease| {
+            (lease.first_token..lease.first_token + u64::from(lease.count)).contains(&token)
+        };
         token >= self.next_token || self.leases.iter().any(within)
     }
 }
@@ -35,12 +36,21 @@ pub fn held(store: &impl Read, consumer: u64) -> Result<Held, StoreError> {
     let Some(row) = row::get::<Consumer>(store, &key::consumer(consumer))? else {
         return Ok(Held::default());
     };
-    let Some(sub) = place(store, &row)? else { return Ok(Held::default()) };
+    let Some(sub) = place(store, &row)? else {
+        return Ok(Held::default());
+    };
     let runs = runs::held(store, sub, consumer, 0, u64::MAX)?;
-    let leases = runs.iter().filter_map(|run| run.lease(sub)).map(|(_, lease)| lease);
+    let leases = runs
+        .iter()
+        .filter_map(|run| run.lease(sub))
+        .map(|(_, lease)| lease);
     let mut leases: Vec<Lease> = leases.collect();
     leases.sort_by_key(|lease| lease.first_token);
-    Ok(Held { is_session: true, leases, next_token: sub_row(store, sub)?.next_token })
+    Ok(Held {
+        is_session: true,
+        leases,
+        next_token: sub_row(store, sub)?.next_token,
+    })
 }
 
 /// The consumer that holds a message under this token. Refused if there is no such subscription.
@@ -52,6 +62,7 @@ pub fn holder(
 ) -> Result<Option<u64>, ReadError> {
     let sub = lookup::sub(store, lookup::queue(store, namespace, queue)?, sub)?;
     let lease = runs::at(store, sub, position)?.and_then(|run| run.lease(sub));
-    let current = lease.filter(|(_, lease)| lease.first_token + (position - lease.first_position) == token);
+    let current =
+        lease.filter(|(_, lease)| lease.first_token + (position - lease.first_position) == token);
     Ok(current.map(|(consumer, _)| consumer))
 }

@@ -32,7 +32,9 @@ const BACKLOG_SHARE: u64 = 8;
 fn own_partitions(store: &impl Read, namespace: &str) -> Result<BTreeMap<u32, u32>, ReadError> {
     let plain = Name::or_default("namespace", partitions::split(namespace).0)?;
     let mut found = BTreeMap::from_iter(lookup::find_namespace(store, plain)?.map(|id| (0, id)));
-    let Some(all) = key::namespace_name(plain).then("@") else { return Ok(found) };
+    let Some(all) = key::namespace_name(plain).then("@") else {
+        return Ok(found);
+    };
     let mut from = all.clone();
     while let Some((place, _)) = store.first(&from, &all.end())? {
         let name = Key::read(&place)?;
@@ -58,7 +60,10 @@ pub fn join_home(store: &impl Read, namespace: &str, key: &str) -> Result<Option
 pub fn step_outboxes(store: &impl Read, namespace: &str) -> Result<Vec<Outbound>, ReadError> {
     let mut found = Vec::new();
     for id in own_partitions(store, namespace)?.into_values() {
-        found.extend(outboxes_in(store, &key::unqueued_transits(id, Cargo::Joins))?);
+        found.extend(outboxes_in(
+            store,
+            &key::unqueued_transits(id, Cargo::Joins),
+        )?);
     }
     Ok(found)
 }
@@ -67,7 +72,10 @@ pub fn step_outboxes(store: &impl Read, namespace: &str) -> Result<Vec<Outbound>
 /// reason, because a relayed step's message can wait for it. Of that message, only the outline is needed.
 /// With `removes`, the transaction first deletes the name.
 pub fn check_join(store: &impl Read, namespace: &str, join: &Join) -> Result<(), ReadError> {
-    crate::validate::join(&Join { removes: false, ..join.clone() })?;
+    crate::validate::join(&Join {
+        removes: false,
+        ..join.clone()
+    })?;
     let id = lookup::namespace(store, namespace)?;
     let found = joins::read(store, id, KvKey::of(&join.key)?)?;
     let is_new_key = matches!(found, Found::Nothing);
@@ -79,12 +87,19 @@ pub fn check_join(store: &impl Read, namespace: &str, join: &Join) -> Result<(),
         let holds = quotas::holds(store, id)?;
         let limit = holds.quotas().keys_max();
         if holds.kv_keys >= limit {
-            return Err(Refusal::QuotaReached { what: "keys", limit }.into());
+            return Err(Refusal::QuotaReached {
+                what: "keys",
+                limit,
+            }
+            .into());
         }
     }
     if record.is_none() || join.kind() == JoinKind::Timeout {
         // Messages in transit may be waiting for this step's acknowledgement. Their sources limit them.
-        let holds = Namespace { pinned_bytes: 0, ..quotas::holds(store, id)? };
+        let holds = Namespace {
+            pinned_bytes: 0,
+            ..quotas::holds(store, id)?
+        };
         quotas::check_bytes(&holds, join.key.len() as u64)?;
     }
     let publishes = match (join.kind(), record.as_ref()) {
@@ -98,7 +113,12 @@ pub fn check_join(store: &impl Read, namespace: &str, join: &Join) -> Result<(),
     };
     if publishes && matches!(partitions::split(namespace).1, None | Some(0)) {
         let message = Message::decode(join.message.clone()).unwrap_or_default();
-        check_target(store, (namespace, &join.queue), &message, attributes(&message))?;
+        check_target(
+            store,
+            (namespace, &join.queue),
+            &message,
+            attributes(&message),
+        )?;
         check_backlog(store, namespace, &join.queue)?;
     }
     Ok(())
@@ -107,10 +127,20 @@ pub fn check_join(store: &impl Read, namespace: &str, join: &Join) -> Result<(),
 /// The source of a step keeps it until its message has arrived, in one outbox for all queues. So a full queue
 /// gets only a share of that.
 fn check_backlog(store: &impl Read, namespace: &str, queue: &str) -> Result<(), ReadError> {
-    for outbox in outboxes(store, Some(namespace))?.into_iter().filter(|outbox| outbox.queue == queue) {
-        let Transit { messages, bytes, .. } = row::get(store, &Key::read(&outbox.key)?)?.unwrap_or_default();
+    for outbox in outboxes(store, Some(namespace))?
+        .into_iter()
+        .filter(|outbox| outbox.queue == queue)
+    {
+        let Transit {
+            messages, bytes, ..
+        } = row::get(store, &Key::read(&outbox.key)?)?.unwrap_or_default();
         if exceeds_share(messages, bytes) {
-            return Err(Refusal::TransitFull { partition: outbox.target, messages, bytes }.into());
+            return Err(Refusal::TransitFull {
+                partition: outbox.target,
+                messages,
+                bytes,
+            }
+            .into());
         }
     }
     Ok(())
@@ -121,8 +151,14 @@ fn exceeds_share(messages: u64, bytes: u64) -> bool {
 }
 
 fn joins_outbox(store: &impl Read, namespace: &str) -> Result<Key, ReadError> {
-    let to_first = Transit { cargo: Cargo::Joins.into(), ..Transit::default() };
-    Ok(key::transit(lookup::namespace(store, namespace)?, &to_first))
+    let to_first = Transit {
+        cargo: Cargo::Joins.into(),
+        ..Transit::default()
+    };
+    Ok(key::transit(
+        lookup::namespace(store, namespace)?,
+        &to_first,
+    ))
 }
 
 /// Whether a partition relays so many steps that it is to refuse those for a queue with a backlog.
@@ -142,11 +178,15 @@ pub fn joins_ahead<'a>(
     if store.get(&outbox)?.is_none() {
         return Ok(Vec::new());
     }
-    let tags: BTreeSet<u64> = messages.filter_map(|(queue, key)| joins::message_tag(queue, &key)).collect();
+    let tags: BTreeSet<u64> = messages
+        .filter_map(|(queue, key)| joins::message_tag(queue, &key))
+        .collect();
     let mut found = Vec::new();
     for tag in tags {
-        found
-            .extend(last_tagged(store, &outbox, tag, &(0..u64::MAX))?.map(|last| Span { first: last, last }));
+        found.extend(
+            last_tagged(store, &outbox, tag, &(0..u64::MAX))?
+                .map(|last| Span { first: last, last }),
+        );
     }
     Ok(found)
 }
@@ -194,25 +234,35 @@ fn last_tagged(
     if numbers.is_empty() {
         return Ok(None);
     }
-    let last =
-        store.last(&key::tagged(outbox, tag, numbers.start), &key::tagged(outbox, tag, numbers.end))?;
+    let last = store.last(
+        &key::tagged(outbox, tag, numbers.start),
+        &key::tagged(outbox, tag, numbers.end),
+    )?;
     last.map(|(place, _)| key::last_u64(&place)).transpose()
 }
 
 /// Whether a step could still complete the name: it lacks a child, its signal or its waiter.
 pub fn awaits_step(store: &impl Read, namespace: &str, key: &str) -> Result<bool, ReadError> {
     let id = lookup::namespace(store, namespace)?;
-    let Ok(key) = KvKey::of(key) else { return Ok(false) };
+    let Ok(key) = KvKey::of(key) else {
+        return Ok(false);
+    };
     let then = match joins::read(store, id, key)? {
         Found::Record(Record::Waiting(then)) => then,
         Found::Record(record) => return Ok(record.is_open()),
         _ => return Ok(false),
     };
     // The record does not change when its timer fires or is cancelled.
-    let Some(timer) = then.timer else { return Ok(false) };
-    let Some(queue) = lookup::find_queue(store, id, Name::stored(&then.queue)?)? else { return Ok(false) };
+    let Some(timer) = then.timer else {
+        return Ok(false);
+    };
+    let Some(queue) = lookup::find_queue(store, id, Name::stored(&then.queue)?)? else {
+        return Ok(false);
+    };
     for (_, sub) in lookup::subs(store, queue)? {
-        if runs::at(store, sub, timer)?.is_some_and(|run| matches!(run.state, State::Delayed { .. })) {
+        if runs::at(store, sub, timer)?
+            .is_some_and(|run| matches!(run.state, State::Delayed { .. }))
+        {
             return Ok(true);
         }
     }
@@ -226,12 +276,18 @@ pub fn may_have_old_joins(store: &impl Read, namespace: &str) -> Result<bool, Re
 }
 
 /// The first incomplete fan-ins that a queue waits for, and the last relayed step for it that was rejected.
-pub(super) fn obstacles(store: &impl Read, namespace: u32, queue: &str) -> Result<Vec<Obstacle>, StoreError> {
+pub(super) fn obstacles(
+    store: &impl Read,
+    namespace: u32,
+    queue: &str,
+) -> Result<Vec<Obstacle>, StoreError> {
     let all = key::open_joins(namespace, queue);
     let mut from = key::open_join(namespace, queue, KvKey::stored(FAN_IN_PREFIX)?);
     let mut found = Vec::new();
     for _ in 0..FAN_INS_LISTED {
-        let Some((place, _)) = store.first(&from, &all.end())? else { break };
+        let Some((place, _)) = store.first(&from, &all.end())? else {
+            break;
+        };
         let key = String::from_utf8_lossy(&place[all.len()..]);
         if let Found::Record(record) = joins::read(store, namespace, KvKey::stored(&key)?)? {
             found.extend(fan_in(&key, &record));
@@ -239,7 +295,11 @@ pub(super) fn obstacles(store: &impl Read, namespace: u32, queue: &str) -> Resul
         from = Key::read(&place)?.next();
     }
     let rejections = joins::rejections(store, namespace)?.last;
-    let own = Vec::from_iter(rejections.into_iter().filter(|one| one.queue == queue || one.queue.is_empty()));
+    let own = Vec::from_iter(
+        rejections
+            .into_iter()
+            .filter(|one| one.queue == queue || one.queue.is_empty()),
+    );
     found.extend(own.last().map(|last| Obstacle::StepRejected {
         name: last.key.clone(),
         reason: last.reason.clone(),

@@ -51,14 +51,25 @@ pub fn kv_keys(
     limit: u32,
 ) -> Result<(Vec<KvEntry>, bool), ReadError> {
     let namespace = lookup::namespace(store, namespace)?;
-    let limit = if limit == 0 { PAGE_MAX } else { limit.min(PAGE_MAX) } as usize;
+    let limit = if limit == 0 {
+        PAGE_MAX
+    } else {
+        limit.min(PAGE_MAX)
+    } as usize;
     let keys = key::kv_all(namespace);
     let fits = Some(prefix).filter(|prefix| prefix.len() <= KV_KEY_BYTES_MAX);
     let all = fits.and_then(|prefix| keys.then(prefix)).ok_or_else(|| {
         let found = prefix.len() as u64;
         let limit = KV_KEY_BYTES_MAX as u64;
-        let problem = Problem::Over { found, limit, unit: "bytes" };
-        Refusal::Invalid { field: "prefix", problem }
+        let problem = Problem::Over {
+            found,
+            limit,
+            unit: "bytes",
+        };
+        Refusal::Invalid {
+            field: "prefix",
+            problem,
+        }
     })?;
     let end = all.end();
     let mut from = all;
@@ -92,10 +103,15 @@ pub fn kept_keys(store: &impl Read, info: &NamespaceInfo) -> Result<u64, ReadErr
 }
 
 /// The first keys with the [`REFUSED_TOPIC_PREFIX`].
-pub(crate) fn disposable_keys(store: &impl Read, namespace: u32) -> Result<Vec<String>, StoreError> {
+pub(crate) fn disposable_keys(
+    store: &impl Read,
+    namespace: u32,
+) -> Result<Vec<String>, StoreError> {
     let keys = key::kv_all(namespace);
     let mut found = Vec::new();
-    let Some(mut from) = keys.then(REFUSED_TOPIC_PREFIX) else { return Ok(found) };
+    let Some(mut from) = keys.then(REFUSED_TOPIC_PREFIX) else {
+        return Ok(found);
+    };
     let end = from.end();
     while found.len() < PAGE_MAX as usize
         && let Some((row, _)) = store.first(&from, &end)?
@@ -107,6 +123,16 @@ pub(crate) fn disposable_keys(store: &impl Read, namespace: u32) -> Result<Vec<S
 }
 
 fn entry(key: String, value: Value) -> KvEntry {
-    let Value { version, value, expires_ms, .. } = value;
-    KvEntry { key, version, value, expires_ms }
+    let Value {
+        version,
+        value,
+        expires_ms,
+        ..
+    } = value;
+    KvEntry {
+        key,
+        version,
+        value,
+        expires_ms,
+    }
 }

@@ -32,7 +32,10 @@ pub fn lease_part(
     lease: &Lease,
     bytes_max: usize,
 ) -> Result<(Vec<Leased>, u32), StoreError> {
-    let id = QueueId { namespace: lease.namespace, queue: lease.queue };
+    let id = QueueId {
+        namespace: lease.namespace,
+        queue: lease.queue,
+    };
     let end = lease.first_position.saturating_add(lease.count.into());
     let mut messages = Vec::new();
     let mut at = lease.first_position;
@@ -55,9 +58,17 @@ pub fn lease_part(
         }
         if from < to {
             let body = chunk::body(store, id, &chunk)?;
-            for (position, message) in (from..to).zip(chunk.kept_messages(store, &body, from, to)?) {
-                let token = lease.first_token.saturating_add(position - lease.first_position);
-                messages.push(Leased { position, token, published_at_ms: chunk.published_at_ms(), message });
+            for (position, message) in (from..to).zip(chunk.kept_messages(store, &body, from, to)?)
+            {
+                let token = lease
+                    .first_token
+                    .saturating_add(position - lease.first_position);
+                messages.push(Leased {
+                    position,
+                    token,
+                    published_at_ms: chunk.published_at_ms(),
+                    message,
+                });
             }
         }
         if to < stop {

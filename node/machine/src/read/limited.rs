@@ -27,12 +27,22 @@ pub(super) fn obstacles(
     let header = tenants.header.clone();
     let mut add = |number, tenant, messages| {
         let header = header.clone();
-        found.extend(reached(store, id, sub, number)?.map(|reached| match reached {
-            Reached::Rate { until_ms } => Obstacle::RateLimit { header, tenant, until_ms, messages },
-            Reached::Concurrency => {
-                Obstacle::ConcurrencyLimit { header, tenant, limit: limits.concurrency, messages }
-            }
-        }));
+        found.extend(
+            reached(store, id, sub, number)?.map(|reached| match reached {
+                Reached::Rate { until_ms } => Obstacle::RateLimit {
+                    header,
+                    tenant,
+                    until_ms,
+                    messages,
+                },
+                Reached::Concurrency => Obstacle::ConcurrencyLimit {
+                    header,
+                    tenant,
+                    limit: limits.concurrency,
+                    messages,
+                },
+            }),
+        );
         Ok::<_, StoreError>(())
     };
     if tenants.header.is_empty() {
@@ -41,10 +51,17 @@ pub(super) fn obstacles(
     let all = key::of_sub(Table::Throttled, id);
     let mut from = all.clone();
     for _ in 0..TENANTS_MAX {
-        let Some((first, _)) = store.first(&from, &all.end())? else { break };
+        let Some((first, _)) = store.first(&from, &all.end())? else {
+            break;
+        };
         let number = key::last_u64(&first[..first.len() - key::turn_of(&first).len()])?;
-        let Tenant { throttled, .. } = row::get(store, &key::tenant(id, number))?.unwrap_or_default();
-        add(number, tenants.value_at(store, key::last_u64(&first)?)?, throttled)?;
+        let Tenant { throttled, .. } =
+            row::get(store, &key::tenant(id, number))?.unwrap_or_default();
+        add(
+            number,
+            tenants.value_at(store, key::last_u64(&first)?)?,
+            throttled,
+        )?;
         from = key::throttled_of(id, number).end();
     }
     Ok(found)

@@ -108,12 +108,22 @@ pub struct AppenderInfo {
 
 /// Describes a queue, in the partition that `namespace` names.
 pub fn log(store: &impl Read, namespace: &str, queue: &str) -> Result<LogInfo, ReadError> {
-    Ok(info(store, lookup::whole_queue(store, namespace, queue)?.0, queue)?)
+    Ok(info(
+        store,
+        lookup::whole_queue(store, namespace, queue)?.0,
+        queue,
+    )?)
 }
 
 /// A page of a namespace's queues, as [`super::queues`] gives them.
-pub fn logs(store: &impl Read, namespace: &str, after: &str) -> Result<(Vec<LogInfo>, bool), ReadError> {
-    super::queues::page(store, namespace, after, PAGE_MAX, |id, name| info(store, id, name))
+pub fn logs(
+    store: &impl Read,
+    namespace: &str,
+    after: &str,
+) -> Result<(Vec<LogInfo>, bool), ReadError> {
+    super::queues::page(store, namespace, after, PAGE_MAX, |id, name| {
+        info(store, id, name)
+    })
 }
 
 fn info(store: &impl Read, id: QueueId, name: &str) -> Result<LogInfo, StoreError> {
@@ -123,12 +133,19 @@ fn info(store: &impl Read, id: QueueId, name: &str) -> Result<LogInfo, StoreErro
         name: name.into(),
         origin: row.origin().unwrap_or(id.queue),
         partitions: row.partitions().max(1),
-        settings: if row.log.is_some() { log_settings(store, id)? } else { None },
+        settings: if row.log.is_some() {
+            log_settings(store, id)?
+        } else {
+            None
+        },
         revision: row.revision,
         bounds: bounds(store, id, &row)?,
         queue: id.queue,
         latest_ms: row.log.map_or(0, |log| log.latest_ms),
-        skipped: row.gaps().map(|it| offset(it.start)..offset(it.end)).collect(),
+        skipped: row
+            .gaps()
+            .map(|it| offset(it.start)..offset(it.end))
+            .collect(),
         created_at_ms: row.created_at_ms,
         may_replace_lost: row.may_replace_lost,
     })
@@ -144,7 +161,14 @@ fn bounds(store: &impl Read, id: QueueId, row: &Queue) -> Result<LogBounds, Stor
         first = first.min(row.passed_to);
     }
     let bounds = row.log_bounds(first);
-    Ok(if planted(Bug::FetchPastStable) { LogBounds { stable: bounds.end, ..bounds } } else { bounds })
+    Ok(if planted(Bug::FetchPastStable) {
+        LogBounds {
+            stable: bounds.end,
+            ..bounds
+        }
+    } else {
+        bounds
+    })
 }
 
 /// The size of a log queue from its start on. Compacted and aborted messages still count.
@@ -152,11 +176,17 @@ pub(super) fn size(store: &impl Read, id: QueueId, row: &Queue) -> Result<Stat, 
     let LogBounds { base, start, .. } = row.log_bounds(0);
     let last_position = row.next_position - 1;
     let published = row.published_from(1);
-    let mut stat = Stat { last_position, published, ..Stat::default() };
+    let mut stat = Stat {
+        last_position,
+        published,
+        ..Stat::default()
+    };
     if let Some(chunk) = chunk::at_or_after(store, id, base + start)? {
         stat.first_position = chunk.first.max(base + start);
         stat.length = row.published_from(stat.first_position);
-        stat.bytes = row.bytes_published.saturating_sub(chunk.bytes_up_to(stat.first_position));
+        stat.bytes = row
+            .bytes_published
+            .saturating_sub(chunk.bytes_up_to(stat.first_position));
         stat.saved_bytes = super::stat::saved_bytes(row, &chunk, stat.first_position, stat.bytes);
         stat.oldest_age_ms = now_ms(store)?.saturating_sub(chunk.published_at_ms());
     }
@@ -167,7 +197,9 @@ pub(super) fn size(store: &impl Read, id: QueueId, row: &Queue) -> Result<Stat, 
 pub fn log_bytes(store: &impl Read, namespace: &str, queue: &str) -> Result<u64, ReadError> {
     let id = lookup::queue(store, namespace, queue)?;
     let row = queue_row(store, id)?;
-    let Some(oldest) = chunk::from(store, id, row.passed_to)? else { return Ok(0) };
+    let Some(oldest) = chunk::from(store, id, row.passed_to)? else {
+        return Ok(0);
+    };
     let size = row.log.and_then(|log| log.size);
     let uncounted_to = size.map_or(row.bytes_published, |size| size.uncounted_to);
     Ok(uncounted_to.saturating_sub(oldest.bytes_before())
@@ -195,23 +227,43 @@ pub fn records(
 ) -> Result<Records, ReadError> {
     let id = lookup::queue(store, namespace, queue)?;
     let row = queue_row(store, id)?;
-    let LogBounds { base, start, stable, end } = bounds(store, id, &row)?;
+    let LogBounds {
+        base,
+        start,
+        stable,
+        end,
+    } = bounds(store, id, &row)?;
     let offset = wanted.offset;
     let mut at = base.saturating_add(wanted.offset);
     if offset < start || offset > end && at > numbers_from(store)?.max(row.next_position) {
-        return Err(Refusal::OutOfRange { position: offset, first: start, next: end }.into());
+        return Err(Refusal::OutOfRange {
+            position: offset,
+            first: start,
+            next: end,
+        }
+        .into());
     }
     let stop = base + if wanted.is_committed { stable } else { end };
-    let mut reading = Reading { wanted, base, stretches: Vec::new(), bytes: 0 };
+    let mut reading = Reading {
+        wanted,
+        base,
+        stretches: Vec::new(),
+        bytes: 0,
+    };
     let mut looked_at = 0;
     while at < stop && looked_at < PEEK_ROWS_MAX as u64 {
-        let Some(chunk) = chunk::at_or_after(store, id, at)?.filter(|chunk| chunk.first < stop) else {
+        let Some(chunk) = chunk::at_or_after(store, id, at)?.filter(|chunk| chunk.first < stop)
+        else {
             at = stop;
             break;
         };
         let mut hidden = Hidden::of(store, id, row.log.is_some(), &chunk)?;
         hidden.is_aborted &= wanted.is_committed;
-        looked_at += if chunk.has_key_hashes() { chunk.count() } else { 2 };
+        looked_at += if chunk.has_key_hashes() {
+            chunk.count()
+        } else {
+            2
+        };
         let is_early = row.log.is_some() && hidden.info.time_ms < wanted.from_time_ms;
         at = match hidden.is_aborted || is_early {
             true => chunk.end(),
@@ -221,7 +273,10 @@ pub fn records(
             break;
         }
     }
-    Ok(Records { stretches: reading.stretches, next: at - base })
+    Ok(Records {
+        stretches: reading.stretches,
+        next: at - base,
+    })
 }
 
 struct Reading {
@@ -243,8 +298,9 @@ impl Reading {
     ) -> Result<u64, StoreError> {
         let mut body = None;
         let mut is_full = false;
-        let is_skipped =
-            |at| Ok::<_, StoreError>(hidden.contains(at) || retain::is_superseded(store, id, chunk, at)?);
+        let is_skipped = |at| {
+            Ok::<_, StoreError>(hidden.contains(at) || retain::is_superseded(store, id, chunk, at)?)
+        };
         while at < chunk.end() && !is_full {
             let first = at;
             let mut lengths = Vec::new();
@@ -283,10 +339,17 @@ impl Reading {
 }
 
 /// An offset below which no message has an event time from `time_ms` on. Ordinary queues go by publish time.
-pub fn offset_at(store: &impl Read, namespace: &str, queue: &str, time_ms: u64) -> Result<u64, ReadError> {
+pub fn offset_at(
+    store: &impl Read,
+    namespace: &str,
+    queue: &str,
+    time_ms: u64,
+) -> Result<u64, ReadError> {
     let id = lookup::queue(store, namespace, queue)?;
     let row = queue_row(store, id)?;
-    let LogBounds { base, start, end, .. } = bounds(store, id, &row)?;
+    let LogBounds {
+        base, start, end, ..
+    } = bounds(store, id, &row)?;
     let mut low = base + start;
     let mut high = base + end;
     if row.log.is_none() {
@@ -318,11 +381,28 @@ pub fn appenders(
     while found.len() < PAGE_MAX as usize
         && let Some((place, value)) = store.first(&from, &end)?
     {
-        let Appender { epoch, batches, used_at_ms, transaction, serial, .. } = row::decode(&place, value)?;
-        let last_sequence = batches.last().map(|last| (last.sequence + last.count - 1) & i32::MAX as u32);
+        let Appender {
+            epoch,
+            batches,
+            used_at_ms,
+            transaction,
+            serial,
+            ..
+        } = row::decode(&place, value)?;
+        let last_sequence = batches
+            .last()
+            .map(|last| (last.sequence + last.count - 1) & i32::MAX as u32);
         let open_from = transaction.checked_sub(base);
         let (producer, owner) = key::Fields::of(&place).appender()?;
-        found.push(AppenderInfo { producer, owner, epoch, last_sequence, used_at_ms, open_from, serial });
+        found.push(AppenderInfo {
+            producer,
+            owner,
+            epoch,
+            last_sequence,
+            used_at_ms,
+            open_from,
+            serial,
+        });
         from = Key::read(&place)?.next();
     }
     Ok(found)

@@ -64,7 +64,9 @@ pub fn messages(
     let row = queue_row(store, id)?;
     let end = row.next_position;
     let trimmed_to = row.log.map_or(0, |log| log.start.min(end));
-    let first = chunk::from(store, id, 0)?.map_or(end, |chunk| chunk.first).max(trimmed_to);
+    let first = chunk::from(store, id, 0)?
+        .map_or(end, |chunk| chunk.first)
+        .max(trimmed_to);
     let stable = row.stable_end().max(first);
     let from = match StartKind::try_from(start.kind) {
         Ok(StartKind::Unspecified | StartKind::Earliest) => first,
@@ -76,7 +78,11 @@ pub fn messages(
         }
         Err(_) => {
             let problem = format!("unknown value {}", start.kind);
-            return Err(Refusal::Invalid { field: "start", problem: problem.into() }.into());
+            return Err(Refusal::Invalid {
+                field: "start",
+                problem: problem.into(),
+            }
+            .into());
         }
     };
     if from > end && from <= numbers_from(store)? {
@@ -91,16 +97,39 @@ pub fn messages(
         });
     }
     if from > end {
-        return Err(Refusal::OutOfRange { position: from, first, next: end }.into());
+        return Err(Refusal::OutOfRange {
+            position: from,
+            first,
+            next: end,
+        }
+        .into());
     }
     // Where only the latest of each key are retained, what is gone was superseded, unless another bound took
     // it or its queue was deleted.
     let removed_to = row.passed_to.max(row.former_last + 1).max(trimmed_to);
     let is_log = row.log.is_some();
     let end = stable.max(from);
-    let missing_end = if row.settings.retain.latest_per_key || is_log { removed_to } else { u64::MAX };
-    let page = Page { queue: id.queue, messages: Vec::new(), missing: Vec::new(), from, next: from, end };
-    let mut filling = Filling { page, missing_end, skipped: row.skipped, count, bytes: 0, superseded: 0 };
+    let missing_end = if row.settings.retain.latest_per_key || is_log {
+        removed_to
+    } else {
+        u64::MAX
+    };
+    let page = Page {
+        queue: id.queue,
+        messages: Vec::new(),
+        missing: Vec::new(),
+        from,
+        next: from,
+        end,
+    };
+    let mut filling = Filling {
+        page,
+        missing_end,
+        skipped: row.skipped,
+        count,
+        bytes: 0,
+        superseded: 0,
+    };
     filling.skip_to(trimmed_to.max(from));
     while filling.page.next < end && (filling.page.messages.len() as u64) < count {
         let at = filling.page.next;
@@ -135,8 +164,13 @@ impl Filling {
         if from < to {
             self.page.missing.push((from, to));
         }
-        let lost = self.skipped.iter().map(|one| (one.from.max(from).max(to), one.to.min(position)));
-        self.page.missing.extend(lost.filter(|(from, to)| from < to));
+        let lost = self
+            .skipped
+            .iter()
+            .map(|one| (one.from.max(from).max(to), one.to.min(position)));
+        self.page
+            .missing
+            .extend(lost.filter(|(from, to)| from < to));
         self.page.next = self.page.next.max(position);
     }
 
@@ -176,7 +210,9 @@ impl Filling {
             self.page.messages.push(Stored {
                 position,
                 published_at_ms,
-                due_ms: chunk.has(crate::message::DELAYED).then(|| chunk.due_ms(position)),
+                due_ms: chunk
+                    .has(crate::message::DELAYED)
+                    .then(|| chunk.due_ms(position)),
                 message,
             });
             self.page.next += 1;

@@ -33,7 +33,9 @@ mod users;
 mod warnings;
 
 pub use acts::{Acts, acts};
-pub use catalogue::{catalogue, catalogue_progress, layout, namespace_floor, partition_shards, placement};
+pub use catalogue::{
+    catalogue, catalogue_progress, layout, namespace_floor, partition_shards, placement,
+};
 pub use compression::compression;
 pub use consumers::{ConsumerInfo, consumer, consumers, consumers_of};
 pub use differences::differences;
@@ -41,15 +43,15 @@ pub use error::ReadError;
 pub use explain::{Obstacle, explain};
 pub use held::{Held, held, holder};
 pub use joins::{
-    Earlier, awaits_step, check_join, has_partitioned_queues, is_crowded_with_joins, join_home, joins_ahead,
-    last_of_name, may_have_old_joins, step_outboxes,
+    Earlier, awaits_step, check_join, has_partitioned_queues, is_crowded_with_joins, join_home,
+    joins_ahead, last_of_name, may_have_old_joins, step_outboxes,
 };
 pub(crate) use kv::disposable_keys;
 pub use kv::{KvEntry, kept_keys, kv, kv_keys};
 pub use leases::{Leased, lease_messages, lease_part};
 pub use log::{
-    AppenderInfo, LogBounds, LogInfo, Records, Stretch, Wanted, appenders, log, log_bytes, logs, offset_at,
-    records, sub_identity,
+    AppenderInfo, LogBounds, LogInfo, Records, Stretch, Wanted, appenders, log, log_bytes, logs,
+    offset_at, records, sub_identity,
 };
 pub use messages::{Page, Stored, messages};
 pub use namespaces::{NamespaceInfo, namespace, namespaces};
@@ -67,8 +69,8 @@ pub use topology::{
 };
 pub use trace::{Trace, TraceEvent, trace};
 pub use transit::{
-    Outbound, Waiting, awaited_queue, check_target, defining, has_outbox, in_transit, outboxes, partitions,
-    relay, routed_to, waiting, waiting_from,
+    Outbound, Waiting, awaited_queue, check_target, defining, has_outbox, in_transit, outboxes,
+    partitions, relay, routed_to, waiting, waiting_from,
 };
 pub use users::{UserInfo, revision_of, user, user_by_id, users};
 pub use warnings::{Warning, forwarded_from, warnings};

@@ -43,7 +43,10 @@ pub struct NamespaceInfo {
 /// A namespace by its name, `default` if that is empty. Refused if there is none.
 pub fn namespace(store: &impl Read, name: &str) -> Result<NamespaceInfo, ReadError> {
     let name = Name::namespace("namespace", name)?;
-    Ok(info(name.as_str(), holds(store, lookup::namespace(store, name.as_str())?)?))
+    Ok(info(
+        name.as_str(),
+        holds(store, lookup::namespace(store, name.as_str())?)?,
+    ))
 }
 
 /// The namespaces whose names come after `after` (empty: from the first), in the order of their names' bytes,
@@ -53,7 +56,11 @@ pub fn namespaces(
     after: &str,
     limit: u32,
 ) -> Result<(Vec<NamespaceInfo>, bool), ReadError> {
-    let limit = if limit == 0 { PAGE_MAX } else { limit.min(PAGE_MAX) } as usize;
+    let limit = if limit == 0 {
+        PAGE_MAX
+    } else {
+        limit.min(PAGE_MAX)
+    } as usize;
     let all = key::all(Table::NamespaceName);
     let mut from = rows::behind(&all, after, NAME_BYTES_MAX + "@1023".len())?;
     let end = all.end();
@@ -64,16 +71,22 @@ pub fn namespaces(
         let row = store.first(&from, &end)?;
         let unreadable = || StoreError("cannot decode a namespace name".into());
         let next = match &row {
-            Some((key, _)) => Some(std::str::from_utf8(&key[all.len()..]).map_err(|_| unreadable())?),
+            Some((key, _)) => {
+                Some(std::str::from_utf8(&key[all.len()..]).map_err(|_| unreadable())?)
+            }
             None => None,
         };
         // It has no row, and stands among the others.
         let is_default = default_is_ahead && next.is_none_or(|next| default < next);
         let (name, id) = match (&row, next) {
             _ if is_default => (default, NAMESPACE_DEFAULT),
-            (Some((_, value)), Some(next)) => {
-                (next, value[..].try_into().map(u32::from_be_bytes).map_err(|_| unreadable())?)
-            }
+            (Some((_, value)), Some(next)) => (
+                next,
+                value[..]
+                    .try_into()
+                    .map(u32::from_be_bytes)
+                    .map_err(|_| unreadable())?,
+            ),
             _ => return Ok((found, false)),
         };
         if found.len() == limit {

@@ -17,18 +17,31 @@ const LOST_MAX: u64 = 100_000_000_000;
 /// `wall_ms` is the time in milliseconds since 1970. Fails like the store.
 pub fn numbers_after_loss(store: &impl Read, wall_ms: u64) -> Result<u64, StoreError> {
     let ids: Ids = row::get(store, &key::ids())?.unwrap_or_default();
-    let mut highest = ids.last_producer.max(ids.last_consumer).max(ids.numbers_from);
+    let mut highest = ids
+        .last_producer
+        .max(ids.last_consumer)
+        .max(ids.numbers_from);
     let mut note = |number: u64| highest = highest.max(number);
     let of_ends = |ends: Ends| ends.position.max(ends.token).max(ends.version);
     let all: Namespaces = row::get(store, &key::namespaces())?.unwrap_or_default();
     note(all.floor.map_or(0, of_ends));
-    each(store, Table::NamespaceTombstone, |row: Ends| note(of_ends(row)))?;
-    each(store, Table::Namespace, |row: Namespace| note(of_ends(row.ends())))?;
-    each(store, Table::Queue, |row: Queue| note(row.next_position.max(row.first_token)))?;
+    each(store, Table::NamespaceTombstone, |row: Ends| {
+        note(of_ends(row))
+    })?;
+    each(store, Table::Namespace, |row: Namespace| {
+        note(of_ends(row.ends()))
+    })?;
+    each(store, Table::Queue, |row: Queue| {
+        note(row.next_position.max(row.first_token))
+    })?;
     each(store, Table::Sub, |row: Sub| note(row.next_token))?;
     let by_clock = wall_ms.saturating_mul(NUMBERS_PER_MS);
     let clock_helps = by_clock > highest && wall_ms >= time::now_ms(store)?;
-    Ok(if clock_helps { by_clock } else { by_clock.max(highest + LOST_MAX) })
+    Ok(if clock_helps {
+        by_clock
+    } else {
+        by_clock.max(highest + LOST_MAX)
+    })
 }
 
 /// About when numbering resumed, if this number was issued after a data loss.

@@ -14,7 +14,11 @@ use crate::tables::row::{self, Relayed, StoredParcel, Via};
 use crate::tables::{Key, key};
 
 /// At the source: the first numbers of an outbox's parcels in a range, as many as one question takes.
-pub fn parcel_numbers(store: &impl Read, outbox: &[u8], range: Range<u64>) -> Result<Vec<u64>, StoreError> {
+pub fn parcel_numbers(
+    store: &impl Read,
+    outbox: &[u8],
+    range: Range<u64>,
+) -> Result<Vec<u64>, StoreError> {
     let place = Key::read(outbox)?;
     let end = key::transit_order(&place, range.end);
     let mut from = key::transit_order(&place, range.start);
@@ -29,16 +33,25 @@ pub fn parcel_numbers(store: &impl Read, outbox: &[u8], range: Range<u64>) -> Re
 }
 
 /// The number of an outbox's first parcel from this number on.
-pub fn first_parcel(store: &impl Read, outbox: &[u8], from: u64) -> Result<Option<u64>, StoreError> {
+pub fn first_parcel(
+    store: &impl Read,
+    outbox: &[u8],
+    from: u64,
+) -> Result<Option<u64>, StoreError> {
     let place = Key::read(outbox)?;
-    let first = store.first(&key::transit_order(&place, from), &key::transit_orders(&place).end())?;
+    let first = store.first(
+        &key::transit_order(&place, from),
+        &key::transit_orders(&place).end(),
+    )?;
     first.map(|(order, _)| key::last_u64(&order)).transpose()
 }
 
 /// The source and number of the parcel that this one was made of.
 pub fn made_of(store: &impl Read, number: u64) -> Result<Option<(u32, u64)>, StoreError> {
     let stored = row::get::<StoredParcel>(store, &key::parcel(number))?;
-    Ok(stored.and_then(|stored| stored.via).map(|via| (via.source, via.number)))
+    Ok(stored
+        .and_then(|stored| stored.via)
+        .map(|via| (via.source, via.number)))
 }
 
 /// A relayed parcel with messages that have not reached their last partition yet.
@@ -51,13 +64,26 @@ pub struct Onward {
 }
 
 /// At the target: which of these parcels of the command's outbox are still on their way.
-pub fn onward(store: &impl Read, outbox: &Relay, parcels: &[u64]) -> Result<Vec<Onward>, ReadError> {
+pub fn onward(
+    store: &impl Read,
+    outbox: &Relay,
+    parcels: &[u64],
+) -> Result<Vec<Onward>, ReadError> {
     let namespace = lookup::namespace(store, &outbox.namespace)?;
     let earlier = taken_before_joins(store, namespace, outbox)?;
     let mut found = Vec::new();
     for parcel in parcels.iter().copied().take(ONWARD_QUESTION_MAX) {
-        let all = key::onwards(namespace, Via { source: outbox.source, number: parcel });
-        let first = store.first(&all, &all.end())?.map(|(place, _)| key::last_u64(&place)).transpose()?;
+        let all = key::onwards(
+            namespace,
+            Via {
+                source: outbox.source,
+                number: parcel,
+            },
+        );
+        let first = store
+            .first(&all, &all.end())?
+            .map(|(place, _)| key::last_u64(&place))
+            .transpose()?;
         let span = first.map(|first| Span { first, last: first });
         let span = span.or_else(|| earlier.filter(|marker| parcel < marker.next)?.onward);
         found.extend(span.map(|span| Onward { parcel, span }));
@@ -71,14 +97,28 @@ fn taken_before_joins(
     namespace: u32,
     outbox: &Relay,
 ) -> Result<Option<Relayed>, ReadError> {
-    let Ok(name) = Name::queue("queue", &outbox.queue) else { return Ok(None) };
-    let Some(queue) = lookup::find_queue(store, namespace, name)? else { return Ok(None) };
-    let marker: Option<Relayed> = row::get(store, &key::relayed(queue, outbox.source, Cargo::Unplaced))?;
-    let Some(span) = marker.and_then(|marker| marker.onward) else { return Ok(None) };
+    let Ok(name) = Name::queue("queue", &outbox.queue) else {
+        return Ok(None);
+    };
+    let Some(queue) = lookup::find_queue(store, namespace, name)? else {
+        return Ok(None);
+    };
+    let marker: Option<Relayed> =
+        row::get(store, &key::relayed(queue, outbox.source, Cargo::Unplaced))?;
+    let Some(span) = marker.and_then(|marker| marker.onward) else {
+        return Ok(None);
+    };
     // If the source is in this shard too, the span may include its own parcels, which wait for this answer.
-    for placed in outboxes(store, Some(&outbox.namespace))?.iter().filter(|it| it.queue == outbox.queue) {
-        if let Some(&first) = parcel_numbers(store, &placed.key, span.first..span.last + 1)?.first() {
-            return Ok(marker.map(|marker| Relayed { onward: Some(Span { first, last: first }), ..marker }));
+    for placed in outboxes(store, Some(&outbox.namespace))?
+        .iter()
+        .filter(|it| it.queue == outbox.queue)
+    {
+        if let Some(&first) = parcel_numbers(store, &placed.key, span.first..span.last + 1)?.first()
+        {
+            return Ok(marker.map(|marker| Relayed {
+                onward: Some(Span { first, last: first }),
+                ..marker
+            }));
         }
     }
     Ok(None)
@@ -87,5 +127,7 @@ fn taken_before_joins(
 /// The partitions of a namespace that messages without a key avoid.
 pub fn avoided(store: &impl Read, namespace: &str) -> Result<Vec<u32>, ReadError> {
     let place = key::avoided(lookup::namespace(store, namespace)?);
-    Ok(row::get::<AvoidPartitions>(store, &place)?.unwrap_or_default().partitions)
+    Ok(row::get::<AvoidPartitions>(store, &place)?
+        .unwrap_or_default()
+        .partitions)
 }

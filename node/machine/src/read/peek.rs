@@ -91,9 +91,20 @@ pub fn peek_where(
     is_wanted: impl Fn(State) -> bool,
 ) -> Result<(Vec<Peeked>, u64), ReadError> {
     let (id, queue, sub) = find(store, namespace, queue, sub)?;
-    let count = if count == 0 { COUNT_DEFAULT } else { count.min(PAGE_MAX) } as usize;
+    let count = if count == 0 {
+        COUNT_DEFAULT
+    } else {
+        count.min(PAGE_MAX)
+    } as usize;
     let tail = sub.seen_end(queue.next_position);
-    let mut page = Page { id, found: Vec::new(), count, bytes: 0, rows: 0, chunk: None };
+    let mut page = Page {
+        id,
+        found: Vec::new(),
+        count,
+        bytes: 0,
+        rows: 0,
+        chunk: None,
+    };
     let mut at = from.max(1);
     while at < tail {
         if page.rows >= PEEK_ROWS_MAX {
@@ -119,16 +130,40 @@ pub(super) fn unfinished(
     position: u64,
 ) -> Result<Option<Peeked>, StoreError> {
     let stretch = stretch(store, id, sub, position, position + 1)?;
-    let chunk = if stretch.state == State::Done { None } else { chunk::at(store, id.queue, position)? };
+    let chunk = if stretch.state == State::Done {
+        None
+    } else {
+        chunk::at(store, id.queue, position)?
+    };
     chunk
-        .map(|chunk| peeked(store, id, &stretch, position, chunk.published_at_ms(), Bytes::new()))
+        .map(|chunk| {
+            peeked(
+                store,
+                id,
+                &stretch,
+                position,
+                chunk.published_at_ms(),
+                Bytes::new(),
+            )
+        })
         .transpose()
 }
 
 /// The longest stretch of one state that begins at `at`, which is below `tail`.
-fn stretch(store: &impl Read, id: SubId, sub: &Sub, at: u64, tail: u64) -> Result<Stretch, StoreError> {
+fn stretch(
+    store: &impl Read,
+    id: SubId,
+    sub: &Sub,
+    at: u64,
+    tail: u64,
+) -> Result<Stretch, StoreError> {
     if at >= sub.cursor {
-        return Ok(Stretch { first: at, end: tail, run: None, state: State::Ready });
+        return Ok(Stretch {
+            first: at,
+            end: tail,
+            run: None,
+            state: State::Ready,
+        });
     }
     let covering = runs::before(store, id, at.saturating_add(1))?.filter(|run| run.end() > at);
     if let Some(run) = covering {
@@ -143,10 +178,20 @@ fn stretch(store: &impl Read, id: SubId, sub: &Sub, at: u64, tail: u64) -> Resul
             runs::State::Parked | runs::State::Blocked => State::Parked,
         };
         let end = if singly { at + 1 } else { run.end() };
-        return Ok(Stretch { first: at, end, run: Some(run), state });
+        return Ok(Stretch {
+            first: at,
+            end,
+            run: Some(run),
+            state,
+        });
     }
     let end = runs::from(store, id, at)?.map_or(sub.cursor, |run| run.first);
-    Ok(Stretch { first: at, end, run: None, state: State::Done })
+    Ok(Stretch {
+        first: at,
+        end,
+        run: None,
+        state: State::Done,
+    })
 }
 
 fn is_key_parked(store: &impl Read, id: SubId, position: u64) -> Result<bool, StoreError> {
@@ -172,10 +217,13 @@ impl Page {
         while at < stretch.end {
             if !self.load(store, at)? {
                 // Done in every subscription: what is there begins later.
-                at = chunk::from(store, self.id.queue, at)?.map_or(stretch.end, |chunk| chunk.first);
+                at =
+                    chunk::from(store, self.id.queue, at)?.map_or(stretch.end, |chunk| chunk.first);
                 continue;
             }
-            let Some((chunk, body)) = &self.chunk else { break };
+            let Some((chunk, body)) = &self.chunk else {
+                break;
+            };
             let bytes = chunk.bytes(at, at + 1) as usize;
             let first = self.found.is_empty();
             let full = self.found.len() == self.count || self.rows >= PEEK_ROWS_MAX;
@@ -185,7 +233,14 @@ impl Page {
             self.bytes += bytes;
             let message = chunk.kept_message(body, at)?;
             let published_at_ms = chunk.published_at_ms();
-            self.found.push(peeked(store, self.id, stretch, at, published_at_ms, message)?);
+            self.found.push(peeked(
+                store,
+                self.id,
+                stretch,
+                at,
+                published_at_ms,
+                message,
+            )?);
             at += 1;
         }
         Ok(None)
@@ -193,11 +248,17 @@ impl Page {
 
     /// Makes the chunk of a position the current one; false if it is gone.
     fn load(&mut self, store: &impl Read, position: u64) -> Result<bool, StoreError> {
-        if self.chunk.as_ref().is_some_and(|(chunk, _)| (chunk.first..chunk.end()).contains(&position)) {
+        if self
+            .chunk
+            .as_ref()
+            .is_some_and(|(chunk, _)| (chunk.first..chunk.end()).contains(&position))
+        {
             return Ok(true);
         }
         self.rows += 1;
-        let Some(chunk) = chunk::at(store, self.id.queue, position)? else { return Ok(false) };
+        let Some(chunk) = chunk::at(store, self.id.queue, position)? else {
+            return Ok(false);
+        };
         let body = chunk::body(store, self.id.queue, &chunk)?;
         self.chunk = Some((chunk, body));
         Ok(true)
@@ -216,10 +277,18 @@ fn peeked(
         (_, State::Done) => (0, 0, 0),
         (None, _) => (1, 0, 0),
         (Some(run), _) => match run.state {
-            runs::State::Leased { first_token, deadline_ms, .. } => {
-                (run.attempt, first_token + (position - run.first), deadline_ms)
+            runs::State::Leased {
+                first_token,
+                deadline_ms,
+                ..
+            } => (
+                run.attempt,
+                first_token + (position - run.first),
+                deadline_ms,
+            ),
+            runs::State::Retrying { at_ms } | runs::State::Delayed { at_ms } => {
+                (run.attempt, 0, at_ms)
             }
-            runs::State::Retrying { at_ms } | runs::State::Delayed { at_ms } => (run.attempt, 0, at_ms),
             _ => (run.attempt, 0, 0),
         },
     };
@@ -229,10 +298,15 @@ fn peeked(
     };
     let consumer = holder.map(|row| row.label).unwrap_or_default();
     let noted = stretch.run.is_some_and(|run| run.noted);
-    let failures: Option<Failures> =
-        if noted { row::get(store, &key::failures(id, position))? } else { None };
+    let failures: Option<Failures> = if noted {
+        row::get(store, &key::failures(id, position))?
+    } else {
+        None
+    };
     let failures = failures.unwrap_or_default().failures;
-    let waits = stretch.run.is_some_and(|run| run.state == runs::State::Waiting);
+    let waits = stretch
+        .run
+        .is_some_and(|run| run.state == runs::State::Waiting);
     Ok(Peeked {
         position,
         state: stretch.state,

@@ -36,7 +36,11 @@ pub fn producers(
     limit: u32,
 ) -> Result<(Vec<ProducerInfo>, bool), ReadError> {
     let namespace = lookup::namespace(store, namespace)?;
-    let limit = if limit == 0 { PAGE_MAX } else { limit.min(PAGE_MAX) } as usize;
+    let limit = if limit == 0 {
+        PAGE_MAX
+    } else {
+        limit.min(PAGE_MAX)
+    } as usize;
     let all = key::producer_names(namespace);
     let end = all.end();
     let mut from = rows::behind(&all, after, PRODUCER_NAME_BYTES_MAX)?;
@@ -46,18 +50,40 @@ pub fn producers(
             return Ok((found, true));
         }
         let unreadable = || StoreError("cannot decode a producer name".into());
-        let id = value[..].try_into().map(u64::from_be_bytes).map_err(|_| unreadable())?;
+        let id = value[..]
+            .try_into()
+            .map(u64::from_be_bytes)
+            .map_err(|_| unreadable())?;
         let producer: Option<Producer> = row::get(store, &key::producer(id))?;
-        let producer =
-            producer.ok_or_else(|| StoreError(format!("producer {id} has a name but no record")))?;
-        let Producer { name, epoch, last_seq, acked_seq, used_at_ms, ttl_ms, .. } = producer;
-        found.push(ProducerInfo { name, epoch, last_seq, acked_seq, used_at_ms, ttl_ms });
+        let producer = producer
+            .ok_or_else(|| StoreError(format!("producer {id} has a name but no record")))?;
+        let Producer {
+            name,
+            epoch,
+            last_seq,
+            acked_seq,
+            used_at_ms,
+            ttl_ms,
+            ..
+        } = producer;
+        found.push(ProducerInfo {
+            name,
+            epoch,
+            last_seq,
+            acked_seq,
+            used_at_ms,
+            ttl_ms,
+        });
         from = Key::read(&row)?.next();
     }
     Ok((found, false))
 }
 
 /// The result of a session's transaction, while the session keeps it. Fails like the store.
-pub fn receipt(store: &impl Read, producer: u64, seq: u64) -> Result<Option<Transacted>, StoreError> {
+pub fn receipt(
+    store: &impl Read,
+    producer: u64,
+    seq: u64,
+) -> Result<Option<Transacted>, StoreError> {
     crate::receipts::stored(store, producer, seq)
 }

@@ -66,7 +66,9 @@ pub fn queues(
     after: &str,
     limit: u32,
 ) -> Result<(Vec<QueueInfo>, bool), ReadError> {
-    page(store, namespace, after, limit, |id, name| info(store, namespace, id, name))
+    page(store, namespace, after, limit, |id, name| {
+        info(store, namespace, id, name)
+    })
 }
 
 /// A page of a namespace's queues, each as `read` describes it.
@@ -78,7 +80,11 @@ pub(super) fn page<T>(
     read: impl Fn(QueueId, &str) -> Result<T, StoreError>,
 ) -> Result<(Vec<T>, bool), ReadError> {
     let namespace = lookup::namespace(store, namespace)?;
-    let limit = if limit == 0 { PAGE_MAX } else { limit.min(PAGE_MAX) } as usize;
+    let limit = if limit == 0 {
+        PAGE_MAX
+    } else {
+        limit.min(PAGE_MAX)
+    } as usize;
     let all = key::queue_names(namespace);
     let end = all.end();
     let mut from = rows::behind(&all, after, QUEUE_NAME_BYTES_MAX)?;
@@ -90,7 +96,10 @@ pub(super) fn page<T>(
         let unreadable = || StoreError("cannot decode a queue name".into());
         let name = std::str::from_utf8(key.get(all.len()..).ok_or_else(unreadable)?);
         let (queue, _) = row::to_queue_name(&value)?;
-        found.push(read(QueueId { namespace, queue }, name.map_err(|_| unreadable())?)?);
+        found.push(read(
+            QueueId { namespace, queue },
+            name.map_err(|_| unreadable())?,
+        )?);
         from = Key::read(&key)?.next();
     }
     Ok((found, false))
@@ -106,15 +115,20 @@ pub fn queue_names(
         let mut from = all.clone();
         while let Some((key, value)) = store.first(&from, &all.end())? {
             if is_it(&value) {
-                return Ok(Some(String::from_utf8_lossy(&key[all.len()..]).into_owned()));
+                return Ok(Some(
+                    String::from_utf8_lossy(&key[all.len()..]).into_owned(),
+                ));
             }
             from = Key::read(&key)?.next();
         }
         Ok::<_, StoreError>(None)
     };
-    let name =
-        find(key::queue_names(namespace), &|value| row::to_queue_name(value).is_ok_and(|it| it.0 == queue))?;
-    let space = find(key::all(Table::NamespaceName), &|value| value == namespace.to_be_bytes())?;
+    let name = find(key::queue_names(namespace), &|value| {
+        row::to_queue_name(value).is_ok_and(|it| it.0 == queue)
+    })?;
+    let space = find(key::all(Table::NamespaceName), &|value| {
+        value == namespace.to_be_bytes()
+    })?;
     Ok(name.map(|name| (space.unwrap_or_else(|| Name::DEFAULT.as_str().into()), name)))
 }
 
@@ -124,7 +138,12 @@ pub fn queue(store: &impl Read, namespace: &str, name: &str) -> Result<QueueInfo
     Ok(info(store, namespace, id, name)?)
 }
 
-fn info(store: &impl Read, namespace: &str, id: QueueId, name: &str) -> Result<QueueInfo, StoreError> {
+fn info(
+    store: &impl Read,
+    namespace: &str,
+    id: QueueId,
+    name: &str,
+) -> Result<QueueInfo, StoreError> {
     let row = queue_row(store, id)?;
     let (settings, stat) = match lookup::sub(store, id, Name::DEFAULT.as_str()) {
         Ok(default) => {
@@ -135,13 +154,23 @@ fn info(store: &impl Read, namespace: &str, id: QueueId, name: &str) -> Result<Q
                 Some(stat::count(store, default, &row, &sub)?),
             )
         }
-        Err(Stop::Refused(_)) => (None, row.log.map(|_| super::log::size(store, id, &row)).transpose()?),
+        Err(Stop::Refused(_)) => (
+            None,
+            row.log
+                .map(|_| super::log::size(store, id, &row))
+                .transpose()?,
+        ),
         Err(Stop::Store(error)) => return Err(error),
     };
     let partitions = row.partitions();
     let is_log = row.log.is_some();
     let stat = stat.filter(|_| lookup::in_partition((id, partitions), namespace, name).is_ok());
-    let Queue { created_at_ms, settings: queue, revision, .. } = row;
+    let Queue {
+        created_at_ms,
+        settings: queue,
+        revision,
+        ..
+    } = row;
     let routes = crate::routes::of(store, id)?;
     Ok(QueueInfo {
         name: name.into(),
@@ -164,11 +193,25 @@ pub fn subs(store: &impl Read, namespace: &str, queue: &str) -> Result<Vec<SubIn
     for (name, sub) in lookup::subs(store, id)? {
         let row = sub_row(store, sub)?;
         let stat = stat::count(store, sub, &queue, &row)?;
-        let Sub { settings, revision, paused, .. } = row;
+        let Sub {
+            settings,
+            revision,
+            paused,
+            ..
+        } = row;
         let filter: Option<Filter> = row::get(store, &key::filter(sub))?;
         let forward = forward::of(store, sub)?;
         let options = row::get(store, &key::sub_options(sub))?.unwrap_or_default();
-        found.push(SubInfo { name, settings, filter, options, forward, revision, paused, stat });
+        found.push(SubInfo {
+            name,
+            settings,
+            filter,
+            options,
+            forward,
+            revision,
+            paused,
+            stat,
+        });
     }
     Ok(found)
 }

@@ -28,11 +28,21 @@ pub struct Routing {
 }
 
 /// Routes messages, and refuses one that a queue would never take.
-pub fn routing(store: &impl Read, namespace: &str, messages: &[Message]) -> Result<Routing, ReadError> {
+pub fn routing(
+    store: &impl Read,
+    namespace: &str,
+    messages: &[Message],
+) -> Result<Routing, ReadError> {
     let version = versions::active(store)?.max(OUTBOXES);
     let namespace = lookup::namespace(store, namespace)?;
     let mut store = ReadOnly(store);
-    let mut tx = Tx::begin(&mut store, 0, Budget { rows_max: ROUTING_ROWS_MAX })?;
+    let mut tx = Tx::begin(
+        &mut store,
+        0,
+        Budget {
+            rows_max: ROUTING_ROWS_MAX,
+        },
+    )?;
     tx.version = version;
     let mut walk = Walk::new(&tx, namespace);
     let mut delays_ms = Vec::new();
@@ -41,17 +51,38 @@ pub fn routing(store: &impl Read, namespace: &str, messages: &[Message]) -> Resu
     for (nth, message) in messages.iter().enumerate() {
         for (name, id) in walk.targets(&tx, message)?.iter() {
             if tx.queue(*id)?.settings.retain.latest_per_key
-                && Adapter::of(&mut tx, *id)?.adapt(message).as_ref().unwrap_or(message).key.is_empty()
+                && Adapter::of(&mut tx, *id)?
+                    .adapt(message)
+                    .as_ref()
+                    .unwrap_or(message)
+                    .key
+                    .is_empty()
             {
-                let problem = format!("required, because {name:?} retains the latest message per key").into();
-                return Err(Refusal::Invalid { field: "key", problem }.into());
+                let problem =
+                    format!("required, because {name:?} retains the latest message per key").into();
+                return Err(Refusal::Invalid {
+                    field: "key",
+                    problem,
+                }
+                .into());
             }
-            queues.entry((name.clone(), id.queue)).or_default().push(nth as u32);
+            queues
+                .entry((name.clone(), id.queue))
+                .or_default()
+                .push(nth as u32);
             copies += 1;
         }
         for (found, limit, what) in [
-            (queues.len() as u64, PARTITION_FAN_OUT_MAX, "queues that a partition's transaction reaches"),
-            (copies, ROUTED_COPIES_MAX, "copies of the messages in one transaction"),
+            (
+                queues.len() as u64,
+                PARTITION_FAN_OUT_MAX,
+                "queues that a partition's transaction reaches",
+            ),
+            (
+                copies,
+                ROUTED_COPIES_MAX,
+                "copies of the messages in one transaction",
+            ),
         ] {
             if found > limit {
                 return Err(Refusal::LimitReached { what, limit }.into());
@@ -66,8 +97,13 @@ pub fn routing(store: &impl Read, namespace: &str, messages: &[Message]) -> Resu
             }
         }
     }
-    let routes = queues.into_iter().map(|((queue, id), numbers)| ExchangeRoute { queue, numbers, id });
-    Ok(Routing { routes: routes.collect(), delays_ms })
+    let routes = queues
+        .into_iter()
+        .map(|((queue, id), numbers)| ExchangeRoute { queue, numbers, id });
+    Ok(Routing {
+        routes: routes.collect(),
+        delays_ms,
+    })
 }
 
 /// Lets a read use the routing of entries, which records the time and nothing else.

@@ -39,17 +39,30 @@ pub(super) fn place(store: &impl Read, consumer: &Consumer) -> Result<Option<Sub
         return Ok(Some(sub));
     }
     let queue: Option<Queue> = row::get(store, &key::queue(sub.queue))?;
-    Ok(queue.and_then(|queue| queue.seated(seat.sub)).map(|sub| SubId { sub, ..seat }))
+    Ok(queue
+        .and_then(|queue| queue.seated(seat.sub))
+        .map(|sub| SubId { sub, ..seat }))
 }
 
 /// Where a listing goes on behind a name: at the first if it is empty.
 pub(super) fn behind(all: &Key, after: &str, bytes_max: usize) -> Result<Key, Refusal> {
-    let problem = || Problem::Over { found: after.len() as u64, limit: bytes_max as u64, unit: "bytes" };
-    let invalid = || Refusal::Invalid { field: "after", problem: problem() };
+    let problem = || Problem::Over {
+        found: after.len() as u64,
+        limit: bytes_max as u64,
+        unit: "bytes",
+    };
+    let invalid = || Refusal::Invalid {
+        field: "after",
+        problem: problem(),
+    };
     if after.is_empty() {
         return Ok(all.clone());
     }
-    let last = if after.len() <= bytes_max { all.then(after) } else { None };
+    let last = if after.len() <= bytes_max {
+        all.then(after)
+    } else {
+        None
+    };
     Ok(last.ok_or_else(invalid)?.next())
 }
 
@@ -61,7 +74,8 @@ pub(super) fn first_not<T: Message + Default>(
     key: impl Fn(u64) -> Key,
     is_true: impl Fn(&T) -> bool,
 ) -> Result<u64, StoreError> {
-    let (Some((first, _)), Some((last, _))) = (store.first(all, &all.end())?, store.last(all, &all.end())?)
+    let (Some((first, _)), Some((last, _))) =
+        (store.first(all, &all.end())?, store.last(all, &all.end())?)
     else {
         return Ok(0);
     };

@@ -67,7 +67,12 @@ pub fn stat(store: &impl Read, namespace: &str, queue: &str, sub: &str) -> Resul
 }
 
 /// Counts a subscription whose rows are known.
-pub(super) fn count(store: &impl Read, id: SubId, queue: &Queue, sub: &Sub) -> Result<Stat, StoreError> {
+pub(super) fn count(
+    store: &impl Read,
+    id: SubId,
+    queue: &Queue,
+    sub: &Sub,
+) -> Result<Stat, StoreError> {
     let seen_end = sub.seen_end(queue.next_position);
     let in_tail = seen_end - sub.cursor;
     let first_position = match runs::from(store, id, 0)? {
@@ -80,12 +85,19 @@ pub(super) fn count(store: &impl Read, id: SubId, queue: &Queue, sub: &Sub) -> R
         0 => (0, 0),
         first => {
             let chunk = chunk::holding(store, id.queue, first)?;
-            (now_ms(store)?.saturating_sub(chunk.published_at_ms()), saved_bytes(queue, &chunk, first, bytes))
+            (
+                now_ms(store)?.saturating_sub(chunk.published_at_ms()),
+                saved_bytes(queue, &chunk, first, bytes),
+            )
         }
     };
     let ready = in_tail + sub.returned + sub.queued - sub.queued_parked;
     let parked = sub.parked + sub.queued_parked;
-    let counted = if planted(Bug::LengthMiscounted) { 0 } else { sub.retrying };
+    let counted = if planted(Bug::LengthMiscounted) {
+        0
+    } else {
+        sub.retrying
+    };
     Ok(Stat {
         length: ready + sub.leased + sub.delayed + counted + parked,
         ready,
@@ -109,7 +121,12 @@ pub(super) fn count(store: &impl Read, id: SubId, queue: &Queue, sub: &Sub) -> R
 /// What compression saves of so many bytes, which lie between the position `first` in `chunk` and the end of
 /// the queue. If that range has gaps, they count with its average ratio.
 pub(super) fn saved_bytes(queue: &Queue, chunk: &Chunk, first: u64, bytes: u64) -> u64 {
-    let all = queue.bytes_published.saturating_sub(chunk.bytes_up_to(first));
-    let saved = queue.bytes_saved.saturating_sub(chunk.saved_up_to(first)).min(all);
+    let all = queue
+        .bytes_published
+        .saturating_sub(chunk.bytes_up_to(first));
+    let saved = queue
+        .bytes_saved
+        .saturating_sub(chunk.saved_up_to(first))
+        .min(all);
     (u128::from(saved) * u128::from(bytes.min(all)) / u128::from(all.max(1))) as u64
 }

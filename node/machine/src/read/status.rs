@@ -58,17 +58,35 @@ pub fn status(
         && let Some(message) = peek::unfinished(store, at, &sub, position)?
     {
         let said: Failures = row::get(store, &key::failures(at, position))?.unwrap_or_default();
-        return Ok(Some(Status { message, progress: said.progress, finished: None }));
+        return Ok(Some(Status {
+            message,
+            progress: said.progress,
+            finished: None,
+        }));
     }
-    let kept: Option<row::Status> =
-        row::get(store, &key::status(SubId { sub: sub.status_set, ..at }, id_of(id)))?;
+    let kept: Option<row::Status> = row::get(
+        store,
+        &key::status(
+            SubId {
+                sub: sub.status_set,
+                ..at
+            },
+            id_of(id),
+        ),
+    )?;
     let now_ms = time::now_ms(store)?;
     Ok(kept.filter(|kept| kept.expires_ms > now_ms).map(of_row))
 }
 
 fn of_row(kept: row::Status) -> Status {
     let outcome = kept.outcome();
-    let row::Status { position, attempt, published_at_ms, failures, .. } = kept.clone();
+    let row::Status {
+        position,
+        attempt,
+        published_at_ms,
+        failures,
+        ..
+    } = kept.clone();
     let message = Peeked {
         position,
         state: State::Done,
@@ -81,8 +99,16 @@ fn of_row(kept: row::Status) -> Status {
         failures,
         message: Bytes::new(),
     };
-    let finished = Some(Finished { outcome, at_ms: kept.finished_at_ms, result: kept.result });
-    Status { message, progress: kept.progress, finished }
+    let finished = Some(Finished {
+        outcome,
+        at_ms: kept.finished_at_ms,
+        result: kept.result,
+    });
+    Status {
+        message,
+        progress: kept.progress,
+        finished,
+    }
 }
 
 /// [`status`] as a client is to see it. A waiter whose message has left for another partition is not
@@ -95,10 +121,18 @@ pub fn current_status(
     id: &str,
 ) -> Result<Option<Status>, ReadError> {
     let (at, queue, sub) = find(store, namespace, source.0, source.1)?;
-    if let Some(then) = joins::untimed_waiter(store, at.queue, source.0, joins::epoch(at.queue, &queue), id)?
-    {
+    if let Some(then) = joins::untimed_waiter(
+        store,
+        at.queue,
+        source.0,
+        joins::epoch(at.queue, &queue),
+        id,
+    )? {
         let now_ms = time::now_ms(store)?;
-        let row = row::Status { published_at_ms: now_ms, ..row::Status::default() };
+        let row = row::Status {
+            published_at_ms: now_ms,
+            ..row::Status::default()
+        };
         let Some(finished_at_ms) = then.cancelled_ms else {
             return Ok(Some(delayed(of_row(row), then.due_ms)));
         };
@@ -110,21 +144,39 @@ pub fn current_status(
             })));
         }
     }
-    let Some(found) = status(store, namespace, source, id)? else { return Ok(None) };
-    if found.finished.as_ref().is_none_or(|finished| finished.outcome != EventKind::Cancelled) {
+    let Some(found) = status(store, namespace, source, id)? else {
+        return Ok(None);
+    };
+    if found
+        .finished
+        .as_ref()
+        .is_none_or(|finished| finished.outcome != EventKind::Cancelled)
+    {
         return Ok(Some(found));
     }
-    let place = key::status(SubId { sub: sub.status_set, ..at }, id_of(id));
+    let place = key::status(
+        SubId {
+            sub: sub.status_set,
+            ..at
+        },
+        id_of(id),
+    );
     let kept: row::Status = row::get(store, &place)?.unwrap_or_default();
     if kept.relayed_as == 0 {
         return Ok(Some(found));
     }
-    Ok(store.get(&key::parcel(kept.relayed_as))?.map(|_| delayed(found, kept.finished_at_ms)))
+    Ok(store
+        .get(&key::parcel(kept.relayed_as))?
+        .map(|_| delayed(found, kept.finished_at_ms)))
 }
 
 fn delayed(status: Status, due_at_ms: u64) -> Status {
     Status {
-        message: Peeked { state: State::Delayed, due_at_ms, ..status.message },
+        message: Peeked {
+            state: State::Delayed,
+            due_at_ms,
+            ..status.message
+        },
         finished: None,
         ..status
     }

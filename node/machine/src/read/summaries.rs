@@ -44,9 +44,18 @@ pub fn summaries(
         let subs = lookup::subs(store, id)?.into_iter().map(|(name, sub)| {
             let row = sub_row(store, sub)?;
             let stat = stat::count(store, sub, &queue, &row)?;
-            Ok(SubSummary { name, order: row.settings.order(), paused: row.paused, stat })
+            Ok(SubSummary {
+                name,
+                order: row.settings.order(),
+                paused: row.paused,
+                stat,
+            })
         });
         let subs = subs.collect::<Result<_, StoreError>>()?;
-        Ok(QueueSummary { name: name.into(), subs, partitions: queue.partitions() })
+        Ok(QueueSummary {
+            name: name.into(),
+            subs,
+            partitions: queue.partitions(),
+        })
     })
 }

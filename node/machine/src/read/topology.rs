@@ -42,7 +42,11 @@ pub fn declared(store: &impl Read, namespace: &str, name: &str) -> Result<Declar
         Some(_) => rows::sub_row(store, lookup::sub(store, id, "")?)?.active(),
         None => 0,
     };
-    Ok(Declared { info, options, consumers })
+    Ok(Declared {
+        info,
+        options,
+        consumers,
+    })
 }
 
 /// The settings of an exchange.
@@ -63,9 +67,12 @@ pub fn exchanges(
     for (name, _) in BUILT_IN.into_iter().filter(|(name, _)| *name > after) {
         found.insert(name.to_owned(), get(store, id, name)?.exchange);
     }
-    for (key, value) in
-        rows_between(store, rows::behind(&all, after, QUEUE_NAME_BYTES_MAX)?, &all.end(), BINDINGS_MAX)?
-    {
+    for (key, value) in rows_between(
+        store,
+        rows::behind(&all, after, QUEUE_NAME_BYTES_MAX)?,
+        &all.end(),
+        BINDINGS_MAX,
+    )? {
         let OwnedExchange { exchange, .. } = row::decode(&key, value)?;
         found.insert(String::from_utf8_lossy(&key[all.len()..]).into(), exchange);
     }
@@ -92,7 +99,9 @@ pub fn stopped_bindings(
     cursor: &[u8],
 ) -> Result<(Vec<Binding>, Vec<u8>), ReadError> {
     let mut owners = Owners::of_topology(versions::active(store)?);
-    page(store, namespace, which, cursor, |row| Ok(!owners.may_bind(store, row)?))
+    page(store, namespace, which, cursor, |row| {
+        Ok(!owners.may_bind(store, row)?)
+    })
 }
 
 /// Whether a queue still lacks its copies of a publish, by [`Transacted::fan_out`](crate::reply::Transacted).
@@ -112,14 +121,19 @@ fn page(
     let id = lookup::namespace(store, namespace)?;
     let all = match which {
         Bindings::From(name) => get(store, id, name).map(|_| key::bindings_from(id, name))?,
-        Bindings::ToQueue(name) => {
-            lookup::whole_queue(store, namespace, name).map(|_| key::bindings_to(id, false, name))?
-        }
+        Bindings::ToQueue(name) => lookup::whole_queue(store, namespace, name)
+            .map(|_| key::bindings_to(id, false, name))?,
     };
     Refusal::unless_at_most("cursor", cursor.len(), KEY_BYTES_MAX / 2, "bytes")?;
-    let page = rows_between(store, Key::read(&[&all, cursor].concat())?.next(), &all.end(), BINDINGS_MAX)?;
-    let next =
-        page.get(BINDINGS_MAX as usize - 1).map_or_else(Vec::new, |(key, _)| key[all.len()..].to_vec());
+    let page = rows_between(
+        store,
+        Key::read(&[&all, cursor].concat())?.next(),
+        &all.end(),
+        BINDINGS_MAX,
+    )?;
+    let next = page
+        .get(BINDINGS_MAX as usize - 1)
+        .map_or_else(Vec::new, |(key, _)| key[all.len()..].to_vec());
     let mut found = Vec::new();
     for (key, value) in page {
         let row: Option<OwnedBinding> = match which {

@@ -58,7 +58,11 @@ pub fn trace(
     let row = queue_row(store, id)?;
     if row.settings.trace_bytes == 0 {
         let problem = "tracing is not enabled for this queue";
-        return Err(Refusal::Invalid { field: "trace_bytes", problem: problem.into() }.into());
+        return Err(Refusal::Invalid {
+            field: "trace_bytes",
+            problem: problem.into(),
+        }
+        .into());
     }
     if !(1..row.next_position).contains(&position) {
         return Err(Refusal::UnknownMessage(position).into());
@@ -72,18 +76,26 @@ pub fn trace(
     let mut found = Trace::default();
     let mut bytes = 0;
     for looked in 0.. {
-        let Some((row, value)) = store.first(&at, &end)? else { break };
+        let Some((row, value)) = store.first(&at, &end)? else {
+            break;
+        };
         let is_enough = found.events.len() >= PAGE_MAX as usize || bytes >= TRACE_READ_BYTES_MAX;
         if is_enough || looked == PEEK_ROWS_MAX {
             found.next = last_u64(&row)?;
             break;
         }
         bytes += value.len();
-        let Traced { time_ms, events, .. } = row::decode(&row, value)?;
+        let Traced {
+            time_ms, events, ..
+        } = row::decode(&row, value)?;
         let is_about = |event: &Event| {
-            (event.first_position..event.first_position.saturating_add(event.count)).contains(&position)
+            (event.first_position..event.first_position.saturating_add(event.count))
+                .contains(&position)
         };
-        let told = events.into_iter().filter(is_about).map(|event| tell(event, time_ms, position, &names));
+        let told = events
+            .into_iter()
+            .filter(is_about)
+            .map(|event| tell(event, time_ms, position, &names));
         found.events.extend(told);
         at = Key::read(&row)?.next();
     }
@@ -94,7 +106,9 @@ fn tell(event: Event, time_ms: u64, position: u64, names: &BTreeMap<u32, String>
     let token = if event.first_token == 0 {
         0
     } else {
-        event.first_token.saturating_add(position - event.first_position)
+        event
+            .first_token
+            .saturating_add(position - event.first_position)
     };
     TraceEvent {
         time_ms,
@@ -113,5 +127,10 @@ fn tell(event: Event, time_ms: u64, position: u64, names: &BTreeMap<u32, String>
 /// position does not go back.
 fn first_about(store: &impl Read, id: QueueId, position: u64) -> Result<u64, StoreError> {
     let all = key::of_queue(Table::Trace, id);
-    first_not(store, &all, |number| key::trace(id, number), |row: &Traced| row.next_position <= position)
+    first_not(
+        store,
+        &all,
+        |number| key::trace(id, number),
+        |row: &Traced| row.next_position <= position,
+    )
 }

@@ -49,8 +49,13 @@ pub struct Waiting {
 
 /// The outboxes of one partition, or of the whole shard.
 pub fn outboxes(store: &impl Read, namespace: Option<&str>) -> Result<Vec<Outbound>, ReadError> {
-    let id = namespace.map(|name| lookup::namespace(store, name)).transpose()?;
-    outboxes_in(store, &id.map_or_else(|| key::all(Table::Transit), key::transits))
+    let id = namespace
+        .map(|name| lookup::namespace(store, name))
+        .transpose()?;
+    outboxes_in(
+        store,
+        &id.map_or_else(|| key::all(Table::Transit), key::transits),
+    )
 }
 
 /// The outboxes whose keys have this prefix.
@@ -61,8 +66,23 @@ pub(super) fn outboxes_in(store: &impl Read, all: &Key) -> Result<Vec<Outbound>,
         let row: Transit = row::decode(&place, value)?;
         let key = Bytes::copy_from_slice(&place);
         let cargo = row.cargo();
-        let Transit { namespace, source, target, queue, messages, .. } = row;
-        found.push(Outbound { key, namespace, source, target, cargo, queue, messages });
+        let Transit {
+            namespace,
+            source,
+            target,
+            queue,
+            messages,
+            ..
+        } = row;
+        found.push(Outbound {
+            key,
+            namespace,
+            source,
+            target,
+            cargo,
+            queue,
+            messages,
+        });
         from = Key::read(&place)?.next();
     }
     Ok(found)
@@ -79,25 +99,47 @@ pub fn waiting(store: &impl Read, outbox: &[u8]) -> Result<Vec<Waiting>, StoreEr
 }
 
 /// The same without the parcels that begin below `first`.
-pub fn waiting_from(store: &impl Read, outbox: &[u8], first: u64) -> Result<Vec<Waiting>, StoreError> {
+pub fn waiting_from(
+    store: &impl Read,
+    outbox: &[u8],
+    first: u64,
+) -> Result<Vec<Waiting>, StoreError> {
     let place = Key::read(outbox)?;
-    let Some(row) = row::get::<Transit>(store, &place)? else { return Ok(Vec::new()) };
-    let queue = QueueId { namespace: key::namespace_of_transit(&place)?, queue: row.queue_id };
+    let Some(row) = row::get::<Transit>(store, &place)? else {
+        return Ok(Vec::new());
+    };
+    let queue = QueueId {
+        namespace: key::namespace_of_transit(&place)?,
+        queue: row.queue_id,
+    };
     let is_deleted = row.queue_id != 0 && store.get(&key::queue(queue))?.is_none();
     let is_defining = row.cargo() == Cargo::Definitions;
-    let most = if is_defining { DEFINITIONS_IN_TRANSIT_MAX as usize } else { RELAY_PARCELS_MAX };
+    let most = if is_defining {
+        DEFINITIONS_IN_TRANSIT_MAX as usize
+    } else {
+        RELAY_PARCELS_MAX
+    };
     let all = key::transit_orders(&place);
     let mut from = key::transit_order(&place, first);
     let mut found = Vec::new();
     while found.len() < most
         && let Some((order, _)) = store.first(&from, &all.end())?
     {
-        let StoredParcel { parcel, targets_end, queue, .. } = stored(store, key::last_u64(&order)?)?;
+        let StoredParcel {
+            parcel,
+            targets_end,
+            queue,
+            ..
+        } = stored(store, key::last_u64(&order)?)?;
         let targets = match is_defining {
             true => u32::from(row.source == 0)..targets_end,
             false => row.target..row.target + u32::from(!is_deleted),
         };
-        found.push(Waiting { numbers: parcel.number..parcel.end(), targets, queue });
+        found.push(Waiting {
+            numbers: parcel.number..parcel.end(),
+            targets,
+            queue,
+        });
         from = Key::read(&order)?.next();
     }
     Ok(found)
@@ -120,42 +162,87 @@ pub fn relay(
     let mut bytes = 0;
     let queue = row::get::<Transit>(store, &Key::read(&outbox.key)?)?.map_or(0, |row| row.queue_id);
     let row = row::get::<row::Queue>(store, &key::queue(QueueId { namespace, queue }))?;
-    let row::Partitioning { origin, defined, .. } = row.and_then(|row| row.partitioning).unwrap_or_default();
+    let row::Partitioning {
+        origin, defined, ..
+    } = row.and_then(|row| row.partitioning).unwrap_or_default();
     for number in numbers.iter().take(RELAY_PARCELS_MAX) {
-        let Some(stored) = row::get::<StoredParcel>(store, &key::parcel(*number))? else { continue };
-        bytes +=
-            stored.parcel.lengths.iter().map(|length| *length as usize + size_of::<u32>()).sum::<usize>();
+        let Some(stored) = row::get::<StoredParcel>(store, &key::parcel(*number))? else {
+            continue;
+        };
+        bytes += stored
+            .parcel
+            .lengths
+            .iter()
+            .map(|length| *length as usize + size_of::<u32>())
+            .sum::<usize>();
         if bytes > RELAY_BYTES && !parcels.is_empty() {
             break;
         }
         let messages = shared::read(store, namespace, stored.shared)?;
-        let origin = if stored.parcel.is_routed { stored.parcel.origin } else { origin };
-        parcels.push(Parcel { messages, origin, defined, ..stored.parcel });
+        let origin = if stored.parcel.is_routed {
+            stored.parcel.origin
+        } else {
+            origin
+        };
+        parcels.push(Parcel {
+            messages,
+            origin,
+            defined,
+            ..stored.parcel
+        });
     }
     let source = outbox.source;
     let cargo = outbox.cargo.into();
     let queue = outbox.queue.clone();
-    let floor = if outbox.cargo == Cargo::Unplaced { oldest_parcel(store)? } else { 0 };
-    Ok(Relay { namespace: bind(&outbox.namespace, target), source, cargo, queue, parcels, floor })
+    let floor = if outbox.cargo == Cargo::Unplaced {
+        oldest_parcel(store)?
+    } else {
+        0
+    };
+    Ok(Relay {
+        namespace: bind(&outbox.namespace, target),
+        source,
+        cargo,
+        queue,
+        parcels,
+        floor,
+    })
 }
 
 fn oldest_parcel(store: &impl Read) -> Result<u64, StoreError> {
     let all = key::all(Table::Parcel);
-    store.first(&all, &all.end())?.map_or(Ok(0), |(place, _)| key::last_u64(&place))
+    store
+        .first(&all, &all.end())?
+        .map_or(Ok(0), |(place, _)| key::last_u64(&place))
 }
 
 /// Whether some of these messages have not arrived yet. Returns the outbox of the first.
 pub fn in_transit(store: &impl Read, span: Span) -> Result<Option<Bytes>, StoreError> {
     let found = store.first(&key::parcel(span.first), &key::parcel(span.last).next())?;
-    found.map(|(place, value)| Ok(row::decode::<StoredParcel>(&place, value)?.outbox)).transpose()
+    found
+        .map(|(place, value)| Ok(row::decode::<StoredParcel>(&place, value)?.outbox))
+        .transpose()
 }
 
 /// The last definition of a queue that some partition does not have yet.
-pub fn defining(store: &impl Read, namespace: &str, queue: &str) -> Result<Option<Span>, ReadError> {
-    let log = Transit { cargo: Cargo::Definitions.into(), ..Transit::default() };
-    let all = waiting(store, &key::transit(lookup::namespace(store, namespace)?, &log))?;
+pub fn defining(
+    store: &impl Read,
+    namespace: &str,
+    queue: &str,
+) -> Result<Option<Span>, ReadError> {
+    let log = Transit {
+        cargo: Cargo::Definitions.into(),
+        ..Transit::default()
+    };
+    let all = waiting(
+        store,
+        &key::transit(lookup::namespace(store, namespace)?, &log),
+    )?;
     let last = all.into_iter().rfind(|one| one.queue == queue);
-    Ok(last.map(|one| Span { first: one.numbers.start, last: one.numbers.start }))
+    Ok(last.map(|one| Span {
+        first: one.numbers.start,
+        last: one.numbers.start,
+    }))
 }
 
 /// The number of a queue's partitions; 0 if it is not partitioned.
@@ -164,9 +251,21 @@ pub fn partitions(store: &impl Read, namespace: &str, queue: &str) -> Result<u32
 }
 
 /// The queues that a subject is routed to.
-pub fn routed_to(store: &impl Read, namespace: &str, subject: &str) -> Result<Vec<String>, ReadError> {
-    let found = routes::find(store, lookup::namespace(store, namespace)?, subject, &mut Default::default())?;
-    Ok(found.unless_stopped(versions::active(store)? >= JOINS)?.into_keys().collect())
+pub fn routed_to(
+    store: &impl Read,
+    namespace: &str,
+    subject: &str,
+) -> Result<Vec<String>, ReadError> {
+    let found = routes::find(
+        store,
+        lookup::namespace(store, namespace)?,
+        subject,
+        &mut Default::default(),
+    )?;
+    Ok(found
+        .unless_stopped(versions::active(store)? >= JOINS)?
+        .into_keys()
+        .collect())
 }
 
 /// Refuses a message for which this partition has no queue, or which its queue does not take.
@@ -181,11 +280,27 @@ pub fn check_target(
     let (id, count) = lookup::whole_queue(store, namespace, queue)?;
     let settings = queue_row(store, id)?.settings;
     if attributes & PRIORITISED != 0 && !settings.priorities {
-        invalid("priority", "priorities are not enabled in the queue's settings".into())
+        invalid(
+            "priority",
+            "priorities are not enabled in the queue's settings".into(),
+        )
     } else if attributes & KEYED == 0 && settings.retain.latest_per_key {
-        invalid("key", "required, because the queue retains the latest message per key".into())
-    } else if let Some(given) = message.partition.filter(|given| (2..=*given).contains(&count)) {
-        invalid("partition", Problem::NotWithin { found: given.into(), min: 0, max: (count - 1).into() })
+        invalid(
+            "key",
+            "required, because the queue retains the latest message per key".into(),
+        )
+    } else if let Some(given) = message
+        .partition
+        .filter(|given| (2..=*given).contains(&count))
+    {
+        invalid(
+            "partition",
+            Problem::NotWithin {
+                found: given.into(),
+                min: 0,
+                max: (count - 1).into(),
+            },
+        )
     } else {
         Ok(())
     }
@@ -194,5 +309,7 @@ pub fn check_target(
 /// A queue whose messages wait in a partition until partition 0 takes them.
 pub fn awaited_queue(store: &impl Read, namespace: &str) -> Result<Option<String>, ReadError> {
     let mut all = outboxes(store, Some(namespace))?.into_iter();
-    Ok(all.find(|outbox| outbox.cargo == Cargo::Unplaced).map(|outbox| outbox.queue))
+    Ok(all
+        .find(|outbox| outbox.cargo == Cargo::Unplaced)
+        .map(|outbox| outbox.queue))
 }

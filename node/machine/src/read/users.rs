@@ -35,8 +35,16 @@ pub fn user_by_id(store: &impl Read, id: u64) -> Result<Option<UserInfo>, StoreE
 
 /// Users by name from after `after` on, at most `limit` (0 or more than 1000 mean 1000), and whether there
 /// are more.
-pub fn users(store: &impl Read, after: &str, limit: u32) -> Result<(Vec<UserInfo>, bool), ReadError> {
-    let limit = if limit == 0 { PAGE_MAX } else { limit.min(PAGE_MAX) } as usize;
+pub fn users(
+    store: &impl Read,
+    after: &str,
+    limit: u32,
+) -> Result<(Vec<UserInfo>, bool), ReadError> {
+    let limit = if limit == 0 {
+        PAGE_MAX
+    } else {
+        limit.min(PAGE_MAX)
+    } as usize;
     let all = key::all(Table::User);
     let mut from = rows::behind(&all, after, USER_NAME_BYTES_MAX)?;
     let end = all.end();
@@ -62,5 +70,10 @@ pub fn revision_of(store: &impl Read, user: u64) -> Result<u64, StoreError> {
 
 fn info(name: String, row: row::User) -> UserInfo {
     let row::User { id, revision, user } = row;
-    UserInfo { id, revision, name, user }
+    UserInfo {
+        id,
+        revision,
+        name,
+        user,
+    }
 }

@@ -38,7 +38,11 @@ pub enum Warning {
 }
 
 /// The warnings for a queue. The search for cycles reads at most [`PEEK_ROWS_MAX`] rules.
-pub fn warnings(store: &impl Read, namespace: &str, queue: &str) -> Result<Vec<Warning>, ReadError> {
+pub fn warnings(
+    store: &impl Read,
+    namespace: &str,
+    queue: &str,
+) -> Result<Vec<Warning>, ReadError> {
     let (id, _) = lookup::whole_queue(store, namespace, queue)?;
     let mut found = BTreeSet::new();
     let mut owners = Owners::default();
@@ -48,7 +52,10 @@ pub fn warnings(store: &impl Read, namespace: &str, queue: &str) -> Result<Vec<W
             let names = (rule.subscription.clone(), to.to_owned());
             if find(store, id.namespace, to)?.is_none() {
                 // Other partitions than the first leave such copies to that one.
-                if matches!(quorate_terms::partitions::split(namespace).1, None | Some(0)) {
+                if matches!(
+                    quorate_terms::partitions::split(namespace).1,
+                    None | Some(0)
+                ) {
                     found.insert(Warning::NoTarget(names.0, names.1));
                 }
             } else if !owners.may_forward(store, rule.owner.as_ref(), queue, to)? {
@@ -60,7 +67,12 @@ pub fn warnings(store: &impl Read, namespace: &str, queue: &str) -> Result<Vec<W
     }
     let owner = routes::owner_of(store, id)?;
     for route in routes::of(store, id)? {
-        if !owners.may(store, owner.as_ref(), Permission::Consume, Subject::Subjects(&route))? {
+        if !owners.may(
+            store,
+            owner.as_ref(),
+            Permission::Consume,
+            Subject::Subjects(&route),
+        )? {
             found.insert(Warning::RouteStopped(route));
         }
     }
@@ -69,14 +81,20 @@ pub fn warnings(store: &impl Read, namespace: &str, queue: &str) -> Result<Vec<W
     let mut from = key::of_queue(Table::Outbox, id);
     let mut blocked = BTreeMap::new();
     for _ in 0..OUTBOXES_MAX {
-        let Some((key, value)) = store.first(&from, &all.end())? else { break };
+        let Some((key, value)) = store.first(&from, &all.end())? else {
+            break;
+        };
         let outbox: Outbox = row::decode(&key, value)?;
         if outbox.blocked() != Blocked::Unspecified {
             *blocked.entry((outbox.blocked(), outbox.to)).or_default() += outbox.messages;
         }
         from = Key::read(&key)?.next();
     }
-    found.extend(blocked.into_iter().map(|((why, to), count)| Warning::CopiesBlocked(to, count, why)));
+    found.extend(
+        blocked
+            .into_iter()
+            .map(|((why, to), count)| Warning::CopiesBlocked(to, count, why)),
+    );
     if let Ok((_, _, sub)) = super::rows::find(store, namespace, queue, "")
         && sub.dead_letters
         && sub.counts.not_forwarded > 0
@@ -95,8 +113,12 @@ fn of_topology(
     let mut found = Vec::new();
     let mut cursor = Vec::new();
     loop {
-        let (page, next) = super::stopped_bindings(store, namespace, Bindings::ToQueue(queue), &cursor)?;
-        found.extend(page.into_iter().map(|binding| Warning::BindingStopped(binding.source)));
+        let (page, next) =
+            super::stopped_bindings(store, namespace, Bindings::ToQueue(queue), &cursor)?;
+        found.extend(
+            page.into_iter()
+                .map(|binding| Warning::BindingStopped(binding.source)),
+        );
         cursor = next;
         if cursor.is_empty() {
             break;
@@ -114,12 +136,18 @@ fn of_topology(
 }
 
 /// The queues that forward to this one, among the first [`PEEK_ROWS_MAX`] rules of its namespace.
-pub fn forwarded_from(store: &impl Read, namespace: &str, queue: &str) -> Result<Vec<String>, ReadError> {
+pub fn forwarded_from(
+    store: &impl Read,
+    namespace: &str,
+    queue: &str,
+) -> Result<Vec<String>, ReadError> {
     let namespace = lookup::namespace(store, namespace)?;
     let mut found = BTreeSet::new();
     for rule in rules(store, &key::forwards(namespace), &mut { PEEK_ROWS_MAX })? {
         // The rules of a deleted queue stay until they are swept.
-        if rule.rules.queues().any(|to| to == queue) && find(store, namespace, &rule.queue)?.is_some() {
+        if rule.rules.queues().any(|to| to == queue)
+            && find(store, namespace, &rule.queue)?.is_some()
+        {
             found.insert(rule.queue);
         }
     }
@@ -136,9 +164,16 @@ fn leads_to(
     let mut seen = BTreeSet::new();
     let mut next = vec![from.to_owned()];
     while let Some(queue) = next.pop().filter(|_| *left > 0) {
-        let Some(id) = find(store, namespace, &queue)? else { continue };
+        let Some(id) = find(store, namespace, &queue)? else {
+            continue;
+        };
         for rule in rules(store, &key::of_queue(Table::Forward, id), left)? {
-            next.extend(rule.rules.queues().map(str::to_owned).filter(|to| seen.insert(to.clone())));
+            next.extend(
+                rule.rules
+                    .queues()
+                    .map(str::to_owned)
+                    .filter(|to| seen.insert(to.clone())),
+            );
         }
         if seen.contains(goal) {
             return Ok(true);

@@ -42,7 +42,10 @@ const ROWS_PER_LEASE: u64 = 8;
 pub(crate) fn assign_all<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     limits::refresh(tx)?;
     let all = key::all_unassigned();
-    let mut room = Allowance { until: tx.until_at_least(ASSIGN_ROWS_MIN), none_yet: true };
+    let mut room = Allowance {
+        until: tx.until_at_least(ASSIGN_ROWS_MIN),
+        none_yet: true,
+    };
     let mut done = BTreeSet::new();
     // Mostly entries before this one left nothing, and then no subscription has to be asked for what they
     // left of it.
@@ -103,7 +106,9 @@ fn assign<S: Store>(
     room: &mut Allowance,
     was_left: bool,
 ) -> Result<(), StoreError> {
-    let Some(sub) = *tx.find_sub(id)? else { return Ok(()) };
+    let Some(sub) = *tx.find_sub(id)? else {
+        return Ok(());
+    };
     let tail = sub.seen_end(tx.queue(id.queue)?.next_position);
     let reached = room.is_left(tx);
     let is_over = sub.waiting == 0 || sub.paused;
@@ -159,8 +164,14 @@ fn deal<S: Store>(
             return Ok(true);
         }
         let turn = (sub.last_served, set_aside);
-        let preferred = if sub.ranked { Some(of_highest_priority(tx, id, turn)?) } else { None };
-        let waiting = preferred.as_ref().map_or_else(|| waiting.into(), |all| all.len() as u64);
+        let preferred = if sub.ranked {
+            Some(of_highest_priority(tx, id, turn)?)
+        } else {
+            None
+        };
+        let waiting = preferred
+            .as_ref()
+            .map_or_else(|| waiting.into(), |all| all.len() as u64);
         let share = left.div_ceil(waiting);
         // Everyone who waits now is served at most once in a round, or as many as there is room for.
         let wanted = left.min(waiting);
@@ -197,13 +208,25 @@ pub(super) fn of_highest_priority<S: Store>(
         all.push((tx.consumer(consumer)?.priority, consumer));
     }
     let highest = all.iter().map(|(priority, _)| *priority).max();
-    Ok(all.into_iter().filter(|(priority, _)| Some(*priority) == highest).map(|(_, one)| one).collect())
+    Ok(all
+        .into_iter()
+        .filter(|(priority, _)| Some(*priority) == highest)
+        .map(|(_, one)| one)
+        .collect())
 }
 
 /// Messages that go out alone, one to each consumer that holds nothing. Returns whether it stopped because
 /// there is no more room.
-fn deal_suspects<S: Store>(tx: &mut Tx<'_, S>, id: SubId, room: &mut Allowance) -> Result<bool, StoreError> {
-    while let Some(run) = if tx.sub(id)?.suspects > 0 { runs::first_suspect(&tx.rows, id)? } else { None } {
+fn deal_suspects<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: SubId,
+    room: &mut Allowance,
+) -> Result<bool, StoreError> {
+    while let Some(run) = if tx.sub(id)?.suspects > 0 {
+        runs::first_suspect(&tx.rows, id)?
+    } else {
+        None
+    } {
         let sub = *tx.sub(id)?;
         let first = set_aside(tx, id)?;
         let mut idle = None;
@@ -217,7 +240,9 @@ fn deal_suspects<S: Store>(tx: &mut Tx<'_, S>, id: SubId, room: &mut Allowance) 
                 break;
             }
         }
-        let Some(consumer) = idle else { return Ok(false) };
+        let Some(consumer) = idle else {
+            return Ok(false);
+        };
         if !room.is_left(tx) {
             return Ok(true);
         }
@@ -233,10 +258,18 @@ fn set_aside<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<Option<u64>, Sto
     if tx.sub(id)?.suspects == 0 {
         return Ok(None);
     }
-    let attached = key::of_sub(Table::SubConsumer, SubId { sub: tx.sub(id)?.seat, ..id });
+    let attached = key::of_sub(
+        Table::SubConsumer,
+        SubId {
+            sub: tx.sub(id)?.seat,
+            ..id
+        },
+    );
     let mut from = attached.clone();
     for _ in 0..IDLE_LOOKED_FOR {
-        let Some((row, _)) = tx.rows.first(&from, &attached.end())? else { break };
+        let Some((row, _)) = tx.rows.first(&from, &attached.end())? else {
+            break;
+        };
         let consumer = key::last_u64(&row)?;
         let its = tx.consumer(consumer)?;
         if its.sub_id() == id && its.credit > 0 && !its.standby {
@@ -265,7 +298,11 @@ fn continue_keys<S: Store>(
         let position = fields.u64()?;
         let consumer = fields.u64()?;
         // Whoever ended gets nothing more of a key, though what it held is not released yet.
-        if set_aside == Some(consumer) || tx.find_consumer(consumer)?.is_none_or(|row| row.free() == 0) {
+        if set_aside == Some(consumer)
+            || tx
+                .find_consumer(consumer)?
+                .is_none_or(|row| row.free() == 0)
+        {
             from = key::next_of(id, consumer).end();
             continue;
         }
@@ -273,7 +310,9 @@ fn continue_keys<S: Store>(
             return Ok(true);
         }
         let lane = u64::from_be_bytes(
-            value[..].try_into().map_err(|_| StoreError("a key hash is not 8 bytes".into()))?,
+            value[..]
+                .try_into()
+                .map_err(|_| StoreError("a key hash is not 8 bytes".into()))?,
         );
         let run = runs::at(&tx.rows, id, position)?
             .ok_or_else(|| lanes::lost(LaneId { sub: id, lane }, position))?;
@@ -300,13 +339,17 @@ pub(super) fn next_waiting(
     for (start, to) in [(split.clone(), all.end()), (all, split)] {
         let mut from = start;
         while (found.len() as u64) < most {
-            let Some((key, _)) = rows.first(&from, &to)? else { break };
+            let Some((key, _)) = rows.first(&from, &to)? else {
+                break;
+            };
             found.extend(Some(key::last_u64(&key)?).filter(|consumer| Some(*consumer) != but));
             from = key::Key::read(&key)?.next();
         }
     }
     if found.is_empty() {
-        return Err(StoreError(format!("{id:?} has a nonzero waiting counter but no waiting consumer")));
+        return Err(StoreError(format!(
+            "{id:?} has a nonzero waiting counter but no waiting consumer"
+        )));
     }
     Ok(found)
 }
@@ -331,11 +374,23 @@ fn hand_out<S: Store>(
         take -= match run {
             // In order `key` each message of a run is leased on its own.
             Some(run) => {
-                let most =
-                    if sub.is_keyed() { take.min(room.count(tx, rows_per_message(true))) } else { take };
+                let most = if sub.is_keyed() {
+                    take.min(room.count(tx, rows_per_message(true)))
+                } else {
+                    take
+                };
                 lease_ready(tx, id, consumer, &run, most, room)?.count
             }
-            None => lease_new(tx, id, consumer, take.min(tail.saturating_sub(sub.cursor)), room)?.count,
+            None => {
+                lease_new(
+                    tx,
+                    id,
+                    consumer,
+                    take.min(tail.saturating_sub(sub.cursor)),
+                    room,
+                )?
+                .count
+            }
         };
     }
     Ok(wanted - take)
@@ -348,8 +403,16 @@ fn in_order<S: Store>(
     tail: u64,
     room: &mut Allowance,
 ) -> Result<bool, StoreError> {
-    let attached = key::of_sub(Table::SubConsumer, SubId { sub: tx.sub(id)?.seat, ..id });
-    let Some((key, _)) = tx.rows.first(&attached, &attached.end())? else { return Ok(false) };
+    let attached = key::of_sub(
+        Table::SubConsumer,
+        SubId {
+            sub: tx.sub(id)?.seat,
+            ..id
+        },
+    );
+    let Some((key, _)) = tx.rows.first(&attached, &attached.end())? else {
+        return Ok(false);
+    };
     let active = key::last_u64(&key)?;
     let row = tx.consumer(active)?;
     // Whoever has not followed its subscription yet gets nothing, and stays the first.
@@ -371,13 +434,20 @@ fn in_order<S: Store>(
                 }
                 lease_ready(tx, id, active, &run, 1, room)?
             }
-            Some(run) if run.state == State::Ready => lease_ready(tx, id, active, &run, free, room)?,
-            Some(Run { state: State::Retrying { .. }, .. }) if planted(Bug::OrderLostOnRetry) => {
+            Some(run) if run.state == State::Ready => {
+                lease_ready(tx, id, active, &run, free, room)?
+            }
+            Some(Run {
+                state: State::Retrying { .. },
+                ..
+            }) if planted(Bug::OrderLostOnRetry) => {
                 next = run.map_or(next, |run| run.end());
                 continue;
             }
             Some(_) => break,
-            None if sub.cursor < tail => lease_new(tx, id, active, free.min(tail - sub.cursor), room)?,
+            None if sub.cursor < tail => {
+                lease_new(tx, id, active, free.min(tail - sub.cursor), room)?
+            }
             None => break,
         };
         free = (free - leased.count).min(tx.consumer(active)?.free());
@@ -396,7 +466,11 @@ fn within_bytes<S: Store>(
     count: u64,
 ) -> Result<u64, StoreError> {
     let left = tx.consumer(consumer)?.free_bytes();
-    if planted(Bug::CreditIgnored) { Ok(count) } else { count_until(&tx.rows, id.queue, first, count, left) }
+    if planted(Bug::CreditIgnored) {
+        Ok(count)
+    } else {
+        count_until(&tx.rows, id.queue, first, count, left)
+    }
 }
 
 /// Leases up to `most` messages from the front of a ready run.
@@ -422,7 +496,9 @@ fn lease_new<S: Store>(
     room: &mut Allowance,
 ) -> Result<Run, StoreError> {
     if count == 0 {
-        return Err(StoreError(format!("{id:?} has a nonzero ready counter but no ready message")));
+        return Err(StoreError(format!(
+            "{id:?} has a nonzero ready counter but no ready message"
+        )));
     }
     let first = tx.sub(id)?.cursor;
     let count = within_bytes(tx, id, consumer, first, count)?;
@@ -455,7 +531,12 @@ pub(super) fn lease<S: Store>(
     Ok(run)
 }
 
-fn lease_run<S: Store>(tx: &mut Tx<'_, S>, id: SubId, consumer: u64, part: Run) -> Result<Run, StoreError> {
+fn lease_run<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: SubId,
+    consumer: u64,
+    part: Run,
+) -> Result<Run, StoreError> {
     let now_ms = tx.now_ms;
     let from = tx.numbers_from()?;
     let sub = tx.sub(id)?;
@@ -466,7 +547,15 @@ fn lease_run<S: Store>(tx: &mut Tx<'_, S>, id: SubId, consumer: u64, part: Run) 
     }
     let deadline_ms = now_ms.saturating_add(sub.settings.lease_ms);
     let leases = (part.leases.min(2) + u32::from(tx.version >= crate::versions::EXCHANGES)).min(2);
-    let run = Run { state: State::Leased { consumer, first_token, deadline_ms }, leases, ..part };
+    let run = Run {
+        state: State::Leased {
+            consumer,
+            first_token,
+            deadline_ms,
+        },
+        leases,
+        ..part
+    };
     runs::write(tx, id, &run)?;
     runs::count(tx, id, &run)?;
     if let Some((consumer, lease)) = run.lease(id) {

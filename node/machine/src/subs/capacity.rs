@@ -26,12 +26,18 @@ pub(crate) fn check_room<S: Store>(
     shared: u32,
     is_copy: bool,
 ) -> Result<(), Stop> {
-    let more = lengths.iter().copied().map(u64::from).sum::<u64>().saturating_sub(shared.into());
+    let more = lengths
+        .iter()
+        .copied()
+        .map(u64::from)
+        .sum::<u64>()
+        .saturating_sub(shared.into());
     // Pending copies never keep a copy out: they could block each other forever.
     if !is_copy && !lengths.is_empty() {
         outbox::check_pressure(tx.queue(queue)?)?;
     }
-    let is_exempt = tx.joining >= Joining::Exempt && !(is_copy && exceeds_joins_reserve(tx, queue)?);
+    let is_exempt =
+        tx.joining >= Joining::Exempt && !(is_copy && exceeds_joins_reserve(tx, queue)?);
     let more = if is_exempt { 0 } else { more };
     let mut counts: Namespace = *tx.namespace(queue.namespace)?;
     if is_copy {
@@ -65,14 +71,23 @@ fn exceeds_joins_reserve<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result
     if !row.settings.retain.has_bounds() && row.log.is_none() && !row.subs.is_empty() {
         return Ok(sizes(tx, queue)?.iter().any(|size| size.bytes > bytes_max));
     }
-    let Some(oldest) = chunk::from(&tx.rows, queue, 0)? else { return Ok(false) };
-    Ok(tx.queue(queue)?.bytes_published.saturating_sub(oldest.bytes_up_to(oldest.first)) > bytes_max)
+    let Some(oldest) = chunk::from(&tx.rows, queue, 0)? else {
+        return Ok(false);
+    };
+    Ok(tx
+        .queue(queue)?
+        .bytes_published
+        .saturating_sub(oldest.bytes_up_to(oldest.first))
+        > bytes_max)
 }
 
 /// Whether these are one relayed message that alone exceeds the queue's byte limit. Its publisher can no
 /// longer be told, and it would block its outbox forever.
 pub(crate) fn is_oversized<S: Store>(tx: &Tx<'_, S>, queue: QueueId, lengths: &[u32]) -> bool {
-    let limit = || tx.loaded_queue(queue).map_or(0, |row| row.settings.max_bytes);
+    let limit = || {
+        tx.loaded_queue(queue)
+            .map_or(0, |row| row.settings.max_bytes)
+    };
     matches!(tx.placing, Placing::Arrived | Placing::Passing)
         && matches!(lengths, [only] if is_over((*only).into(), limit()))
 }
@@ -104,7 +119,11 @@ pub(crate) fn refusal_of(
 /// A queue's settings without the limits that [`super::ready_limit`] enforces.
 fn own_limits(queue: &Queue) -> QueueSettings {
     match queue.ready_limit {
-        Some(_) => QueueSettings { max_length: 0, max_bytes: 0, ..queue.settings },
+        Some(_) => QueueSettings {
+            max_length: 0,
+            max_bytes: 0,
+            ..queue.settings
+        },
         None => queue.settings,
     }
 }
@@ -117,11 +136,22 @@ fn judge(
 ) -> Result<Option<Refusal>, StoreError> {
     let longest = sizes.iter().map(|size| size.messages).max().unwrap_or(0);
     let biggest = sizes.iter().map(|size| size.bytes).max().unwrap_or(0);
-    let QueueSettings { max_length, max_bytes, .. } = *settings;
+    let QueueSettings {
+        max_length,
+        max_bytes,
+        ..
+    } = *settings;
     let lengths = lengths.iter().copied().map(u64::from);
     let count = lengths.len() as u64;
     let bytes = lengths.clone().sum::<u64>();
-    let refused = |what, holds, more, limit| Ok(Some(Refusal::QueueFull { what, holds, more, limit }));
+    let refused = |what, holds, more, limit| {
+        Ok(Some(Refusal::QueueFull {
+            what,
+            holds,
+            more,
+            limit,
+        }))
+    };
     if settings.on_full() == OnFull::DropOldest {
         let largest = lengths.max().unwrap_or(0);
         if is_over(largest, max_bytes) {
@@ -140,7 +170,12 @@ fn judge(
         if let Some(size) = sizes.iter().filter(lags).find(|size| size.id == id) {
             let holds = size.messages;
             let limit = size.max_lag;
-            return Ok(Some(Refusal::LagReached { subscription, holds, more: count, limit }));
+            return Ok(Some(Refusal::LagReached {
+                subscription,
+                holds,
+                more: count,
+                limit,
+            }));
         }
     }
     Ok(None)
@@ -161,10 +196,23 @@ pub(crate) fn make_room<S: Store>(
         OnFull::DropOldest => (settings.max_length, settings.max_bytes),
         OnFull::Reject | OnFull::Unspecified => (0, 0),
     };
-    let over = |holds: u64, limit: u64| if limit == 0 { 0 } else { holds.saturating_sub(limit) };
+    let over = |holds: u64, limit: u64| {
+        if limit == 0 {
+            0
+        } else {
+            holds.saturating_sub(limit)
+        }
+    };
     for size in sizes(tx, queue)? {
-        let lag = if size.drops { over(size.messages, size.max_lag) } else { 0 };
-        let too_much = (over(size.messages, max_length).max(lag), over(size.bytes, max_bytes));
+        let lag = if size.drops {
+            over(size.messages, size.max_lag)
+        } else {
+            0
+        };
+        let too_much = (
+            over(size.messages, max_length).max(lag),
+            over(size.bytes, max_bytes),
+        );
         drop_oldest(tx, size.id, too_much, (published, bytes))?;
     }
     Ok(())
@@ -180,7 +228,10 @@ pub(crate) fn is_limited<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result
     let limited = row.settings.max_length != 0 || row.settings.max_bytes != 0;
     let subs = row.subs.len();
     for at in 0..subs {
-        let sub = SubId { queue, sub: tx.queue(queue)?.subs[at] };
+        let sub = SubId {
+            queue,
+            sub: tx.queue(queue)?.subs[at],
+        };
         if limited || tx.sub(sub)?.settings.max_lag != 0 {
             return Ok(true);
         }
@@ -232,7 +283,11 @@ fn drop_oldest<S: Store>(
             return Ok(());
         }
         let before = tx.sub(id)?.bytes_done;
-        let most = if bytes > 0 { 1 } else { messages.min(tx.room_in(id)?.max(published.0)) };
+        let most = if bytes > 0 {
+            1
+        } else {
+            messages.min(tx.room_in(id)?.max(published.0))
+        };
         let run = match runs::from(&tx.rows, id, 0)? {
             Some(run) => run,
             None => {

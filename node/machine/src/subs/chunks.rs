@@ -28,14 +28,16 @@ pub(crate) fn release<S: Store>(
     let mut at = from;
     while at < to {
         // It may be gone already.
-        let Some(chunk) = chunk::at_or_after(&tx.rows, queue, at)?.filter(|chunk| chunk.first < to) else {
+        let Some(chunk) = chunk::at_or_after(&tx.rows, queue, at)?.filter(|chunk| chunk.first < to)
+        else {
             break;
         };
         if tx.version >= JOINS && tx.rows.touched() >= MARKING_ROWS_MAX {
             return tx.rows.put(&key::garbage_chunks(queue), Bytes::new());
         }
         if tx.is_full() {
-            tx.rows.put(&key::garbage_chunk(queue, chunk.first), Bytes::new())?;
+            tx.rows
+                .put(&key::garbage_chunk(queue, chunk.first), Bytes::new())?;
         } else {
             collect(tx, queue, &chunk)?;
         }
@@ -45,12 +47,24 @@ pub(crate) fn release<S: Store>(
 }
 
 /// Deletes or compacts a chunk that a subscription may have finished.
-pub(crate) fn collect<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId, chunk: &Chunk) -> Result<(), StoreError> {
-    if unneeded(tx, queue, chunk)? { expire(tx, queue, chunk) } else { compact::resume(tx, queue, chunk) }
+pub(crate) fn collect<S: Store>(
+    tx: &mut Tx<'_, S>,
+    queue: QueueId,
+    chunk: &Chunk,
+) -> Result<(), StoreError> {
+    if unneeded(tx, queue, chunk)? {
+        expire(tx, queue, chunk)
+    } else {
+        compact::resume(tx, queue, chunk)
+    }
 }
 
 /// Deletes an unneeded chunk, or leaves that to compaction if it has to index the chunk first.
-pub(crate) fn expire<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId, chunk: &Chunk) -> Result<(), StoreError> {
+pub(crate) fn expire<S: Store>(
+    tx: &mut Tx<'_, S>,
+    queue: QueueId,
+    chunk: &Chunk,
+) -> Result<(), StoreError> {
     if compact::must_index(tx, queue, chunk)? {
         return compact::wake(tx, queue, tx.now_ms);
     }
@@ -80,7 +94,10 @@ pub(crate) fn is_needed<S: Store>(
         return Ok(true);
     }
     for at in 0..tx.queue(queue)?.subs.len() {
-        let sub = SubId { queue, sub: tx.queue(queue)?.subs[at] };
+        let sub = SubId {
+            queue,
+            sub: tx.queue(queue)?.subs[at],
+        };
         if needs(tx, sub, chunk)? {
             tx.needed_by(sub);
             return Ok(true);
@@ -91,7 +108,9 @@ pub(crate) fn is_needed<S: Store>(
 
 /// Whether a subscription is not done with every message of the chunk. It may be gone.
 fn needs<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, chunk: &Chunk) -> Result<bool, StoreError> {
-    let Some(row) = *tx.find_sub(sub)? else { return Ok(false) };
+    let Some(row) = *tx.find_sub(sub)? else {
+        return Ok(false);
+    };
     if row.cursor < chunk.end() {
         return Ok(true);
     }
@@ -99,10 +118,16 @@ fn needs<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, chunk: &Chunk) -> Result<bool
 }
 
 /// Removes a chunk with everything that goes with it.
-pub(crate) fn delete<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId, chunk: &Chunk) -> Result<(), StoreError> {
+pub(crate) fn delete<S: Store>(
+    tx: &mut Tx<'_, S>,
+    queue: QueueId,
+    chunk: &Chunk,
+) -> Result<(), StoreError> {
     let key = key::chunk(queue, chunk.first);
     // It went already if the last message of it that somebody needed was dropped just now.
-    let Some(row) = tx.rows.get(&key)? else { return Ok(()) };
+    let Some(row) = tx.rows.get(&key)? else {
+        return Ok(());
+    };
     tx.rows.remove(&key, &row)?;
     retain::forget_latest(tx, queue, chunk)?;
     crate::log::forget(tx, queue, chunk)?;
@@ -128,7 +153,8 @@ pub(crate) fn forget_accounts<S: Store>(
 ) -> Result<(), StoreError> {
     for (time_ms, first, _) in expiries(chunk) {
         // Those that have fallen due are gone already.
-        tx.rows.delete(&key::deadline_expiry(time_ms, queue, first))?;
+        tx.rows
+            .delete(&key::deadline_expiry(time_ms, queue, first))?;
     }
     let omitted = shared::link_of(tx, queue, chunk.first)?.map_or(0, |link| link.omitted().into());
     let counts = tx.namespace(queue.namespace)?;
@@ -146,7 +172,9 @@ pub(crate) fn expiries(chunk: &Chunk) -> Vec<(u64, u64, u32)> {
     for position in chunk.first..chunk.end() {
         let time_ms = chunk.expires_ms(position);
         match found.last_mut() {
-            Some((last, first, count)) if *last == time_ms && *first + u64::from(*count) == position => {
+            Some((last, first, count))
+                if *last == time_ms && *first + u64::from(*count) == position =>
+            {
                 *count += 1
             }
             _ if time_ms != 0 => found.push((time_ms, position, 1)),
@@ -165,15 +193,24 @@ pub(crate) fn note_expiry<S: Store>(
     count: u32,
 ) -> Result<(), StoreError> {
     let count = Bytes::copy_from_slice(&count.to_be_bytes());
-    tx.rows.insert(&key::deadline_expiry(time_ms, queue, first), count)
+    tx.rows
+        .insert(&key::deadline_expiry(time_ms, queue, first), count)
 }
 
 /// Of how many messages an expiry is, and of how many of them it was carried out.
 pub(crate) fn expiry_counts(value: &[u8]) -> Result<(u32, u32), StoreError> {
     let bad = || StoreError("an expiry record has invalid message counts".into());
     let (count, done) = value.split_first_chunk().ok_or_else(bad)?;
-    let done = if done.is_empty() { [0; 4] } else { done.try_into().map_err(|_| bad())? };
+    let done = if done.is_empty() {
+        [0; 4]
+    } else {
+        done.try_into().map_err(|_| bad())?
+    };
     let count = u32::from_be_bytes(*count);
     let done = u32::from_be_bytes(done);
-    if done < count { Ok((count, done)) } else { Err(bad()) }
+    if done < count {
+        Ok((count, done))
+    } else {
+        Err(bad())
+    }
 }

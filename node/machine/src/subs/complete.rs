@@ -74,8 +74,8 @@ pub(crate) fn take_out<S: Store>(
     }
     for (position, lane) in lanes::of(&tx.rows, sub.queue, from, to)? {
         // What left before it may have changed where it stands.
-        let run =
-            runs::at(&tx.rows, sub, position)?.ok_or_else(|| lanes::lost(LaneId { sub, lane }, position))?;
+        let run = runs::at(&tx.rows, sub, position)?
+            .ok_or_else(|| lanes::lost(LaneId { sub, lane }, position))?;
         runs::take(tx, sub, &run, position, position + 1)?;
         if lane != 0 {
             let id = LaneId { sub, lane };
@@ -120,8 +120,12 @@ pub(crate) fn count_out<S: Store>(
         Why::Acknowledged => EventKind::Acknowledged,
         Why::Cancelled => EventKind::Cancelled,
         Why::Discarded => EventKind::Discarded,
-        Why::Expired => forward::note(tx, sub, run, ForwardOn::Expired).map(|()| EventKind::Expired)?,
-        Why::Dropped => forward::note(tx, sub, run, ForwardOn::Dropped).map(|()| EventKind::Dropped)?,
+        Why::Expired => {
+            forward::note(tx, sub, run, ForwardOn::Expired).map(|()| EventKind::Expired)?
+        }
+        Why::Dropped => {
+            forward::note(tx, sub, run, ForwardOn::Dropped).map(|()| EventKind::Dropped)?
+        }
     };
     if why != Why::Skipped {
         status::finish(tx, sub, run, kind)?;

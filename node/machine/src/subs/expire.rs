@@ -10,7 +10,12 @@ use crate::tx::Tx;
 
 /// Removes `from..to`, but for what a consumer holds, which is seen to when it goes back, and for what is
 /// parked, which never expires any more. Whether their chunks are still needed is the caller's to ask.
-pub(crate) fn expire<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, from: u64, to: u64) -> Result<(), StoreError> {
+pub(crate) fn expire<S: Store>(
+    tx: &mut Tx<'_, S>,
+    sub: SubId,
+    from: u64,
+    to: u64,
+) -> Result<(), StoreError> {
     let tail = tx.queue(sub.queue)?.next_position;
     // What it has not looked at yet, it finds expired when it does.
     let to = to.min(tx.sub(sub)?.seen_end(tail));
@@ -18,7 +23,9 @@ pub(crate) fn expire<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, from: u64, to: u6
     let mut at = from;
     while at < to.min(cursor) {
         let run = runs::at_or_after(&tx.rows, sub, at)?;
-        let Some(run) = run.filter(|run| run.first < to) else { break };
+        let Some(run) = run.filter(|run| run.first < to) else {
+            break;
+        };
         let stop = run.end().min(to);
         expire_part(tx, sub, &run, at.max(run.first), stop)?;
         at = stop;
@@ -27,7 +34,12 @@ pub(crate) fn expire<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, from: u64, to: u6
     if at < to {
         end_tail(tx, sub, at)?;
         tx.sub(sub)?.cursor = to;
-        count_out(tx, sub, &Run::fresh(at, to - at, State::Ready), Why::Expired)?;
+        count_out(
+            tx,
+            sub,
+            &Run::fresh(at, to - at, State::Ready),
+            Why::Expired,
+        )?;
     }
     Ok(())
 }
@@ -94,7 +106,8 @@ fn expire_stretch<S: Store>(
         return count_out(tx, sub, &run.part(from, to), Why::Expired);
     }
     // What left before it may have cut its run.
-    let run = runs::at(&tx.rows, sub, from)?.ok_or_else(|| lanes::lost(LaneId { sub, lane: 0 }, from))?;
+    let run =
+        runs::at(&tx.rows, sub, from)?.ok_or_else(|| lanes::lost(LaneId { sub, lane: 0 }, from))?;
     let part = runs::take(tx, sub, &run, from, to)?;
     runs::place(tx, sub, Run { kept: true, ..part })
 }

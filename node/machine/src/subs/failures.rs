@@ -16,7 +16,11 @@ const KEY_BYTES: u64 = 32;
 
 /// The reason and the stack trace, in an entry of this version.
 pub(crate) fn split(version: u32, failure: &str) -> (&str, &str) {
-    if version >= crate::versions::OUTBOXES { quorate_terms::failure::split(failure) } else { (failure, "") }
+    if version >= crate::versions::OUTBOXES {
+        quorate_terms::failure::split(failure)
+    } else {
+        (failure, "")
+    }
 }
 
 /// Notes a reason for every message of a run that is about to be written.
@@ -31,8 +35,12 @@ pub(crate) fn note<S: Store>(
     }
     run.noted = true;
     let (reason, stack) = split(tx.version, reason);
-    let failure =
-        Failure { time_ms: tx.now_ms, attempt: run.attempt, reason: reason.into(), stack: stack.into() };
+    let failure = Failure {
+        time_ms: tx.now_ms,
+        attempt: run.attempt,
+        reason: reason.into(),
+        stack: stack.into(),
+    };
     for position in run.first..run.end() {
         let key = key::failures(sub, position);
         let old = tx.rows.get(&key)?;
@@ -43,10 +51,14 @@ pub(crate) fn note<S: Store>(
         if row.failures.len() >= FAILURES_MAX {
             row.failures.remove(0);
         }
-        row.failures.iter_mut().filter(|_| !stack.is_empty()).for_each(|earlier| earlier.stack.clear());
+        row.failures
+            .iter_mut()
+            .filter(|_| !stack.is_empty())
+            .for_each(|earlier| earlier.stack.clear());
         row.failures.push(failure.clone());
         if recount(tx, sub, &mut row)? {
-            tx.rows.replace(&key, old.as_deref(), row.encode_to_vec().into())?;
+            tx.rows
+                .replace(&key, old.as_deref(), row.encode_to_vec().into())?;
         }
     }
     Ok(())
@@ -89,7 +101,12 @@ pub(crate) fn count<S: Store>(
 }
 
 /// Forgets the reasons of `from..to`.
-pub(crate) fn forget<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, from: u64, to: u64) -> Result<(), StoreError> {
+pub(crate) fn forget<S: Store>(
+    tx: &mut Tx<'_, S>,
+    sub: SubId,
+    from: u64,
+    to: u64,
+) -> Result<(), StoreError> {
     let end = key::failures(sub, to);
     while let Some((row, value)) = tx.rows.first(&key::failures(sub, from), &end)? {
         count(tx, &row, &value, u64::saturating_sub)?;

@@ -10,9 +10,21 @@ use crate::reply::{Problem, Refusal};
 
 /// Whether a filter means something. One without any condition is none.
 pub fn check(filter: Option<&Filter>) -> Result<Option<&Filter>, Refusal> {
-    let Some(filter) = filter else { return Ok(None) };
-    Refusal::unless_at_most("filter", filter.headers.len(), FILTER_HEADERS_MAX, "headers")?;
-    Refusal::unless_at_most("filter", filter.encoded_len(), FILTER_BYTES_MAX, "bytes encoded")?;
+    let Some(filter) = filter else {
+        return Ok(None);
+    };
+    Refusal::unless_at_most(
+        "filter",
+        filter.headers.len(),
+        FILTER_HEADERS_MAX,
+        "headers",
+    )?;
+    Refusal::unless_at_most(
+        "filter",
+        filter.encoded_len(),
+        FILTER_BYTES_MAX,
+        "bytes encoded",
+    )?;
     if filter.headers.iter().any(|header| header.name.is_empty()) {
         return invalid("a header name must not be empty");
     }
@@ -21,7 +33,10 @@ pub fn check(filter: Option<&Filter>) -> Result<Option<&Filter>, Refusal> {
 }
 
 fn invalid<T>(problem: impl Into<Problem>) -> Result<T, Refusal> {
-    Err(Refusal::Invalid { field: "filter", problem: problem.into() })
+    Err(Refusal::Invalid {
+        field: "filter",
+        problem: problem.into(),
+    })
 }
 
 /// Whether a message is taken.

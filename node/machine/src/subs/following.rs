@@ -21,10 +21,21 @@ use crate::work::Kind;
 /// A subscription has a new number: its consumers begin to follow it.
 pub(crate) fn begin<S: Store>(tx: &mut Tx<'_, S>, sub: SubId) -> Result<(), StoreError> {
     let row = tx.sub(sub)?;
-    let seat = SubId { sub: row.seat, ..sub };
+    let seat = SubId {
+        sub: row.seat,
+        ..sub
+    };
     let some = row.consumers > 0;
-    let left = if some { follow(tx, sub, seat, 0, false)? } else { None };
-    leave_rest(tx, seat, left.filter(|_| !planted(Bug::RestOfSessionForgotten)))
+    let left = if some {
+        follow(tx, sub, seat, 0, false)?
+    } else {
+        None
+    };
+    leave_rest(
+        tx,
+        seat,
+        left.filter(|_| !planted(Bug::RestOfSessionForgotten)),
+    )
 }
 
 /// A subscription is deleted, and its row gone: its consumers begin to end.
@@ -74,7 +85,11 @@ pub(crate) fn is_ending<S: Store>(tx: &Tx<'_, S>) -> Result<bool, StoreError> {
 }
 
 /// From which consumer on it is to be gone on.
-fn leave_rest<S: Store>(tx: &mut Tx<'_, S>, seat: SubId, left: Option<u64>) -> Result<(), StoreError> {
+fn leave_rest<S: Store>(
+    tx: &mut Tx<'_, S>,
+    seat: SubId,
+    left: Option<u64>,
+) -> Result<(), StoreError> {
     match left {
         Some(consumer) => tx.rows.put(&key::following(seat), row::of_u64(consumer)),
         None => tx.rows.delete(&key::following(seat)),
@@ -129,8 +144,9 @@ fn lose<S: Store>(
         if tx.is_full() && !std::mem::take(&mut in_any_case) {
             return Ok(Some(first));
         }
-        let run = runs::get(&tx.rows, former, first)?
-            .ok_or_else(|| StoreError(format!("missing record for the leased messages at {first}")))?;
+        let run = runs::get(&tx.rows, former, first)?.ok_or_else(|| {
+            StoreError(format!("missing record for the leased messages at {first}"))
+        })?;
         runs::check_holder(&run, former, consumer)?;
         runs::erase_abandoned(tx, former, &run)?;
         if let Some((consumer, lease)) = run.lease(former) {
@@ -146,7 +162,11 @@ fn lose<S: Store>(
 }
 
 /// The consumers of a deleted subscription end, as far as there is room. True if none is left.
-fn end<S: Store>(tx: &mut Tx<'_, S>, seat: SubId, mut in_any_case: bool) -> Result<bool, StoreError> {
+fn end<S: Store>(
+    tx: &mut Tx<'_, S>,
+    seat: SubId,
+    mut in_any_case: bool,
+) -> Result<bool, StoreError> {
     let attached = key::of_sub(Table::SubConsumer, seat);
     while let Some((row, _)) = tx.rows.first(&attached, &attached.end())? {
         if tx.is_full() && !std::mem::take(&mut in_any_case) {
@@ -154,7 +174,9 @@ fn end<S: Store>(tx: &mut Tx<'_, S>, seat: SubId, mut in_any_case: bool) -> Resu
         }
         let consumer = last_u64(&row)?;
         if tx.consumer(consumer)?.seat_id() != seat {
-            return Err(StoreError(format!("consumer {consumer} is indexed under the wrong subscription")));
+            return Err(StoreError(format!(
+                "consumer {consumer} is indexed under the wrong subscription"
+            )));
         }
         forget(tx, consumer)?;
         tx.effects.push(Effect::Ended { consumer });
@@ -169,7 +191,10 @@ pub(crate) fn forget<S: Store>(tx: &mut Tx<'_, S>, consumer: u64) -> Result<(), 
     let session = row.session.clone();
     let seat = row.seat_id();
     let role = row.role();
-    tx.rows.delete(&key::consumer_name(seat.queue.namespace, SessionName::stored(&session)?))?;
+    tx.rows.delete(&key::consumer_name(
+        seat.queue.namespace,
+        SessionName::stored(&session)?,
+    ))?;
     tx.rows.remove(&key::sub_consumer(seat, consumer), &[])?;
     let counts = tx.namespace(seat.queue.namespace)?;
     counts.consumers = counts.consumers.saturating_sub(1);

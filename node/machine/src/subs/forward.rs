@@ -20,7 +20,10 @@ pub(crate) fn check(rules: &Forward, queue: &str) -> Result<(), Refusal> {
         Name::queue("forward", to)?;
         if to == queue {
             let problem = format!("queue {to} cannot forward to itself; choose another queue");
-            return Err(Refusal::Invalid { field: "forward", problem: problem.into() });
+            return Err(Refusal::Invalid {
+                field: "forward",
+                problem: problem.into(),
+            });
         }
     }
     Ok(())
@@ -30,7 +33,11 @@ pub(crate) fn check(rules: &Forward, queue: &str) -> Result<(), Refusal> {
 /// Only partition 0 has all queues, so the others take its word.
 pub(crate) fn find<S: Store>(tx: &Tx<'_, S>, namespace: u32, rules: &Forward) -> Result<(), Stop> {
     for to in rules.queues().filter(|_| tx.placing != Placing::Arrived) {
-        if tx.rows.get(&key::queue_name(namespace, Name::queue("forward", to)?))?.is_none() {
+        if tx
+            .rows
+            .get(&key::queue_name(namespace, Name::queue("forward", to)?))?
+            .is_none()
+        {
             return Err(Refusal::UnknownQueue(to.into()).into());
         }
     }
@@ -39,7 +46,8 @@ pub(crate) fn find<S: Store>(tx: &Tx<'_, S>, namespace: u32, rules: &Forward) ->
 
 /// The rules of a subscription.
 pub(crate) fn of(rows: &impl Read, id: SubId) -> Result<Forward, StoreError> {
-    Ok(row::get(rows, &key::forward(id))?.map_or_else(Forward::default, |row: Forwarding| row.rules))
+    Ok(row::get(rows, &key::forward(id))?
+        .map_or_else(Forward::default, |row: Forwarding| row.rules))
 }
 
 /// Replaces the rules of a subscription, which have passed [`check`].
@@ -73,20 +81,32 @@ pub(crate) fn note<S: Store>(
     run: &Run,
     on: ForwardOn,
 ) -> Result<(), StoreError> {
-    let Some(rule) = rule(tx, sub, on)? else { return Ok(()) };
+    let Some(rule) = rule(tx, sub, on)? else {
+        return Ok(());
+    };
     let mut at = run.first;
     while at < run.end() {
         let chunk = chunk::holding(&tx.rows, sub.queue, at)?;
         // Each has reasons of its own, if any has.
-        let stop = if run.noted { at + 1 } else { chunk.end().min(run.end()) };
-        let reason = if run.noted { last_reason(tx, sub, at)? } else { String::new() };
+        let stop = if run.noted {
+            at + 1
+        } else {
+            chunk.end().min(run.end())
+        };
+        let reason = if run.noted {
+            last_reason(tx, sub, at)?
+        } else {
+            String::new()
+        };
         let unsent = Unsent {
             namespace: sub.queue.namespace,
             queue: sub.queue.queue,
             sub: sub.sub,
             on: on.into(),
             first_position: at,
-            lengths: (at..stop).map(|position| chunk.bytes(position, position + 1) as u32).collect(),
+            lengths: (at..stop)
+                .map(|position| chunk.bytes(position, position + 1) as u32)
+                .collect(),
             chunk: chunk.first,
             offset: chunk.offset(at) as u32,
             attempt: run.attempt,
@@ -110,17 +130,30 @@ pub(crate) fn parked_leaves<S: Store>(
 ) -> Result<bool, StoreError> {
     let mut discards = tx.find_consumer(consumer)?.is_some_and(|row| row.discards);
     if discards && let Some(row) = crate::exchanges::options::of(tx, sub.queue)? {
-        discards = !parks_rejects(row.options.labels.iter().map(|label| (&*label.name, &*label.value)));
+        discards = !parks_rejects(
+            row.options
+                .labels
+                .iter()
+                .map(|label| (&*label.name, &*label.value)),
+        );
     }
     Ok((discards || tx.sub(sub)?.dead_letters) && of(&tx.rows, sub)?.parked.is_empty())
 }
 
 /// Where copies go on an event: by the forward rule, or else to the dead-letter exchange.
-fn rule<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, on: ForwardOn) -> Result<Option<Unsent>, StoreError> {
+fn rule<S: Store>(
+    tx: &mut Tx<'_, S>,
+    sub: SubId,
+    on: ForwardOn,
+) -> Result<Option<Unsent>, StoreError> {
     if tx.sub(sub)?.forwards {
-        let Forwarding { rules, queue: from_queue, subscription: from_subscription, owner } =
-            row::get(&tx.rows, &key::forward(sub))?
-                .ok_or_else(|| StoreError(format!("missing forward rules record for {sub:?}")))?;
+        let Forwarding {
+            rules,
+            queue: from_queue,
+            subscription: from_subscription,
+            owner,
+        } = row::get(&tx.rows, &key::forward(sub))?
+            .ok_or_else(|| StoreError(format!("missing forward rules record for {sub:?}")))?;
         if !rules.to(on).is_empty() {
             return Ok(Some(Unsent {
                 from_queue,
@@ -146,7 +179,10 @@ fn rule<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, on: ForwardOn) -> Result<Optio
 
 fn last_reason<S: Store>(tx: &Tx<'_, S>, sub: SubId, position: u64) -> Result<String, StoreError> {
     let row: Failures = row::get(&tx.rows, &key::failures(sub, position))?.unwrap_or_default();
-    Ok(row.failures.last().map_or_else(String::new, |failure| failure.reason.clone()))
+    Ok(row
+        .failures
+        .last()
+        .map_or_else(String::new, |failure| failure.reason.clone()))
 }
 
 /// The body of a chunk that is deleted goes too, or later if messages wait to be forwarded: they may lie in
@@ -159,5 +195,8 @@ pub(crate) fn forget_body<S: Store>(
     if tx.unsent.is_empty() && !tx.has_unsent()? {
         return crate::shared::release_body(tx, queue, first_position);
     }
-    tx.rows.insert(&key::garbage_body(queue, first_position), bytes::Bytes::new())
+    tx.rows.insert(
+        &key::garbage_body(queue, first_position),
+        bytes::Bytes::new(),
+    )
 }

@@ -48,7 +48,11 @@ pub(crate) fn lane_at(rows: &impl Read, queue: QueueId, position: u64) -> Result
 }
 
 /// Offers a message if its key has no other. Its ready run is the caller's to place.
-pub(crate) fn begin<S: Store>(tx: &mut Tx<'_, S>, id: LaneId, position: u64) -> Result<bool, StoreError> {
+pub(crate) fn begin<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: LaneId,
+    position: u64,
+) -> Result<bool, StoreError> {
     let lane = tx.lane(id)?;
     let is_alone = lane.is_void();
     if is_alone {
@@ -60,9 +64,23 @@ pub(crate) fn begin<S: Store>(tx: &mut Tx<'_, S>, id: LaneId, position: u64) -> 
 /// A message becomes ready: on offer if it is alone, otherwise behind the others.
 pub(crate) fn join<S: Store>(tx: &mut Tx<'_, S>, id: LaneId, run: Run) -> Result<(), StoreError> {
     if begin(tx, id, run.first)? {
-        return runs::place(tx, id.sub, Run { state: State::Ready, ..run });
+        return runs::place(
+            tx,
+            id.sub,
+            Run {
+                state: State::Ready,
+                ..run
+            },
+        );
     }
-    queue(tx, id, Run { state: State::Waiting, ..run })?;
+    queue(
+        tx,
+        id,
+        Run {
+            state: State::Waiting,
+            ..run
+        },
+    )?;
     advance(tx, id)
 }
 
@@ -74,12 +92,22 @@ pub(crate) fn queue<S: Store>(tx: &mut Tx<'_, S>, id: LaneId, run: Run) -> Resul
 }
 
 /// Takes a message out of the queue; its run is the caller's.
-fn unqueue<S: Store>(tx: &mut Tx<'_, S>, id: LaneId, position: u64, state: State) -> Result<(), StoreError> {
+fn unqueue<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: LaneId,
+    position: u64,
+    state: State,
+) -> Result<(), StoreError> {
     tx.rows.remove(&id.queued(position), &[])?;
     count(tx, id, state, -1)
 }
 
-fn count<S: Store>(tx: &mut Tx<'_, S>, id: LaneId, state: State, by: i64) -> Result<(), StoreError> {
+fn count<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: LaneId,
+    state: State,
+    by: i64,
+) -> Result<(), StoreError> {
     let lane = tx.lane(id)?;
     lane.queued = lane.queued.saturating_add_signed(by);
     if state != State::Waiting {
@@ -110,9 +138,20 @@ pub(crate) fn remove<S: Store>(
 }
 
 /// The backoff of a queued message is over; `run`, which retried, is gone from the rows and the counters.
-pub(crate) fn retried<S: Store>(tx: &mut Tx<'_, S>, id: LaneId, run: Run) -> Result<(), StoreError> {
+pub(crate) fn retried<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: LaneId,
+    run: Run,
+) -> Result<(), StoreError> {
     unqueue(tx, id, run.first, run.state)?;
-    queue(tx, id, Run { state: State::Waiting, ..run })?;
+    queue(
+        tx,
+        id,
+        Run {
+            state: State::Waiting,
+            ..run
+        },
+    )?;
     advance(tx, id)
 }
 
@@ -134,7 +173,11 @@ pub(crate) fn leased<S: Store>(
 }
 
 /// A message is not leased any more. What becomes of it, and of its lane, is the caller's.
-pub(crate) fn unleased<S: Store>(tx: &mut Tx<'_, S>, id: LaneId, position: u64) -> Result<(), StoreError> {
+pub(crate) fn unleased<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: LaneId,
+    position: u64,
+) -> Result<(), StoreError> {
     let lane = tx.lane(id)?;
     lane.leased.retain(|held| *held != position);
     if lane.offered == position {
@@ -144,7 +187,11 @@ pub(crate) fn unleased<S: Store>(tx: &mut Tx<'_, S>, id: LaneId, position: u64) 
 }
 
 /// A leased message leaves, and its key goes on.
-pub(crate) fn finished<S: Store>(tx: &mut Tx<'_, S>, id: LaneId, position: u64) -> Result<(), StoreError> {
+pub(crate) fn finished<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: LaneId,
+    position: u64,
+) -> Result<(), StoreError> {
     let lane = tx.lane(id)?;
     // Most messages are alone in their key.
     if (lane.offered, lane.queued, lane.next) == (position, 0, 0) {
@@ -178,7 +225,14 @@ pub(crate) fn advance<S: Store>(tx: &mut Tx<'_, S>, id: LaneId) -> Result<(), St
         let part = runs::take(tx, id.sub, &run, low, low + 1)?;
         unqueue(tx, id, low, State::Waiting)?;
         tx.lane(id)?.offered = low;
-        runs::place(tx, id.sub, Run { state: State::Ready, ..part })?;
+        runs::place(
+            tx,
+            id.sub,
+            Run {
+                state: State::Ready,
+                ..part
+            },
+        )?;
     }
     set_next(tx, id)
 }
@@ -190,19 +244,32 @@ fn withdraw<S: Store>(tx: &mut Tx<'_, S>, id: LaneId, offered: u64) -> Result<()
     }
     let part = runs::take(tx, id.sub, &run, offered, offered + 1)?;
     tx.lane(id)?.offered = 0;
-    queue(tx, id, Run { state: State::Waiting, ..part })
+    queue(
+        tx,
+        id,
+        Run {
+            state: State::Waiting,
+            ..part
+        },
+    )
 }
 
 /// Lists the offered message as leased if that is its `state`. Returns whether it is.
 pub(crate) fn list_lease(lane: &mut row::Lane, state: State) -> bool {
-    let State::Leased { consumer, .. } = state else { return false };
+    let State::Leased { consumer, .. } = state else {
+        return false;
+    };
     lane.holder = consumer;
     lane.leased.push(std::mem::take(&mut lane.offered));
     true
 }
 
 /// The first lanes by their hashes, for a reader: all of their leases are listed.
-pub(crate) fn list(rows: &impl Read, sub: SubId, most: usize) -> Result<Vec<(u64, row::Lane)>, StoreError> {
+pub(crate) fn list(
+    rows: &impl Read,
+    sub: SubId,
+    most: usize,
+) -> Result<Vec<(u64, row::Lane)>, StoreError> {
     let decode = |(hash, value)| {
         let mut lane: row::Lane = row::decode(&key::lane(sub, hash), value)?;
         if let Some(run) = runs::at(rows, sub, lane.offered)? {
@@ -210,7 +277,10 @@ pub(crate) fn list(rows: &impl Read, sub: SubId, most: usize) -> Result<Vec<(u64
         }
         Ok((hash, lane))
     };
-    lane_store::list(rows, sub, most)?.into_iter().map(decode).collect()
+    lane_store::list(rows, sub, most)?
+        .into_iter()
+        .map(decode)
+        .collect()
 }
 
 /// Whether a key is parked.
@@ -220,7 +290,9 @@ pub(crate) fn is_parked(rows: &impl Read, id: LaneId) -> Result<bool, StoreError
 
 fn lowest(rows: &impl Read, id: LaneId) -> Result<Option<u64>, StoreError> {
     let queued = key::queued_in(id.sub, id.lane);
-    rows.first(&queued, &queued.end())?.map(|(key, _)| key::last_u64(&key)).transpose()
+    rows.first(&queued, &queued.end())?
+        .map(|(key, _)| key::last_u64(&key))
+        .transpose()
 }
 
 /// The run of a queued message, if it waits.
@@ -243,10 +315,12 @@ fn set_next<S: Store>(tx: &mut Tx<'_, S>, id: LaneId) -> Result<(), StoreError> 
         return Ok(());
     }
     if old != 0 {
-        tx.rows.remove(&key::next(id.sub, holder, old), &row::of_u64(id.lane))?;
+        tx.rows
+            .remove(&key::next(id.sub, holder, old), &row::of_u64(id.lane))?;
     }
     if next != 0 {
-        tx.rows.insert(&key::next(id.sub, holder, next), row::of_u64(id.lane))?;
+        tx.rows
+            .insert(&key::next(id.sub, holder, next), row::of_u64(id.lane))?;
     }
     tx.lane(id)?.next = next;
     Ok(())
@@ -259,7 +333,8 @@ pub(crate) fn park<S: Store>(tx: &mut Tx<'_, S>, id: LaneId) -> Result<(), Store
         lane.parked = true;
         let waiting = lane.waiting;
         tx.sub(id.sub)?.queued_parked += waiting;
-        tx.rows.insert(&key::parked_lane(id.sub, id.lane), bytes::Bytes::new())?;
+        tx.rows
+            .insert(&key::parked_lane(id.sub, id.lane), bytes::Bytes::new())?;
     }
     advance(tx, id)
 }
@@ -280,7 +355,11 @@ pub(crate) fn unpark<S: Store>(tx: &mut Tx<'_, S>, id: LaneId) -> Result<u64, St
 }
 
 /// The lowest message that waits in a lane at `from` or later.
-pub(crate) fn waiting_from(rows: &impl Read, id: LaneId, from: u64) -> Result<Option<u64>, StoreError> {
+pub(crate) fn waiting_from(
+    rows: &impl Read,
+    id: LaneId,
+    from: u64,
+) -> Result<Option<u64>, StoreError> {
     let end = key::queued_in(id.sub, id.lane).end();
     let mut at = from;
     while let Some((key, _)) = rows.first(&id.queued(at), &end)? {
@@ -294,7 +373,9 @@ pub(crate) fn waiting_from(rows: &impl Read, id: LaneId, from: u64) -> Result<Op
 }
 
 pub(crate) fn lost(id: LaneId, position: u64) -> StoreError {
-    StoreError(format!("ordering group {id:?} lists message {position}, which has no delivery state"))
+    StoreError(format!(
+        "ordering group {id:?} lists message {position}, which has no delivery state"
+    ))
 }
 
 /// Takes note of a lease that a subscription brought along under a new number.

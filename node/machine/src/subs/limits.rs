@@ -30,7 +30,9 @@ pub(crate) fn reached(
     sub: &Sub,
     tenant: u64,
 ) -> Result<Option<Reached>, StoreError> {
-    let Some(limits) = sub.limits else { return Ok(None) };
+    let Some(limits) = sub.limits else {
+        return Ok(None);
+    };
     if limits.concurrency != 0 {
         let leased = match tenant {
             WHOLE_SUBSCRIPTION => sub.leased,
@@ -40,41 +42,85 @@ pub(crate) fn reached(
             return Ok(Some(Reached::Concurrency));
         }
     }
-    let place = key::bucket(SubId { sub: sub.seat, ..id }, tenant);
-    let bucket: Option<Bucket> = if limits.interval_ns == 0 { None } else { row::get(rows, &place)? };
+    let place = key::bucket(
+        SubId {
+            sub: sub.seat,
+            ..id
+        },
+        tenant,
+    );
+    let bucket: Option<Bucket> = if limits.interval_ns == 0 {
+        None
+    } else {
+        row::get(rows, &place)?
+    };
     let empty = bucket.filter(|bucket| bucket.is_empty && bucket.revision == sub.limits_revision);
-    Ok(empty.map(|bucket| Reached::Rate { until_ms: bucket.due_ms }))
+    Ok(empty.map(|bucket| Reached::Rate {
+        until_ms: bucket.due_ms,
+    }))
 }
 
 /// Takes one delivery from a tenant's bucket.
-pub(super) fn spend<S: Store>(tx: &mut Tx<'_, S>, id: SubId, tenant: u64) -> Result<(), StoreError> {
+pub(super) fn spend<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: SubId,
+    tenant: u64,
+) -> Result<(), StoreError> {
     let sub = *tx.sub(id)?;
-    let Some(limits) = sub.limits.filter(|limits| limits.interval_ns != 0) else { return Ok(()) };
-    let place = key::bucket(SubId { sub: sub.seat, ..id }, tenant);
+    let Some(limits) = sub.limits.filter(|limits| limits.interval_ns != 0) else {
+        return Ok(());
+    };
+    let place = key::bucket(
+        SubId {
+            sub: sub.seat,
+            ..id
+        },
+        tenant,
+    );
     let now_ns = tx.now_ms.saturating_mul(NS_PER_MS);
     let old: Bucket = row::get(&tx.rows, &place)?.unwrap_or_default();
     let is_current = old.revision == sub.limits_revision;
-    let full_at_ns =
-        now_ns.max(if is_current { old.full_at_ns } else { 0 }).saturating_add(limits.interval_ns);
-    let slack_ns = limits.interval_ns.saturating_mul(u64::from(limits.burst) - 1);
+    let full_at_ns = now_ns
+        .max(if is_current { old.full_at_ns } else { 0 })
+        .saturating_add(limits.interval_ns);
+    let slack_ns = limits
+        .interval_ns
+        .saturating_mul(u64::from(limits.burst) - 1);
     let is_empty = full_at_ns - now_ns > slack_ns;
     let due_ms = match is_empty {
         true => {
-            let earliest_ms = tx.now_ms.saturating_add(REFILL_MS.min(slack_ns / NS_PER_MS / 2));
+            let earliest_ms = tx
+                .now_ms
+                .saturating_add(REFILL_MS.min(slack_ns / NS_PER_MS / 2));
             (full_at_ns - slack_ns).div_ceil(NS_PER_MS).max(earliest_ms)
         }
         false if is_current => old.due_ms,
         false => full_at_ns.div_ceil(NS_PER_MS),
     };
     if due_ms != old.due_ms {
-        tx.rows.delete(&key::deadline_of_row(old.due_ms, Due::Refill, &place))?;
-        tx.rows.insert(&key::deadline_of_row(due_ms, Due::Refill, &place), Bytes::new())?;
+        tx.rows
+            .delete(&key::deadline_of_row(old.due_ms, Due::Refill, &place))?;
+        tx.rows.insert(
+            &key::deadline_of_row(due_ms, Due::Refill, &place),
+            Bytes::new(),
+        )?;
     }
-    tx.put_message(&place, &Bucket { full_at_ns, is_empty, due_ms, revision: sub.limits_revision })
+    tx.put_message(
+        &place,
+        &Bucket {
+            full_at_ns,
+            is_empty,
+            due_ms,
+            revision: sub.limits_revision,
+        },
+    )
 }
 
 /// Handles a bucket's timer. Returns the subscription, with the number 0 if it is gone, and the tenant.
-pub(crate) fn refill<S: Store>(tx: &mut Tx<'_, S>, timer: &[u8]) -> Result<(SubId, u64), StoreError> {
+pub(crate) fn refill<S: Store>(
+    tx: &mut Tx<'_, S>,
+    timer: &[u8],
+) -> Result<(SubId, u64), StoreError> {
     let place = key::row_of_deadline(timer)?;
     let seat = key::leading_sub(&place)?;
     let tenant = key::last_u64(&place)?;
@@ -84,10 +130,22 @@ pub(crate) fn refill<S: Store>(tx: &mut Tx<'_, S>, timer: &[u8]) -> Result<(SubI
     if due_ms <= tx.now_ms || planted(Bug::BurstRefilledEarly) {
         tx.rows.delete(&place)?;
     } else {
-        tx.rows.insert(&key::deadline_of_row(due_ms, Due::Refill, &place), Bytes::new())?;
-        tx.put_message(&place, &Bucket { is_empty: false, due_ms, ..bucket })?;
+        tx.rows.insert(
+            &key::deadline_of_row(due_ms, Due::Refill, &place),
+            Bytes::new(),
+        )?;
+        tx.put_message(
+            &place,
+            &Bucket {
+                is_empty: false,
+                due_ms,
+                ..bucket
+            },
+        )?;
     }
-    let Some(id) = tx.seated(seat)? else { return Ok((SubId { sub: 0, ..seat }, tenant)) };
+    let Some(id) = tx.seated(seat)? else {
+        return Ok((SubId { sub: 0, ..seat }, tenant));
+    };
     tx.tenants.insert((id, tenant));
     tx.touch(id);
     Ok((id, tenant))
@@ -115,14 +173,19 @@ pub(super) fn count<S: Store>(
 }
 
 fn store<S: Store>(tx: &mut Tx<'_, S>, place: &Key, tenant: &Tenant) -> Result<(), StoreError> {
-    if *tenant == Tenant::default() { tx.rows.delete(place) } else { tx.put_message(place, tenant) }
+    if *tenant == Tenant::default() {
+        tx.rows.delete(place)
+    } else {
+        tx.put_message(place, tenant)
+    }
 }
 
 /// Lists the first throttled run of each changed tenant as unthrottled, if the tenant is within its limits.
 pub(super) fn refresh<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     while let Some((id, number)) = tx.tenants.pop_first() {
         let place = key::tenant(id, number);
-        let (Some(sub), Some(tenant)) = (*tx.find_sub(id)?, row::get::<Tenant>(&tx.rows, &place)?) else {
+        let (Some(sub), Some(tenant)) = (*tx.find_sub(id)?, row::get::<Tenant>(&tx.rows, &place)?)
+        else {
             continue;
         };
         let all = key::throttled_of(id, number);
@@ -142,7 +205,8 @@ pub(super) fn refresh<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
             tx.rows.delete(&old)?;
         }
         if !next.is_empty() {
-            tx.rows.put(&key::unthrottled(id, &next), row::of_u64(number))?;
+            tx.rows
+                .put(&key::unthrottled(id, &next), row::of_u64(number))?;
         }
         store(tx, &place, &Tenant { next, ..tenant })?;
     }

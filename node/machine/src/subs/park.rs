@@ -30,10 +30,16 @@ impl Behind {
         // A lease is never longer than a consumer's credit.
         let count = part.count as u32;
         match self.left.last_mut() {
-            Some(last) if last.how == how && last.first_position + u64::from(last.count) == part.first => {
+            Some(last)
+                if last.how == how && last.first_position + u64::from(last.count) == part.first =>
+            {
                 last.count += count;
             }
-            _ => self.left.push(Left { first_position: part.first, count, how }),
+            _ => self.left.push(Left {
+                first_position: part.first,
+                count,
+                how,
+            }),
         }
     }
 }
@@ -48,7 +54,15 @@ pub(crate) fn park<S: Store>(
     behind: &mut Behind,
 ) -> Result<(), StoreError> {
     // From now on somebody decides about it, and no clock.
-    runs::place(tx, sub, Run { state: State::Parked, kept: true, ..part })?;
+    runs::place(
+        tx,
+        sub,
+        Run {
+            state: State::Parked,
+            kept: true,
+            ..part
+        },
+    )?;
     status::changed(tx, sub, &part)?;
     if !tx.sub(sub)?.is_keyed() {
         return Ok(());
@@ -70,7 +84,13 @@ pub(crate) fn park<S: Store>(
 }
 
 /// Takes a part of a parked or blocked run out of everything.
-fn take<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, run: &Run, from: u64, to: u64) -> Result<Run, StoreError> {
+fn take<S: Store>(
+    tx: &mut Tx<'_, S>,
+    sub: SubId,
+    run: &Run,
+    from: u64,
+    to: u64,
+) -> Result<Run, StoreError> {
     let part = runs::take(tx, sub, run, from, to)?;
     if run.state == State::Blocked && tx.sub(sub)?.is_keyed() {
         for (position, lane) in lanes::of(&tx.rows, sub.queue, from, to)? {
@@ -103,7 +123,15 @@ pub(crate) fn redrive<S: Store>(
             }
         }
     }
-    make_ready(tx, sub, Run { attempt: 1, deaths: 0, ..part })?;
+    make_ready(
+        tx,
+        sub,
+        Run {
+            attempt: 1,
+            deaths: 0,
+            ..part
+        },
+    )?;
     for lane in keys {
         lanes::unpark(tx, LaneId { sub, lane })?;
     }
@@ -123,13 +151,21 @@ pub(crate) fn discard<S: Store>(
 }
 
 /// A parked message is done, and what it held up goes on. False if it is not parked by itself.
-pub(crate) fn take_one<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, position: u64) -> Result<bool, StoreError> {
+pub(crate) fn take_one<S: Store>(
+    tx: &mut Tx<'_, S>,
+    sub: SubId,
+    position: u64,
+) -> Result<bool, StoreError> {
     let run = runs::at(&tx.rows, sub, position)?;
     let Some(run) = run.filter(|run| matches!(run.state, State::Parked | State::Blocked)) else {
         return Ok(false);
     };
     // Its chunk may go with it.
-    let lane = if tx.sub(sub)?.is_keyed() { lanes::lane_at(&tx.rows, sub.queue, position)? } else { 0 };
+    let lane = if tx.sub(sub)?.is_keyed() {
+        lanes::lane_at(&tx.rows, sub.queue, position)?
+    } else {
+        0
+    };
     discard(tx, sub, &run, position, position + 1)?;
     if lane != 0 {
         lanes::unpark(tx, LaneId { sub, lane })?;

@@ -26,7 +26,9 @@ const RUNS_SEARCHED: usize = 1024;
 
 /// A queue's limits on messages and bytes, if it has any with this effect.
 fn limits(queue: &Queue, on_full: OnFull) -> Option<(u64, u64)> {
-    let ready = queue.ready_limit.filter(|_| queue.settings.on_full() == on_full)?;
+    let ready = queue
+        .ready_limit
+        .filter(|_| queue.settings.on_full() == on_full)?;
     let limit = |given, is_zero| match given {
         0 => u64::MAX,
         1 if is_zero => 0,
@@ -55,14 +57,25 @@ pub(crate) fn note_sizes<S: Store>(
     if queue.body_bytes == before {
         return Ok(());
     }
-    tx.rows.insert(&key::body_sizes(id, first), body_sizes::encode(before, &sizes))
+    tx.rows.insert(
+        &key::body_sizes(id, first),
+        body_sizes::encode(before, &sizes),
+    )
 }
 
 // The next two do not count their reads of other queues, because entries of earlier versions made none.
 
-pub(crate) fn forget_sizes<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, first: u64) -> Result<(), StoreError> {
+pub(crate) fn forget_sizes<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: QueueId,
+    first: u64,
+) -> Result<(), StoreError> {
     let place = key::body_sizes(id, first);
-    let found = if may_have_sizes(tx, id) { tx.rows.uncounted().get(&place)? } else { None };
+    let found = if may_have_sizes(tx, id) {
+        tx.rows.uncounted().get(&place)?
+    } else {
+        None
+    };
     found.map_or(Ok(()), |row| tx.rows.remove(&place, &row))
 }
 
@@ -72,8 +85,11 @@ pub(crate) fn body_bytes<S: Store>(
     from: u64,
     to: u64,
 ) -> Result<u64, StoreError> {
-    let bytes =
-        if may_have_sizes(tx, id) { body_sizes::total(tx.rows.uncounted(), id, from, to)? } else { 0 };
+    let bytes = if may_have_sizes(tx, id) {
+        body_sizes::total(tx.rows.uncounted(), id, from, to)?
+    } else {
+        0
+    };
     tx.rows.work(if bytes == 0 { 0 } else { 2 });
     Ok(bytes)
 }
@@ -87,7 +103,10 @@ fn ready<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<(u64, u64), StoreErr
     let sub = *tx.sub(id)?;
     let end = sub.seen_end(tx.queue(id.queue)?.next_position);
     let bytes = sub.ready_body_bytes + body_bytes(tx, id.queue, sub.cursor, end)?;
-    Ok((sub.returned + sub.queued + end.saturating_sub(sub.cursor), bytes))
+    Ok((
+        sub.returned + sub.queued + end.saturating_sub(sub.cursor),
+        bytes,
+    ))
 }
 
 /// How many more messages the subscription's consumers would take.
@@ -96,8 +115,14 @@ fn free_credit<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<u64, StoreErro
     let all = key::of_sub(Table::Waiting, id);
     let mut from = all.clone();
     let mut free = 0;
-    for _ in 0..if sub.paused { 0 } else { CONSUMERS_COUNTED.min(sub.waiting as usize) } {
-        let Some((row, _)) = tx.rows.first(&from, &all.end())? else { break };
+    for _ in 0..if sub.paused {
+        0
+    } else {
+        CONSUMERS_COUNTED.min(sub.waiting as usize)
+    } {
+        let Some((row, _)) = tx.rows.first(&from, &all.end())? else {
+            break;
+        };
         free += tx.consumer(key::last_u64(&row)?)?.free();
         from = Key::read(&row)?.next();
     }
@@ -110,7 +135,9 @@ pub(crate) fn check_room<S: Store>(
     queue: QueueId,
     sizes: impl FnOnce() -> Vec<u32>,
 ) -> Result<(), Stop> {
-    let Some((max_length, max_bytes)) = limits(tx.queue(queue)?, OnFull::Reject) else { return Ok(()) };
+    let Some((max_length, max_bytes)) = limits(tx.queue(queue)?, OnFull::Reject) else {
+        return Ok(());
+    };
     let sizes = sizes();
     let count = sizes.len() as u64;
     let more = sizes.iter().copied().map(u64::from).sum();
@@ -126,16 +153,27 @@ pub(crate) fn check_room<S: Store>(
         biggest = biggest.max(bytes);
         // The last message finds the most in front of it.
         let in_front = (length + count).saturating_sub(1 + free);
-        let needed =
-            if in_front == 0 { sizes.iter().copied().max().unwrap_or(0).into() } else { bytes + more };
+        let needed = if in_front == 0 {
+            sizes.iter().copied().max().unwrap_or(0).into()
+        } else {
+            bytes + more
+        };
         is_long = is_long || in_front >= max_length;
         is_big = is_big || needed > max_bytes;
     }
     match (is_long, is_big) {
-        (true, _) => {
-            Err(Refusal::QueueFull { what: "messages", holds: longest, more: count, limit: max_length })
-        }
-        (_, true) => Err(Refusal::QueueFull { what: "bytes", holds: biggest, more, limit: max_bytes }),
+        (true, _) => Err(Refusal::QueueFull {
+            what: "messages",
+            holds: longest,
+            more: count,
+            limit: max_length,
+        }),
+        (_, true) => Err(Refusal::QueueFull {
+            what: "bytes",
+            holds: biggest,
+            more,
+            limit: max_bytes,
+        }),
         _ => Ok(()),
     }
     .map_err(Stop::from)
@@ -178,10 +216,25 @@ pub(crate) fn mark<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
 /// the standby takes what it has requeued.
 fn is_handing_over<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<bool, StoreError> {
     let sub = *tx.sub(id)?;
-    let all = key::of_sub(Table::SubConsumer, SubId { sub: sub.seat, ..id });
-    let first = if sub.single_active { tx.rows.first(&all, &all.end())? } else { None };
-    let Some((first, _)) = first else { return Ok(false) };
-    let has_standby = tx.rows.first(&Key::read(&first)?.next(), &all.end())?.is_some();
+    let all = key::of_sub(
+        Table::SubConsumer,
+        SubId {
+            sub: sub.seat,
+            ..id
+        },
+    );
+    let first = if sub.single_active {
+        tx.rows.first(&all, &all.end())?
+    } else {
+        None
+    };
+    let Some((first, _)) = first else {
+        return Ok(false);
+    };
+    let has_standby = tx
+        .rows
+        .first(&Key::read(&first)?.next(), &all.end())?
+        .is_some();
     Ok(has_standby && tx.consumer(key::last_u64(&first)?)?.credit == 0)
 }
 
@@ -217,8 +270,12 @@ fn trim<S: Store>(
         }
         let end = head.first + count.min(head.count).min(tx.room_in(id)?);
         end_tail(tx, id, end)?;
-        let run = runs::at(&tx.rows, id, head.first)?
-            .ok_or_else(|| StoreError(format!("{id:?} has no delivery state for message {}", head.first)))?;
+        let run = runs::at(&tx.rows, id, head.first)?.ok_or_else(|| {
+            StoreError(format!(
+                "{id:?} has no delivery state for message {}",
+                head.first
+            ))
+        })?;
         drop_part(tx, id, &run, head.first, end)?;
         dropped += end - head.first;
     }
@@ -231,8 +288,14 @@ fn surplus<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<Option<(Run, u64)>
         return Ok(None);
     };
     let (length, bytes) = ready(tx, id)?;
-    let count = length.saturating_sub(max_length).max((bytes > max_bytes).into());
-    Ok(if count == 0 { None } else { head(tx, id)?.map(|head| (head, count)) })
+    let count = length
+        .saturating_sub(max_length)
+        .max((bytes > max_bytes).into());
+    Ok(if count == 0 {
+        None
+    } else {
+        head(tx, id)?.map(|head| (head, count))
+    })
 }
 
 /// The ready messages that are next in line. They may be in the tail, which has no row.
@@ -242,9 +305,11 @@ fn head<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<Option<Run>, StoreErr
     if sub.returned + sub.queued > 0 {
         let mut from = 0;
         // Limits take ready runs out of the index, and some may stay out after the limits are removed.
-        for _ in
-            0..if sub.is_total() || sub.is_keyed() || sub.limits_revision > 0 { RUNS_SEARCHED } else { 0 }
-        {
+        for _ in 0..if sub.is_total() || sub.is_keyed() || sub.limits_revision > 0 {
+            RUNS_SEARCHED
+        } else {
+            0
+        } {
             match runs::from(&tx.rows, id, from)? {
                 Some(run) if !is_ready(&run) => from = run.end(),
                 found => return Ok(found),

@@ -53,10 +53,22 @@ pub(crate) fn fail<S: Store>(
         };
         let attempt = part.attempt.saturating_add(1);
         // Whoever had it is there to say so.
-        return go_back(tx, sub, Run { attempt, deaths: 0, ..part }, state, behind);
+        return go_back(
+            tx,
+            sub,
+            Run {
+                attempt,
+                deaths: 0,
+                ..part
+            },
+            state,
+            behind,
+        );
     }
     // Of what is discarded, a copy or a status tells it.
-    if failed.again == Again::Expired && (settings.on_exhausted() != OnExhausted::Discard || is_told) {
+    if failed.again == Again::Expired
+        && (settings.on_exhausted() != OnExhausted::Discard || is_told)
+    {
         failures::note(tx, sub, &mut part, "lease expired")?;
     }
     exhaust(tx, sub, part, behind)
@@ -119,11 +131,14 @@ pub(crate) fn go_back<S: Store>(
     while at < part.end() {
         let chunk = chunk::holding(&tx.rows, sub.queue, at)?;
         let stop = chunk.end().min(part.end());
-        let is_over =
-            |position| !part.kept && chunk.has(EXPIRES) && (1..=now_ms).contains(&chunk.expires_ms(position));
+        let is_over = |position| {
+            !part.kept && chunk.has(EXPIRES) && (1..=now_ms).contains(&chunk.expires_ms(position))
+        };
         while at < stop {
             let over = is_over(at);
-            let to = (at + 1..stop).find(|position| is_over(*position) != over).unwrap_or(stop);
+            let to = (at + 1..stop)
+                .find(|position| is_over(*position) != over)
+                .unwrap_or(stop);
             let piece = part.part(at, to);
             if over {
                 behind.left(&piece, LeftHow::Expired);
@@ -161,7 +176,12 @@ fn put_back<S: Store>(
         return runs::place(tx, sub, Run { state, ..piece });
     }
     for (position, lane) in lanes::of(&tx.rows, sub.queue, piece.first, piece.end())? {
-        let single = Run { first: position, count: 1, state, ..piece };
+        let single = Run {
+            first: position,
+            count: 1,
+            state,
+            ..piece
+        };
         if lane == 0 {
             runs::place(tx, sub, single)?;
             continue;
@@ -169,7 +189,11 @@ fn put_back<S: Store>(
         let id = LaneId { sub, lane };
         behind.note(lane, position);
         lanes::unleased(tx, id, position)?;
-        let state = if state == State::Ready { State::Waiting } else { state };
+        let state = if state == State::Ready {
+            State::Waiting
+        } else {
+            state
+        };
         lanes::queue(tx, id, Run { state, ..single })?;
         lanes::advance(tx, id)?;
     }
@@ -218,8 +242,8 @@ pub(crate) fn revoke_behind<S: Store>(
             lane => singles(tx, LaneId { sub, lane }, lowest)?,
         };
         for run in held {
-            let over =
-                expiring && matches!(run.state, State::Leased { deadline_ms, .. } if deadline_ms <= now_ms);
+            let over = expiring
+                && matches!(run.state, State::Leased { deadline_ms, .. } if deadline_ms <= now_ms);
             if over || !(expiring && planted(Bug::RunNotRevoked)) {
                 revoke(tx, sub, &run, over)?;
             }
@@ -241,14 +265,29 @@ fn singles<S: Store>(tx: &mut Tx<'_, S>, id: LaneId, lowest: u64) -> Result<Vec<
 
 /// Takes a lease away, or a part of one; `over`: it ended by time, which is a failure. What is leased behind
 /// is the caller's.
-fn revoke<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, part: &Run, over: bool) -> Result<(), StoreError> {
-    let run = runs::at(&tx.rows, sub, part.first)?
-        .ok_or_else(|| StoreError(format!("{sub:?} has no delivery state for message {}", part.first)))?;
-    let Some((consumer, lease)) = part.lease(sub) else { return Ok(()) };
+fn revoke<S: Store>(
+    tx: &mut Tx<'_, S>,
+    sub: SubId,
+    part: &Run,
+    over: bool,
+) -> Result<(), StoreError> {
+    let run = runs::at(&tx.rows, sub, part.first)?.ok_or_else(|| {
+        StoreError(format!(
+            "{sub:?} has no delivery state for message {}",
+            part.first
+        ))
+    })?;
+    let Some((consumer, lease)) = part.lease(sub) else {
+        return Ok(());
+    };
     let taken = runs::take(tx, sub, &run, part.first, part.end())?;
     tx.effects.push(Effect::Revoked { consumer, lease });
     let mut behind = Behind::default(); // the caller goes through everything behind
-    let kind = if over { EventKind::LeaseExpired } else { EventKind::Revoked };
+    let kind = if over {
+        EventKind::LeaseExpired
+    } else {
+        EventKind::Revoked
+    };
     trace::note(tx, sub, &taken, kind, "")?;
     match over {
         true => ended(tx, sub, consumer, taken, &mut behind),
@@ -272,12 +311,22 @@ fn ended<S: Store>(
     }
 }
 
-const EXPIRED: Failed<'_> = Failed { again: Again::Expired, reason: "" };
+const EXPIRED: Failed<'_> = Failed {
+    again: Again::Expired,
+    reason: "",
+};
 
 /// The leases of a run up to `to` ended by time, and with them the others of their domains that are over or
 /// behind them.
-pub(crate) fn expire<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, run: &Run, to: u64) -> Result<(), StoreError> {
-    let Some((consumer, lease)) = run.part(run.first, to).lease(sub) else { return Ok(()) };
+pub(crate) fn expire<S: Store>(
+    tx: &mut Tx<'_, S>,
+    sub: SubId,
+    run: &Run,
+    to: u64,
+) -> Result<(), StoreError> {
+    let Some((consumer, lease)) = run.part(run.first, to).lease(sub) else {
+        return Ok(());
+    };
     let taken = runs::take(tx, sub, run, run.first, to)?;
     tx.effects.push(Effect::Revoked { consumer, lease });
     let mut behind = Behind::default();

@@ -23,7 +23,11 @@ const LARGE_CHUNK: u64 = 2048;
 
 /// Whether a chunk is within the bounds, as far as they were carried out. Reads nothing for a queue that has
 /// none.
-pub(crate) fn keeps<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId, chunk: &Chunk) -> Result<bool, StoreError> {
+pub(crate) fn keeps<S: Store>(
+    tx: &mut Tx<'_, S>,
+    queue: QueueId,
+    chunk: &Chunk,
+) -> Result<bool, StoreError> {
     let row = tx.queue(queue)?;
     let retain = row.settings.retain;
     if !retain.has_bounds() || retain.has_front() && chunk.first < row.kept_from {
@@ -34,10 +38,17 @@ pub(crate) fn keeps<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId, chunk: &Chunk)
 
 /// Whether a chunk is beyond the bounds of size and number, or of age at a time. With its
 /// [log record](size::counted), no retained chunk may be older.
-pub(crate) fn is_beyond(queue: &Queue, chunk: &Chunk, info: Option<&LogChunk>, time_ms: u64) -> bool {
+pub(crate) fn is_beyond(
+    queue: &Queue,
+    chunk: &Chunk,
+    info: Option<&LogChunk>,
+    time_ms: u64,
+) -> bool {
     let retain = &queue.settings.retain;
     let messages_after = queue.published_from(chunk.end());
-    let bytes_to_end = chunk.bytes_before().saturating_add(chunk.bytes(chunk.first, chunk.end()));
+    let bytes_to_end = chunk
+        .bytes_before()
+        .saturating_add(chunk.bytes(chunk.first, chunk.end()));
     let bytes_after = match info {
         Some(info) => size::retained_after(queue, chunk, info),
         None => queue.bytes_published.saturating_sub(bytes_to_end),
@@ -70,11 +81,14 @@ pub(crate) fn note_latest<S: Store>(
     let defers = tx.version >= JOINS && (tx.is_full() || chunk.count() > LARGE_CHUNK);
     let mut deferred = Vec::new();
     for position in chunk.first..chunk.end() {
-        let Some(hash) = chunk.key_hash(position) else { return Ok(superseded) };
+        let Some(hash) = chunk.key_hash(position) else {
+            return Ok(superseded);
+        };
         let key = key::latest(queue, hash);
         let old = row::get_u64(&tx.rows, &key)?;
         let value = old.map(row::of_u64);
-        tx.rows.replace(&key, value.as_deref(), row::of_u64(position))?;
+        tx.rows
+            .replace(&key, value.as_deref(), row::of_u64(position))?;
         match old {
             Some(old) if old >= chunk.first => superseded.push(old),
             Some(old) if defers && superseded.len() >= UNCOUNTED_AT_ONCE => {
@@ -83,7 +97,9 @@ pub(crate) fn note_latest<S: Store>(
             }
             Some(old) => {
                 superseded.push(old);
-                *former.entry(chunk::holding(&tx.rows, queue, old)?.first).or_insert(0) -= 1;
+                *former
+                    .entry(chunk::holding(&tx.rows, queue, old)?.first)
+                    .or_insert(0) -= 1;
                 latest += 1;
             }
             None => latest += 1,
@@ -95,8 +111,12 @@ pub(crate) fn note_latest<S: Store>(
     count_latest(tx, queue, chunk.first, latest)?;
     deferred.sort_unstable();
     for part in deferred.chunks(UNCOUNTED_AT_ONCE) {
-        let list = part.iter().flat_map(|position| position.to_be_bytes()).collect();
-        tx.rows.insert(&key::garbage_superseded(queue, part[0]), list)?;
+        let list = part
+            .iter()
+            .flat_map(|position| position.to_be_bytes())
+            .collect();
+        tx.rows
+            .insert(&key::garbage_superseded(queue, part[0]), list)?;
     }
     superseded.sort_unstable();
     Ok(superseded)
@@ -116,10 +136,14 @@ pub(crate) fn uncount_superseded<S: Store>(
     let mut stored = Vec::new();
     let mut positions = listed(list).peekable();
     while let Some(position) = positions.next() {
-        let Some(chunk) = chunk::at(&tx.rows, queue, position)? else { continue };
+        let Some(chunk) = chunk::at(&tx.rows, queue, position)? else {
+            continue;
+        };
         let before = stored.len();
         stored.push(position);
-        stored.extend(std::iter::from_fn(|| positions.next_if(|next| *next < chunk.end())));
+        stored.extend(std::iter::from_fn(|| {
+            positions.next_if(|next| *next < chunk.end())
+        }));
         count_latest(tx, queue, chunk.first, -((stored.len() - before) as i32))?;
     }
     Ok(stored)
@@ -137,7 +161,9 @@ fn count_latest<S: Store>(
         (0, 0) => Ok(()),
         (0, new) => tx.rows.insert(&key, row::of_u32(new)),
         (old, 0) => tx.rows.remove(&key, &row::of_u32(old)),
-        (old, new) => tx.rows.replace(&key, Some(&row::of_u32(old)), row::of_u32(new)),
+        (old, new) => tx
+            .rows
+            .replace(&key, Some(&row::of_u32(old)), row::of_u32(new)),
     }
 }
 
@@ -149,10 +175,18 @@ pub(crate) fn forget_latest<S: Store>(
     chunk: &Chunk,
 ) -> Result<(), StoreError> {
     let key = key::latest_in(queue, chunk.first);
-    let Some(count) = (if chunk.has_key_hashes() { tx.rows.get(&key)? } else { None }) else { return Ok(()) };
+    let Some(count) = (if chunk.has_key_hashes() {
+        tx.rows.get(&key)?
+    } else {
+        None
+    }) else {
+        return Ok(());
+    };
     tx.rows.remove(&key, &count)?;
     for position in chunk.first..chunk.end() {
-        let Some(hash) = chunk.key_hash(position) else { continue };
+        let Some(hash) = chunk.key_hash(position) else {
+            continue;
+        };
         let key = key::latest(queue, hash);
         if row::get_u64(&tx.rows, &key)? == Some(position) {
             tx.rows.remove(&key, &row::of_u64(position))?;
@@ -168,7 +202,9 @@ pub(crate) fn is_superseded(
     chunk: &Chunk,
     position: u64,
 ) -> Result<bool, StoreError> {
-    let Some(hash) = chunk.key_hash(position) else { return Ok(false) };
+    let Some(hash) = chunk.key_hash(position) else {
+        return Ok(false);
+    };
     Ok(row::get_u64(rows, &key::latest(queue, hash))? != Some(position))
 }
 

@@ -92,12 +92,24 @@ impl Run {
     /// to continue each other.
     pub(crate) fn is_like(&self, other: &Run) -> bool {
         !matches!(self.state, State::Leased { .. })
-            && Run { first: 0, count: 0, ..*self } == Run { first: 0, count: 0, ..*other }
+            && Run {
+                first: 0,
+                count: 0,
+                ..*self
+            } == Run {
+                first: 0,
+                count: 0,
+                ..*other
+            }
     }
 
     /// The part `from..to`, which must lie within.
     pub(crate) fn part(&self, from: u64, to: u64) -> Run {
-        let mut part = Run { first: from, count: to - from, ..*self };
+        let mut part = Run {
+            first: from,
+            count: to - from,
+            ..*self
+        };
         if let State::Leased { first_token, .. } = &mut part.state {
             *first_token += from - self.first;
         }
@@ -106,7 +118,14 @@ impl Run {
 
     /// As the outside sees it, if it is leased.
     pub(crate) fn lease(&self, sub: SubId) -> Option<(u64, Lease)> {
-        let State::Leased { consumer, first_token, deadline_ms } = self.state else { return None };
+        let State::Leased {
+            consumer,
+            first_token,
+            deadline_ms,
+        } = self.state
+        else {
+            return None;
+        };
         let lease = Lease {
             namespace: sub.queue.namespace,
             queue: sub.queue.queue,
@@ -134,12 +153,34 @@ impl Run {
             ..row::Run::default()
         };
         match self.state {
-            State::Leased { consumer, first_token, deadline_ms } => {
-                value = row::Run { state: 1, consumer, first_token, time_ms: deadline_ms, ..value };
+            State::Leased {
+                consumer,
+                first_token,
+                deadline_ms,
+            } => {
+                value = row::Run {
+                    state: 1,
+                    consumer,
+                    first_token,
+                    time_ms: deadline_ms,
+                    ..value
+                };
             }
             State::Ready => value.state = 2,
-            State::Retrying { at_ms } => value = row::Run { state: 3, time_ms: at_ms, ..value },
-            State::Delayed { at_ms } => value = row::Run { state: 4, time_ms: at_ms, ..value },
+            State::Retrying { at_ms } => {
+                value = row::Run {
+                    state: 3,
+                    time_ms: at_ms,
+                    ..value
+                }
+            }
+            State::Delayed { at_ms } => {
+                value = row::Run {
+                    state: 4,
+                    time_ms: at_ms,
+                    ..value
+                }
+            }
             State::Parked => value.state = 5,
             State::Blocked => value.state = 6,
             State::Waiting => value.state = 7,
@@ -164,13 +205,41 @@ impl Run {
             5 => State::Parked,
             6 => State::Blocked,
             7 => State::Waiting,
-            other => return Err(StoreError(format!("a message range has unknown state {other}"))),
+            other => {
+                return Err(StoreError(format!(
+                    "a message range has unknown state {other}"
+                )));
+            }
         };
-        let priority = u8::try_from(row.priority)
-            .map_err(|_| StoreError(format!("a message range has invalid priority {}", row.priority)))?;
+        let priority = u8::try_from(row.priority).map_err(|_| {
+            StoreError(format!(
+                "a message range has invalid priority {}",
+                row.priority
+            ))
+        })?;
         let first = key::last_u64(key)?;
-        let row::Run { count, attempt, kept, noted, deaths, leases, tenant, .. } = row;
-        Ok(Run { first, count, attempt, state, priority, kept, noted, deaths, leases, tenant })
+        let row::Run {
+            count,
+            attempt,
+            kept,
+            noted,
+            deaths,
+            leases,
+            tenant,
+            ..
+        } = row;
+        Ok(Run {
+            first,
+            count,
+            attempt,
+            state,
+            priority,
+            kept,
+            noted,
+            deaths,
+            leases,
+            tenant,
+        })
     }
 }
 
@@ -179,27 +248,40 @@ impl Run {
 pub(crate) fn check_holder(run: &Run, sub: SubId, consumer: u64) -> Result<(), StoreError> {
     match run.lease(sub) {
         Some((holder, _)) if holder == consumer => Ok(()),
-        _ => Err(StoreError(format!("the messages at {} are not leased to consumer {consumer}", run.first))),
+        _ => Err(StoreError(format!(
+            "the messages at {} are not leased to consumer {consumer}",
+            run.first
+        ))),
     }
 }
 
 /// The run that begins at `first`.
 pub(crate) fn get(rows: &impl Read, sub: SubId, first: u64) -> Result<Option<Run>, StoreError> {
     let key = key::run(sub, first);
-    rows.get(&key)?.map(|value| Run::decode(&key, value)).transpose()
+    rows.get(&key)?
+        .map(|value| Run::decode(&key, value))
+        .transpose()
 }
 
 /// The first run that begins at `position` or later.
 pub(crate) fn from(rows: &impl Read, sub: SubId, position: u64) -> Result<Option<Run>, StoreError> {
     let end = key::of_sub(Table::Run, sub).end();
     let found = rows.first(&key::run(sub, position), &end)?;
-    found.map(|(key, value)| Run::decode(&key, value)).transpose()
+    found
+        .map(|(key, value)| Run::decode(&key, value))
+        .transpose()
 }
 
 /// The last run that begins before `position`.
-pub(crate) fn before(rows: &impl Read, sub: SubId, position: u64) -> Result<Option<Run>, StoreError> {
+pub(crate) fn before(
+    rows: &impl Read,
+    sub: SubId,
+    position: u64,
+) -> Result<Option<Run>, StoreError> {
     let found = rows.last(&key::of_sub(Table::Run, sub), &key::run(sub, position))?;
-    found.map(|(key, value)| Run::decode(&key, value)).transpose()
+    found
+        .map(|(key, value)| Run::decode(&key, value))
+        .transpose()
 }
 
 /// The run that `position` is in.
@@ -208,7 +290,11 @@ pub(crate) fn at(rows: &impl Read, sub: SubId, position: u64) -> Result<Option<R
 }
 
 /// The run that holds a position, or else the next one.
-pub(crate) fn at_or_after(rows: &impl Read, sub: SubId, position: u64) -> Result<Option<Run>, StoreError> {
+pub(crate) fn at_or_after(
+    rows: &impl Read,
+    sub: SubId,
+    position: u64,
+) -> Result<Option<Run>, StoreError> {
     match at(rows, sub, position)? {
         None => from(rows, sub, position),
         found => Ok(found),
@@ -218,21 +304,45 @@ pub(crate) fn at_or_after(rows: &impl Read, sub: SubId, position: u64) -> Result
 /// The ready run that goes first: the lowest of the highest priority. In order `total`, which has no
 /// priorities: the lowest from `from` on that is in its order and not leased, though it may retry or be
 /// blocked.
-pub(crate) fn first_ready(rows: &impl Read, sub: SubId, from: u64) -> Result<Option<Run>, StoreError> {
-    let start = if from == 0 { key::ready_in_company(sub) } else { key::ready_run(sub, 0, from) };
+pub(crate) fn first_ready(
+    rows: &impl Read,
+    sub: SubId,
+    from: u64,
+) -> Result<Option<Run>, StoreError> {
+    let start = if from == 0 {
+        key::ready_in_company(sub)
+    } else {
+        key::ready_run(sub, 0, from)
+    };
     ready_within(rows, sub, &start, &key::of_sub(Table::ReadyRun, sub).end())
 }
 
 /// The first ready run that goes out alone; not in order `total`.
 pub(crate) fn first_suspect(rows: &impl Read, sub: SubId) -> Result<Option<Run>, StoreError> {
-    ready_within(rows, sub, &key::of_sub(Table::ReadyRun, sub), &key::ready_in_company(sub))
+    ready_within(
+        rows,
+        sub,
+        &key::of_sub(Table::ReadyRun, sub),
+        &key::ready_in_company(sub),
+    )
 }
 
-fn ready_within(rows: &impl Read, sub: SubId, from: &Key, to: &Key) -> Result<Option<Run>, StoreError> {
-    let Some((key, _)) = rows.first(from, to)? else { return Ok(None) };
+fn ready_within(
+    rows: &impl Read,
+    sub: SubId,
+    from: &Key,
+    to: &Key,
+) -> Result<Option<Run>, StoreError> {
+    let Some((key, _)) = rows.first(from, to)? else {
+        return Ok(None);
+    };
     let first = key::last_u64(&key)?;
     get(rows, sub, first)?.map_or_else(
-        || Err(StoreError(format!("missing record for the ready message range at {first}"))),
+        || {
+            Err(StoreError(format!(
+                "missing record for the ready message range at {first}"
+            )))
+        },
         |run| Ok(Some(run)),
     )
 }
@@ -246,20 +356,27 @@ pub(crate) fn held(
     to: u64,
 ) -> Result<Vec<Run>, StoreError> {
     let mut runs = Vec::new();
-    let start = rows.last(&key::held_by(sub, consumer), &key::held(sub, consumer, from).next())?;
+    let start = rows.last(
+        &key::held_by(sub, consumer),
+        &key::held(sub, consumer, from).next(),
+    )?;
     let mut next = match start {
         Some((key, _)) => key::last_u64(&key)?,
         None => from,
     };
     while next < to {
-        let Some((key, _)) = rows.first(&key::held(sub, consumer, next), &key::held(sub, consumer, to))?
+        let Some((key, _)) = rows.first(
+            &key::held(sub, consumer, next),
+            &key::held(sub, consumer, to),
+        )?
         else {
             break;
         };
         let first = key::last_u64(&key)?;
         let run = get(rows, sub, first)?;
-        let run =
-            run.ok_or_else(|| StoreError(format!("missing record for the leased messages at {first}")))?;
+        let run = run.ok_or_else(|| {
+            StoreError(format!("missing record for the leased messages at {first}"))
+        })?;
         next = run.end().max(first.saturating_add(1));
         if run.end() > from {
             runs.push(run);
@@ -271,7 +388,10 @@ pub(crate) fn held(
 /// Writes a run's row and index rows.
 pub(crate) fn write<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, run: &Run) -> Result<(), StoreError> {
     tx.rows.insert(&key::run(sub, run.first), run.encode())?;
-    for index in index(sub, run, tx.sub(sub)?.is_total()).into_iter().flatten() {
+    for index in index(sub, run, tx.sub(sub)?.is_total())
+        .into_iter()
+        .flatten()
+    {
         tx.rows.insert(&index, Bytes::new())?;
     }
     Ok(())
@@ -280,7 +400,10 @@ pub(crate) fn write<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, run: &Run) -> Resu
 /// Removes a run's row and index rows.
 pub(crate) fn erase<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, run: &Run) -> Result<(), StoreError> {
     tx.rows.remove(&key::run(sub, run.first), &run.encode())?;
-    for index in index(sub, run, tx.sub(sub)?.is_total()).into_iter().flatten() {
+    for index in index(sub, run, tx.sub(sub)?.is_total())
+        .into_iter()
+        .flatten()
+    {
         tx.rows.remove(&index, &[])?;
     }
     Ok(())
@@ -288,7 +411,11 @@ pub(crate) fn erase<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, run: &Run) -> Resu
 
 /// Removes the row and the index rows of a leased run of a subscription's former number; its deadline may
 /// have passed and be gone.
-pub(crate) fn erase_abandoned<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, run: &Run) -> Result<(), StoreError> {
+pub(crate) fn erase_abandoned<S: Store>(
+    tx: &mut Tx<'_, S>,
+    sub: SubId,
+    run: &Run,
+) -> Result<(), StoreError> {
     tx.rows.remove(&key::run(sub, run.first), &run.encode())?;
     for index in index(sub, run, false).into_iter().flatten() {
         tx.rows.delete(&index)?;
@@ -303,13 +430,21 @@ pub(crate) fn index(sub: SubId, run: &Run, total: bool) -> [Option<Key>; 2] {
     // What holds up everything behind it stands among what is ready, so that it is found in its place.
     let holds_up = total.then(|| ready.clone());
     match run.state {
-        State::Leased { consumer, deadline_ms, .. } => [
+        State::Leased {
+            consumer,
+            deadline_ms,
+            ..
+        } => [
             Some(key::held(sub, consumer, first)),
             Some(key::deadline_run(deadline_ms, Due::Lease, sub, first)),
         ],
         State::Ready => {
             let is_suspect = run.goes_alone() && !total;
-            let ready = if is_suspect { key::suspect_run(sub, run.priority, first) } else { ready };
+            let ready = if is_suspect {
+                key::suspect_run(sub, run.priority, first)
+            } else {
+                ready
+            };
             [
                 Some(if run.tenant == 0 {
                     ready
@@ -319,7 +454,10 @@ pub(crate) fn index(sub: SubId, run: &Run, total: bool) -> [Option<Key>; 2] {
                 None,
             ]
         }
-        State::Retrying { at_ms } => [Some(key::deadline_run(at_ms, Due::Retry, sub, first)), holds_up],
+        State::Retrying { at_ms } => [
+            Some(key::deadline_run(at_ms, Due::Retry, sub, first)),
+            holds_up,
+        ],
         State::Delayed { at_ms } => [Some(key::deadline_run(at_ms, Due::Delay, sub, first)), None],
         State::Parked => [Some(key::parked_run(sub, first)), None],
         State::Blocked => [Some(key::parked_run(sub, first)), holds_up],
@@ -333,7 +471,11 @@ pub(crate) fn count<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, run: &Run) -> Resu
 }
 
 /// Takes a run from the counters.
-pub(crate) fn uncount<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, run: &Run) -> Result<(), StoreError> {
+pub(crate) fn uncount<S: Store>(
+    tx: &mut Tx<'_, S>,
+    sub: SubId,
+    run: &Run,
+) -> Result<(), StoreError> {
     shift(tx, sub, run, u64::saturating_sub)
 }
 
@@ -344,7 +486,9 @@ fn shift<S: Store>(
     by: fn(u64, u64) -> u64,
 ) -> Result<(), StoreError> {
     let body_bytes = match run.state {
-        State::Ready | State::Waiting => super::ready_limit::body_bytes(tx, sub.queue, run.first, run.end())?,
+        State::Ready | State::Waiting => {
+            super::ready_limit::body_bytes(tx, sub.queue, run.first, run.end())?
+        }
         _ => 0,
     };
     if run.tenant != 0 {
@@ -399,7 +543,10 @@ pub(crate) fn carve<S: Store>(
     to: u64,
 ) -> Result<Run, StoreError> {
     if crate::CHECKS {
-        assert!(run.first <= from && from < to && to <= run.end(), "{from}..{to} of {run:?}");
+        assert!(
+            run.first <= from && from < to && to <= run.end(),
+            "{from}..{to} of {run:?}"
+        );
     }
     erase(tx, sub, run)?;
     if run.first < from {
@@ -420,7 +567,11 @@ pub(crate) fn place<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, run: Run) -> Resul
         && run.is_like(&left)
     {
         erase(tx, sub, &left)?;
-        joined = Run { first: left.first, count: left.count + joined.count, ..joined };
+        joined = Run {
+            first: left.first,
+            count: left.count + joined.count,
+            ..joined
+        };
     }
     if let Some(right) = get(&tx.rows, sub, run.end())?
         && run.is_like(&right)

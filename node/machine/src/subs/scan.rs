@@ -45,7 +45,10 @@ pub(crate) fn look_at_new<S: Store>(
 ) -> Result<(), StoreError> {
     let is_undecided = tx.queue(queue)?.stable_end() < chunk.end();
     for at in 0..tx.queue(queue)?.subs.len() {
-        let id = SubId { queue, sub: tx.queue(queue)?.subs[at] };
+        let id = SubId {
+            queue,
+            sub: tx.queue(queue)?.subs[at],
+        };
         tx.touch(id);
         let sub = tx.sub(id)?;
         if is_undecided && sub.unseen_from == 0 {
@@ -109,7 +112,11 @@ fn look<S: Store>(
     end_tail(tx, id, from)?;
     let sub = tx.sub(id)?;
     sub.cursor = to;
-    let filter: Option<Filter> = if sub.filtered { row::get(&tx.rows, &key::filter(id))? } else { None };
+    let filter: Option<Filter> = if sub.filtered {
+        row::get(&tx.rows, &key::filter(id))?
+    } else {
+        None
+    };
     let order = tx.sub(id)?.settings.order();
     let now_ms = tx.now_ms;
     if filter.is_some() {
@@ -132,7 +139,11 @@ fn look<S: Store>(
         if superseded.binary_search(&position).is_ok() {
             return Ok(Fate::NotTaken);
         }
-        let priority = if order == Order::None { chunk.priority(position) } else { 0 };
+        let priority = if order == Order::None {
+            chunk.priority(position)
+        } else {
+            0
+        };
         Ok(match (chunk.expires_ms(position), chunk.due_ms(position)) {
             (expires_ms, _) if (1..=now_ms).contains(&expires_ms) => Fate::Expired,
             (_, due_ms) if due_ms > now_ms => Fate::Delayed(due_ms, priority),
@@ -144,10 +155,14 @@ fn look<S: Store>(
     let mut next: Option<Run> = None;
     for position in from..to {
         let run = match fate(position)? {
-            Fate::Ready(priority) => Run { priority, ..Run::fresh(position, 1, State::Ready) },
-            Fate::Delayed(at_ms, priority) => {
-                Run { priority, ..Run::fresh(position, 1, State::Delayed { at_ms }) }
-            }
+            Fate::Ready(priority) => Run {
+                priority,
+                ..Run::fresh(position, 1, State::Ready)
+            },
+            Fate::Delayed(at_ms, priority) => Run {
+                priority,
+                ..Run::fresh(position, 1, State::Delayed { at_ms })
+            },
             Fate::Expired => {
                 gone.push((position, Why::Expired));
                 continue;
@@ -163,8 +178,10 @@ fn look<S: Store>(
         }
     }
     take_in(tx, id, next)?;
-    let gone: Vec<(Run, Why)> =
-        gone.into_iter().map(|(position, why)| (Run::fresh(position, 1, State::Ready), why)).collect();
+    let gone: Vec<(Run, Why)> = gone
+        .into_iter()
+        .map(|(position, why)| (Run::fresh(position, 1, State::Ready), why))
+        .collect();
     leave_all(tx, id, &gone)
 }
 
@@ -188,18 +205,31 @@ pub(crate) fn end_tail<S: Store>(tx: &mut Tx<'_, S>, id: SubId, to: u64) -> Resu
 }
 
 /// Messages that are in no row and no counter become ready, each in its order.
-pub(crate) fn make_ready<S: Store>(tx: &mut Tx<'_, S>, id: SubId, run: Run) -> Result<(), StoreError> {
-    let run = Run { state: State::Ready, ..run };
+pub(crate) fn make_ready<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: SubId,
+    run: Run,
+) -> Result<(), StoreError> {
+    let run = Run {
+        state: State::Ready,
+        ..run
+    };
     if !tx.sub(id)?.is_keyed() {
         return runs::place(tx, id, run);
     }
     let place = |tx: &mut Tx<'_, S>, from, to| {
-        if from < to { runs::place(tx, id, run.part(from, to)) } else { Ok(()) }
+        if from < to {
+            runs::place(tx, id, run.part(from, to))
+        } else {
+            Ok(())
+        }
     };
     // Consecutive messages that are alone in their keys are placed as one run.
     let mut from = run.first;
     for (position, lane) in lanes::of(&tx.rows, id.queue, run.first, run.end())? {
-        if tx.version >= BATCHED && (lane == 0 || lanes::begin(tx, LaneId { sub: id, lane }, position)?) {
+        if tx.version >= BATCHED
+            && (lane == 0 || lanes::begin(tx, LaneId { sub: id, lane }, position)?)
+        {
             tx.rows.work(LANE_ROWS);
             continue;
         }
@@ -244,7 +274,11 @@ pub(crate) fn catch_up<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<(u64, 
     let first = tx.sub(id)?.unseen_from;
     let mut from = first;
     // Earlier versions have no logs, and count this read later.
-    let stable = if tx.version >= OUTBOXES { tx.queue(id.queue)?.stable_end() } else { u64::MAX };
+    let stable = if tx.version >= OUTBOXES {
+        tx.queue(id.queue)?.stable_end()
+    } else {
+        u64::MAX
+    };
     while from == first || !tx.is_full() {
         let chunk = chunk::at_or_after(&tx.rows, id.queue, from)?;
         let Some(chunk) = chunk else {
@@ -277,14 +311,21 @@ fn look_at_part<S: Store>(
     from: u64,
 ) -> Result<u64, StoreError> {
     let seen = is_seen(tx.sub(id)?, chunk, false);
-    let is_log = tx.loaded_queue(id.queue).is_some_and(|queue| queue.log.is_some());
+    let is_log = tx
+        .loaded_queue(id.queue)
+        .is_some_and(|queue| queue.log.is_some());
     let hidden = Hidden::of(&tx.rows, id.queue, is_log, chunk)?;
-    let room =
-        if seen || chunk.has_key_hashes() || !hidden.is_empty() { tx.room_in(id)? } else { chunk.count() };
+    let room = if seen || chunk.has_key_hashes() || !hidden.is_empty() {
+        tx.room_in(id)?
+    } else {
+        chunk.count()
+    };
     let to = chunk.end().min(from + room);
     let superseded = match hidden.is_empty() {
         true => retain::superseded(&tx.rows, id.queue, chunk, from, to)?,
-        false => (from..to).filter(|position| hidden.contains(*position)).collect(),
+        false => (from..to)
+            .filter(|position| hidden.contains(*position))
+            .collect(),
     };
     let sub = tx.sub(id)?;
     sub.bytes_done = sub.bytes_done.saturating_sub(chunk.bytes(from, to));
@@ -292,7 +333,11 @@ fn look_at_part<S: Store>(
     if seen || !superseded.is_empty() {
         // Only a filter asks for what is in them.
         let filtered = tx.sub(id)?.filtered;
-        let body = if filtered { chunk::body(&tx.rows, id.queue, chunk)? } else { Body::default() };
+        let body = if filtered {
+            chunk::body(&tx.rows, id.queue, chunk)?
+        } else {
+            Body::default()
+        };
         look(tx, id, chunk, &body, from, to, &superseded)?;
     }
     Ok(to)

@@ -32,7 +32,8 @@ pub(crate) fn begin<S: Store>(
             return Ok(());
         }
         let how: &[u8] = if died { DIED } else { &[] };
-        tx.rows.insert(&key::leaving(sub, consumer), bytes::Bytes::from_static(how))?;
+        tx.rows
+            .insert(&key::leaving(sub, consumer), bytes::Bytes::from_static(how))?;
         tx.did(Kind::Leaving, sub, consumer, next);
     }
     Ok(())
@@ -50,7 +51,11 @@ pub(crate) fn go_on<S: Store>(tx: &mut Tx<'_, S>) -> Result<bool, StoreError> {
         let mut fields = Fields::of(&row);
         let consumer = fields.u64()?;
         let sub = fields.sub()?;
-        let next = if tx.find_sub(sub)?.is_some() { release(tx, sub, consumer, how == DIED)? } else { None };
+        let next = if tx.find_sub(sub)?.is_some() {
+            release(tx, sub, consumer, how == DIED)?
+        } else {
+            None
+        };
         if next.is_none() {
             tx.rows.delete(&Key::read(&row)?)?;
         }
@@ -78,10 +83,15 @@ fn release<S: Store>(
             return Ok(Some(first));
         }
         begun = true;
-        let run = runs::get(&tx.rows, sub, first)?
-            .ok_or_else(|| StoreError(format!("missing record for the leased messages at {first}")))?;
+        let run = runs::get(&tx.rows, sub, first)?.ok_or_else(|| {
+            StoreError(format!("missing record for the leased messages at {first}"))
+        })?;
         runs::check_holder(&run, sub, consumer)?;
-        let to = if whole { run.end() } else { run.first + run.count.min(tx.room_in(sub)?) };
+        let to = if whole {
+            run.end()
+        } else {
+            run.first + run.count.min(tx.room_in(sub)?)
+        };
         let part = runs::take(tx, sub, &run, run.first, to)?;
         trace::note(tx, sub, &part, EventKind::Released, "")?;
         // Nobody else holds anything behind it.

@@ -15,7 +15,10 @@ pub(crate) fn skip_lost<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<
         return Ok(());
     }
     for at in 0..tx.queue(queue)?.subs.len() {
-        let id = SubId { queue, sub: tx.queue(queue)?.subs[at] };
+        let id = SubId {
+            queue,
+            sub: tx.queue(queue)?.subs[at],
+        };
         if tx.sub(id)?.unseen_from == 0 {
             end_tail(tx, id, from)?;
             tx.sub(id)?.cursor = to;

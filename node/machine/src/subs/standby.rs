@@ -9,15 +9,27 @@ use crate::tx::Tx;
 /// on standby.
 pub(crate) fn elect<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<(), StoreError> {
     let sub = *tx.sub(id)?;
-    let all = key::of_sub(Table::SubConsumer, SubId { sub: sub.seat, ..id });
+    let all = key::of_sub(
+        Table::SubConsumer,
+        SubId {
+            sub: sub.seat,
+            ..id
+        },
+    );
     let mut from = all.clone();
     // The second one was active if an older, passive session has just changed its role.
-    for standby in [false, true].into_iter().take(if sub.single_active { sub.active() as usize } else { 0 }) {
+    for standby in [false, true].into_iter().take(if sub.single_active {
+        sub.active() as usize
+    } else {
+        0
+    }) {
         while let Some((row, _)) = tx.rows.first(&from, &all.end())? {
             from = Key::read(&row)?.next();
             let consumer = key::last_u64(&row)?;
             if tx.consumer(consumer)?.role() != Role::Passive {
-                tx.set_consumer(consumer, |row| row.iter_mut().for_each(|row| row.standby = standby))?;
+                tx.set_consumer(consumer, |row| {
+                    row.iter_mut().for_each(|row| row.standby = standby)
+                })?;
                 break;
             }
         }

@@ -36,7 +36,13 @@ pub(crate) fn keep_for<S: Store>(tx: &mut Tx<'_, S>, id: SubId, keep_ms: u64) ->
         queue.status_sets.push(set);
     } else if set != 0 && keep_ms == 0 {
         queue.status_sets.retain(|other| *other != set);
-        tx.rows.insert(&key::garbage_sub(SubId { sub: std::mem::take(&mut set), ..id }), Bytes::new())?;
+        tx.rows.insert(
+            &key::garbage_sub(SubId {
+                sub: std::mem::take(&mut set),
+                ..id
+            }),
+            Bytes::new(),
+        )?;
     }
     let sub = tx.sub(id)?;
     sub.keep_status_ms = keep_ms;
@@ -45,9 +51,14 @@ pub(crate) fn keep_for<S: Store>(tx: &mut Tx<'_, S>, id: SubId, keep_ms: u64) ->
 }
 
 /// A new message has taken the id, so the status of an earlier one must not stand for it.
-pub(crate) fn supersede<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId, id: u128) -> Result<(), StoreError> {
+pub(crate) fn supersede<S: Store>(
+    tx: &mut Tx<'_, S>,
+    queue: QueueId,
+    id: u128,
+) -> Result<(), StoreError> {
     let sets = tx.queue(queue)?.status_sets.clone();
-    sets.into_iter().try_for_each(|sub| remove(tx, &key::status(SubId { queue, sub }, id)))
+    sets.into_iter()
+        .try_for_each(|sub| remove(tx, &key::status(SubId { queue, sub }, id)))
 }
 
 /// Position, id and time of publication of the messages in `from..to` whose status is kept.
@@ -60,8 +71,11 @@ pub(crate) fn tracked<S: Store>(
     let mut found = Vec::new();
     while from < to && tx.sub(sub)?.keep_status_ms != 0 {
         let chunk = chunk::holding(&tx.rows, sub.queue, from)?;
-        found
-            .extend(chunk.ids_within(from, to).map(|(position, id)| (position, id, chunk.published_at_ms())));
+        found.extend(
+            chunk
+                .ids_within(from, to)
+                .map(|(position, id)| (position, id, chunk.published_at_ms())),
+        );
         from = chunk.end();
     }
     Ok(found)
@@ -75,9 +89,19 @@ pub(super) fn finish<S: Store>(
     outcome: EventKind,
 ) -> Result<(), StoreError> {
     for (position, id, published_at_ms) in tracked(tx, sub, run.first, run.end())? {
-        let said = if run.noted { row::get(&tx.rows, &key::failures(sub, position))? } else { None };
-        let Failures { failures, progress, .. } = said.unwrap_or_default();
-        let outcome = if planted(Bug::CancelledShownAsDone) { EventKind::Acknowledged } else { outcome };
+        let said = if run.noted {
+            row::get(&tx.rows, &key::failures(sub, position))?
+        } else {
+            None
+        };
+        let Failures {
+            failures, progress, ..
+        } = said.unwrap_or_default();
+        let outcome = if planted(Bug::CancelledShownAsDone) {
+            EventKind::Acknowledged
+        } else {
+            outcome
+        };
         let status = Status {
             position,
             outcome: outcome.into(),
@@ -98,9 +122,16 @@ pub(super) fn finish<S: Store>(
 }
 
 /// Wakes those who wait for these messages.
-pub(super) fn changed<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, run: &Run) -> Result<(), StoreError> {
+pub(super) fn changed<S: Store>(
+    tx: &mut Tx<'_, S>,
+    sub: SubId,
+    run: &Run,
+) -> Result<(), StoreError> {
     let ids = tracked(tx, sub, run.first, run.end())?;
-    tx.effects.extend(ids.into_iter().map(|(_, id, _)| Effect::StatusChanged { id: id as u64 }));
+    tx.effects.extend(
+        ids.into_iter()
+            .map(|(_, id, _)| Effect::StatusChanged { id: id as u64 }),
+    );
     Ok(())
 }
 
@@ -114,7 +145,14 @@ pub(crate) fn set_result<S: Store>(
     quotas::check_bytes(tx.namespace(sub.queue.namespace)?, result.len() as u64)?;
     let place = place(tx, sub, id)?;
     let status = row::get(&tx.rows, &place)?.unwrap_or_default();
-    Ok(put(tx, &place, &Status { result: result.clone(), ..status })?)
+    Ok(put(
+        tx,
+        &place,
+        &Status {
+            result: result.clone(),
+            ..status
+        },
+    )?)
 }
 
 /// Notes in the status of a cancelled timer, if one is kept, that its message is on its way.
@@ -126,7 +164,14 @@ pub(crate) fn set_relayed<S: Store>(
 ) -> Result<(), StoreError> {
     let place = place(tx, sub, id)?;
     match row::get(&tx.rows, &place)? {
-        Some(status) => put(tx, &place, &Status { relayed_as, ..status }),
+        Some(status) => put(
+            tx,
+            &place,
+            &Status {
+                relayed_as,
+                ..status
+            },
+        ),
         None => Ok(()),
     }
 }
@@ -138,12 +183,25 @@ pub(crate) fn set_progress<S: Store>(
     position: u64,
     progress: &Bytes,
 ) -> Result<(), StoreError> {
-    let run = runs::at(&tx.rows, sub, position)?
-        .ok_or_else(|| StoreError(format!("{sub:?} has no delivery state for message {position}")))?;
+    let run = runs::at(&tx.rows, sub, position)?.ok_or_else(|| {
+        StoreError(format!(
+            "{sub:?} has no delivery state for message {position}"
+        ))
+    })?;
     let part = runs::carve(tx, sub, &run, position, position + 1)?;
-    runs::write(tx, sub, &Run { noted: true, ..part })?;
+    runs::write(
+        tx,
+        sub,
+        &Run {
+            noted: true,
+            ..part
+        },
+    )?;
     let said = row::get(&tx.rows, &key::failures(sub, position))?.unwrap_or_default();
-    let mut row = Failures { progress: progress.clone(), ..said };
+    let mut row = Failures {
+        progress: progress.clone(),
+        ..said
+    };
     if super::failures::recount(tx, sub, &mut row)? {
         tx.put_message(&key::failures(sub, position), &row)?;
     }
@@ -151,23 +209,35 @@ pub(crate) fn set_progress<S: Store>(
 }
 
 fn place<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, id: u128) -> Result<Key, StoreError> {
-    Ok(key::status(SubId { sub: tx.sub(sub)?.status_set, ..sub }, id))
+    Ok(key::status(
+        SubId {
+            sub: tx.sub(sub)?.status_set,
+            ..sub
+        },
+        id,
+    ))
 }
 
 fn put<S: Store>(tx: &mut Tx<'_, S>, place: &Key, status: &Status) -> Result<(), StoreError> {
     remove(tx, place)?;
     let value: Bytes = status.encode_to_vec().into();
     count(tx, place, &value, u64::saturating_add)?;
-    tx.rows.insert(&key::deadline_of_row(status.expires_ms, Due::Status, place), Bytes::new())?;
+    tx.rows.insert(
+        &key::deadline_of_row(status.expires_ms, Due::Status, place),
+        Bytes::new(),
+    )?;
     tx.rows.insert(place, value)
 }
 
 /// Deletes a status and its timer, if it exists.
 pub(crate) fn remove<S: Store>(tx: &mut Tx<'_, S>, place: &Key) -> Result<(), StoreError> {
-    let Some(value) = tx.rows.get(place)? else { return Ok(()) };
+    let Some(value) = tx.rows.get(place)? else {
+        return Ok(());
+    };
     let Status { expires_ms, .. } = row::decode(place, value.clone())?;
     count(tx, place, &value, u64::saturating_sub)?;
-    tx.rows.remove(&key::deadline_of_row(expires_ms, Due::Status, place), &[])?;
+    tx.rows
+        .remove(&key::deadline_of_row(expires_ms, Due::Status, place), &[])?;
     tx.rows.remove(place, &value)
 }
 
@@ -180,7 +250,9 @@ fn count<S: Store>(
 ) -> Result<(), StoreError> {
     let id = key::leading_sub(place)?.queue;
     let bytes = value.len() as u64 + OVERHEAD_BYTES;
-    let Some(queue) = tx.find_queue(id)? else { return Ok(()) };
+    let Some(queue) = tx.find_queue(id)? else {
+        return Ok(());
+    };
     queue.status_bytes = by(queue.status_bytes, bytes);
     let counts = tx.namespace(id.namespace)?;
     counts.status_bytes = by(counts.status_bytes, bytes);

@@ -54,7 +54,11 @@ fn let_go_of_superseded<S: Store>(
         && let Some(left) = drop_superseded(tx, queue, superseded, until)?
     {
         // The batches of earlier messages that were already finished still have to go.
-        return Ok(Some(if tx.version >= JOINS { superseded[0] } else { left }));
+        return Ok(Some(if tx.version >= JOINS {
+            superseded[0]
+        } else {
+            left
+        }));
     }
     let mut at = 0;
     for position in superseded.iter().copied() {
@@ -79,7 +83,11 @@ fn let_go_of_superseded<S: Store>(
 
 /// Ticks look from a position on for what is not within the bounds any more, or from where they are if that
 /// is before.
-fn leave_to_sweep<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId, from: u64) -> Result<(), StoreError> {
+fn leave_to_sweep<S: Store>(
+    tx: &mut Tx<'_, S>,
+    queue: QueueId,
+    from: u64,
+) -> Result<(), StoreError> {
     let garbage = key::garbage_retain(queue);
     let from = Bytes::copy_from_slice(&key::chunk(queue, from));
     match tx.rows.get(&garbage)? {
@@ -102,7 +110,9 @@ fn pass_kept_for_key<S: Store>(
             if tx.rows.touched() >= until {
                 return Ok(Some(from));
             }
-            let to = from.saturating_add(tx.room_everywhere(queue)?).min(chunk.end());
+            let to = from
+                .saturating_add(tx.room_everywhere(queue)?)
+                .min(chunk.end());
             drop_everywhere(tx, queue, from, to)?;
             from = to;
         }
@@ -116,7 +126,9 @@ pub(crate) fn due<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<(u64, u64)
     let queue = Fields::of(row).queue()?;
     let (time_ms, _) = key::deadline(row)?;
     tx.rows.delete(&Key::read(row)?)?;
-    let Some(found) = tx.find_queue(queue)? else { return Ok((0, 0)) };
+    let Some(found) = tx.find_queue(queue)? else {
+        return Ok((0, 0));
+    };
     found.retain_due_ms = 0;
     let from = found.kept_from;
     let to = match chunk::from(&tx.rows, queue, from)? {
@@ -134,16 +146,31 @@ fn is_beyond<S: Store>(
     time_ms: u64,
 ) -> Result<bool, StoreError> {
     let has_limit = tx.queue(queue)?.settings.retain.bytes != 0 || time_ms != 0;
-    let info = if has_limit { size::counted(tx, queue, oldest)? } else { None };
-    Ok(retain::is_beyond(tx.queue(queue)?, oldest, info.as_ref(), time_ms))
+    let info = if has_limit {
+        size::counted(tx, queue, oldest)?
+    } else {
+        None
+    };
+    Ok(retain::is_beyond(
+        tx.queue(queue)?,
+        oldest,
+        info.as_ref(),
+        time_ms,
+    ))
 }
 
 /// Lets go of a chunk that is beyond the bounds, or of as many of its messages as there is room for. Returns
 /// up to where that is done.
-fn pass_part<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId, chunk: &Chunk) -> Result<u64, StoreError> {
+fn pass_part<S: Store>(
+    tx: &mut Tx<'_, S>,
+    queue: QueueId,
+    chunk: &Chunk,
+) -> Result<u64, StoreError> {
     if !tx.queue(queue)?.settings.retain.until_done {
         let from = first_open(tx, queue, chunk)?;
-        let to = from.saturating_add(tx.room_everywhere(queue)?).min(chunk.end());
+        let to = from
+            .saturating_add(tx.room_everywhere(queue)?)
+            .min(chunk.end());
         if to < chunk.end() {
             // It is passed when nothing of it is left.
             drop_everywhere(tx, queue, from, to)?;
@@ -159,16 +186,27 @@ fn pass_part<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId, chunk: &Chunk) -> Res
 }
 
 /// The first message of a chunk that some subscription is not done with, or else its end.
-fn first_open<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId, chunk: &Chunk) -> Result<u64, StoreError> {
+fn first_open<S: Store>(
+    tx: &mut Tx<'_, S>,
+    queue: QueueId,
+    chunk: &Chunk,
+) -> Result<u64, StoreError> {
     let mut first = chunk.end();
     for at in 0..tx.queue(queue)?.subs.len() {
-        let sub = SubId { queue, sub: tx.queue(queue)?.subs[at] };
+        let sub = SubId {
+            queue,
+            sub: tx.queue(queue)?.subs[at],
+        };
         let run = runs::at_or_after(&tx.rows, sub, chunk.first)?;
         let in_run = run.map_or_else(|| chunk.end(), |run| run.first.max(chunk.first));
         let tail = tx.queue(queue)?.next_position;
         let row = tx.sub(sub)?;
         // What it has not looked at leaves with the chunk.
-        let in_tail = if row.cursor < row.seen_end(tail) { row.cursor.max(chunk.first) } else { chunk.end() };
+        let in_tail = if row.cursor < row.seen_end(tail) {
+            row.cursor.max(chunk.first)
+        } else {
+            chunk.end()
+        };
         first = first.min(in_run).min(in_tail);
     }
     Ok(first)
@@ -222,7 +260,9 @@ pub(crate) fn sweep<S: Store>(
     while tx.rows.touched() < until {
         // It may have stopped within a chunk.
         let from = at.as_ref().map_or(Ok(0), |at| key::last_u64(at))?;
-        let Some(chunk) = chunk::at_or_after(&tx.rows, queue, from)? else { return Ok(true) };
+        let Some(chunk) = chunk::at_or_after(&tx.rows, queue, from)? else {
+            return Ok(true);
+        };
         *at = Some(key::chunk(queue, from.max(chunk.first)));
         let next = key::chunk(queue, chunk.end());
         let retain = tx.queue(queue)?.settings.retain;
@@ -241,7 +281,11 @@ pub(crate) fn sweep<S: Store>(
         } else if !retain.until_done {
             // Looking through a whole chunk could use up every tick before it drops anything.
             let from = from.max(chunk.first);
-            let to = if tx.version >= JOINS { chunk.end().min(from + LOOKUP_MESSAGES) } else { chunk.end() };
+            let to = if tx.version >= JOINS {
+                chunk.end().min(from + LOOKUP_MESSAGES)
+            } else {
+                chunk.end()
+            };
             let superseded = retain::superseded(&tx.rows, queue, &chunk, from, to)?;
             left = drop_superseded(tx, queue, &superseded, until)?.or(Some(to));
         }
@@ -255,7 +299,9 @@ fn advance<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId, time_ms: u64) -> Result
     let until = tx.until(RETAIN_ROWS_MIN);
     while tx.rows.touched() < until {
         let from = tx.queue(queue)?.kept_from;
-        let Some(chunk) = chunk::from(&tx.rows, queue, from)? else { return Ok(true) };
+        let Some(chunk) = chunk::from(&tx.rows, queue, from)? else {
+            return Ok(true);
+        };
         if !is_beyond(tx, queue, &chunk, time_ms)? {
             return Ok(true);
         }
@@ -287,8 +333,16 @@ fn set_due<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), StoreErro
     let old = row.retain_due_ms;
     let has_age = row.settings.retain.for_ms != 0;
     let from = row.kept_from;
-    let oldest = if has_age { chunk::from(&tx.rows, queue, from)? } else { None };
-    let info = oldest.as_ref().map(|chunk| size::counted(tx, queue, chunk)).transpose()?.flatten();
+    let oldest = if has_age {
+        chunk::from(&tx.rows, queue, from)?
+    } else {
+        None
+    };
+    let info = oldest
+        .as_ref()
+        .map(|chunk| size::counted(tx, queue, chunk))
+        .transpose()?
+        .flatten();
     // A chunk with a far event time may leave for another reason, and must not delay the next.
     let recheck_ms = tx.now_ms.saturating_add(RETAIN_RECHECK_MS);
     let row = tx.queue(queue)?;
@@ -303,7 +357,8 @@ fn set_due<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), StoreErro
             tx.rows.remove(&key::deadline_retain(old, queue), &[])?;
         }
         if new != 0 {
-            tx.rows.insert(&key::deadline_retain(new, queue), Bytes::new())?;
+            tx.rows
+                .insert(&key::deadline_retain(new, queue), Bytes::new())?;
         }
     }
     Ok(())
@@ -329,13 +384,17 @@ fn drop_superseded<S: Store>(
     until: u64,
 ) -> Result<Option<u64>, StoreError> {
     for stretch in positions.chunk_by(|left, right| left + 1 == *right) {
-        let (Some(first), Some(last)) = (stretch.first(), stretch.last()) else { continue };
+        let (Some(first), Some(last)) = (stretch.first(), stretch.last()) else {
+            continue;
+        };
         let mut from = *first;
         while from <= *last {
             if tx.rows.touched() >= until {
                 return Ok(Some(from));
             }
-            let to = from.saturating_add(tx.room_everywhere(queue)?).min(last + 1);
+            let to = from
+                .saturating_add(tx.room_everywhere(queue)?)
+                .min(last + 1);
             drop_everywhere(tx, queue, from, to)?;
             from = to;
         }
@@ -351,14 +410,22 @@ fn drop_everywhere<S: Store>(
     to: u64,
 ) -> Result<(), StoreError> {
     for at in 0..tx.queue(queue)?.subs.len() {
-        let sub = SubId { queue, sub: tx.queue(queue)?.subs[at] };
+        let sub = SubId {
+            queue,
+            sub: tx.queue(queue)?.subs[at],
+        };
         drop_stretch(tx, sub, from, to)?;
     }
     Ok(())
 }
 
 /// Drops `from..to` in a subscription, as far as it has looked.
-fn drop_stretch<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, from: u64, to: u64) -> Result<(), StoreError> {
+fn drop_stretch<S: Store>(
+    tx: &mut Tx<'_, S>,
+    sub: SubId,
+    from: u64,
+    to: u64,
+) -> Result<(), StoreError> {
     let tail = tx.queue(sub.queue)?.next_position;
     let row = tx.sub(sub)?;
     let cursor = row.cursor;
@@ -366,7 +433,9 @@ fn drop_stretch<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, from: u64, to: u64) ->
     let mut at = from;
     while at < to.min(cursor) {
         let run = runs::at_or_after(&tx.rows, sub, at)?;
-        let Some(run) = run.filter(|run| run.first < to) else { break };
+        let Some(run) = run.filter(|run| run.first < to) else {
+            break;
+        };
         let stop = run.end().min(to);
         complete::drop_part(tx, sub, &run, at.max(run.first), stop)?;
         at = stop;
@@ -375,7 +444,12 @@ fn drop_stretch<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, from: u64, to: u64) ->
     if at < to {
         end_tail(tx, sub, at)?;
         tx.sub(sub)?.cursor = to;
-        complete::complete(tx, sub, &Run::fresh(at, to - at, State::Ready), Why::Dropped)?;
+        complete::complete(
+            tx,
+            sub,
+            &Run::fresh(at, to - at, State::Ready),
+            Why::Dropped,
+        )?;
         tx.touch(sub);
     }
     Ok(())

@@ -32,15 +32,22 @@ pub(super) fn deal<S: Store>(
     loop {
         let sub = *tx.sub(id)?;
         let is_whole = tenants.header.is_empty();
-        if sub.waiting == 0 || is_whole && limits::reached(&tx.rows, id, &sub, WHOLE_SUBSCRIPTION)?.is_some()
+        if sub.waiting == 0
+            || is_whole && limits::reached(&tx.rows, id, &sub, WHOLE_SUBSCRIPTION)?.is_some()
         {
             return Ok(false);
         }
-        let Some(run) = next(&tx.rows, id, &sub, tail)? else { return Ok(false) };
+        let Some(run) = next(&tx.rows, id, &sub, tail)? else {
+            return Ok(false);
+        };
         if !room.is_left(tx) {
             return Ok(true);
         }
-        let tenant = if run.tenant == 0 { tenants.at(&tx.rows, run.first)? } else { run.tenant };
+        let tenant = if run.tenant == 0 {
+            tenants.at(&tx.rows, run.first)?
+        } else {
+            run.tenant
+        };
         if !is_whole && limits::reached(&tx.rows, id, &sub, tenant)?.is_some() {
             let mut end = run.first + 1;
             let most = run.end().min(run.first + room.count(tx, 1));
@@ -52,10 +59,21 @@ pub(super) fn deal<S: Store>(
             runs::place(tx, id, Run { tenant, ..part })?;
             room.none_yet = false;
         } else {
-            let Some(consumer) = taker(tx, id, &sub, &run)? else { return Ok(false) };
+            let Some(consumer) = taker(tx, id, &sub, &run)? else {
+                return Ok(false);
+            };
             let part = take(tx, id, &run, run.first + 1)?;
             limits::spend(tx, id, tenant)?;
-            lease(tx, id, consumer, Run { tenant: if is_whole { 0 } else { tenant }, ..part }, room)?;
+            lease(
+                tx,
+                id,
+                consumer,
+                Run {
+                    tenant: if is_whole { 0 } else { tenant },
+                    ..part
+                },
+                room,
+            )?;
             tx.sub(id)?.last_served = consumer;
         }
         limits::refresh(tx)?;
@@ -70,7 +88,10 @@ pub(super) fn reset<S: Store>(
 ) -> Result<bool, StoreError> {
     let all = key::of_sub(Table::Throttled, id);
     while tx.sub(id)?.is_rethrottling && room.is_left(tx) {
-        let first = tx.rows.first(&all, &all.end())?.map_or(Ok(0), |(row, _)| key::last_u64(&row))?;
+        let first = tx
+            .rows
+            .first(&all, &all.end())?
+            .map_or(Ok(0), |(row, _)| key::last_u64(&row))?;
         let run = stored(&tx.rows, id, first)?;
         let part = runs::take(tx, id, &run, run.first, run.end())?;
         runs::place(tx, id, part)?;
@@ -81,19 +102,31 @@ pub(super) fn reset<S: Store>(
 }
 
 /// The first ready run that is not known to be over a limit. That of the tail has no row.
-pub(crate) fn next(rows: &impl Read, id: SubId, sub: &Sub, tail: u64) -> Result<Option<Run>, StoreError> {
+pub(crate) fn next(
+    rows: &impl Read,
+    id: SubId,
+    sub: &Sub,
+    tail: u64,
+) -> Result<Option<Run>, StoreError> {
     let first_in = |table| {
         let all = key::of_sub(table, id);
         Ok::<_, StoreError>(rows.first(&all, &all.end())?.map(|(row, _)| row))
     };
-    let unthrottled = if sub.throttled > 0 { first_in(Table::Unthrottled)? } else { None };
+    let unthrottled = if sub.throttled > 0 {
+        first_in(Table::Unthrottled)?
+    } else {
+        None
+    };
     let both = first_in(Table::ReadyRun)?.into_iter().chain(unthrottled);
     match both.min_by(|one, other| key::turn_of(one).cmp(key::turn_of(other))) {
         // In order `total`, it may be retrying or blocked.
         Some(row) => {
-            Ok(Some(stored(rows, id, key::last_u64(&row)?)?).filter(|run| run.state == State::Ready))
+            Ok(Some(stored(rows, id, key::last_u64(&row)?)?)
+                .filter(|run| run.state == State::Ready))
         }
-        None => Ok((sub.cursor < tail).then(|| Run::fresh(sub.cursor, tail - sub.cursor, State::Ready))),
+        None => Ok(
+            (sub.cursor < tail).then(|| Run::fresh(sub.cursor, tail - sub.cursor, State::Ready))
+        ),
     }
 }
 
@@ -112,17 +145,36 @@ fn take<S: Store>(tx: &mut Tx<'_, S>, id: SubId, run: &Run, end: u64) -> Result<
 }
 
 /// The consumer whose turn it is, if it can have this message.
-fn taker<S: Store>(tx: &mut Tx<'_, S>, id: SubId, sub: &Sub, run: &Run) -> Result<Option<u64>, StoreError> {
+fn taker<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: SubId,
+    sub: &Sub,
+    run: &Run,
+) -> Result<Option<u64>, StoreError> {
     let turn = (sub.last_served, None);
     let candidates = if sub.is_total() {
-        let attached = key::of_sub(Table::SubConsumer, SubId { sub: sub.seat, ..id });
+        let attached = key::of_sub(
+            Table::SubConsumer,
+            SubId {
+                sub: sub.seat,
+                ..id
+            },
+        );
         Vec::from_iter(
-            tx.rows.first(&attached, &attached.end())?.map(|(row, _)| key::last_u64(&row)).transpose()?,
+            tx.rows
+                .first(&attached, &attached.end())?
+                .map(|(row, _)| key::last_u64(&row))
+                .transpose()?,
         )
     } else if sub.ranked && !run.goes_alone() {
         of_highest_priority(tx, id, turn)?
     } else {
-        next_waiting(&tx.rows, id, turn, if run.goes_alone() { IDLE_LOOKED_FOR } else { 1 })?
+        next_waiting(
+            &tx.rows,
+            id,
+            turn,
+            if run.goes_alone() { IDLE_LOOKED_FOR } else { 1 },
+        )?
     };
     for consumer in candidates {
         let row = tx.consumer(consumer)?;
@@ -145,7 +197,11 @@ pub(crate) struct Tenants {
 impl Tenants {
     pub(crate) fn of(rows: &impl Read, id: SubId) -> Result<Self, StoreError> {
         let options: SubOptions = row::get(rows, &key::sub_options(id))?.unwrap_or_default();
-        Ok(Self { id, header: options.limit_per, last: None })
+        Ok(Self {
+            id,
+            header: options.limit_per,
+            last: None,
+        })
     }
 
     fn at(&mut self, rows: &impl Read, position: u64) -> Result<u64, StoreError> {
@@ -157,7 +213,11 @@ impl Tenants {
     }
 
     /// Messages without the header share the empty value.
-    pub(crate) fn value_at(&mut self, rows: &impl Read, position: u64) -> Result<Bytes, StoreError> {
+    pub(crate) fn value_at(
+        &mut self,
+        rows: &impl Read,
+        position: u64,
+    ) -> Result<Bytes, StoreError> {
         let (chunk, body) = match self.last.take() {
             Some((chunk, body)) if (chunk.first..chunk.end()).contains(&position) => (chunk, body),
             _ => {
@@ -168,6 +228,10 @@ impl Tenants {
         };
         let message = Message::decode(chunk.head(&body, position)?).unwrap_or_default();
         self.last = Some((chunk, body));
-        Ok(message.values(&self.header).next().cloned().unwrap_or_default())
+        Ok(message
+            .values(&self.header)
+            .next()
+            .cloned()
+            .unwrap_or_default())
     }
 }

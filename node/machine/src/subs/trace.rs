@@ -16,7 +16,10 @@ use crate::tables::{EventKind, Key, QueueId, SubId, Table, key};
 use crate::tx::Tx;
 
 fn is_on<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<bool, StoreError> {
-    Ok(tx.find_queue(queue)?.as_ref().is_some_and(|queue| queue.settings.trace_bytes > 0))
+    Ok(tx
+        .find_queue(queue)?
+        .as_ref()
+        .is_some_and(|queue| queue.settings.trace_bytes > 0))
 }
 
 /// Notes what becomes of the messages of a run in a subscription. `run` is as it was before that.
@@ -39,11 +42,18 @@ pub(crate) fn note<S: Store>(
         reason: reason.into(),
         ..Event::default()
     };
-    if let State::Leased { consumer, first_token, .. } = run.state {
+    if let State::Leased {
+        consumer,
+        first_token,
+        ..
+    } = run.state
+    {
         event.consumer = consumer;
         event.first_token = first_token;
         event.attempt = run.attempt;
-        event.name = tx.find_consumer(consumer)?.map_or_else(String::new, |row| row.label.clone());
+        event.name = tx
+            .find_consumer(consumer)?
+            .map_or_else(String::new, |row| row.label.clone());
     }
     tx.traced.push((sub.queue, event));
     Ok(())
@@ -63,10 +73,20 @@ pub(crate) fn note_all<S: Store>(
     }
     let name = match producer {
         0 => String::new(),
-        id => tx.find_producer(id)?.as_ref().map_or_else(String::new, |row| row.name.clone()),
+        id => tx
+            .find_producer(id)?
+            .as_ref()
+            .map_or_else(String::new, |row| row.name.clone()),
     };
     let user = tx.user().into();
-    let event = Event { kind: kind.into(), first_position, count, name, user, ..Event::default() };
+    let event = Event {
+        kind: kind.into(),
+        first_position,
+        count,
+        name,
+        user,
+        ..Event::default()
+    };
     tx.traced.push((queue, event));
     Ok(())
 }
@@ -111,7 +131,12 @@ pub(crate) fn write<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
 fn put<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, events: Vec<Event>) -> Result<(), StoreError> {
     let time_ms = tx.now_ms;
     let queue = tx.queue(id)?;
-    let row = Traced { time_ms, next_position: queue.next_position, events }.encode_to_vec();
+    let row = Traced {
+        time_ms,
+        next_position: queue.next_position,
+        events,
+    }
+    .encode_to_vec();
     queue.traced_last = queue.traced_last.saturating_add(1);
     queue.traced_bytes = queue.traced_bytes.saturating_add(row.len() as u64);
     let number = queue.traced_last;
@@ -120,10 +145,16 @@ fn put<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, events: Vec<Event>) -> Result<
 
 /// Removes the oldest rows of a queue's trace that are too many, as far as there is room. True if nothing of
 /// them is left.
-pub(crate) fn trim<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, until: u64) -> Result<bool, StoreError> {
+pub(crate) fn trim<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: QueueId,
+    until: u64,
+) -> Result<bool, StoreError> {
     let all = key::of_queue(Table::Trace, id);
     loop {
-        let Some(queue) = tx.find_queue(id)? else { return Ok(true) }; // all of it goes
+        let Some(queue) = tx.find_queue(id)? else {
+            return Ok(true);
+        }; // all of it goes
         if queue.traced_bytes <= queue.settings.trace_bytes {
             return Ok(true);
         }
@@ -131,7 +162,9 @@ pub(crate) fn trim<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, until: u64) -> Res
             return Ok(false);
         }
         let Some((row, value)) = tx.rows.first(&all, &all.end())? else {
-            return Err(StoreError(format!("{id:?} has a nonzero trace counter but no trace record")));
+            return Err(StoreError(format!(
+                "{id:?} has a nonzero trace counter but no trace record"
+            )));
         };
         tx.rows.remove(&Key::read(&row)?, &value)?;
         let queue = tx.queue(id)?;

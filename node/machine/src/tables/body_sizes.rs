@@ -26,11 +26,16 @@ struct Sizes {
 
 impl Sizes {
     fn of(found: Option<(Bytes, Bytes)>) -> Result<Option<Self>, StoreError> {
-        let Some((key, row)) = found else { return Ok(None) };
+        let Some((key, row)) = found else {
+            return Ok(None);
+        };
         if row.len() < HEAD_BYTES {
             return Err(StoreError("a record of body sizes is too short".into()));
         }
-        Ok(Some(Self { first: key::last_u64(&key)?, row }))
+        Ok(Some(Self {
+            first: key::last_u64(&key)?,
+            row,
+        }))
     }
 
     fn end(&self) -> u64 {
@@ -48,10 +53,17 @@ impl Sizes {
 }
 
 /// Size of the bodies of the stored messages `from..to`. Those from before the queue had its limit count 0.
-pub(crate) fn total(rows: &impl Read, queue: QueueId, from: u64, to: u64) -> Result<u64, StoreError> {
+pub(crate) fn total(
+    rows: &impl Read,
+    queue: QueueId,
+    from: u64,
+    to: u64,
+) -> Result<u64, StoreError> {
     let all = key::of_queue(Table::BodySizes, queue);
     let last = Sizes::of(rows.last(&all, &key::body_sizes(queue, to))?)?;
-    let Some(last) = last.filter(|last| from < to && last.end() > from) else { return Ok(0) };
+    let Some(last) = last.filter(|last| from < to && last.end() > from) else {
+        return Ok(0);
+    };
     if last.first <= from {
         return Ok(last.before(to) - last.before(from));
     }
@@ -60,5 +72,7 @@ pub(crate) fn total(rows: &impl Read, queue: QueueId, from: u64, to: u64) -> Res
         None => Sizes::of(rows.first(&start, &all.end())?)?,
         holding => holding,
     };
-    Ok(last.before(to).saturating_sub(first.map_or(0, |first| first.before(from))))
+    Ok(last
+        .before(to)
+        .saturating_sub(first.map_or(0, |first| first.before(from))))
 }

@@ -77,18 +77,37 @@ pub(crate) struct Chunk {
 
 /// Length of what a chunk has for each message, by what it has.
 fn width_of(flags: u8) -> usize {
-    COLUMNS.iter().filter(|(flag, _)| flags & *flag as u8 != 0).map(|(_, width)| width).sum()
+    COLUMNS
+        .iter()
+        .filter(|(flag, _)| flags & *flag as u8 != 0)
+        .map(|(_, width)| width)
+        .sum()
 }
 
 /// Length of what precedes the end offsets. `None` if the row is too short to tell.
 fn head_bytes(row: &[u8]) -> Option<usize> {
     let bits = u64::from_be_bytes(*row.get(BYTES_BEFORE_AT..)?.first_chunk()?);
-    let optional = [(bits & SAVED != 0, TIME_BYTES), (bits & COMPRESSED != 0, END_BYTES)];
-    Some(saved_at(row[0]) + optional.iter().filter(|(has, _)| *has).map(|(_, bytes)| bytes).sum::<usize>())
+    let optional = [
+        (bits & SAVED != 0, TIME_BYTES),
+        (bits & COMPRESSED != 0, END_BYTES),
+    ];
+    Some(
+        saved_at(row[0])
+            + optional
+                .iter()
+                .filter(|(has, _)| *has)
+                .map(|(_, bytes)| bytes)
+                .sum::<usize>(),
+    )
 }
 
 fn saved_at(flags: u8) -> usize {
-    HEAD_BYTES + if flags & SAME_EXPIRY == 0 { 0 } else { TIME_BYTES }
+    HEAD_BYTES
+        + if flags & SAME_EXPIRY == 0 {
+            0
+        } else {
+            TIME_BYTES
+        }
 }
 
 impl Chunk {
@@ -111,13 +130,16 @@ impl Chunk {
             | flag(columns.forwarded, FORWARDED.into())
             | flag(columns.all_expire_ms != 0, SAME_EXPIRY.into());
         let each = END_BYTES + width_of(flags);
-        let mut row = Vec::with_capacity(HEAD_BYTES + 2 * TIME_BYTES + END_BYTES + lengths.len() * each);
+        let mut row =
+            Vec::with_capacity(HEAD_BYTES + 2 * TIME_BYTES + END_BYTES + lengths.len() * each);
         row.put_u8(flags);
         row.put_u64(published_at_ms);
         row.put_u128(XxHash3_128::oneshot(body));
         let bit = |has: bool, bit: u64| if has { bit } else { 0 };
         row.put_u64(
-            bytes_before | bit(columns.saved_before != 0, SAVED) | bit(is_compressed(body), COMPRESSED),
+            bytes_before
+                | bit(columns.saved_before != 0, SAVED)
+                | bit(is_compressed(body), COMPRESSED),
         );
         if columns.all_expire_ms != 0 {
             row.put_u64(columns.all_expire_ms);
@@ -133,7 +155,12 @@ impl Chunk {
             end = end.saturating_add(*length);
             row.put_u32(end);
         }
-        for value in columns.lanes.iter().chain(&columns.due_ms).chain(&columns.expires_ms) {
+        for value in columns
+            .lanes
+            .iter()
+            .chain(&columns.due_ms)
+            .chain(&columns.expires_ms)
+        {
             row.put_u64(*value);
         }
         row.put_slice(&columns.priorities);
@@ -146,19 +173,31 @@ impl Chunk {
     pub(crate) fn decode(key: &[u8], row: Bytes) -> Result<Self, StoreError> {
         let first = key::last_u64(key)?;
         let bad = || {
-            StoreError(format!("the message block at {first} has an invalid length of {} bytes", row.len()))
+            StoreError(format!(
+                "the message block at {first} has an invalid length of {} bytes",
+                row.len()
+            ))
         };
         let head = head_bytes(&row).ok_or_else(bad)?;
         let each = END_BYTES + width_of(row[0]);
         if row.len() <= head || !(row.len() - head).is_multiple_of(each) {
             return Err(bad());
         }
-        Ok(Self { first, count: (row.len() - head) / each, ends_at: head, row })
+        Ok(Self {
+            first,
+            count: (row.len() - head) / each,
+            ends_at: head,
+            row,
+        })
     }
 
     /// Whether any message has one of these attributes.
     pub(crate) fn has(&self, attributes: u32) -> bool {
-        let same = if self.row[0] & SAME_EXPIRY == 0 { 0 } else { EXPIRES };
+        let same = if self.row[0] & SAME_EXPIRY == 0 {
+            0
+        } else {
+            EXPIRES
+        };
         (u32::from(self.row[0]) | same) & attributes != 0
     }
 
@@ -197,28 +236,44 @@ impl Chunk {
     pub(crate) fn saved_up_to(&self, position: u64) -> u64 {
         let has_saved = self.u64_at(BYTES_BEFORE_AT) & SAVED != 0;
         let size = self.bytes(self.first, self.end());
-        let own = self.compressed_bytes().map_or(0, |stored| size.saturating_sub(stored));
-        let before = if has_saved { self.u64_at(saved_at(self.row[0])) } else { 0 };
+        let own = self
+            .compressed_bytes()
+            .map_or(0, |stored| size.saturating_sub(stored));
+        let before = if has_saved {
+            self.u64_at(saved_at(self.row[0]))
+        } else {
+            0
+        };
         before + own * self.bytes(self.first, position) / size.max(1)
     }
 
     /// The length of its body row, if that is compressed.
     pub(crate) fn compressed_bytes(&self) -> Option<u64> {
-        (self.u64_at(BYTES_BEFORE_AT) & COMPRESSED != 0).then(|| self.u32_at(self.ends_at - END_BYTES).into())
+        (self.u64_at(BYTES_BEFORE_AT) & COMPRESSED != 0)
+            .then(|| self.u32_at(self.ends_at - END_BYTES).into())
     }
 
     fn u64_at(&self, at: usize) -> u64 {
-        u64::from_be_bytes(self.row[at..at + TIME_BYTES].try_into().expect("the range is 8 bytes"))
+        u64::from_be_bytes(
+            self.row[at..at + TIME_BYTES]
+                .try_into()
+                .expect("the range is 8 bytes"),
+        )
     }
 
     fn u32_at(&self, at: usize) -> u32 {
-        u32::from_be_bytes(self.row[at..at + END_BYTES].try_into().expect("the range is 4 bytes"))
+        u32::from_be_bytes(
+            self.row[at..at + END_BYTES]
+                .try_into()
+                .expect("the range is 4 bytes"),
+        )
     }
 
     /// Where in the row the value of a message is, if the chunk has such values.
     fn column(&self, wanted: u32, position: u64) -> Option<usize> {
-        let index =
-            usize::try_from(position.checked_sub(self.first)?).ok().filter(|index| *index < self.count)?;
+        let index = usize::try_from(position.checked_sub(self.first)?)
+            .ok()
+            .filter(|index| *index < self.count)?;
         let mut at = self.ends_at + self.count * END_BYTES;
         for (flag, width) in COLUMNS {
             let has = self.row[0] & flag as u8 != 0;
@@ -237,7 +292,8 @@ impl Chunk {
 
     /// When a message is due.
     pub(crate) fn due_ms(&self, position: u64) -> u64 {
-        self.column(DELAYED, position).map_or_else(|| self.published_at_ms(), |at| self.u64_at(at))
+        self.column(DELAYED, position)
+            .map_or_else(|| self.published_at_ms(), |at| self.u64_at(at))
     }
 
     /// When a message expires; 0: never.
@@ -245,11 +301,13 @@ impl Chunk {
         if self.row[0] & SAME_EXPIRY != 0 {
             return self.u64_at(HEAD_BYTES);
         }
-        self.column(EXPIRES, position).map_or(0, |at| self.u64_at(at))
+        self.column(EXPIRES, position)
+            .map_or(0, |at| self.u64_at(at))
     }
 
     pub(crate) fn priority(&self, position: u64) -> u8 {
-        self.column(PRIORITISED, position).map_or(0, |at| self.row[at])
+        self.column(PRIORITISED, position)
+            .map_or(0, |at| self.row[at])
     }
 
     /// What stands for the ids of the messages that have one, with their positions.
@@ -259,7 +317,11 @@ impl Chunk {
 
     /// The same for `from..to`.
     pub(crate) fn ids_within(&self, from: u64, to: u64) -> impl Iterator<Item = (u64, u128)> {
-        let positions = if self.has(IDENTIFIED) { from.max(self.first)..to.min(self.end()) } else { 0..0 };
+        let positions = if self.has(IDENTIFIED) {
+            from.max(self.first)..to.min(self.end())
+        } else {
+            0..0
+        };
         positions.filter_map(|position| {
             let id = self.hash_at(self.column(IDENTIFIED, position)?);
             (id != 0).then_some((position, id))
@@ -267,12 +329,17 @@ impl Chunk {
     }
 
     fn hash_at(&self, at: usize) -> u128 {
-        u128::from_be_bytes(self.row[at..at + HASH_BYTES].try_into().expect("the range is 16 bytes"))
+        u128::from_be_bytes(
+            self.row[at..at + HASH_BYTES]
+                .try_into()
+                .expect("the range is 16 bytes"),
+        )
     }
 
     /// What stands for the key of a message where the latest of each key is retained.
     pub(crate) fn key_hash(&self, position: u64) -> Option<u128> {
-        self.column(KEY_HASHES.into(), position).map(|at| self.hash_at(at))
+        self.column(KEY_HASHES.into(), position)
+            .map(|at| self.hash_at(at))
     }
 
     /// Whether the messages have one each.
@@ -313,7 +380,9 @@ impl Chunk {
     /// The encoded message at `position`. It lacks its body and content type if the chunk is compressed.
     pub(crate) fn head(&self, body: &Body, position: u64) -> Result<Bytes, StoreError> {
         match body.is_compressed() {
-            true => body.head(position.wrapping_sub(self.first) as usize).ok_or_else(|| self.too_short()),
+            true => body
+                .head(position.wrapping_sub(self.first) as usize)
+                .ok_or_else(|| self.too_short()),
             false => self.stretch(body, position, position.saturating_add(1)),
         }
     }
@@ -325,7 +394,10 @@ impl Chunk {
 
     /// A message for whoever keeps it, such as what waits for a client: it keeps little else in memory.
     pub(crate) fn kept_message(&self, body: &Body, position: u64) -> Result<Bytes, StoreError> {
-        Ok(apart(body, self.stretch(body, position, position.saturating_add(1))?))
+        Ok(apart(
+            body,
+            self.stretch(body, position, position.saturating_add(1))?,
+        ))
     }
 
     /// The same of the messages `from..to`, which are copied in one piece.
@@ -343,11 +415,16 @@ impl Chunk {
             let to = self.offset(position + 1).checked_sub(begin)?;
             piece.get(from..to).map(|message| piece.slice_ref(message))
         };
-        (from..to).map(|position| message(position).ok_or_else(|| self.too_short())).collect()
+        (from..to)
+            .map(|position| message(position).ok_or_else(|| self.too_short()))
+            .collect()
     }
 
     fn too_short(&self) -> StoreError {
-        StoreError(format!("the body of the message block at {} is too short", self.first))
+        StoreError(format!(
+            "the body of the message block at {} is too short",
+            self.first
+        ))
     }
 }
 
@@ -361,12 +438,18 @@ fn apart(body: &Body, bytes: Bytes) -> Bytes {
 }
 
 /// The chunk that holds `position`, if it is still there.
-pub(crate) fn at(rows: &impl Read, id: QueueId, position: u64) -> Result<Option<Chunk>, StoreError> {
+pub(crate) fn at(
+    rows: &impl Read,
+    id: QueueId,
+    position: u64,
+) -> Result<Option<Chunk>, StoreError> {
     let to = key::chunk(id, position).next();
     if let Some((key, row)) = rows.recall(&to) {
         return Chunk::decode(&key, row).map(Some);
     }
-    let Some((key, row)) = rows.last(&key::of_queue(Table::Chunk, id), &to)? else { return Ok(None) };
+    let Some((key, row)) = rows.last(&key::of_queue(Table::Chunk, id), &to)? else {
+        return Ok(None);
+    };
     let chunk = Chunk::decode(&key, row.clone())?;
     // No other chunk begins within this one.
     rows.remember(&key, &row, &key::chunk(id, chunk.end()));
@@ -374,13 +457,25 @@ pub(crate) fn at(rows: &impl Read, id: QueueId, position: u64) -> Result<Option<
 }
 
 /// The chunk of a message that some subscription is not done with.
-pub(crate) fn holding(rows: &impl Read, queue: QueueId, position: u64) -> Result<Chunk, StoreError> {
-    at(rows, queue, position)?
-        .ok_or_else(|| StoreError(format!("the message block of position {position} is missing")))
+pub(crate) fn holding(
+    rows: &impl Read,
+    queue: QueueId,
+    position: u64,
+) -> Result<Chunk, StoreError> {
+    at(rows, queue, position)?.ok_or_else(|| {
+        StoreError(format!(
+            "the message block of position {position} is missing"
+        ))
+    })
 }
 
 /// Encoded size of the messages `from..to`, in bytes. However many chunks they are in, two are looked at.
-pub(crate) fn bytes_of(rows: &impl Read, queue: QueueId, from: u64, to: u64) -> Result<u64, StoreError> {
+pub(crate) fn bytes_of(
+    rows: &impl Read,
+    queue: QueueId,
+    from: u64,
+    to: u64,
+) -> Result<u64, StoreError> {
     if from >= to {
         return Ok(0);
     }
@@ -408,20 +503,34 @@ pub(crate) fn count_until(
     let mut most = count;
     while most - less > 1 {
         let half = less + (most - less) / 2;
-        if enough(half)? { most = half } else { less = half }
+        if enough(half)? {
+            most = half
+        } else {
+            less = half
+        }
     }
     Ok(most)
 }
 
 /// The first chunk that begins at `position` or later.
-pub(crate) fn from(rows: &impl Read, id: QueueId, position: u64) -> Result<Option<Chunk>, StoreError> {
+pub(crate) fn from(
+    rows: &impl Read,
+    id: QueueId,
+    position: u64,
+) -> Result<Option<Chunk>, StoreError> {
     let end = key::of_queue(Table::Chunk, id).end();
-    let Some((key, row)) = rows.first(&key::chunk(id, position), &end)? else { return Ok(None) };
+    let Some((key, row)) = rows.first(&key::chunk(id, position), &end)? else {
+        return Ok(None);
+    };
     Chunk::decode(&key, row).map(Some)
 }
 
 /// The chunk that holds a position, or else the next one.
-pub(crate) fn at_or_after(rows: &impl Read, id: QueueId, position: u64) -> Result<Option<Chunk>, StoreError> {
+pub(crate) fn at_or_after(
+    rows: &impl Read,
+    id: QueueId,
+    position: u64,
+) -> Result<Option<Chunk>, StoreError> {
     match at(rows, id, position)? {
         None => from(rows, id, position),
         found => Ok(found),
@@ -457,14 +566,19 @@ pub(crate) fn at_time(
 /// The encoded messages of a chunk.
 pub(crate) fn body(rows: &impl Read, id: QueueId, chunk: &Chunk) -> Result<Body, StoreError> {
     let row = rows.get(&key::body(id, chunk.first))?;
-    let row = row.ok_or_else(|| StoreError(format!("the message block at {} has no body", chunk.first)))?;
+    let row =
+        row.ok_or_else(|| StoreError(format!("the message block at {} has no body", chunk.first)))?;
     if chunk.compressed_bytes() != is_compressed(&row).then_some(row.len() as u64) {
         return Err(StoreError(format!(
             "the compressed body of the message block at {} is damaged",
             chunk.first
         )));
     }
-    Ok(Body::new(if chunk.is_linked(&row) { crate::shared::join(rows, id, chunk.first, row)? } else { row }))
+    Ok(Body::new(if chunk.is_linked(&row) {
+        crate::shared::join(rows, id, chunk.first, row)?
+    } else {
+        row
+    }))
 }
 
 #[cfg(test)]
@@ -476,7 +590,17 @@ mod tests {
         let lengths = [1024, COPY_BELOW_BYTES as u32];
         let body = Bytes::from(vec![7; lengths.iter().sum::<u32>() as usize]);
         let row = Chunk::encode(1, 0, &lengths, &body, &Columns::default());
-        let chunk = Chunk::decode(&key::chunk(QueueId { namespace: 1, queue: 1 }, 5), row).expect("a chunk");
+        let chunk = Chunk::decode(
+            &key::chunk(
+                QueueId {
+                    namespace: 1,
+                    queue: 1,
+                },
+                5,
+            ),
+            row,
+        )
+        .expect("a chunk");
         let store = crate::MemoryStore::new();
         let body = Body::new(body);
         let is_part = |position| {

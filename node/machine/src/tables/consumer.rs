@@ -62,11 +62,20 @@ pub(crate) struct Consumer {
 impl Consumer {
     /// Its subscription by the seat.
     pub(crate) fn seat_id(&self) -> SubId {
-        SubId { sub: self.seat, ..self.sub_id() }
+        SubId {
+            sub: self.seat,
+            ..self.sub_id()
+        }
     }
 
     pub(crate) fn sub_id(&self) -> SubId {
-        SubId { queue: QueueId { namespace: self.namespace, queue: self.queue }, sub: self.sub }
+        SubId {
+            queue: QueueId {
+                namespace: self.namespace,
+                queue: self.queue,
+            },
+            sub: self.sub,
+        }
     }
 
     /// How many more messages it may be given, if they are not too long.

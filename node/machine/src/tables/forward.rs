@@ -108,7 +108,10 @@ pub(crate) struct Target {
 
 impl Unsent {
     pub(crate) fn source(&self) -> QueueId {
-        QueueId { namespace: self.namespace, queue: self.queue }
+        QueueId {
+            namespace: self.namespace,
+            queue: self.queue,
+        }
     }
 
     /// The key of the body row that the messages are in.
@@ -132,7 +135,11 @@ impl Unsent {
     /// The target as people read it.
     pub(crate) fn target(&self) -> String {
         match (&self.dead_letter, self.only.as_str()) {
-            (Some(_), "") => match self.class.as_ref().and_then(|class| class.routing_key.as_ref()) {
+            (Some(_), "") => match self
+                .class
+                .as_ref()
+                .and_then(|class| class.routing_key.as_ref())
+            {
                 Some(key) => format!("{} with the routing key {key:?}", self.to),
                 None => self.to.clone(),
             },
@@ -142,12 +149,21 @@ impl Unsent {
     }
 
     pub(crate) fn count(&self) -> usize {
-        if self.staged == 0 { self.lengths.len() } else { self.targets.len() }
+        if self.staged == 0 {
+            self.lengths.len()
+        } else {
+            self.targets.len()
+        }
     }
 
     /// Size of the originals of the first `count`. A fan-out has none: it stores its messages once.
     pub(crate) fn bytes(&self, count: usize) -> u64 {
-        self.lengths.iter().take(count).copied().map(u64::from).sum()
+        self.lengths
+            .iter()
+            .take(count)
+            .copied()
+            .map(u64::from)
+            .sum()
     }
 
     /// Those behind the first `sent`.
@@ -156,7 +172,10 @@ impl Unsent {
         let rest = self.lengths.split_off(sent.min(self.lengths.len()));
         self.first_position += self.lengths.len() as u64;
         self.offset += self.lengths.iter().sum::<u32>();
-        Self { lengths: rest, ..self }
+        Self {
+            lengths: rest,
+            ..self
+        }
     }
 
     /// One of them alone, in a class.
@@ -164,7 +183,10 @@ impl Unsent {
         let mut one = self.clone().behind(number);
         one.lengths.truncate(1);
         one.targets.truncate(1);
-        Self { class: Some(class), ..one }
+        Self {
+            class: Some(class),
+            ..one
+        }
     }
 
     /// The position of the original of one of them.

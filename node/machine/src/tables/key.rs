@@ -82,7 +82,11 @@ impl Deref for Key {
 impl Key {
     #[inline(always)]
     fn table(table: Table) -> Self {
-        Self { len: 0, bytes: [0; KEY_BYTES_MAX] }.u8(table as u8)
+        Self {
+            len: 0,
+            bytes: [0; KEY_BYTES_MAX],
+        }
+        .u8(table as u8)
     }
 
     #[inline(always)]
@@ -150,9 +154,16 @@ impl Key {
     /// A key that was read back from the store.
     pub(crate) fn read(bytes: &[u8]) -> Result<Self, StoreError> {
         if bytes.is_empty() || bytes.len() > KEY_BYTES_MAX {
-            return Err(StoreError(format!("invalid key length of {} bytes", bytes.len())));
+            return Err(StoreError(format!(
+                "invalid key length of {} bytes",
+                bytes.len()
+            )));
         }
-        Ok(Self { len: 0, bytes: [0; KEY_BYTES_MAX] }.raw(bytes))
+        Ok(Self {
+            len: 0,
+            bytes: [0; KEY_BYTES_MAX],
+        }
+        .raw(bytes))
     }
 }
 
@@ -174,12 +185,18 @@ impl<'a> Fields<'a> {
 
     pub(crate) fn sub(&mut self) -> Result<SubId, StoreError> {
         let sub = self.u32()?;
-        Ok(SubId { queue: self.queue()?, sub })
+        Ok(SubId {
+            queue: self.queue()?,
+            sub,
+        })
     }
 
     pub(crate) fn queue(&mut self) -> Result<QueueId, StoreError> {
         let queue = self.u64()?;
-        Ok(QueueId { queue, namespace: self.u32()? })
+        Ok(QueueId {
+            queue,
+            namespace: self.u32()?,
+        })
     }
 
     fn take<const N: usize>(&mut self) -> Result<[u8; N], StoreError> {
@@ -249,7 +266,9 @@ pub(crate) fn queue(id: QueueId) -> Key {
 }
 
 pub(crate) fn sub_name(id: QueueId, name: Name<'_>) -> Key {
-    Key::table(Table::SubName).queue(id).raw(name.as_str().as_bytes())
+    Key::table(Table::SubName)
+        .queue(id)
+        .raw(name.as_str().as_bytes())
 }
 
 pub(crate) fn sub(id: SubId) -> Key {
@@ -275,7 +294,9 @@ pub(crate) fn body(id: QueueId, first_position: u64) -> Key {
 }
 
 pub(crate) fn message_id(id: QueueId, message_id: u128) -> Key {
-    Key::table(Table::MessageId).queue(id).raw(&message_id.to_be_bytes())
+    Key::table(Table::MessageId)
+        .queue(id)
+        .raw(&message_id.to_be_bytes())
 }
 
 pub(crate) fn run(id: SubId, first_position: u64) -> Key {
@@ -363,7 +384,9 @@ pub(crate) fn consumer(consumer: u64) -> Key {
 }
 
 pub(crate) fn consumer_name(namespace: u32, session: SessionName<'_>) -> Key {
-    Key::table(Table::ConsumerName).u32(namespace).raw(session.bytes())
+    Key::table(Table::ConsumerName)
+        .u32(namespace)
+        .raw(session.bytes())
 }
 
 pub(crate) fn sub_consumer(seat: SubId, consumer: u64) -> Key {
@@ -409,7 +432,10 @@ pub(crate) fn routes(id: QueueId) -> Key {
 }
 
 pub(crate) fn route(namespace: u32, token: u64, queue: u64) -> Key {
-    Key::table(Table::Route).u32(namespace).u64(token).u64(queue)
+    Key::table(Table::Route)
+        .u32(namespace)
+        .u64(token)
+        .u64(queue)
 }
 
 pub(crate) fn routes_of_token(namespace: u32, token: u64) -> Key {
@@ -437,7 +463,10 @@ pub(crate) fn garbage_retain(id: QueueId) -> Key {
 
 /// A chunk that nobody may need any more.
 pub(crate) fn garbage_chunk(id: QueueId, first_position: u64) -> Key {
-    Key::table(Table::Garbage).u8(6).queue(id).u64(first_position)
+    Key::table(Table::Garbage)
+        .u8(6)
+        .queue(id)
+        .u64(first_position)
 }
 
 /// Every [`garbage_chunk`] of a queue.

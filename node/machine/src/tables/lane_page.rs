@@ -17,7 +17,9 @@ pub(crate) fn take<'a>(page: &mut &'a [u8]) -> Result<Option<(u64, &'a [u8])>, S
     }
     let (hash, rest) = page.split_first_chunk().ok_or_else(truncated)?;
     let (length, rest) = rest.split_first_chunk().ok_or_else(truncated)?;
-    let (lane, rest) = rest.split_at_checked(u16::from_be_bytes(*length).into()).ok_or_else(truncated)?;
+    let (lane, rest) = rest
+        .split_at_checked(u16::from_be_bytes(*length).into())
+        .ok_or_else(truncated)?;
     *page = rest;
     Ok(Some((u64::from_be_bytes(*hash), lane)))
 }
@@ -41,16 +43,33 @@ pub(crate) fn around(page: &[u8], hash: u64) -> Result<Around<'_>, StoreError> {
         match take(&mut rest)? {
             Some((found, _)) if found < hash => {}
             Some((found, lane)) if found == hash => {
-                return Ok(Around { before, lane: Some(lane), after: rest });
+                return Ok(Around {
+                    before,
+                    lane: Some(lane),
+                    after: rest,
+                });
             }
-            _ => return Ok(Around { before, lane: None, after }),
+            _ => {
+                return Ok(Around {
+                    before,
+                    lane: None,
+                    after,
+                });
+            }
         }
     }
 }
 
 /// Applies changes that are in ascending order. `None` removes a lane.
-pub(crate) fn edited(mut page: &[u8], changes: &[(u64, Option<Vec<u8>>)]) -> Result<Vec<u8>, StoreError> {
-    let added: usize = changes.iter().flat_map(|(_, lane)| lane).map(|lane| HEAD_BYTES + lane.len()).sum();
+pub(crate) fn edited(
+    mut page: &[u8],
+    changes: &[(u64, Option<Vec<u8>>)],
+) -> Result<Vec<u8>, StoreError> {
+    let added: usize = changes
+        .iter()
+        .flat_map(|(_, lane)| lane)
+        .map(|lane| HEAD_BYTES + lane.len())
+        .sum();
     let mut edited = Vec::with_capacity(page.len() + added);
     for (hash, lane) in changes {
         let Around { before, after, .. } = around(page, *hash)?;

@@ -19,13 +19,19 @@ pub struct LogBounds {
 impl Queue {
     /// See [`LogBounds::base`].
     pub(crate) fn base(&self) -> u64 {
-        if self.may_replace_lost { 1 } else { self.log.map_or(self.former_last + 1, |log| log.base) }
+        if self.may_replace_lost {
+            1
+        } else {
+            self.log.map_or(self.former_last + 1, |log| log.base)
+        }
     }
 
     /// The positions whose offsets were left out after a data loss.
     pub(crate) fn gaps(&self) -> impl DoubleEndedIterator<Item = std::ops::Range<u64>> {
         let before_creation = self.may_replace_lost.then_some(1..self.former_last + 1);
-        before_creation.into_iter().chain(self.skipped.iter().map(|it| it.from..it.to))
+        before_creation
+            .into_iter()
+            .chain(self.skipped.iter().map(|it| it.from..it.to))
     }
 
     /// Its offsets, if nothing below the position `first` can be read.
@@ -33,7 +39,12 @@ impl Queue {
         let base = self.base();
         // Offsets jump only with the first record, or Kafka Streams would take an empty log for a backlog.
         if self.published_from(self.former_last + 1) == 0 {
-            return LogBounds { base, start: 0, stable: 0, end: 0 };
+            return LogBounds {
+                base,
+                start: 0,
+                stable: 0,
+                end: 0,
+            };
         }
         let mut first = first.max(self.log.map_or(0, |log| log.start.max(self.passed_to)));
         // A consumer that waits before a gap has missed nothing, so its offset must stay in range.
@@ -45,12 +56,20 @@ impl Queue {
         let start = first.saturating_sub(base);
         let [stable, end] =
             [self.stable_end(), self.next_position].map(|it| it.saturating_sub(base).max(start));
-        LogBounds { base, start, stable, end }
+        LogBounds {
+            base,
+            start,
+            stable,
+            end,
+        }
     }
 
     /// The position at which readers and subscriptions stop.
     pub(crate) fn stable_end(&self) -> u64 {
-        self.log.map(|log| log.undecided).filter(|first| *first != 0).unwrap_or(self.next_position)
+        self.log
+            .map(|log| log.undecided)
+            .filter(|first| *first != 0)
+            .unwrap_or(self.next_position)
     }
 }
 
@@ -144,7 +163,9 @@ pub(crate) struct LogChunk {
 
 impl LogChunk {
     pub(crate) fn is_removed(&self, nth: u64) -> bool {
-        self.removed.get(nth as usize / 8).is_some_and(|bits| bits >> (nth % 8) & 1 == 1)
+        self.removed
+            .get(nth as usize / 8)
+            .is_some_and(|bits| bits >> (nth % 8) & 1 == 1)
     }
 
     pub(crate) fn remove(&mut self, nth: u64) {
@@ -154,7 +175,10 @@ impl LogChunk {
     }
 
     pub(crate) fn removed_count(&self) -> u64 {
-        self.removed.iter().map(|bits| u64::from(bits.count_ones())).sum()
+        self.removed
+            .iter()
+            .map(|bits| u64::from(bits.count_ones()))
+            .sum()
     }
 }
 

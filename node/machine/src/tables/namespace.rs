@@ -103,10 +103,16 @@ impl Namespace {
 
     /// What counts against its byte quota.
     pub(crate) fn stored_bytes(&self) -> u64 {
-        [self.kv_bytes, self.record_bytes, self.pinned_bytes, self.topology_bytes, self.status_bytes]
-            .into_iter()
-            .chain([self.appender_bytes, self.failure_bytes])
-            .fold(self.bytes, u64::saturating_add)
+        [
+            self.kv_bytes,
+            self.record_bytes,
+            self.pinned_bytes,
+            self.topology_bytes,
+            self.status_bytes,
+        ]
+        .into_iter()
+        .chain([self.appender_bytes, self.failure_bytes])
+        .fold(self.bytes, u64::saturating_add)
     }
 
     /// The counters of keys and bytes, for records of idempotency keys or for the rest of the KV.
@@ -171,14 +177,34 @@ impl Ends {
 }
 
 impl From<Floor> for Ends {
-    fn from(Floor { position, token, version }: Floor) -> Self {
+    fn from(
+        Floor {
+            position,
+            token,
+            version,
+        }: Floor,
+    ) -> Self {
         let next = |last: u64| last + u64::from(last > 0);
-        Self { position: next(position), token: next(token), version }
+        Self {
+            position: next(position),
+            token: next(token),
+            version,
+        }
     }
 }
 
 impl From<Ends> for Floor {
-    fn from(Ends { position, token, version }: Ends) -> Self {
-        Self { position: position.saturating_sub(1), token: token.saturating_sub(1), version }
+    fn from(
+        Ends {
+            position,
+            token,
+            version,
+        }: Ends,
+    ) -> Self {
+        Self {
+            position: position.saturating_sub(1),
+            token: token.saturating_sub(1),
+            version,
+        }
     }
 }

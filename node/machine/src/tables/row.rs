@@ -217,8 +217,14 @@ impl Queue {
 
     /// How many messages were published from a position on.
     pub(crate) fn published_from(&self, position: u64) -> u64 {
-        let skipped = self.skipped.iter().map(|one| one.to.saturating_sub(one.from.max(position))).sum();
-        self.next_position.saturating_sub(position).saturating_sub(skipped)
+        let skipped = self
+            .skipped
+            .iter()
+            .map(|one| one.to.saturating_sub(one.from.max(position)))
+            .sum();
+        self.next_position
+            .saturating_sub(position)
+            .saturating_sub(skipped)
     }
 
     /// The subscription that has a seat.
@@ -413,11 +419,15 @@ pub(crate) struct ProducerRun {
 
 /// Decodes the value of a row.
 pub(crate) fn decode<T: Message + Default>(key: &[u8], value: Bytes) -> Result<T, StoreError> {
-    T::decode(value).map_err(|error| StoreError(format!("cannot decode the record at {key:02x?}: {error}")))
+    T::decode(value)
+        .map_err(|error| StoreError(format!("cannot decode the record at {key:02x?}: {error}")))
 }
 
 /// Reads and decodes a row.
-pub(crate) fn get<T: Message + Default>(rows: &impl Read, key: &Key) -> Result<Option<T>, StoreError> {
+pub(crate) fn get<T: Message + Default>(
+    rows: &impl Read,
+    key: &Key,
+) -> Result<Option<T>, StoreError> {
     rows.get(key)?.map(|value| decode(key, value)).transpose()
 }
 
@@ -427,7 +437,10 @@ pub(crate) fn get_u64(rows: &impl Read, key: &Key) -> Result<Option<u64>, StoreE
 }
 
 pub(crate) fn to_u64(value: &[u8]) -> Result<u64, StoreError> {
-    value.try_into().map(u64::from_be_bytes).map_err(|_| StoreError("an id record is not 8 bytes".into()))
+    value
+        .try_into()
+        .map(u64::from_be_bytes)
+        .map_err(|_| StoreError("an id record is not 8 bytes".into()))
 }
 
 /// The queue and its partitions in a row of [`super::Table::QueueName`].
@@ -440,14 +453,17 @@ pub(crate) fn to_queue_name(value: &[u8]) -> Result<(u64, u32), StoreError> {
 
 /// The reverse of [`to_queue_name`] for a partitioned queue.
 pub(crate) fn of_queue_name(queue: u64, partitions: u32) -> Bytes {
-    [&queue.to_be_bytes()[..], &partitions.to_be_bytes()].concat().into()
+    [&queue.to_be_bytes()[..], &partitions.to_be_bytes()]
+        .concat()
+        .into()
 }
 
 /// Reads a row that holds a subscription's id.
 pub(crate) fn get_u32(rows: &impl Read, key: &Key) -> Result<Option<u32>, StoreError> {
     let decode = |value: Bytes| {
-        let bytes: [u8; 4] =
-            value[..].try_into().map_err(|_| StoreError("an id record is not 4 bytes".into()))?;
+        let bytes: [u8; 4] = value[..]
+            .try_into()
+            .map_err(|_| StoreError("an id record is not 4 bytes".into()))?;
         Ok(u32::from_be_bytes(bytes))
     };
     rows.get(key)?.map(decode).transpose()

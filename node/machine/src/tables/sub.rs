@@ -153,8 +153,8 @@ impl Sub {
 
     /// Accounts for a consumer's change of role. One that comes or goes counts as shared.
     pub(crate) fn change_role(&mut self, from: Role, to: Role) {
-        self.passive =
-            (self.passive + u32::from(to == Role::Passive)).saturating_sub((from == Role::Passive).into());
+        self.passive = (self.passive + u32::from(to == Role::Passive))
+            .saturating_sub((from == Role::Passive).into());
         self.exclusive = to == Role::Exclusive || self.exclusive && from != Role::Exclusive;
     }
 
@@ -188,6 +188,10 @@ impl Sub {
 
     /// The position after the last that it has looked at, if the queue ends before `tail`.
     pub(crate) fn seen_end(&self, tail: u64) -> u64 {
-        if self.unseen_from == 0 { tail } else { self.unseen_from }
+        if self.unseen_from == 0 {
+            tail
+        } else {
+            self.unseen_from
+        }
     }
 }

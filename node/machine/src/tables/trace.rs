@@ -89,7 +89,11 @@ pub enum EventKind {
 impl Event {
     /// Whether it goes on where another one ends, and says the same.
     pub(crate) fn continues(&self, last: &Self) -> bool {
-        let token = if last.first_token == 0 { 0 } else { last.first_token.saturating_add(last.count) };
+        let token = if last.first_token == 0 {
+            0
+        } else {
+            last.first_token.saturating_add(last.count)
+        };
         last.first_position.saturating_add(last.count) == self.first_position
             && self.first_token == token
             && *self

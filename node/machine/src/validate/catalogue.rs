@@ -12,7 +12,12 @@ use crate::reply::Refusal;
 const NUMBER_MAX: u64 = 1 << 62;
 
 pub(crate) fn layout(layout: &Layout) -> Result<(), Refusal> {
-    at_most("layout", layout.encoded_len() as u64, LAYOUT_BYTES_MAX as u64, "bytes")
+    at_most(
+        "layout",
+        layout.encoded_len() as u64,
+        LAYOUT_BYTES_MAX as u64,
+        "bytes",
+    )
 }
 
 pub(crate) fn place_namespace(command: &PlaceNamespace) -> Result<(), Refusal> {
@@ -25,7 +30,12 @@ pub(crate) fn close_placement(command: &ClosePlacement) -> Result<(), Refusal> {
 }
 
 pub(crate) fn sync_catalogue(command: &SyncCatalogue) -> Result<(), Refusal> {
-    at_most("records", command.records() as u64, SYNC_RECORDS_MAX as u64, "records")?;
+    at_most(
+        "records",
+        command.records() as u64,
+        SYNC_RECORDS_MAX as u64,
+        "records",
+    )?;
     number("revision", command.revision)?;
     at_most("numbers_from", command.numbers_from, NUMBER_MAX, "")?;
     for copy in &command.users {
@@ -34,7 +44,12 @@ pub(crate) fn sync_catalogue(command: &SyncCatalogue) -> Result<(), Refusal> {
         number("revision", copy.revision)?;
     }
     for heir in &command.heirs {
-        at_most("grants", heir.grants.len() as u64, GRANTS_MAX as u64, "grants")?;
+        at_most(
+            "grants",
+            heir.grants.len() as u64,
+            GRANTS_MAX as u64,
+            "grants",
+        )?;
     }
     for placement in &command.placements {
         name(&placement.name)?;
@@ -55,9 +70,19 @@ fn name(name: &str) -> Result<(), Refusal> {
 }
 
 fn number(field: &'static str, number: u64) -> Result<(), Refusal> {
-    if (1..=NUMBER_MAX).contains(&number) { Ok(()) } else { invalid(field, "must be from 1 to 2^62") }
+    if (1..=NUMBER_MAX).contains(&number) {
+        Ok(())
+    } else {
+        invalid(field, "must be from 1 to 2^62")
+    }
 }
 
-fn floor(Floor { position, token, version }: Floor) -> Result<(), Refusal> {
+fn floor(
+    Floor {
+        position,
+        token,
+        version,
+    }: Floor,
+) -> Result<(), Refusal> {
     at_most("floor", position.max(token).max(version), NUMBER_MAX, "")
 }

@@ -7,9 +7,10 @@ use quorate_terms::pattern;
 use quorate_terms::routing::{PACKED_HEADERS, ROUTING_KEY_HEADER};
 
 use crate::limits::{
-    BODY_BYTES_MAX, CONTENT_TYPE_BYTES_MAX, DELAY_MS_MAX, FORWARD_HEADERS, HEADER_BYTES_MAX, HEADERS_MAX,
-    MESSAGE_ID_BYTES_MAX, MESSAGE_KEY_BYTES_MAX, OWN_HEADER_BYTES_MAX, PACKED_HEADER_BYTES_MAX, PRIORITY_MAX,
-    ROUTING_KEYS_MAX, SCHEDULE_HEADERS, SUBJECT_BYTES_MAX, TTL_MS_MAX,
+    BODY_BYTES_MAX, CONTENT_TYPE_BYTES_MAX, DELAY_MS_MAX, FORWARD_HEADERS, HEADER_BYTES_MAX,
+    HEADERS_MAX, MESSAGE_ID_BYTES_MAX, MESSAGE_KEY_BYTES_MAX, OWN_HEADER_BYTES_MAX,
+    PACKED_HEADER_BYTES_MAX, PRIORITY_MAX, ROUTING_KEYS_MAX, SCHEDULE_HEADERS, SUBJECT_BYTES_MAX,
+    TTL_MS_MAX,
 };
 use crate::message::{Header, Message, attributes};
 use crate::reply::Refusal;
@@ -33,7 +34,12 @@ pub fn admit(encoded: &Bytes, now_ms: impl FnOnce() -> u64) -> Result<u32, Refus
     };
     if encoded.len() > UNCOUNTED_BYTES_MAX {
         let fields = count_fields(encoded).map_err(unreadable)?;
-        Refusal::unless_at_most("headers", fields, HEADERS_MAX + FIELDS_MAX, "headers and other fields")?;
+        Refusal::unless_at_most(
+            "headers",
+            fields,
+            HEADERS_MAX + FIELDS_MAX,
+            "headers and other fields",
+        )?;
     }
     let message = Message::decode(encoded.clone()).map_err(unreadable)?;
     check(&message)?;
@@ -59,7 +65,12 @@ fn count_fields(mut encoded: &[u8]) -> Result<usize, prost::DecodeError> {
     let mut fields = 0;
     while !encoded.is_empty() {
         let (tag, wire_type) = prost::encoding::decode_key(&mut encoded)?;
-        prost::encoding::skip_field(wire_type, tag, &mut encoded, prost::encoding::DecodeContext::default())?;
+        prost::encoding::skip_field(
+            wire_type,
+            tag,
+            &mut encoded,
+            prost::encoding::DecodeContext::default(),
+        )?;
         fields += 1;
     }
     Ok(fields)
@@ -70,9 +81,16 @@ fn check(message: &Message) -> Result<(), Refusal> {
     Refusal::unless_at_most("id", message.id.len(), MESSAGE_ID_BYTES_MAX, "bytes")?;
     Refusal::unless_at_most("key", message.key.len(), MESSAGE_KEY_BYTES_MAX, "bytes")?;
     Refusal::unless_at_most("subject", message.subject.len(), SUBJECT_BYTES_MAX, "bytes")?;
-    pattern::check_subject(&message.subject)
-        .map_err(|problem| Refusal::Invalid { field: "subject", problem: problem.into() })?;
-    Refusal::unless_at_most("content_type", message.content_type.len(), CONTENT_TYPE_BYTES_MAX, "bytes")?;
+    pattern::check_subject(&message.subject).map_err(|problem| Refusal::Invalid {
+        field: "subject",
+        problem: problem.into(),
+    })?;
+    Refusal::unless_at_most(
+        "content_type",
+        message.content_type.len(),
+        CONTENT_TYPE_BYTES_MAX,
+        "bytes",
+    )?;
     check_headers(&message.headers)?;
     Refusal::unless_at_most("body", message.body.len(), BODY_BYTES_MAX, "bytes")?;
     Refusal::unless_at_most("delay_ms", message.delay_ms, DELAY_MS_MAX, "ms")?;
@@ -80,7 +98,10 @@ fn check(message: &Message) -> Result<(), Refusal> {
     Refusal::unless_at_most("priority", message.priority, PRIORITY_MAX, "")?;
     if message.delay_ms != 0 && message.deliver_at_ms != 0 {
         let problem = "delay_ms and deliver_at_ms are mutually exclusive";
-        return Err(Refusal::Invalid { field: "deliver_at_ms", problem: problem.into() });
+        return Err(Refusal::Invalid {
+            field: "deliver_at_ms",
+            problem: problem.into(),
+        });
     }
     Ok(())
 }
@@ -90,12 +111,25 @@ fn check_headers(headers: &[Header]) -> Result<(), Refusal> {
     let mut count = headers.len();
     let mut bytes = headers.iter().map(size).sum::<usize>();
     if count > HEADERS_MAX || bytes > HEADER_BYTES_MAX {
-        let own = FORWARD_HEADERS.iter().chain(&SCHEDULE_HEADERS).map(|name| (name, OWN_HEADER_BYTES_MAX));
-        for (name, longest) in own.chain(PACKED_HEADERS.iter().map(|name| (name, PACKED_HEADER_BYTES_MAX))) {
-            let own = headers.iter().find(|one| one.name == *name && one.value.len() <= longest);
+        let own = FORWARD_HEADERS
+            .iter()
+            .chain(&SCHEDULE_HEADERS)
+            .map(|name| (name, OWN_HEADER_BYTES_MAX));
+        for (name, longest) in own.chain(
+            PACKED_HEADERS
+                .iter()
+                .map(|name| (name, PACKED_HEADER_BYTES_MAX)),
+        ) {
+            let own = headers
+                .iter()
+                .find(|one| one.name == *name && one.value.len() <= longest);
             (count, bytes) = own.map_or((count, bytes), |own| (count - 1, bytes - size(own)));
         }
-        count -= headers.iter().filter(|one| one.name == ROUTING_KEY_HEADER).take(ROUTING_KEYS_MAX).count();
+        count -= headers
+            .iter()
+            .filter(|one| one.name == ROUTING_KEY_HEADER)
+            .take(ROUTING_KEYS_MAX)
+            .count();
     }
     Refusal::unless_at_most("headers", count, HEADERS_MAX, "headers")?;
     Refusal::unless_at_most("headers", bytes, HEADER_BYTES_MAX, "bytes including names")
@@ -109,11 +143,23 @@ mod tests {
 
     #[test]
     fn one_copy_of_each_system_header_is_exempt_from_limits() {
-        let header = |name: &str| Header { name: name.into(), value: "v".into() };
+        let header = |name: &str| Header {
+            name: name.into(),
+            value: "v".into(),
+        };
         let mut headers = vec![header("h"); HEADERS_MAX];
-        headers.extend(FORWARD_HEADERS.into_iter().chain(SCHEDULE_HEADERS).map(header));
+        headers.extend(
+            FORWARD_HEADERS
+                .into_iter()
+                .chain(SCHEDULE_HEADERS)
+                .map(header),
+        );
         let body = Bytes::from(vec![0; UNCOUNTED_BYTES_MAX]);
-        let mut message = Message { headers, body, ..Message::default() };
+        let mut message = Message {
+            headers,
+            body,
+            ..Message::default()
+        };
         assert_eq!(admit(&message.encode_to_vec().into(), || 0), Ok(0));
         message.headers.push(header(FORWARD_HEADERS[0]));
         assert!(admit(&message.encode_to_vec().into(), || 0).is_err());
@@ -121,17 +167,28 @@ mod tests {
 
     #[test]
     fn header_count_is_checked_before_parsing() {
-        let header = |at: usize| Header { name: format!("h{at}"), value: Bytes::new() };
+        let header = |at: usize| Header {
+            name: format!("h{at}"),
+            value: Bytes::new(),
+        };
         let of = |headers: usize| {
             let headers = (0..headers).map(header).collect();
             let body = Bytes::from(vec![0; UNCOUNTED_BYTES_MAX]);
-            let message = Message { headers, body, priority: 3, ..Message::default() };
+            let message = Message {
+                headers,
+                body,
+                priority: 3,
+                ..Message::default()
+            };
             Bytes::from(message.encode_to_vec())
         };
         assert_eq!(admit(&of(HEADERS_MAX), || 0), Ok(PRIORITISED));
         let refused = |encoded: &Bytes| admit(encoded, || 0).expect_err("too many");
         let over = |refusal: Refusal| match refusal {
-            Refusal::Invalid { problem: Problem::Over { found, limit, .. }, .. } => (found, limit),
+            Refusal::Invalid {
+                problem: Problem::Over { found, limit, .. },
+                ..
+            } => (found, limit),
             other => panic!("{other:?}"),
         };
         let most = HEADERS_MAX as u64;

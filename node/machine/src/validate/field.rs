@@ -5,11 +5,19 @@ use crate::names::Name;
 use crate::reply::{Problem, Refusal};
 
 pub(super) fn invalid(field: &'static str, problem: impl Into<Problem>) -> Result<(), Refusal> {
-    Err(Refusal::Invalid { field, problem: problem.into() })
+    Err(Refusal::Invalid {
+        field,
+        problem: problem.into(),
+    })
 }
 
 /// No more than so much of something.
-pub(super) fn at_most(field: &'static str, given: u64, most: u64, unit: &'static str) -> Result<(), Refusal> {
+pub(super) fn at_most(
+    field: &'static str,
+    given: u64,
+    most: u64,
+    unit: &'static str,
+) -> Result<(), Refusal> {
     Refusal::unless_at_most(field, given, most, unit)
 }
 
@@ -42,5 +50,7 @@ pub(super) fn message(position: u64, id: &str) -> Result<(), Refusal> {
 
 /// A value of an enumeration.
 pub(super) fn known<T: TryFrom<i32>>(field: &'static str, value: i32) -> Result<(), Refusal> {
-    T::try_from(value).map(drop).or_else(|_| invalid(field, format!("unknown value {value}")))
+    T::try_from(value)
+        .map(drop)
+        .or_else(|_| invalid(field, format!("unknown value {value}")))
 }

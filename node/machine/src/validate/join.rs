@@ -21,9 +21,18 @@ pub(crate) fn join(join: &Join) -> Result<(), Refusal> {
     }
     at_most("home", join.home.into(), (PARTITIONS_MAX - 1).into(), "")?;
     at_most("timeout_ms", join.timeout_ms, DELAY_MS_MAX, "ms")?;
-    at_most("event", join.event.len() as u64, EVENT_BYTES_MAX as u64, "bytes")?;
+    at_most(
+        "event",
+        join.event.len() as u64,
+        EVENT_BYTES_MAX as u64,
+        "bytes",
+    )?;
     let is_fan_in = matches!(join.kind(), JoinKind::Child | JoinKind::Timeout);
-    if !join.key.starts_with(if is_fan_in { FAN_IN_PREFIX } else { EVENT_PREFIX }) {
+    if !join.key.starts_with(if is_fan_in {
+        FAN_IN_PREFIX
+    } else {
+        EVENT_PREFIX
+    }) {
         return invalid("key", "does not fit the kind of step");
     }
     if is_fan_in {
@@ -37,13 +46,21 @@ pub(crate) fn join(join: &Join) -> Result<(), Refusal> {
         JoinKind::Timeout | JoinKind::Wait => KEPT_MESSAGE_BYTES_MAX,
     };
     Name::queue("queue", &join.queue)?;
-    at_most("message", join.message.len() as u64, bytes_max as u64, "bytes")?;
+    at_most(
+        "message",
+        join.message.len() as u64,
+        bytes_max as u64,
+        "bytes",
+    )?;
     let Ok(message) = Message::decode(join.message.clone()) else {
         return invalid("message", "cannot be decoded");
     };
     let is_delayed = message.delay_ms != 0 || message.deliver_at_ms != 0;
     if join.kind() == JoinKind::Wait && (message.id != join.key || is_delayed) {
-        return invalid("message", "a waiter's message has the key of its event as its id, and no delay");
+        return invalid(
+            "message",
+            "a waiter's message has the key of its event as its id, and no delay",
+        );
     }
     Ok(())
 }
@@ -52,5 +69,12 @@ fn within(field: &'static str, found: u32, min: u32, max: u32) -> Result<(), Ref
     if (min..=max).contains(&found) {
         return Ok(());
     }
-    invalid(field, Problem::NotWithin { found: found.into(), min: min.into(), max: max.into() })
+    invalid(
+        field,
+        Problem::NotWithin {
+            found: found.into(),
+            min: min.into(),
+            max: max.into(),
+        },
+    )
 }

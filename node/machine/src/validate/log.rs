@@ -11,7 +11,14 @@ use crate::reply::{Problem, Refusal};
 pub(crate) fn create_log(command: &CreateLog) -> Result<(), Refusal> {
     if !(1..=PARTITIONS_MAX).contains(&command.partitions) {
         let found = command.partitions.into();
-        return invalid("partitions", Problem::NotWithin { found, min: 1, max: PARTITIONS_MAX.into() });
+        return invalid(
+            "partitions",
+            Problem::NotWithin {
+                found,
+                min: 1,
+                max: PARTITIONS_MAX.into(),
+            },
+        );
     }
     queue(&command.namespace, "name", &command.name)?;
     settings(&command.settings)
@@ -23,7 +30,12 @@ pub(crate) fn update_log(command: &UpdateLog) -> Result<(), Refusal> {
 }
 
 fn settings(given: &LogSettings) -> Result<(), Refusal> {
-    at_most("settings", given.encoded_len() as u64, LOG_SETTINGS_BYTES_MAX as u64, "bytes")
+    at_most(
+        "settings",
+        given.encoded_len() as u64,
+        LOG_SETTINGS_BYTES_MAX as u64,
+        "bytes",
+    )
 }
 
 pub(crate) fn append(command: &Append) -> Result<(), Refusal> {
@@ -31,9 +43,19 @@ pub(crate) fn append(command: &Append) -> Result<(), Refusal> {
     if split(&command.namespace).1.is_none() {
         return invalid("namespace", "must name a partition");
     }
-    at_most("messages", command.lengths.len() as u64, APPEND_MESSAGES_MAX as u64, "messages in a batch")?;
+    at_most(
+        "messages",
+        command.lengths.len() as u64,
+        APPEND_MESSAGES_MAX as u64,
+        "messages in a batch",
+    )?;
     let size = super::messages::plain_size(&command.lengths, &command.messages)?;
-    at_most("sequence", command.sequence.map_or(0, |it| it.first.into()), i32::MAX as u64, "")?;
+    at_most(
+        "sequence",
+        command.sequence.map_or(0, |it| it.first.into()),
+        i32::MAX as u64,
+        "",
+    )?;
     let bytes: u64 = command.lengths.iter().copied().map(u64::from).sum();
     match command.lengths.is_empty() || bytes != size {
         true => invalid("lengths", "the batch has no messages, or wrong lengths"),

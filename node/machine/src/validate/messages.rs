@@ -6,7 +6,8 @@ use super::field::{at_most, invalid, queue};
 use crate::command::{Publish, Settle, SettleRange};
 use crate::compression;
 use crate::limits::{
-    PUBLISH_BYTES_MAX, PUBLISH_MESSAGES_MAX, REASON_BYTES_MAX, SETTLE_MESSAGES_MAX, SETTLE_RANGES_MAX,
+    PUBLISH_BYTES_MAX, PUBLISH_MESSAGES_MAX, REASON_BYTES_MAX, SETTLE_MESSAGES_MAX,
+    SETTLE_RANGES_MAX,
 };
 use crate::reply::Refusal;
 
@@ -23,8 +24,10 @@ pub(crate) fn publish(command: &Publish) -> Result<(), Refusal> {
 /// There are messages, not too many, and their lengths are those of the bytes.
 pub(super) fn batch(lengths: &[u32], messages: &Bytes) -> Result<(), Refusal> {
     if !(1..=PUBLISH_MESSAGES_MAX).contains(&lengths.len()) {
-        let problem =
-            format!("got {} messages, but a batch must have 1 to {PUBLISH_MESSAGES_MAX}", lengths.len());
+        let problem = format!(
+            "got {} messages, but a batch must have 1 to {PUBLISH_MESSAGES_MAX}",
+            lengths.len()
+        );
         return invalid("messages", problem);
     }
     let bytes = plain_size(lengths, messages)?;
@@ -38,7 +41,12 @@ pub(super) fn batch(lengths: &[u32], messages: &Bytes) -> Result<(), Refusal> {
 /// The size of a batch before compression, which is what its limit applies to.
 pub(super) fn plain_size(lengths: &[u32], messages: &Bytes) -> Result<u64, Refusal> {
     let bytes = compression::plain_bytes(messages) as u64;
-    at_most("messages", bytes, PUBLISH_BYTES_MAX as u64, "bytes in a batch")?;
+    at_most(
+        "messages",
+        bytes,
+        PUBLISH_BYTES_MAX as u64,
+        "bytes in a batch",
+    )?;
     if !compression::is_well_formed(lengths, messages) {
         invalid("messages", "the compressed batch is malformed")?;
     }
@@ -56,16 +64,39 @@ pub(super) fn ranges<'a>(
     field: &'static str,
     ranges: impl ExactSizeIterator<Item = &'a SettleRange>,
 ) -> Result<(), Refusal> {
-    at_most(field, ranges.len() as u64, SETTLE_RANGES_MAX as u64, "ranges")?;
+    at_most(
+        field,
+        ranges.len() as u64,
+        SETTLE_RANGES_MAX as u64,
+        "ranges",
+    )?;
     let messages = ranges.map(|range| u64::from(range.count)).sum();
     at_most(field, messages, SETTLE_MESSAGES_MAX, "messages")
 }
 
 /// Reasons that ranges may name: no more than there may be ranges.
 pub(super) fn reasons(reasons: &[String]) -> Result<(), Refusal> {
-    at_most("reasons", reasons.len() as u64, SETTLE_RANGES_MAX as u64, "reasons")?;
-    reasons.iter().map(|one| quorate_terms::failure::split(one)).try_for_each(|(reason, stack)| {
-        at_most("reason", reason.len() as u64, REASON_BYTES_MAX as u64, "bytes")?;
-        at_most("stack", stack.len() as u64, crate::limits::STACK_BYTES_MAX as u64, "bytes")
-    })
+    at_most(
+        "reasons",
+        reasons.len() as u64,
+        SETTLE_RANGES_MAX as u64,
+        "reasons",
+    )?;
+    reasons
+        .iter()
+        .map(|one| quorate_terms::failure::split(one))
+        .try_for_each(|(reason, stack)| {
+            at_most(
+                "reason",
+                reason.len() as u64,
+                REASON_BYTES_MAX as u64,
+                "bytes",
+            )?;
+            at_most(
+                "stack",
+                stack.len() as u64,
+                crate::limits::STACK_BYTES_MAX as u64,
+                "bytes",
+            )
+        })
 }

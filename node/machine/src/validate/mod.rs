@@ -30,11 +30,12 @@ pub(crate) use transact::transact;
 pub(crate) use user::put_user;
 
 use crate::command::{
-    Action, Attach, CreateQueue, CreateSub, Credit, OpenProducer, PutNamespace, RecordAudit, Reschedule,
-    Seek, Start, StartKind, Unpark, UpdateQueue, UpdateSub,
+    Action, Attach, CreateQueue, CreateSub, Credit, OpenProducer, PutNamespace, RecordAudit,
+    Reschedule, Seek, Start, StartKind, Unpark, UpdateQueue, UpdateSub,
 };
 use crate::limits::{
-    CONSUMER_LABEL_BYTES_MAX, CREDIT_MAX, MESSAGE_KEY_BYTES_MAX, NODE_NAME_BYTES_MAX, PRODUCER_HOLDER_BYTES,
+    CONSUMER_LABEL_BYTES_MAX, CREDIT_MAX, MESSAGE_KEY_BYTES_MAX, NODE_NAME_BYTES_MAX,
+    PRODUCER_HOLDER_BYTES,
 };
 use crate::names::{Name, ProducerName, SessionName};
 use crate::ops::{credit_bytes, session_timeout_ms, ttl_ms};
@@ -94,23 +95,46 @@ pub(crate) fn open_producer(command: &OpenProducer) -> Result<(), Refusal> {
     ProducerName::of(&command.session)?;
     let given = command.holder.len();
     if given != PRODUCER_HOLDER_BYTES {
-        return invalid("holder", format!("got {given} bytes, must be {PRODUCER_HOLDER_BYTES}"));
+        return invalid(
+            "holder",
+            format!("got {given} bytes, must be {PRODUCER_HOLDER_BYTES}"),
+        );
     }
     ttl_ms(command.ttl_ms).map(drop)
 }
 
 pub(crate) fn attach(command: &Attach) -> Result<(), Refusal> {
-    sub(&command.namespace, &command.queue, "subscription", &command.subscription)?;
+    sub(
+        &command.namespace,
+        &command.queue,
+        "subscription",
+        &command.subscription,
+    )?;
     field::known::<crate::command::Role>("role", command.role)?;
     SessionName::of(&command.session)?;
-    at_most("name", command.name.len() as u64, CONSUMER_LABEL_BYTES_MAX as u64, "bytes")?;
-    at_most("credit", command.credit.into(), CREDIT_MAX.into(), "messages")?;
+    at_most(
+        "name",
+        command.name.len() as u64,
+        CONSUMER_LABEL_BYTES_MAX as u64,
+        "bytes",
+    )?;
+    at_most(
+        "credit",
+        command.credit.into(),
+        CREDIT_MAX.into(),
+        "messages",
+    )?;
     credit_bytes(command.credit_bytes)?;
     session_timeout_ms(command.session_timeout_ms).map(drop)
 }
 
 pub(crate) fn credit(command: &Credit) -> Result<(), Refusal> {
-    at_most("credit", command.credit.into(), CREDIT_MAX.into(), "messages")
+    at_most(
+        "credit",
+        command.credit.into(),
+        CREDIT_MAX.into(),
+        "messages",
+    )
 }
 
 pub(crate) fn reschedule(command: &Reschedule) -> Result<(), Refusal> {
@@ -119,18 +143,34 @@ pub(crate) fn reschedule(command: &Reschedule) -> Result<(), Refusal> {
 }
 
 pub(crate) fn unpark(command: &Unpark) -> Result<(), Refusal> {
-    sub(&command.namespace, &command.queue, "subscription", &command.subscription)?;
-    if !matches!(Action::try_from(command.action), Ok(Action::Redrive | Action::Discard)) {
+    sub(
+        &command.namespace,
+        &command.queue,
+        "subscription",
+        &command.subscription,
+    )?;
+    if !matches!(
+        Action::try_from(command.action),
+        Ok(Action::Redrive | Action::Discard)
+    ) {
         return invalid("action", "unknown value");
     }
     let selector = &command.selector;
     let from = selector.from_position;
     let to = selector.to_position;
     if to != 0 && from > to {
-        return invalid("selector", format!("start position {from} is after end position {to}"));
+        return invalid(
+            "selector",
+            format!("start position {from} is after end position {to}"),
+        );
     }
     let key_bytes = selector.key.as_ref().map_or(0, |key| key.len() as u64);
-    at_most("selector", key_bytes, MESSAGE_KEY_BYTES_MAX as u64, "bytes of a key")?;
+    at_most(
+        "selector",
+        key_bytes,
+        MESSAGE_KEY_BYTES_MAX as u64,
+        "bytes of a key",
+    )?;
     filter::check(selector.filter.as_ref()).map(drop)
 }
 
@@ -140,5 +180,10 @@ pub(crate) fn seek(command: &Seek) -> Result<(), Refusal> {
 }
 
 pub(crate) fn record_audit(command: &RecordAudit) -> Result<(), Refusal> {
-    at_most("subject", command.subject.len() as u64, NODE_NAME_BYTES_MAX as u64, "bytes")
+    at_most(
+        "subject",
+        command.subject.len() as u64,
+        NODE_NAME_BYTES_MAX as u64,
+        "bytes",
+    )
 }

@@ -11,7 +11,14 @@ use crate::reply::{Problem, Refusal};
 pub(crate) fn partition_queue(command: &PartitionQueue) -> Result<(), Refusal> {
     if !(2..=PARTITIONS_MAX).contains(&command.partitions) {
         let found = command.partitions.into();
-        return invalid("partitions", Problem::NotWithin { found, min: 2, max: PARTITIONS_MAX.into() });
+        return invalid(
+            "partitions",
+            Problem::NotWithin {
+                found,
+                min: 2,
+                max: PARTITIONS_MAX.into(),
+            },
+        );
     }
     match command.raises {
         true => queue(&command.create.namespace, "name", &command.create.name),
@@ -34,27 +41,49 @@ pub(crate) fn relay(command: &Relay) -> Result<(), Refusal> {
     if !is_fit {
         return invalid("cargo", "does not fit the partition or the queue");
     }
-    at_most("parcels", command.parcels.len() as u64, RELAY_PARCELS_MAX as u64, "parcels")?;
+    at_most(
+        "parcels",
+        command.parcels.len() as u64,
+        RELAY_PARCELS_MAX as u64,
+        "parcels",
+    )?;
     command.parcels.iter().try_for_each(|parcel| {
         at_most("number", parcel.number, u64::MAX / 2, "")?;
         // A dead letter has more headers than its original, so it may exceed the size of a publish.
-        let is_whole =
-            parcel.lengths.iter().map(|length| *length as usize).sum::<usize>() == parcel.messages.len();
+        let is_whole = parcel
+            .lengths
+            .iter()
+            .map(|length| *length as usize)
+            .sum::<usize>()
+            == parcel.messages.len();
         match is_whole && (1..=PUBLISH_MESSAGES_MAX).contains(&parcel.lengths.len()) {
             true => Ok(()),
-            false => invalid("parcels", "a parcel has no messages, too many, or wrong lengths"),
+            false => invalid(
+                "parcels",
+                "a parcel has no messages, too many, or wrong lengths",
+            ),
         }
     })
 }
 
 pub(crate) fn trim_relayed(command: &TrimRelayed) -> Result<(), Refusal> {
-    at_most("numbers", command.numbers.len() as u64, RELAY_PARCELS_MAX as u64, "parcels")
+    at_most(
+        "numbers",
+        command.numbers.len() as u64,
+        RELAY_PARCELS_MAX as u64,
+        "parcels",
+    )
 }
 
 pub(crate) fn avoid_partitions(command: &AvoidPartitions) -> Result<(), Refusal> {
     namespace(&command.namespace)?;
     let ascend = command.partitions.is_sorted_by(|one, next| one < next);
-    if !ascend || command.partitions.last().is_some_and(|last| *last >= PARTITIONS_MAX) {
+    if !ascend
+        || command
+            .partitions
+            .last()
+            .is_some_and(|last| *last >= PARTITIONS_MAX)
+    {
         return invalid("partitions", "must ascend, and be possible partitions");
     }
     Ok(())

@@ -6,14 +6,25 @@ use crate::limits::{LABEL_BYTES_MAX, LABELS_MAX, PRIORITY_MAX, ROUTING_KEY_BYTES
 use crate::names::check_queue_name;
 use crate::reply::Refusal;
 
-pub(crate) fn declare_queue(DeclareQueue { create, options, .. }: &DeclareQueue) -> Result<(), Refusal> {
+pub(crate) fn declare_queue(
+    DeclareQueue {
+        create, options, ..
+    }: &DeclareQueue,
+) -> Result<(), Refusal> {
     super::create_queue(create)?;
     labels(&options.labels)?;
     at_most("expires_ms", options.expires_ms, TTL_MS_MAX, "ms")?;
-    at_most("max_priority", options.max_priority.into(), PRIORITY_MAX.into(), "")?;
+    at_most(
+        "max_priority",
+        options.max_priority.into(),
+        PRIORITY_MAX.into(),
+        "",
+    )?;
     key("key_header", options.key_header())?;
     key("id_header", options.id_header())?;
-    let Some(dead_letter) = &options.dead_letter else { return Ok(()) };
+    let Some(dead_letter) = &options.dead_letter else {
+        return Ok(());
+    };
     optional_name("dead_letter", &dead_letter.exchange)?;
     key("dead_letter", dead_letter.routing_key())
 }
@@ -25,16 +36,30 @@ pub(crate) fn declare_exchange(command: &DeclareExchange) -> Result<(), Refusal>
     labels(&command.exchange.labels)
 }
 
-pub(crate) fn bind(Bind { namespace, binding, .. }: &Bind) -> Result<(), Refusal> {
+pub(crate) fn bind(
+    Bind {
+        namespace, binding, ..
+    }: &Bind,
+) -> Result<(), Refusal> {
     queue(namespace, "source", &binding.source)?;
     check_queue_name("target", &binding.target)?;
     key("key", &binding.key)?;
     labels(&binding.labels)?;
-    pairs("headers", binding.headers.iter().map(|rule| rule.name.len() + rule.value().len()))
+    pairs(
+        "headers",
+        binding
+            .headers
+            .iter()
+            .map(|rule| rule.name.len() + rule.value().len()),
+    )
 }
 
 fn optional_name(field: &'static str, name: &str) -> Result<(), Refusal> {
-    if name.is_empty() { Ok(()) } else { check_queue_name(field, name) }
+    if name.is_empty() {
+        Ok(())
+    } else {
+        check_queue_name(field, name)
+    }
 }
 
 fn key(field: &'static str, key: &str) -> Result<(), Refusal> {
@@ -42,7 +67,12 @@ fn key(field: &'static str, key: &str) -> Result<(), Refusal> {
 }
 
 fn labels(labels: &[Label]) -> Result<(), Refusal> {
-    pairs("labels", labels.iter().map(|label| label.name.len() + label.value.len()))
+    pairs(
+        "labels",
+        labels
+            .iter()
+            .map(|label| label.name.len() + label.value.len()),
+    )
 }
 
 fn pairs(field: &'static str, sizes: impl ExactSizeIterator<Item = usize>) -> Result<(), Refusal> {

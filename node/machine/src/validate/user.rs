@@ -8,7 +8,8 @@ use quorate_terms::pattern;
 use super::field::{at_most, invalid};
 use crate::command::{ApiToken, Grant, Permission, PutUser, Resource};
 use crate::limits::{
-    GRANTS_MAX, KV_KEY_BYTES_MAX, PASSWORD_HASH_BYTES_MAX, TOKEN_HASH_BYTES, TOKENS_MAX, USER_BYTES_MAX,
+    GRANTS_MAX, KV_KEY_BYTES_MAX, PASSWORD_HASH_BYTES_MAX, TOKEN_HASH_BYTES, TOKENS_MAX,
+    USER_BYTES_MAX,
 };
 use crate::names::{Name, UserName};
 use crate::reply::Refusal;
@@ -20,17 +21,36 @@ pub(crate) fn put_user(command: &PutUser) -> Result<(), Refusal> {
 pub(super) fn user(name: &str, user: Option<&crate::command::User>) -> Result<(), Refusal> {
     UserName::of(name)?;
     let Some(user) = user else { return Ok(()) };
-    at_most("user", user.encoded_len() as u64, USER_BYTES_MAX as u64, "bytes")?;
+    at_most(
+        "user",
+        user.encoded_len() as u64,
+        USER_BYTES_MAX as u64,
+        "bytes",
+    )?;
     at_most(
         "password",
         user.password.len() as u64,
         PASSWORD_HASH_BYTES_MAX as u64,
         "bytes in a password hash",
     )?;
-    at_most("tokens", user.tokens.len() as u64, TOKENS_MAX as u64, "tokens")?;
-    at_most("grants", user.grants.len() as u64, GRANTS_MAX as u64, "grants")?;
+    at_most(
+        "tokens",
+        user.tokens.len() as u64,
+        TOKENS_MAX as u64,
+        "tokens",
+    )?;
+    at_most(
+        "grants",
+        user.grants.len() as u64,
+        GRANTS_MAX as u64,
+        "grants",
+    )?;
     user.tokens.iter().try_for_each(token)?;
-    let names: BTreeSet<&str> = user.tokens.iter().map(|token| token.name.as_str()).collect();
+    let names: BTreeSet<&str> = user
+        .tokens
+        .iter()
+        .map(|token| token.name.as_str())
+        .collect();
     if names.len() != user.tokens.len() {
         return invalid("tokens", "token names must be unique");
     }
@@ -42,7 +62,10 @@ fn token(token: &ApiToken) -> Result<(), Refusal> {
     if token.hash.len() != TOKEN_HASH_BYTES {
         return invalid(
             "tokens",
-            format!("a token hash must be {TOKEN_HASH_BYTES} bytes, got {}", token.hash.len()),
+            format!(
+                "a token hash must be {TOKEN_HASH_BYTES} bytes, got {}",
+                token.hash.len()
+            ),
         );
     }
     Ok(())
@@ -53,16 +76,23 @@ fn grant(grant: &Grant) -> Result<(), Refusal> {
         Name::of("namespace", &grant.namespace)?;
     }
     let permissions: BTreeSet<i32> = grant.permissions.iter().copied().collect();
-    let is_known =
-        |one: &i32| matches!(Permission::try_from(*one), Ok(known) if known != Permission::Unspecified);
+    let is_known = |one: &i32| matches!(Permission::try_from(*one), Ok(known) if known != Permission::Unspecified);
     if permissions.is_empty()
         || permissions.len() != grant.permissions.len()
         || !permissions.iter().all(is_known)
     {
-        return invalid("permissions", "must list one or more known permissions, without duplicates");
+        return invalid(
+            "permissions",
+            "must list one or more known permissions, without duplicates",
+        );
     }
-    if grant.gives(Permission::Admin) && (grant.resource != Resource::Queue as i32 || grant.pattern != "*") {
-        return invalid("pattern", "admin applies to a whole namespace, so the pattern must be *");
+    if grant.gives(Permission::Admin)
+        && (grant.resource != Resource::Queue as i32 || grant.pattern != "*")
+    {
+        return invalid(
+            "pattern",
+            "admin applies to a whole namespace, so the pattern must be *",
+        );
     }
     match Resource::try_from(grant.resource) {
         Ok(Resource::Subject) if grant.pattern.is_empty() => {
@@ -75,8 +105,9 @@ fn grant(grant: &Grant) -> Result<(), Refusal> {
         Ok(Resource::Queue | Resource::Key) => {
             let name = grant.pattern.strip_suffix('*').unwrap_or(&grant.pattern);
             if grant.pattern.is_empty() || name.len() > KV_KEY_BYTES_MAX || name.contains('*') {
-                let rule =
-                    format!("must be a name, or a prefix followed by *, of at most {KV_KEY_BYTES_MAX} bytes");
+                let rule = format!(
+                    "must be a name, or a prefix followed by *, of at most {KV_KEY_BYTES_MAX} bytes"
+                );
                 return invalid("pattern", rule);
             }
             Ok(())

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quorate_machine::command::{
-    Action, Attach, Credit, Detach, Op, Outcome, Pause, PutNamespace, Quotas, Selector, Settle, SettleRange,
-    Tick, Unpark,
+    Action, Attach, Credit, Detach, Op, Outcome, Pause, PutNamespace, Quotas, Selector, Settle,
+    SettleRange, Tick, Unpark,
 };
 use quorate_machine::limits::ENTRY_ROWS;
 use quorate_machine::read::{self, NamespaceInfo, Obstacle, Stat};
@@ -62,8 +62,12 @@ pub fn after(entries: &[Entry]) -> Result<MemoryStore, String> {
             verbs.push(op);
         }
         naive.end();
-        apply_within(&mut store, &encoded(quorate_machine::FORMAT_VERSION, clock_ms, &verbs), ENTRY_ROWS)
-            .map_err(|error| error.to_string())?;
+        apply_within(
+            &mut store,
+            &encoded(quorate_machine::FORMAT_VERSION, clock_ms, &verbs),
+            ENTRY_ROWS,
+        )
+        .map_err(|error| error.to_string())?;
     }
     Ok(store)
 }
@@ -74,9 +78,16 @@ type Of<'a> = (&'a str, &'a str, &'a str);
 impl Cured {
     pub fn new(store: MemoryStore) -> Result<Self, String> {
         let clock_ms = read::now_ms(&store).map_err(|error| error.to_string())?;
-        let mut cured = Self { store, clock_ms, next_deadline_ms: None, sessions: 100, met: BTreeMap::new() };
+        let mut cured = Self {
+            store,
+            clock_ms,
+            next_deadline_ms: None,
+            sessions: 100,
+            met: BTreeMap::new(),
+        };
         // Nobody is kept out by a quota.
-        let (namespaces, _) = read::namespaces(&cured.store, "", 0).map_err(|error| error.to_string())?;
+        let (namespaces, _) =
+            read::namespaces(&cured.store, "", 0).map_err(|error| error.to_string())?;
         for NamespaceInfo { name, revision, .. } in namespaces {
             cured.entry(Op::PutNamespace(PutNamespace {
                 name,
@@ -109,11 +120,14 @@ impl Cured {
     /// Empties every subscription there is.
     pub fn empty_all(&mut self) -> Result<(), String> {
         for namespace in ["default", "shop"] {
-            let Ok((queues, _)) = read::queues(&self.store, namespace, "", 0) else { continue };
+            let Ok((queues, _)) = read::queues(&self.store, namespace, "", 0) else {
+                continue;
+            };
             for queue in queues {
-                let subs =
-                    read::subs(&self.store, namespace, &queue.name).map_err(|error| error.to_string())?;
-                subs.iter().try_for_each(|sub| self.empty((namespace, &queue.name, &sub.name)))?;
+                let subs = read::subs(&self.store, namespace, &queue.name)
+                    .map_err(|error| error.to_string())?;
+                subs.iter()
+                    .try_for_each(|sub| self.empty((namespace, &queue.name, &sub.name)))?;
             }
         }
         Ok(())
@@ -128,24 +142,39 @@ impl Cured {
             }
             let first = obstacles.first().cloned();
             let name = format!("{first:?}");
-            let name = name.split(['(', ' ', ')']).nth(1).unwrap_or_default().to_owned();
+            let name = name
+                .split(['(', ' ', ')'])
+                .nth(1)
+                .unwrap_or_default()
+                .to_owned();
             *self.met.entry(name).or_default() += 1;
             self.cure(of, first.as_ref())?;
             let same = |now: &(Vec<Obstacle>, Stat)| {
                 now.0.first() == first.as_ref()
-                    && Stat { oldest_age_ms: 0, ..now.1 } == Stat { oldest_age_ms: 0, ..stat }
+                    && Stat {
+                        oldest_age_ms: 0,
+                        ..now.1
+                    } == Stat {
+                        oldest_age_ms: 0,
+                        ..stat
+                    }
             };
             let mut ticks = 0;
             while same(&self.look(of)?) {
                 ticks += 1;
                 if ticks > TICKS_MAX {
-                    return Err(format!("{of:?}: {first:?} is cured, and it stays: {stat:?}, {obstacles:?}"));
+                    return Err(format!(
+                        "{of:?}: {first:?} is cured, and it stays: {stat:?}, {obstacles:?}"
+                    ));
                 }
                 self.clock_ms = self.clock_ms.max(self.next_deadline_ms.unwrap_or(0)) + 1;
                 self.entry(Op::Tick(Tick {}))?;
             }
         }
-        Err(format!("{of:?} does not come to its end: {:?}", self.look(of)?))
+        Err(format!(
+            "{of:?} does not come to its end: {:?}",
+            self.look(of)?
+        ))
     }
 
     fn cure(&mut self, of: Of<'_>, obstacle: Option<&Obstacle>) -> Result<(), String> {
@@ -153,20 +182,35 @@ impl Cured {
         let queue = of.1.to_owned();
         let name = of.2.to_owned();
         match obstacle {
-            Some(Obstacle::Paused { .. }) => {
-                self.entry(Op::Pause(Pause { namespace, queue, name, paused: false })).map(drop)
-            }
+            Some(Obstacle::Paused { .. }) => self
+                .entry(Op::Pause(Pause {
+                    namespace,
+                    queue,
+                    name,
+                    paused: false,
+                }))
+                .map(drop),
             Some(Obstacle::NoConsumer { .. }) => {
                 self.sessions += 1;
                 let session = Bytes::from(vec![self.sessions; 16]);
-                let attach =
-                    Attach { namespace, queue, subscription: name, session, credit: 3, ..Attach::default() };
+                let attach = Attach {
+                    namespace,
+                    queue,
+                    subscription: name,
+                    session,
+                    credit: 3,
+                    ..Attach::default()
+                };
                 self.entry(Op::Attach(attach)).map(drop)
             }
             Some(Obstacle::Away { .. }) => self.each(of, |consumer| {
                 let id = consumer.consumer;
                 let generation = consumer.generation;
-                consumer.is_away.then_some(Op::Detach(Detach { consumer: id, generation, died: false }))
+                consumer.is_away.then_some(Op::Detach(Detach {
+                    consumer: id,
+                    generation,
+                    died: false,
+                }))
             }),
             Some(
                 Obstacle::Active { .. }
@@ -180,11 +224,18 @@ impl Cured {
                 self.each(of, |consumer| {
                     let id = consumer.consumer;
                     let generation = consumer.generation;
-                    let more = Credit { consumer: id, generation, credit: 5, away: 0 };
+                    let more = Credit {
+                        consumer: id,
+                        generation,
+                        credit: 5,
+                        away: 0,
+                    };
                     (consumer.credit == 0 && !consumer.is_away).then_some(Op::Credit(more))
                 })
             }
-            Some(Obstacle::Blocked { .. } | Obstacle::KeyParked { .. } | Obstacle::Parked { .. }) => {
+            Some(
+                Obstacle::Blocked { .. } | Obstacle::KeyParked { .. } | Obstacle::Parked { .. },
+            ) => {
                 let unpark = Unpark {
                     namespace,
                     queue,
@@ -216,7 +267,8 @@ impl Cured {
         let consumers =
             read::consumers_of(&self.store, of.0, of.1, of.2).map_err(|error| error.to_string())?;
         for consumer in consumers {
-            let held = read::held(&self.store, consumer.consumer).map_err(|error| error.to_string())?;
+            let held =
+                read::held(&self.store, consumer.consumer).map_err(|error| error.to_string())?;
             let ranges = held.leases.iter().map(|lease| SettleRange {
                 first_position: lease.first_position,
                 count: lease.count,
@@ -225,8 +277,11 @@ impl Cured {
                 delay_ms: 0,
                 reason: 0,
             });
-            let settle =
-                Settle { consumer: consumer.consumer, ranges: ranges.collect(), reasons: Vec::new() };
+            let settle = Settle {
+                consumer: consumer.consumer,
+                ranges: ranges.collect(),
+                reasons: Vec::new(),
+            };
             if !settle.ranges.is_empty() {
                 self.entry(Op::Settle(settle))?;
             }
@@ -234,9 +289,16 @@ impl Cured {
         Ok(())
     }
 
-    fn each(&mut self, of: Of<'_>, act: impl Fn(&read::ConsumerInfo) -> Option<Op>) -> Result<(), String> {
+    fn each(
+        &mut self,
+        of: Of<'_>,
+        act: impl Fn(&read::ConsumerInfo) -> Option<Op>,
+    ) -> Result<(), String> {
         let consumers =
             read::consumers_of(&self.store, of.0, of.1, of.2).map_err(|error| error.to_string())?;
-        consumers.iter().filter_map(act).try_for_each(|op| self.entry(op).map(drop))
+        consumers
+            .iter()
+            .filter_map(act)
+            .try_for_each(|op| self.entry(op).map(drop))
     }
 }

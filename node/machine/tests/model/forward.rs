@@ -13,7 +13,10 @@ use crate::tally::add;
 pub fn usual(queue: usize, sub: usize) -> Forward {
     match (queue, sub) {
         (1 | 2, 0) => rules(&QUEUES[..queue], queue + 1),
-        (0..=2, 1..) => rules(&[QUEUES[(queue + 1) % 3], QUEUES[(queue + 2) % 3]], queue + sub),
+        (0..=2, 1..) => rules(
+            &[QUEUES[(queue + 1) % 3], QUEUES[(queue + 2) % 3]],
+            queue + sub,
+        ),
         _ => Forward::default(),
     }
 }
@@ -24,12 +27,23 @@ fn rules(queues: &[&str], share: usize) -> Forward {
         3 => String::new(),
         other => queues[other % queues.len()].into(),
     };
-    Forward { exhausted: to(0), parked: to(1), expired: to(2), dropped: to(3) }
+    Forward {
+        exhausted: to(0),
+        parked: to(1),
+        expired: to(2),
+        dropped: to(3),
+    }
 }
 
 /// What a subscription forwards after an update: mostly what it did, or to any queue that is there, so that
 /// messages go round until they came from where they are to go.
-pub fn updated(naive: &Naive, queue: usize, share: usize, spoilt: Spoilt, known: Option<&Sub>) -> Forward {
+pub fn updated(
+    naive: &Naive,
+    queue: usize,
+    share: usize,
+    spoilt: Spoilt,
+    known: Option<&Sub>,
+) -> Forward {
     let there = |other: &&str| *other != QUEUES[queue] && naive.queues.contains_key(*other);
     let others: Vec<&str> = QUEUES[..5].iter().rev().copied().filter(there).collect();
     let good = match (share % 5, known) {

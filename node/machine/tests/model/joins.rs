@@ -12,18 +12,49 @@ use crate::ops::QUEUES;
 pub fn joins() -> impl Strategy<Value = Vec<Join>> {
     use JoinKind::{Child, Signal, Timeout, Wait};
     let kind = select(&[Child, Child, Child, Timeout, Wait, Wait, Signal, Signal][..]);
-    let one = (kind, 0..3u8, 0..2u32, 0..3usize, 1..900u64, select(&["", "a", "b"][..]));
+    let one = (
+        kind,
+        0..3u8,
+        0..2u32,
+        0..3usize,
+        1..900u64,
+        select(&["", "a", "b"][..]),
+    );
     let one = one.prop_map(|(kind, name, index, queue, timeout_ms, key)| {
         let is_event = matches!(kind, Wait | Signal);
         let name = format!("{}/{name}", if is_event { "event" } else { "fan-in" });
-        let id = if is_event { name.clone() } else { String::new() };
-        let join = Join { key: name, kind: kind.into(), ..Join::default() };
+        let id = if is_event {
+            name.clone()
+        } else {
+            String::new()
+        };
+        let join = Join {
+            key: name,
+            kind: kind.into(),
+            ..Join::default()
+        };
         if kind == Signal {
-            return Join { event: index.to_string(), ..join };
+            return Join {
+                event: index.to_string(),
+                ..join
+            };
         }
-        let message = Message { id, key: key.into(), ..Message::default() }.encode_to_vec().into();
+        let message = Message {
+            id,
+            key: key.into(),
+            ..Message::default()
+        }
+        .encode_to_vec()
+        .into();
         let timeout_ms = if kind == Child { 0 } else { timeout_ms };
-        Join { index, of: 2, timeout_ms, queue: QUEUES[queue].into(), message, ..join }
+        Join {
+            index,
+            of: 2,
+            timeout_ms,
+            queue: QUEUES[queue].into(),
+            message,
+            ..join
+        }
     });
     prop::collection::vec(one, 1..3)
 }

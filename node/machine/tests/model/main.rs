@@ -49,8 +49,14 @@ const CASES_COUNTED: usize = 2000;
 const RETENTION_SWEEP: [u8; 2] = [Table::Garbage as u8, 5];
 
 fn cases() -> u32 {
-    let given = |name| std::env::var(name).ok().and_then(|cases| cases.parse().ok());
-    given("QUORATE_CASES").or_else(|| given("PROPTEST_CASES")).unwrap_or(128)
+    let given = |name| {
+        std::env::var(name)
+            .ok()
+            .and_then(|cases| cases.parse().ok())
+    };
+    given("QUORATE_CASES")
+        .or_else(|| given("PROPTEST_CASES"))
+        .unwrap_or(128)
 }
 
 /// All rows as one byte string, and back: what a snapshot does.
@@ -87,8 +93,16 @@ fn entry() -> impl Strategy<Value = Entry> {
         1 => 400i64..4000,
         1 => -500i64..0,
     ];
-    (advance_ms, prop::bool::weighted(0.1), prop::collection::vec(ops::op(), 1..6))
-        .prop_map(|(advance_ms, rebuild, ops)| Entry { advance_ms, rebuild, ops })
+    (
+        advance_ms,
+        prop::bool::weighted(0.1),
+        prop::collection::vec(ops::op(), 1..6),
+    )
+        .prop_map(|(advance_ms, rebuild, ops)| Entry {
+            advance_ms,
+            rebuild,
+            ops,
+        })
 }
 
 /// Mostly entries as they come; now and then a few in which somebody fails with whatever it holds, again and
@@ -99,8 +113,16 @@ fn entries() -> impl Strategy<Value = Vec<Entry>> {
         rebuild: false,
         ops: ops::setup(retain),
     });
-    let failing = (ops::failing(), 2usize..24)
-        .prop_map(|(ops, times)| vec![Entry { advance_ms: 160, rebuild: false, ops }; times]);
+    let failing = (ops::failing(), 2usize..24).prop_map(|(ops, times)| {
+        vec![
+            Entry {
+                advance_ms: 160,
+                rebuild: false,
+                ops
+            };
+            times
+        ]
+    });
     let some = prop_oneof![30 => entry().prop_map(|entry| vec![entry]), 1 => failing];
     (setup, prop::collection::vec(some, 1..40)).prop_map(|(setup, all)| {
         let rest = all.into_iter().flatten();
@@ -132,7 +154,10 @@ fn with_options(entries: BoxedStrategy<Vec<Entry>>) -> impl Strategy<Value = Vec
     let more = prop::collection::vec(prop::collection::vec(options::op(), 0..4), 0..40);
     (entries, first, more).prop_map(|(mut entries, first, more)| {
         entries[0].ops.extend(first);
-        entries[1..].iter_mut().zip(more).for_each(|(entry, ops)| drop(entry.ops.splice(..0, ops)));
+        entries[1..]
+            .iter_mut()
+            .zip(more)
+            .for_each(|(entry, ops)| drop(entry.ops.splice(..0, ops)));
         entries
     })
 }
@@ -148,7 +173,13 @@ fn encoded(version: u32, clock_ms: u64, verbs: &[Op]) -> Bytes {
         let mut command = Measured::of(op.clone()).expect("it is short");
         let setting = [Compression::None, Compression::Lz4, Compression::Zstd][(nth % 3) as usize];
         if version >= OUTBOXES && op.validate().is_ok() {
-            command.compress(Policy { block_bytes: 60, ..Policy::EVERYTHING }, |_, _, _| setting);
+            command.compress(
+                Policy {
+                    block_bytes: 60,
+                    ..Policy::EVERYTHING
+                },
+                |_, _, _| setting,
+            );
         }
         command
     });
@@ -181,11 +212,17 @@ impl Machine {
     /// Before an entry: its first command is refused if that is foreseen, and as everybody would if it is
     /// unlawful.
     fn prechecks(&self, op: &Op, expected: &Outcome, tally: &mut Tally) -> Result<(), String> {
-        let foreseen = op.precheck(&self.store).map_err(|error| format!("the store failed: {error}"))?;
+        let foreseen = op
+            .precheck(&self.store)
+            .map_err(|error| format!("the store failed: {error}"))?;
         *tally.entry("foreseen").or_default() += u64::from(foreseen.is_some());
         let invalid = op.validate().err().map(Err);
-        if let Some(invalid) = invalid.filter(|invalid| view::reply(invalid) != view::reply(expected)) {
-            return Err(format!("it is {invalid:?}, and the model says {expected:?}"));
+        if let Some(invalid) =
+            invalid.filter(|invalid| view::reply(invalid) != view::reply(expected))
+        {
+            return Err(format!(
+                "it is {invalid:?}, and the model says {expected:?}"
+            ));
         }
         // Of two reasons another may be told.
         match foreseen {
@@ -209,7 +246,11 @@ impl Machine {
     }
 
     fn version(&self) -> u32 {
-        if self.upgrade.1 > 0 { self.upgrade.0 } else { FORMAT_VERSION }
+        if self.upgrade.1 > 0 {
+            self.upgrade.0
+        } else {
+            FORMAT_VERSION
+        }
     }
 
     /// Whether the model is told how far the machine got: it does all there is to do, unless there is little
@@ -220,36 +261,73 @@ impl Machine {
 
     /// Applies an entry to a copy. Returns the steps of its last command, those that the command rolled back,
     /// and the state after it.
-    fn steps(&self, clock_ms: u64, verbs: &[Op]) -> Result<(Vec<Step>, Vec<Step>, MemoryStore), String> {
+    fn steps(
+        &self,
+        clock_ms: u64,
+        verbs: &[Op],
+    ) -> Result<(Vec<Step>, Vec<Step>, MemoryStore), String> {
         let apply = |verbs: &[Op]| {
             let mut store = self.store.clone();
-            let applied = apply_within(&mut store, &encoded(self.version(), clock_ms, verbs), self.rows_max);
-            applied.map(|applied| (applied, store)).map_err(|error| format!("the machine failed: {error}"))
+            let applied = apply_within(
+                &mut store,
+                &encoded(self.version(), clock_ms, verbs),
+                self.rows_max,
+            );
+            applied
+                .map(|applied| (applied, store))
+                .map_err(|error| format!("the machine failed: {error}"))
         };
         let last = verbs.len() - 1;
-        let before = apply(&verbs[..last])?.0.steps.iter().take_while(|step| !is_of_end(step)).count();
+        let before = apply(&verbs[..last])?
+            .0
+            .steps
+            .iter()
+            .take_while(|step| !is_of_end(step))
+            .count();
         let (applied, store) = apply(verbs)?;
-        let steps = applied.steps.iter().take_while(|step| !is_of_end(step)).skip(before);
+        let steps = applied
+            .steps
+            .iter()
+            .take_while(|step| !is_of_end(step))
+            .skip(before);
         Ok((steps.copied().collect(), applied.undone_by(last), store))
     }
 
     /// What an entry does before its commands.
     fn begun(&self, clock_ms: u64) -> Result<Vec<Step>, String> {
-        let applied =
-            apply_within(&mut self.store.clone(), &encoded(self.version(), clock_ms, &[]), self.rows_max);
-        let steps = applied.map_err(|error| format!("the machine failed: {error}"))?.steps;
-        Ok(steps.into_iter().take_while(|step| !is_of_end(step)).collect())
+        let applied = apply_within(
+            &mut self.store.clone(),
+            &encoded(self.version(), clock_ms, &[]),
+            self.rows_max,
+        );
+        let steps = applied
+            .map_err(|error| format!("the machine failed: {error}"))?
+            .steps;
+        Ok(steps
+            .into_iter()
+            .take_while(|step| !is_of_end(step))
+            .collect())
     }
 
     /// What an entry forwards, and what it hands out and does not get through with, after its commands.
     /// `None` if it has room for everything, so that the model needs no hint.
     fn ended(&self, clock_ms: u64, verbs: &[Op]) -> Result<Option<Vec<Step>>, String> {
         let mut store = self.store.clone();
-        let applied = apply_within(&mut store, &encoded(self.version(), clock_ms, verbs), self.rows_max);
+        let applied = apply_within(
+            &mut store,
+            &encoded(self.version(), clock_ms, verbs),
+            self.rows_max,
+        );
         let applied = applied.map_err(|error| format!("the machine failed: {error}"))?;
         // A storm of dead letters can use up even the whole budget.
         let is_cut = self.is_cut || applied.rows >= ENTRY_ROWS;
-        Ok(is_cut.then(|| applied.steps.into_iter().skip_while(|step| !is_of_end(step)).collect()))
+        Ok(is_cut.then(|| {
+            applied
+                .steps
+                .into_iter()
+                .skip_while(|step| !is_of_end(step))
+                .collect()
+        }))
     }
 
     /// Applies an entry and holds what comes of it against the model.
@@ -264,7 +342,10 @@ impl Machine {
             .map_err(|error| format!("the machine failed: {error}"))?;
         // The model applies new retention bounds at once. `suite/retain.rs` tests a sweep that takes several
         // entries.
-        self.is_beyond_model = self.store.rows().any(|(key, _)| key.starts_with(&RETENTION_SWEEP));
+        self.is_beyond_model = self
+            .store
+            .rows()
+            .any(|(key, _)| key.starts_with(&RETENTION_SWEEP));
         if self.is_beyond_model {
             return check::check(&self.store);
         }
@@ -274,9 +355,15 @@ impl Machine {
             compare::note_sweeps(&self.store, naive)?;
         }
         compare::deadline(&applied, naive).map_err(|problem| {
-            let garbage = self.store.rows().filter(|(key, _)| key[0] == Table::Garbage as u8);
+            let garbage = self
+                .store
+                .rows()
+                .filter(|(key, _)| key[0] == Table::Garbage as u8);
             let kinds = Vec::from_iter(garbage.map(|(key, _)| key[1]));
-            format!("{problem} (touched {} rows, left garbage of kinds {kinds:?})", applied.rows)
+            format!(
+                "{problem} (touched {} rows, left garbage of kinds {kinds:?})",
+                applied.rows
+            )
         })?;
         compare::sent(&self.store, &applied, naive)?;
         compare::reads(&self.store, naive)?;
@@ -306,7 +393,11 @@ fn failed(problem: String) -> TestCaseError {
 }
 
 /// Carries out entries by the model and, if there is one, by the machine.
-fn run(entries: Vec<Entry>, mut machine: Option<Machine>, tally: &mut Tally) -> Result<(), TestCaseError> {
+fn run(
+    entries: Vec<Entry>,
+    mut machine: Option<Machine>,
+    tally: &mut Tally,
+) -> Result<(), TestCaseError> {
     let mut naive = Naive::default();
     let mut names = rules::Names::default();
     // Without a machine, some histories still get to fan-outs that take several entries.
@@ -333,9 +424,12 @@ fn run(entries: Vec<Entry>, mut machine: Option<Machine>, tally: &mut Tally) -> 
             let is_known = |op: &Op| {
                 (version >= EXCHANGES || op.check_before_exchanges().is_ok())
                     && (version >= OUTBOXES || op.check_before_outboxes().is_ok())
-                    && (version >= quorate_machine::versions::JOINS || op.check_before_joins().is_ok())
+                    && (version >= quorate_machine::versions::JOINS
+                        || op.check_before_joins().is_ok())
             };
-            let op = Some(op.resolve(&naive)).filter(is_known).unwrap_or(Op::Tick(Tick {}));
+            let op = Some(op.resolve(&naive))
+                .filter(is_known)
+                .unwrap_or(Op::Tick(Tick {}));
             verbs.push(op.clone());
             tally::add(tally, op.name(), 1);
             let mut after = None;
@@ -375,9 +469,14 @@ fn run(entries: Vec<Entry>, mut machine: Option<Machine>, tally: &mut Tally) -> 
             same = same.and_then(|()| machine.entry(&bytes, &expected, &mut naive, entry.rebuild));
         }
         if let Err(problem) = same {
-            return Err(failed(format!("{problem} after {verbs:?}, which did {told:?}")));
+            return Err(failed(format!(
+                "{problem} after {verbs:?}, which did {told:?}"
+            )));
         }
-        if machine.as_ref().is_some_and(|machine| machine.is_beyond_model) {
+        if machine
+            .as_ref()
+            .is_some_and(|machine| machine.is_beyond_model)
+        {
             break;
         }
     }
@@ -426,9 +525,16 @@ fn generated_cases_exercise_the_explain_commands_advice_for_every_cause_of_a_sta
     let entries = entries();
     let mut met = Tally::new();
     for _ in 0..CASES_COUNTED / 4 {
-        let case = entries.new_tree(&mut runner).expect("nothing is filtered").current();
-        let mut cured = explained::after(&case).and_then(explained::Cured::new).expect("it is a state");
-        cured.empty_all().expect("whoever does what is said gets to the end");
+        let case = entries
+            .new_tree(&mut runner)
+            .expect("nothing is filtered")
+            .current();
+        let mut cured = explained::after(&case)
+            .and_then(explained::Cured::new)
+            .expect("it is a state");
+        cured
+            .empty_all()
+            .expect("whoever does what is said gets to the end");
         for name in explained::OBSTACLES {
             *met.entry(name).or_default() += cured.met.get(name).copied().unwrap_or(0);
         }
@@ -445,11 +551,17 @@ fn generated_command_sequences_cover_every_listed_edge_case() {
     let entries = entries();
     let mut tally = Tally::new();
     for _ in 0..CASES_COUNTED {
-        let case = entries.new_tree(&mut runner).expect("nothing is filtered").current();
+        let case = entries
+            .new_tree(&mut runner)
+            .expect("nothing is filtered")
+            .current();
         run(case, None, &mut tally).expect("the model keeps its rules");
     }
     for _ in 0..CASES_COUNTED / 2 {
-        let case = routed_entries().new_tree(&mut runner).expect("nothing is filtered").current();
+        let case = routed_entries()
+            .new_tree(&mut runner)
+            .expect("nothing is filtered")
+            .current();
         run(case, None, &mut tally).expect("the model keeps its rules");
     }
     for _ in 0..CASES_COUNTED / 10 {
@@ -479,9 +591,15 @@ fn generated_command_sequences_cover_every_listed_edge_case() {
         "TrimLog",
     ];
     // These need a cluster of several states, which `suite/catalogue.rs` compares with the model.
-    let catalogue = ["PutLayout", "PlaceNamespace", "ClosePlacement", "SyncCatalogue"];
-    let is_drawn =
-        |name: &&str| tally.contains_key(name) || elsewhere.contains(name) || catalogue.contains(name);
+    let catalogue = [
+        "PutLayout",
+        "PlaceNamespace",
+        "ClosePlacement",
+        "SyncCatalogue",
+    ];
+    let is_drawn = |name: &&str| {
+        tally.contains_key(name) || elsewhere.contains(name) || catalogue.contains(name)
+    };
     let missing: Vec<_> = Op::ALL.iter().filter(|(_, name)| !is_drawn(name)).collect();
     assert!(
         missing.is_empty(),

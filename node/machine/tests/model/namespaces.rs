@@ -19,11 +19,16 @@ pub struct Putting {
 
 impl Putting {
     pub fn new(name: &'static str) -> Self {
-        Self { name, most: Some(0), stale: false }
+        Self {
+            name,
+            most: Some(0),
+            stale: false,
+        }
     }
 
     pub fn resolve(self, naive: &Naive) -> Op {
-        let revision = naive.space(self.name).map_or(0, |space| space.revision) + u64::from(self.stale);
+        let revision =
+            naive.space(self.name).map_or(0, |space| space.revision) + u64::from(self.stale);
         // What everybody works in has room.
         let more = if self.name == "default" { 1000 } else { 0 };
         let some = |most: u64| if most == 0 { 0 } else { most + more };
@@ -35,13 +40,21 @@ impl Putting {
             idempotency_keys: u64::from(self.most == Some(2)),
             ..Quotas::default()
         });
-        Op::PutNamespace(PutNamespace { name: self.name.into(), revision, quotas })
+        Op::PutNamespace(PutNamespace {
+            name: self.name.into(),
+            revision,
+            quotas,
+        })
     }
 }
 
 pub fn putting() -> impl Strategy<Value = Putting> {
     let most = prop_oneof![2 => Just(None), 5 => (0u64..4).prop_map(Some)];
-    (prop::sample::select(&NAMES[..]), most, prop::bool::weighted(0.1))
+    (
+        prop::sample::select(&NAMES[..]),
+        most,
+        prop::bool::weighted(0.1),
+    )
         .prop_map(|(name, most, stale)| Putting { name, most, stale })
 }
 

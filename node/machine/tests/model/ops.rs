@@ -5,8 +5,8 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use quorate_machine::FORMAT_VERSION;
 use quorate_machine::command::{
-    Attach, BeginEpoch, CloseProducer, Credit, DeleteQueue, Detach, GiveNodeIds, Op, OpenProducer, Purge,
-    RaiseVersion, RecordAudit, Tick,
+    Attach, BeginEpoch, CloseProducer, Credit, DeleteQueue, Detach, GiveNodeIds, Op, OpenProducer,
+    Purge, RaiseVersion, RecordAudit, Tick,
 };
 use quorate_model::naive::{Naive, Queue, Sub};
 
@@ -21,7 +21,14 @@ use crate::transact::{self, Transacting};
 use crate::users::{self, Putting};
 
 /// The last one is in another namespace: see [`crate::namespaces::placed`].
-pub const QUEUES: [&str; 6] = ["free", "strict", "keyed", "other-free", "other-keyed", "shop\0free"];
+pub const QUEUES: [&str; 6] = [
+    "free",
+    "strict",
+    "keyed",
+    "other-free",
+    "other-keyed",
+    "shop\0free",
+];
 pub const SUBS: [&str; 4] = ["default", "one", "two", "three"];
 
 /// A queue and one of its subscriptions, by number.
@@ -29,32 +36,109 @@ pub type Place = (usize, usize);
 
 #[derive(Clone, Debug)]
 pub enum Input {
-    Create { queue: usize, spoilt: Spoilt, retain: Drawn },
-    UpdateQueue { queue: usize, ttl_ms: u64, priorities: bool, revision: Revision, retain: Drawn },
-    Delete { queue: usize },
-    Purge { queue: usize },
-    CreateSub { place: Place, shape: Option<usize>, filtered: Filtered, begin: Begin, spoilt: Spoilt },
-    UpdateSub { place: Place, shape: usize, filtered: Filtered, revision: Revision, spoilt: Spoilt },
-    DeleteSub { place: Place },
-    Pause { place: Place, paused: bool },
-    Seek { place: Place, begin: Begin },
-    Open { producer: u8, ttl_ms: u64, holder: u8, resume: Resume },
-    Close { producer: u8, stale: bool },
+    Create {
+        queue: usize,
+        spoilt: Spoilt,
+        retain: Drawn,
+    },
+    UpdateQueue {
+        queue: usize,
+        ttl_ms: u64,
+        priorities: bool,
+        revision: Revision,
+        retain: Drawn,
+    },
+    Delete {
+        queue: usize,
+    },
+    Purge {
+        queue: usize,
+    },
+    CreateSub {
+        place: Place,
+        shape: Option<usize>,
+        filtered: Filtered,
+        begin: Begin,
+        spoilt: Spoilt,
+    },
+    UpdateSub {
+        place: Place,
+        shape: usize,
+        filtered: Filtered,
+        revision: Revision,
+        spoilt: Spoilt,
+    },
+    DeleteSub {
+        place: Place,
+    },
+    Pause {
+        place: Place,
+        paused: bool,
+    },
+    Seek {
+        place: Place,
+        begin: Begin,
+    },
+    Open {
+        producer: u8,
+        ttl_ms: u64,
+        holder: u8,
+        resume: Resume,
+    },
+    Close {
+        producer: u8,
+        stale: bool,
+    },
     Publish(Publishing),
     Transact(Transacting),
-    Attach { session: u8, place: Place, credit: u32 },
-    Credit { consumer: usize, credit: u32, stale: bool, away: i32 },
-    Detach { consumer: usize, stale: bool, died: bool },
-    Settle { consumer: usize, picks: Vec<Pick> },
-    Reschedule { queue: usize, share: u8, when: When },
-    Unpark { place: Place, share: u8, action: i32, chosen: Chosen },
+    Attach {
+        session: u8,
+        place: Place,
+        credit: u32,
+    },
+    Credit {
+        consumer: usize,
+        credit: u32,
+        stale: bool,
+        away: i32,
+    },
+    Detach {
+        consumer: usize,
+        stale: bool,
+        died: bool,
+    },
+    Settle {
+        consumer: usize,
+        picks: Vec<Pick>,
+    },
+    Reschedule {
+        queue: usize,
+        share: u8,
+        when: When,
+    },
+    Unpark {
+        place: Place,
+        share: u8,
+        action: i32,
+        chosen: Chosen,
+    },
     Tick,
     PutUser(Putting),
-    RecordAudit { act: i32, long: bool },
+    RecordAudit {
+        act: i32,
+        long: bool,
+    },
     PutNamespace(namespaces::Putting),
-    GiveNodeIds { above: u64, count: u64 },
-    RaiseVersion { to: u32 },
-    BeginEpoch { numbers_from: u64 },
+    GiveNodeIds {
+        above: u64,
+        count: u64,
+    },
+    RaiseVersion {
+        to: u32,
+    },
+    BeginEpoch {
+        numbers_from: u64,
+    },
     Fixed(Box<Op>),
     Twisted(Box<(Input, crate::topology::Twist)>),
     Changed(Box<(Input, crate::options::Change)>),
@@ -101,8 +185,15 @@ pub fn op() -> impl Strategy<Value = Input> {
 
 /// A tick, and a settle that fails with all that one of the consumers holds.
 pub fn failing() -> impl Strategy<Value = Vec<Input>> {
-    (0usize..256)
-        .prop_map(|consumer| vec![Input::Tick, Input::Settle { consumer, picks: vec![Pick::failing()] }])
+    (0usize..256).prop_map(|consumer| {
+        vec![
+            Input::Tick,
+            Input::Settle {
+                consumer,
+                picks: vec![Pick::failing()],
+            },
+        ]
+    })
 }
 
 fn of_queues() -> impl Strategy<Value = Input> {
@@ -142,7 +233,8 @@ fn of_subs() -> impl Strategy<Value = Input> {
 
 fn of_producers() -> impl Strategy<Value = Input> {
     let ttl_ms = prop_oneof![Just(0u64), 1000u64..3000];
-    let resume = prop_oneof![3 => Just(Resume::No), 3 => Just(Resume::Yes), 1 => Just(Resume::Another)];
+    let resume =
+        prop_oneof![3 => Just(Resume::No), 3 => Just(Resume::Yes), 1 => Just(Resume::Another)];
     prop_oneof![
         3 => (0u8..3, ttl_ms, 0u8..2, resume)
             .prop_map(|(producer, ttl_ms, holder, resume)| Input::Open { producer, ttl_ms, holder, resume }),
@@ -173,7 +265,11 @@ fn of_messages() -> impl Strategy<Value = Input> {
 
 /// A world in which something can happen: the rest of the setting up is left to chance.
 pub fn setup(retain: [Drawn; 3]) -> Vec<Input> {
-    let create = |queue: usize| Input::Create { queue, spoilt: Spoilt::No, retain: retain[queue] };
+    let create = |queue: usize| Input::Create {
+        queue,
+        spoilt: Spoilt::No,
+        retain: retain[queue],
+    };
     let add = |place| Input::CreateSub {
         place,
         shape: None,
@@ -181,16 +277,43 @@ pub fn setup(retain: [Drawn; 3]) -> Vec<Input> {
         begin: Begin::Earliest,
         spoilt: Spoilt::No,
     };
-    let open = Input::Open { producer: 0, ttl_ms: 0, holder: 0, resume: Resume::No };
-    let attach = |session, place, credit| Input::Attach { session, place, credit };
+    let open = Input::Open {
+        producer: 0,
+        ttl_ms: 0,
+        holder: 0,
+        resume: Resume::No,
+    };
+    let attach = |session, place, credit| Input::Attach {
+        session,
+        place,
+        credit,
+    };
     let mut ops = vec![create(0), create(1), create(2), open];
     ops.extend([(0, 1), (1, 1), (2, 1), (2, 2)].map(add));
-    ops.extend([attach(0, (0, 0), 5), attach(1, (1, 0), 9), attach(2, (0, 0), 3), attach(3, (1, 0), 9)]);
-    ops.extend([attach(4, (0, 1), 6), attach(5, (1, 1), 7), attach(6, (2, 0), 8), attach(7, (2, 0), 2)]);
+    ops.extend([
+        attach(0, (0, 0), 5),
+        attach(1, (1, 0), 9),
+        attach(2, (0, 0), 3),
+        attach(3, (1, 0), 9),
+    ]);
+    ops.extend([
+        attach(4, (0, 1), 6),
+        attach(5, (1, 1), 7),
+        attach(6, (2, 0), 8),
+        attach(7, (2, 0), 2),
+    ]);
     ops.push(Input::PutNamespace(namespaces::Putting::new("shop")));
-    ops.push(Input::Create { queue: 5, spoilt: Spoilt::No, retain: None });
+    ops.push(Input::Create {
+        queue: 5,
+        spoilt: Spoilt::No,
+        retain: None,
+    });
     ops.extend([attach(11, (5, 0), 3), attach(0, (5, 0), 2)]);
-    ops.extend([attach(8, (2, 1), 6), attach(9, (2, 2), 9), attach(10, (2, 2), 2)]);
+    ops.extend([
+        attach(8, (2, 1), 6),
+        attach(9, (2, 2), 9),
+        attach(10, (2, 2), 2),
+    ]);
     ops
 }
 
@@ -207,7 +330,11 @@ pub fn find(naive: &Naive, (queue, sub): Place) -> Option<(&Queue, &Sub)> {
 
 /// The name of a subscription, where nothing may stand for `default`.
 pub fn sub_name(sub: usize, short: bool) -> String {
-    if sub == 0 && short { String::new() } else { SUBS[sub].into() }
+    if sub == 0 && short {
+        String::new()
+    } else {
+        SUBS[sub].into()
+    }
 }
 
 pub fn namespace() -> String {
@@ -236,74 +363,143 @@ impl Input {
 
     fn resolve_in_default(&self, naive: &Naive) -> Op {
         let consumer = |share: usize| {
-            let all: Vec<(u64, u64)> =
-                naive.consumers.iter().map(|(id, row)| (*id, row.generation)).collect();
+            let all: Vec<(u64, u64)> = naive
+                .consumers
+                .iter()
+                .map(|(id, row)| (*id, row.generation))
+                .collect();
             share_of(&all, share).copied().unwrap_or((999, 1))
         };
         let namespace = namespace();
         let stale_by = |stale: bool| u64::from(stale);
         match self {
-            Input::Create { queue, spoilt, retain } => subs::create_queue(naive, *queue, *spoilt, *retain),
-            Input::UpdateQueue { queue, ttl_ms, priorities, revision, retain } => {
-                subs::update_queue(naive, *queue, *ttl_ms, *priorities, *retain, *revision)
-            }
-            Input::Delete { queue } => {
-                Op::DeleteQueue(DeleteQueue { namespace, name: QUEUES[*queue].into() })
-            }
-            Input::Purge { queue } => Op::Purge(Purge { namespace, name: QUEUES[*queue].into() }),
-            Input::CreateSub { place, shape, filtered, begin, spoilt } => {
-                subs::create_sub(naive, *place, *shape, *filtered, *begin, *spoilt)
-            }
-            Input::UpdateSub { place, shape, filtered, revision, spoilt } => {
-                subs::update_sub(naive, *place, *shape, *filtered, *revision, *spoilt)
-            }
+            Input::Create {
+                queue,
+                spoilt,
+                retain,
+            } => subs::create_queue(naive, *queue, *spoilt, *retain),
+            Input::UpdateQueue {
+                queue,
+                ttl_ms,
+                priorities,
+                revision,
+                retain,
+            } => subs::update_queue(naive, *queue, *ttl_ms, *priorities, *retain, *revision),
+            Input::Delete { queue } => Op::DeleteQueue(DeleteQueue {
+                namespace,
+                name: QUEUES[*queue].into(),
+            }),
+            Input::Purge { queue } => Op::Purge(Purge {
+                namespace,
+                name: QUEUES[*queue].into(),
+            }),
+            Input::CreateSub {
+                place,
+                shape,
+                filtered,
+                begin,
+                spoilt,
+            } => subs::create_sub(naive, *place, *shape, *filtered, *begin, *spoilt),
+            Input::UpdateSub {
+                place,
+                shape,
+                filtered,
+                revision,
+                spoilt,
+            } => subs::update_sub(naive, *place, *shape, *filtered, *revision, *spoilt),
             Input::DeleteSub { place } => subs::delete_sub(*place),
             Input::Pause { place, paused } => subs::pause(*place, *paused),
             Input::Seek { place, begin } => subs::seek(naive, *place, *begin),
             Input::Open { .. } => self.open(naive),
             Input::Close { producer, stale } => {
                 let (producer, epoch, ..) = publish::known_producer(naive, *producer);
-                Op::CloseProducer(CloseProducer { producer, epoch: epoch + stale_by(*stale) })
+                Op::CloseProducer(CloseProducer {
+                    producer,
+                    epoch: epoch + stale_by(*stale),
+                })
             }
             Input::Publish(publishing) => publishing.resolve(naive),
             Input::Transact(transacting) => transacting.resolve(naive),
-            Input::Attach { session, place, credit } => attach(*session, *place, *credit),
-            Input::Credit { consumer: at, credit, stale, away } => {
+            Input::Attach {
+                session,
+                place,
+                credit,
+            } => attach(*session, *place, *credit),
+            Input::Credit {
+                consumer: at,
+                credit,
+                stale,
+                away,
+            } => {
                 let (consumer, generation) = consumer(*at);
                 let generation = generation + stale_by(*stale);
-                Op::Credit(Credit { consumer, generation, credit: *credit, away: *away })
+                Op::Credit(Credit {
+                    consumer,
+                    generation,
+                    credit: *credit,
+                    away: *away,
+                })
             }
-            Input::Detach { consumer: at, stale, died } => {
+            Input::Detach {
+                consumer: at,
+                stale,
+                died,
+            } => {
                 let (consumer, generation) = consumer(*at);
-                Op::Detach(Detach { consumer, generation: generation + stale_by(*stale), died: *died })
+                Op::Detach(Detach {
+                    consumer,
+                    generation: generation + stale_by(*stale),
+                    died: *died,
+                })
             }
-            Input::Settle { consumer: at, picks } => settle::resolve(naive, *at, consumer(*at).0, picks),
+            Input::Settle {
+                consumer: at,
+                picks,
+            } => settle::resolve(naive, *at, consumer(*at).0, picks),
             Input::Reschedule { queue, share, when } => {
                 crate::parked::reschedule(naive, *queue, *share, *when)
             }
-            Input::Unpark { place, share, action, chosen } => {
-                crate::parked::unpark(naive, *place, *share, *action, *chosen)
-            }
+            Input::Unpark {
+                place,
+                share,
+                action,
+                chosen,
+            } => crate::parked::unpark(naive, *place, *share, *action, *chosen),
             Input::PutUser(putting) => putting.resolve(naive),
             Input::RecordAudit { act, long } => {
                 let subject = "n".repeat(if *long { 129 } else { 2 });
-                Op::RecordAudit(RecordAudit { act: *act, subject, done: true })
+                Op::RecordAudit(RecordAudit {
+                    act: *act,
+                    subject,
+                    done: true,
+                })
             }
             Input::PutNamespace(putting) => putting.resolve(naive),
             Input::Fixed(op) => (**op).clone(),
             Self::Changed(both) => both.1.apply(both.0.resolve(naive), naive),
             Input::Twisted(both) => both.1.apply(both.0.resolve_in_default(naive)),
             Input::Tick => Op::Tick(Tick {}),
-            Input::BeginEpoch { numbers_from } => Op::BeginEpoch(BeginEpoch { numbers_from: *numbers_from }),
+            Input::BeginEpoch { numbers_from } => Op::BeginEpoch(BeginEpoch {
+                numbers_from: *numbers_from,
+            }),
             Input::RaiseVersion { to } => Op::RaiseVersion(RaiseVersion { to: *to }),
-            Input::GiveNodeIds { above, count } => {
-                Op::GiveNodeIds(GiveNodeIds { above: *above, count: *count })
-            }
+            Input::GiveNodeIds { above, count } => Op::GiveNodeIds(GiveNodeIds {
+                above: *above,
+                count: *count,
+            }),
         }
     }
 
     fn open(&self, naive: &Naive) -> Op {
-        let Input::Open { producer, ttl_ms, holder, resume } = self else { panic!("it opens nothing") };
+        let Input::Open {
+            producer,
+            ttl_ms,
+            holder,
+            resume,
+        } = self
+        else {
+            panic!("it opens nothing")
+        };
         let session = format!("producer-{producer}");
         let resume = match resume {
             Resume::No => 0,
@@ -312,6 +508,12 @@ impl Input {
         };
         let ttl_ms = *ttl_ms;
         let holder = Bytes::from(vec![*holder; 16]);
-        Op::OpenProducer(OpenProducer { namespace: namespace(), session, ttl_ms, holder, resume })
+        Op::OpenProducer(OpenProducer {
+            namespace: namespace(),
+            session,
+            ttl_ms,
+            holder,
+            resume,
+        })
     }
 }

@@ -3,7 +3,9 @@
 use proptest::prelude::*;
 use proptest::sample::select;
 use prost::Message as _;
-use quorate_machine::command::{Cancel, Op, Outcome, Publish, Report, SetSubOptions, SubOptions, Transact};
+use quorate_machine::command::{
+    Cancel, Op, Outcome, Publish, Report, SetSubOptions, SubOptions, Transact,
+};
 use quorate_machine::message::{Header, Message, attributes};
 use quorate_model::naive::Naive;
 use quorate_terms::failure;
@@ -28,29 +30,48 @@ fn changed(
     input: impl Strategy<Value = Input> + 'static,
     change: impl Strategy<Value = Change> + 'static,
 ) -> BoxedStrategy<Input> {
-    (input, change).prop_map(|both| Input::Changed(both.into())).boxed()
+    (input, change)
+        .prop_map(|both| Input::Changed(both.into()))
+        .boxed()
 }
 
 pub fn set_options(place: impl Strategy<Value = Place> + 'static) -> BoxedStrategy<Input> {
-    let rate = select(&[(0, 0, 0), (0, 0, 0), (20, 0, 0), (3, 100, 2), (1000, 0, 5), (1, 1500, 0)][..]);
+    let rate = select(
+        &[
+            (0, 0, 0),
+            (0, 0, 0),
+            (20, 0, 0),
+            (3, 100, 2),
+            (1000, 0, 5),
+            (1, 1500, 0),
+        ][..],
+    );
     let all = (
         select(&[0, 150, 5000, 5000][..]),
         rate,
         select(&[0, 0, 1, 3][..]),
         select(&["", "kind", "size"][..]),
     );
-    let options = all.prop_map(|(keep_status_ms, (rate, rate_period_ms, burst), max_concurrency, per)| {
-        let limit_per = if rate + max_concurrency == 0 { "" } else { per }.into();
-        Change::Options(SubOptions {
-            keep_status_ms,
-            rate,
-            rate_period_ms,
-            burst,
-            max_concurrency,
-            limit_per,
-        })
-    });
-    changed(place.prop_map(|place| Input::Pause { place, paused: false }), options)
+    let options = all.prop_map(
+        |(keep_status_ms, (rate, rate_period_ms, burst), max_concurrency, per)| {
+            let limit_per = if rate + max_concurrency == 0 { "" } else { per }.into();
+            Change::Options(SubOptions {
+                keep_status_ms,
+                rate,
+                rate_period_ms,
+                burst,
+                max_concurrency,
+                limit_per,
+            })
+        },
+    );
+    changed(
+        place.prop_map(|place| Input::Pause {
+            place,
+            paused: false,
+        }),
+        options,
+    )
 }
 
 pub fn op() -> impl Strategy<Value = Input> {
@@ -68,7 +89,9 @@ pub fn op() -> impl Strategy<Value = Input> {
 impl Change {
     pub fn apply(&self, op: Op, naive: &Naive) -> Op {
         let with_stacks = |reasons: &mut Vec<String>| {
-            reasons.iter_mut().for_each(|reason| *reason = failure::join(reason, &"at main\n".repeat(40)));
+            reasons
+                .iter_mut()
+                .for_each(|reason| *reason = failure::join(reason, &"at main\n".repeat(40)));
         };
         match (self, op) {
             (Self::Options(options), Op::Pause(on)) => Op::SetSubOptions(SetSubOptions {
@@ -77,7 +100,9 @@ impl Change {
                 name: on.name,
                 options: options.clone(),
             }),
-            (Self::Identified(first), Op::Publish(publish)) => Op::Publish(identified(publish, *first)),
+            (Self::Identified(first), Op::Publish(publish)) => {
+                Op::Publish(identified(publish, *first))
+            }
             (Self::Reported, Op::Settle(mut settle)) => {
                 with_stacks(&mut settle.reasons);
                 Op::Settle(settle)
@@ -87,9 +112,10 @@ impl Change {
                 for (nth, lease) in (0..).zip(&mut transact.settle) {
                     if matches!(lease.range.outcome(), Outcome::Ack | Outcome::Extend) {
                         lease.range.count = 1;
-                        transact
-                            .reports
-                            .push(Report { nth, value: lease.range.first_token.to_string().into() });
+                        transact.reports.push(Report {
+                            nth,
+                            value: lease.range.first_token.to_string().into(),
+                        });
                     }
                 }
                 Op::Transact(transact)
@@ -105,29 +131,51 @@ fn identified(publish: Publish, first: u8) -> Publish {
     let mut all = Vec::new();
     let mut found = 0;
     for (nth, length) in (usize::from(first)..).zip(&publish.lengths) {
-        let Ok(mut message) = Message::decode(rest.split_to(rest.len().min(*length as usize))) else {
+        let Ok(mut message) = Message::decode(rest.split_to(rest.len().min(*length as usize)))
+        else {
             return publish;
         };
         message.id = format!("id-{}", nth % 40);
-        message
-            .headers
-            .insert(0, Header { name: "kind".into(), value: ["a", "b", "b", "c"][nth % 4].into() });
+        message.headers.insert(
+            0,
+            Header {
+                name: "kind".into(),
+                value: ["a", "b", "b", "c"][nth % 4].into(),
+            },
+        );
         found |= attributes(&message);
         all.push(message.encode_to_vec());
     }
     let (lengths, messages) = Publish::pack(&all);
-    Publish { lengths, messages, attributes: found, ..publish }
+    Publish {
+        lengths,
+        messages,
+        attributes: found,
+        ..publish
+    }
 }
 
 fn cancel(naive: &Naive, share: u8) -> Option<Op> {
     let all = naive.queues.iter().filter(|(name, _)| !name.contains('/'));
     let open = all.flat_map(|(name, queue)| {
-        queue.subs.values().flat_map(|sub| sub.open()).map(move |row| (name, row.position, &row.id))
+        queue
+            .subs
+            .values()
+            .flat_map(|sub| sub.open())
+            .map(move |row| (name, row.position, &row.id))
     });
     let (queue, position, id) = *share_of(&Vec::from_iter(open), share.into())?;
     let queue = queue.clone();
     let position = if id.is_empty() { position } else { 0 };
-    let cancel =
-        Cancel { queue, position, id: id.clone(), if_delayed: share.is_multiple_of(2), in_any_state: true };
-    Some(Op::Transact(Transact { cancel: vec![cancel], ..Transact::default() }))
+    let cancel = Cancel {
+        queue,
+        position,
+        id: id.clone(),
+        if_delayed: share.is_multiple_of(2),
+        in_any_state: true,
+    };
+    Some(Op::Transact(Transact {
+        cancel: vec![cancel],
+        ..Transact::default()
+    }))
 }

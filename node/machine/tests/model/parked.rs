@@ -85,15 +85,45 @@ pub fn unpark(naive: &Naive, place: Place, share: u8, action: i32, chosen: Chose
     let all = Selector::default();
     let selector = match chosen {
         Chosen::All => all,
-        Chosen::Key => Selector { key: Some(key), ..all },
-        Chosen::One => Selector { from_position: position, to_position: position, ..all },
-        Chosen::Before => Selector { to_position: position, ..all },
-        Chosen::After => Selector { from_position: position, ..all },
-        Chosen::KeyAfter => Selector { from_position: position, key: Some(key), ..all },
-        Chosen::Filter(at) => Selector { filter: Filtered::Some(at).filter(), ..all },
-        Chosen::NoKey => Selector { key: Some(KEYS[0].into()), ..all },
-        Chosen::Backwards => Selector { from_position: position + 1, to_position: position, ..all },
-        Chosen::BadFilter => Selector { filter: crate::settings::Spoilt::Filter(0).filter(None), ..all },
+        Chosen::Key => Selector {
+            key: Some(key),
+            ..all
+        },
+        Chosen::One => Selector {
+            from_position: position,
+            to_position: position,
+            ..all
+        },
+        Chosen::Before => Selector {
+            to_position: position,
+            ..all
+        },
+        Chosen::After => Selector {
+            from_position: position,
+            ..all
+        },
+        Chosen::KeyAfter => Selector {
+            from_position: position,
+            key: Some(key),
+            ..all
+        },
+        Chosen::Filter(at) => Selector {
+            filter: Filtered::Some(at).filter(),
+            ..all
+        },
+        Chosen::NoKey => Selector {
+            key: Some(KEYS[0].into()),
+            ..all
+        },
+        Chosen::Backwards => Selector {
+            from_position: position + 1,
+            to_position: position,
+            ..all
+        },
+        Chosen::BadFilter => Selector {
+            filter: crate::settings::Spoilt::Filter(0).filter(None),
+            ..all
+        },
     };
     Op::Unpark(Unpark {
         namespace: namespace(),
@@ -109,14 +139,19 @@ pub fn unpark(naive: &Naive, place: Place, share: u8, action: i32, chosen: Chose
 pub fn reschedule(naive: &Naive, queue: usize, share: u8, when: When) -> Op {
     let delayed_in = |queue: &Queue| {
         let rows = queue.subs.values().flat_map(|sub| sub.open());
-        rows.filter(|row| row.at == At::Delayed).map(|row| row.position).collect::<Vec<u64>>()
+        rows.filter(|row| row.at == At::Delayed)
+            .map(|row| row.position)
+            .collect::<Vec<u64>>()
     };
     let name = QUEUES[queue];
     let row = naive.queues.get(name);
     let delayed = row.map(delayed_in).unwrap_or_default();
     let any: Vec<u64> = (0..row.map_or(3, |row| row.next_position() + 2)).collect();
     let position = share_of(&delayed, share.into()).filter(|_| !share.is_multiple_of(8));
-    let position = position.or_else(|| share_of(&any, share.into())).copied().unwrap_or(1);
+    let position = position
+        .or_else(|| share_of(&any, share.into()))
+        .copied()
+        .unwrap_or(1);
     let deliver_at_ms = match when {
         When::Never => 0,
         When::In(ms) => naive.now_ms + ms,
@@ -128,6 +163,16 @@ pub fn reschedule(naive: &Naive, queue: usize, share: u8, when: When) -> Op {
         0 => message.map_or_else(|| "nobody".into(), |message| message.content.id.clone()),
         _ => String::new(),
     };
-    let position = if id.is_empty() || share.is_multiple_of(25) { position } else { 0 };
-    Op::Reschedule(Reschedule { namespace: namespace(), queue: name.into(), position, deliver_at_ms, id })
+    let position = if id.is_empty() || share.is_multiple_of(25) {
+        position
+    } else {
+        0
+    };
+    Op::Reschedule(Reschedule {
+        namespace: namespace(),
+        queue: name.into(),
+        position,
+        deliver_at_ms,
+        id,
+    })
 }

@@ -73,7 +73,8 @@ fn written() -> impl Strategy<Value = Written> {
     ];
     let ttl_ms = prop_oneof![5 => Just(0u64), 1 => 10u64..700];
     let priority = prop_oneof![3 => Just(0u32), 1 => 1u32..4, 1 => Just(9)];
-    let id = prop_oneof![2 => Just(Id::None), 2 => Just(Id::Own), 2 => (0u8..4).prop_map(Id::Common)];
+    let id =
+        prop_oneof![2 => Just(Id::None), 2 => Just(Id::Own), 2 => (0u8..4).prop_map(Id::Common)];
     (id, key, 0usize..5, 0usize..4, time, ttl_ms, priority).prop_map(
         |(id, key, subject, headers, time, ttl_ms, priority)| Written {
             id,
@@ -101,8 +102,15 @@ pub fn publishing() -> impl Strategy<Value = Publishing> {
     ];
     let acks = prop_oneof![4 => Just(0u64), 1 => 1u64..5];
     // Some batches are all plain: those are what the machine is fast at.
-    let plain =
-        Written { id: Id::None, key: 0, subject: 0, headers: 0, time: Time::AtOnce, ttl_ms: 0, priority: 0 };
+    let plain = Written {
+        id: Id::None,
+        key: 0,
+        subject: 0,
+        headers: 0,
+        time: Time::AtOnce,
+        ttl_ms: 0,
+        priority: 0,
+    };
     let messages = prop_oneof![
         3 => prop::collection::vec(written(), 1..7),
         1 => prop::collection::vec(Just(plain), 1..7),
@@ -121,8 +129,15 @@ pub fn publishing() -> impl Strategy<Value = Publishing> {
 
 impl Written {
     fn message(&self, own: String, body: Bytes, now_ms: u64, with_priority: bool) -> Message {
-        let header = |name: &str, value: &'static str| Header { name: name.into(), value: value.into() };
-        let headers = [header("kind", "a"), header("kind", "b"), header("size", "9")];
+        let header = |name: &str, value: &'static str| Header {
+            name: name.into(),
+            value: value.into(),
+        };
+        let headers = [
+            header("kind", "a"),
+            header("kind", "b"),
+            header("size", "9"),
+        ];
         let (delay_ms, deliver_at_ms) = match self.time {
             Time::AtOnce => (0, 0),
             Time::After(ms) => (ms, 0),
@@ -154,19 +169,47 @@ impl Publishing {
         let mut first_seq = last_seq + 1;
         let mut acked = (acked_seq + self.acks).min(last_seq);
         let name = QUEUES[self.queue];
-        let salt = naive.queues.values().map(|queue| queue.messages.len()).sum::<usize>();
-        let has_priorities = naive.queues.get(name).is_some_and(|queue| queue.settings.priorities);
+        let salt = naive
+            .queues
+            .values()
+            .map(|queue| queue.messages.len())
+            .sum::<usize>();
+        let has_priorities = naive
+            .queues
+            .get(name)
+            .is_some_and(|queue| queue.settings.priorities);
         let with_priority = has_priorities || matches!(self.twist, Twist::Prioritised);
         let body = |at: usize| Bytes::from(vec![at as u8; (salt * 7 + at * 3) % 40]);
         // Mostly all have keys where they need them.
-        let need_keys = naive.queues.get(name).is_some_and(|queue| queue.settings.retain.latest_per_key);
+        let need_keys = naive
+            .queues
+            .get(name)
+            .is_some_and(|queue| queue.settings.retain.latest_per_key);
         let least_key = usize::from(need_keys && self.back != 7);
         let messages: Vec<Message> = (0..)
             .zip(&self.messages)
-            .map(|(at, one)| (at, Written { key: one.key.max(least_key), ..*one }))
-            .map(|(at, one)| one.message(format!("{salt}-{at}"), body(at), naive.now_ms, with_priority))
+            .map(|(at, one)| {
+                (
+                    at,
+                    Written {
+                        key: one.key.max(least_key),
+                        ..*one
+                    },
+                )
+            })
+            .map(|(at, one)| {
+                one.message(
+                    format!("{salt}-{at}"),
+                    body(at),
+                    naive.now_ms,
+                    with_priority,
+                )
+            })
             .collect();
-        let encoded: Vec<Vec<u8>> = messages.iter().map(|message| message.encode_to_vec()).collect();
+        let encoded: Vec<Vec<u8>> = messages
+            .iter()
+            .map(|message| message.encode_to_vec())
+            .collect();
         let (mut lengths, packed) = Publish::pack(&encoded);
         match self.twist {
             Twist::Next | Twist::Prioritised => {}
@@ -190,7 +233,10 @@ impl Publishing {
             acked_seq: acked,
             lengths,
             messages: packed,
-            attributes: messages.iter().map(attributes).fold(0, |all, one| all | one),
+            attributes: messages
+                .iter()
+                .map(attributes)
+                .fold(0, |all, one| all | one),
         })
     }
 }
@@ -200,5 +246,7 @@ pub fn known_producer(naive: &Naive, name: u8) -> (u64, u64, u64, u64) {
     let name = format!("producer-{name}");
     let named = naive.producers.iter().find(|(_, row)| row.name == name);
     let found = named.or_else(|| naive.producers.iter().next());
-    found.map_or((777, 1, 0, 0), |(id, row)| (*id, row.epoch, row.last_seq, row.acked_seq))
+    found.map_or((777, 1, 0, 0), |(id, row)| {
+        (*id, row.epoch, row.last_seq, row.acked_seq)
+    })
 }

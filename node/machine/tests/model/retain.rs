@@ -27,21 +27,32 @@ fn bounds() -> impl Strategy<Value = Retain> {
 
 /// For a new queue.
 pub fn created() -> impl Strategy<Value = Drawn> {
-    let latest = |retain: Retain| Retain { latest_per_key: true, ..retain };
+    let latest = |retain: Retain| Retain {
+        latest_per_key: true,
+        ..retain
+    };
     let one = prop_oneof![
         5 => bounds(),
         4 => Just(latest(Retain::default())),
         2 => bounds().prop_map(latest),
     ];
-    let one = (one, any::<bool>()).prop_map(|(retain, until_done)| Some(Retain { until_done, ..retain }));
+    let one = (one, any::<bool>()).prop_map(|(retain, until_done)| {
+        Some(Retain {
+            until_done,
+            ..retain
+        })
+    });
     prop_oneof![5 => Just(None), 4 => one]
 }
 
 /// For one that is there, and sometimes for one that is not of its kind.
 pub fn updated() -> impl Strategy<Value = Drawn> {
     let one = (bounds(), any::<bool>(), prop::bool::weighted(0.25));
-    let one =
-        one.prop_map(|(retain, until_done, latest_per_key)| Retain { until_done, latest_per_key, ..retain });
+    let one = one.prop_map(|(retain, until_done, latest_per_key)| Retain {
+        until_done,
+        latest_per_key,
+        ..retain
+    });
     prop_oneof![
         6 => Just(None),
         2 => Just(Some(Retain::default())),
@@ -53,18 +64,25 @@ pub fn updated() -> impl Strategy<Value = Drawn> {
 
 /// What a command says.
 pub fn of_created(queue: Option<&Queue>, drawn: Drawn) -> Retain {
-    drawn.or_else(|| queue.map(|queue| queue.settings.retain)).unwrap_or_default()
+    drawn
+        .or_else(|| queue.map(|queue| queue.settings.retain))
+        .unwrap_or_default()
 }
 
 /// What a command says.
 pub fn of_updated(queue: Option<&Queue>, drawn: Drawn) -> Retain {
-    let Some(queue) = queue else { return drawn.unwrap_or_default() };
+    let Some(queue) = queue else {
+        return drawn.unwrap_or_default();
+    };
     let known = queue.settings.retain;
     match drawn {
         Some(retain) => {
             // Mostly of the same kind: another is refused.
             let differs = retain.latest_per_key;
-            Retain { latest_per_key: known.latest_per_key != differs, ..retain }
+            Retain {
+                latest_per_key: known.latest_per_key != differs,
+                ..retain
+            }
         }
         None => known,
     }
@@ -79,38 +97,74 @@ impl Was {
     }
 
     /// Counts what a command brought about.
-    pub fn count(&self, naive: &Naive, queue: &Queue, op: &Op, effects: &[Effect], tally: &mut Tally) {
+    pub fn count(
+        &self,
+        naive: &Naive,
+        queue: &Queue,
+        op: &Op,
+        effects: &[Effect],
+        tally: &mut Tally,
+    ) {
         let before = &self.0;
         let retain = queue.settings.retain;
-        let is_gone = |batch: &&Together| !queue.batches.iter().any(|other| other.first == batch.first);
-        for batch in before.batches.iter().filter(is_gone).filter(|batch| !batch.is_past) {
+        let is_gone =
+            |batch: &&Together| !queue.batches.iter().any(|other| other.first == batch.first);
+        for batch in before
+            .batches
+            .iter()
+            .filter(is_gone)
+            .filter(|batch| !batch.is_past)
+        {
             let after = queue.messages_from(batch.end);
             let bytes: usize = after.iter().map(|message| message.bytes.len()).sum();
             let is_tick = matches!(op, Op::Tick(_));
-            let too_old = queue.too_old_ms(batch).is_some_and(|time_ms| time_ms <= naive.now_ms);
+            let too_old = queue
+                .too_old_ms(batch)
+                .is_some_and(|time_ms| time_ms <= naive.now_ms);
             let is_publish = matches!(op, Op::Publish(_));
             add(tally, "left by age", (is_tick && too_old).into());
             let too_many = retain.count > 0 && after.len() as u64 >= retain.count;
             add(tally, "left by number", (is_publish && too_many).into());
             let too_much = retain.bytes > 0 && bytes as u64 >= retain.bytes;
             add(tally, "left by size", (is_publish && too_much).into());
-            add(tally, "left by an update", matches!(op, Op::UpdateQueue(_)).into());
+            add(
+                tally,
+                "left by an update",
+                matches!(op, Op::UpdateQueue(_)).into(),
+            );
         }
         let are_new = before.messages.len()..queue.messages.len();
         let superseded = |queue: &Queue| {
-            queue.positions().filter(|position| queue.is_superseded(*position)).count() as u64
+            queue
+                .positions()
+                .filter(|position| queue.is_superseded(*position))
+                .count() as u64
         };
         if retain.latest_per_key && !are_new.is_empty() {
-            let case = if retain.until_done { "superseded, and to be done" } else { "superseded" };
+            let case = if retain.until_done {
+                "superseded, and to be done"
+            } else {
+                "superseded"
+            };
             add(tally, case, superseded(queue) - superseded(before));
         }
         let drops_for_room = queue.settings.on_full() == OnFull::DropOldest
-            || queue.subs.values().any(|sub| sub.settings.on_lag() == OnFull::DropOldest);
+            || queue
+                .subs
+                .values()
+                .any(|sub| sub.settings.on_lag() == OnFull::DropOldest);
         if !retain.until_done && !drops_for_room && dropped(queue) > dropped(before) {
-            let is_of =
-                |effect: &&Effect| matches!(effect, Effect::Revoked { lease, .. } if lease.queue == queue.id);
+            let is_of = |effect: &&Effect| matches!(effect, Effect::Revoked { lease, .. } if lease.queue == queue.id);
             let revoked = effects.iter().filter(is_of).count() as u64;
-            add(tally, "dropped while leased", if matches!(op, Op::Publish(_)) { revoked } else { 0 });
+            add(
+                tally,
+                "dropped while leased",
+                if matches!(op, Op::Publish(_)) {
+                    revoked
+                } else {
+                    0
+                },
+            );
         }
     }
 
@@ -136,15 +190,30 @@ fn dropped(queue: &Queue) -> u64 {
 
 /// Counts what an entry left behind.
 pub fn standing(queue: &Queue, tally: &mut Tally) {
-    let is_done = |position: u64| queue.subs.values().all(|sub| sub.row(position).at == At::Done);
+    let is_done = |position: u64| {
+        queue
+            .subs
+            .values()
+            .all(|sub| sub.row(position).at == At::Done)
+    };
     for batch in &queue.batches {
-        add(tally, "kept although done", (batch.first..batch.end).all(is_done).into());
+        add(
+            tally,
+            "kept although done",
+            (batch.first..batch.end).all(is_done).into(),
+        );
         let is_open = (batch.first..batch.end).any(|position| !is_done(position));
         let retain = queue.settings.retain;
         let is_bounded = retain.count + retain.bytes + retain.for_ms > 0 || retain.latest_per_key;
         let is_beyond = is_bounded && !queue.is_within_bounds(batch);
-        add(tally, "beyond the bounds and not done", (is_open && is_beyond).into());
-        let superseded = (batch.first..batch.end).filter(|position| queue.is_superseded(*position)).count();
+        add(
+            tally,
+            "beyond the bounds and not done",
+            (is_open && is_beyond).into(),
+        );
+        let superseded = (batch.first..batch.end)
+            .filter(|position| queue.is_superseded(*position))
+            .count();
         add(tally, "stored and not read", superseded as u64);
     }
 }

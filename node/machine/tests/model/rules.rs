@@ -62,7 +62,10 @@ fn consumers<'a>(
     queue: &'a Queue,
     sub: &'a Sub,
 ) -> impl Iterator<Item = (u64, &'a Consumer)> + 'a {
-    let rows = naive.consumers.iter().filter(|(_, row)| (row.queue, row.sub) == (queue.id, sub.id));
+    let rows = naive
+        .consumers
+        .iter()
+        .filter(|(_, row)| (row.queue, row.sub) == (queue.id, sub.id));
     rows.map(|(id, row)| (*id, row))
 }
 
@@ -72,15 +75,28 @@ fn leases(naive: &Naive, queue: &Queue, sub: &Sub) -> Result<(), String> {
     }
     let mut tokens: Vec<u64> = Vec::new();
     for row in sub.open() {
-        let At::Leased { consumer, token, .. } = row.at else { continue };
+        let At::Leased {
+            consumer, token, ..
+        } = row.at
+        else {
+            continue;
+        };
         if tokens.contains(&token) || token > sub.last_token {
-            return Err(format!("the token {token} of {} is no other's, and was given", row.position));
+            return Err(format!(
+                "the token {token} of {} is no other's, and was given",
+                row.position
+            ));
         }
         tokens.push(token);
-        let is_leaving =
-            naive.leaving.get(&consumer).is_some_and(|left| (left.0, left.1) == (queue.id, sub.id));
+        let is_leaving = naive
+            .leaving
+            .get(&consumer)
+            .is_some_and(|left| (left.0, left.1) == (queue.id, sub.id));
         if !is_leaving && !consumers(naive, queue, sub).any(|(id, _)| id == consumer) {
-            return Err(format!("{} is held by {consumer}, who is not attached", row.position));
+            return Err(format!(
+                "{} is held by {consumer}, who is not attached",
+                row.position
+            ));
         }
     }
     Ok(())
@@ -97,25 +113,43 @@ fn follows(sub: &Sub, earlier: &Row, later: &Row) -> bool {
 }
 
 fn order(sub: &Sub) -> Result<(), String> {
-    let leased: Vec<&Row> = sub.open().filter(|row| consumer_of(row).is_some()).collect();
+    let leased: Vec<&Row> = sub
+        .open()
+        .filter(|row| consumer_of(row).is_some())
+        .collect();
     for row in &leased {
-        let in_company = leased.iter().filter(|other| consumer_of(other) == consumer_of(row)).count() > 1;
+        let in_company = leased
+            .iter()
+            .filter(|other| consumer_of(other) == consumer_of(row))
+            .count()
+            > 1;
         if is_suspect(row) && in_company {
-            return Err(format!("{} is not all that its consumer holds, and two died of it", row.position));
+            return Err(format!(
+                "{} is not all that its consumer holds, and two died of it",
+                row.position
+            ));
         }
         for other in sub.open().filter(|other| follows(sub, other, row)) {
             if matches!(other.at, At::Retrying { .. } | At::Parked { blocks: true }) {
-                return Err(format!("{} is leased and {} before it waits", row.position, other.position));
+                return Err(format!(
+                    "{} is leased and {} before it waits",
+                    row.position, other.position
+                ));
             }
             if consumer_of(other).is_some_and(|holder| Some(holder) != consumer_of(row)) {
-                return Err(format!("{} and {} have two holders", row.position, other.position));
+                return Err(format!(
+                    "{} and {} have two holders",
+                    row.position, other.position
+                ));
             }
         }
         let of_key = leased.iter().filter(|other| other.key == row.key).count();
         if sub.order() == Order::Key && !row.key.is_empty() {
             let most = sub.settings.per_key_inflight as usize;
             if of_key > most {
-                return Err(format!("{of_key} of one key are leased, and {most} is the most"));
+                return Err(format!(
+                    "{of_key} of one key are leased, and {most} is the most"
+                ));
             }
         }
     }
@@ -145,7 +179,9 @@ fn is_suspect(row: &Row) -> bool {
 fn nothing_waits_in_vain(naive: &Naive, queue: &Queue, sub: &Sub) -> Result<(), String> {
     // Who has not followed the subscription, or is on standby, gets nothing.
     let is_passive = |id: &u64| naive.consumers[id].role == quorate_machine::command::Role::Passive;
-    let oldest = consumers(naive, queue, sub).map(|(id, _)| id).find(|id| !is_passive(id));
+    let oldest = consumers(naive, queue, sub)
+        .map(|(id, _)| id)
+        .find(|id| !is_passive(id));
     let is_standby = |id: &u64| sub.single_active && !is_passive(id) && Some(*id) != oldest;
     let free: Vec<u64> = consumers(naive, queue, sub)
         .filter(|(id, _)| !sub.following.contains_key(id) && !is_standby(id))
@@ -155,37 +191,58 @@ fn nothing_waits_in_vain(naive: &Naive, queue: &Queue, sub: &Sub) -> Result<(), 
             sub.held(*id).into_iter().map(bytes).sum::<u64>() < row.credit_bytes
         })
         // What somebody may have died of is all that its holder has.
-        .filter(|(id, _)| sub.held(*id).iter().all(|position| !is_suspect(sub.row(*position))))
+        .filter(|(id, _)| {
+            sub.held(*id)
+                .iter()
+                .all(|position| !is_suspect(sub.row(*position)))
+        })
         .map(|(id, _)| id)
         .collect();
     let is_idle = |id: &u64| sub.held(*id).is_empty();
-    let is_waited_for = sub.open().any(|row| row.at == At::Ready && is_suspect(row) && !sub.is_parked(row));
-    let mut with_credit = consumers(naive, queue, sub).filter(|(id, row)| row.credit > 0 && !is_standby(id));
-    let aside = with_credit.find(|(id, _)| !sub.following.contains_key(id)).filter(|_| is_waited_for);
+    let is_waited_for = sub
+        .open()
+        .any(|row| row.at == At::Ready && is_suspect(row) && !sub.is_parked(row));
+    let mut with_credit =
+        consumers(naive, queue, sub).filter(|(id, row)| row.credit > 0 && !is_standby(id));
+    let aside = with_credit
+        .find(|(id, _)| !sub.following.contains_key(id))
+        .filter(|_| is_waited_for);
     let active = consumers(naive, queue, sub).next();
     if naive.unassigned.contains(&(queue.id, sub.id)) || sub.is_limited() {
         return Ok(()); // the next entry goes on, or `limits.rs` decides
     }
     for row in sub.open().filter(|row| row.at == At::Ready) {
-        let waits =
-            |other: &Row| matches!(other.at, At::Ready | At::Retrying { .. } | At::Parked { blocks: true });
-        let is_held_up = sub.open().any(|other| waits(other) && follows(sub, other, row));
-        let holder = sub.open().filter(|other| !row.key.is_empty() && other.key == row.key);
+        let waits = |other: &Row| {
+            matches!(
+                other.at,
+                At::Ready | At::Retrying { .. } | At::Parked { blocks: true }
+            )
+        };
+        let is_held_up = sub
+            .open()
+            .any(|other| waits(other) && follows(sub, other, row));
+        let holder = sub
+            .open()
+            .filter(|other| !row.key.is_empty() && other.key == row.key);
         let holders: Vec<u64> = holder.filter_map(consumer_of).collect();
         let is_taken = match sub.order() {
-            Order::Total => {
-                active.is_none_or(|(id, _)| !free.contains(&id) || (is_suspect(row) && !is_idle(&id)))
-            }
+            Order::Total => active
+                .is_none_or(|(id, _)| !free.contains(&id) || (is_suspect(row) && !is_idle(&id))),
             _ if is_suspect(row) => !holders.is_empty() || !free.iter().any(is_idle),
             Order::Key if !holders.is_empty() => {
                 !free.contains(&holders[0])
                     || aside.is_some_and(|(aside, _)| aside == holders[0])
                     || holders.len() >= sub.settings.per_key_inflight as usize
             }
-            _ => free.iter().all(|id| aside.is_some_and(|(aside, _)| aside == *id)),
+            _ => free
+                .iter()
+                .all(|id| aside.is_some_and(|(aside, _)| aside == *id)),
         };
         if !is_held_up && !is_taken && !sub.is_parked(row) && !sub.is_paused {
-            return Err(format!("{} waits, and somebody could have it", row.position));
+            return Err(format!(
+                "{} waits, and somebody could have it",
+                row.position
+            ));
         }
     }
     Ok(())

@@ -1,7 +1,9 @@
 //! Generates random settings and filters, both valid and contradictory.
 
 use proptest::prelude::*;
-use quorate_machine::command::{Filter, Forward, OnExhausted, OnFull, Order, QueueSettings, Settings};
+use quorate_machine::command::{
+    Filter, Forward, OnExhausted, OnFull, Order, QueueSettings, Settings,
+};
 use quorate_machine::message::Header;
 
 /// What is wrong with settings, a filter or a name.
@@ -41,7 +43,12 @@ pub fn filtered() -> impl Strategy<Value = Filtered> {
     prop_oneof![8 => Just(Filtered::No), 1 => Just(Filtered::Empty), 3 => (0usize..6).prop_map(Filtered::Some)]
 }
 
-fn of(order: Order, per_key_inflight: u32, max_attempts: u32, on_exhausted: OnExhausted) -> Settings {
+fn of(
+    order: Order,
+    per_key_inflight: u32,
+    max_attempts: u32,
+    on_exhausted: OnExhausted,
+) -> Settings {
     Settings {
         order: order.into(),
         lease_ms: 300,
@@ -63,11 +70,21 @@ fn of(order: Order, per_key_inflight: u32, max_attempts: u32, on_exhausted: OnEx
 fn shapes() -> Vec<Settings> {
     use OnExhausted::{Block, Discard, Park, ParkKey, Unspecified};
     vec![
-        Settings { jitter_percent: None, ..of(Order::Unspecified, 0, 0, Unspecified) },
+        Settings {
+            jitter_percent: None,
+            ..of(Order::Unspecified, 0, 0, Unspecified)
+        },
         of(Order::None, 1, 2, Discard),
         of(Order::None, 0, 3, Park),
-        Settings { jitter_percent: Some(100), lease_ms: 200, ..of(Order::None, 0, 0, Unspecified) },
-        Settings { jitter_percent: Some(0), ..of(Order::Total, 0, 0, Unspecified) },
+        Settings {
+            jitter_percent: Some(100),
+            lease_ms: 200,
+            ..of(Order::None, 0, 0, Unspecified)
+        },
+        Settings {
+            jitter_percent: Some(0),
+            ..of(Order::Total, 0, 0, Unspecified)
+        },
         of(Order::Total, 0, 2, Block),
         of(Order::Total, 0, 2, Unspecified),
         of(Order::Total, 1, 1, Discard),
@@ -76,13 +93,36 @@ fn shapes() -> Vec<Settings> {
         of(Order::Key, 0, 0, Unspecified),
         of(Order::Key, 3, 3, Block),
         of(Order::Key, 1, 1, ParkKey),
-        Settings { jitter_percent: Some(7), ..of(Order::Key, 3, 2, Park) },
+        Settings {
+            jitter_percent: Some(7),
+            ..of(Order::Key, 3, 2, Park)
+        },
         of(Order::Key, 3, 2, Discard),
-        Settings { lease_ms: 150, auto_ack: true, ..of(Order::Key, 3, 0, Unspecified) },
-        Settings { max_lag: 4, ..of(Order::None, 0, 3, Park) },
-        Settings { max_lag: 6, on_lag: OnFull::DropOldest.into(), ..of(Order::Key, 3, 2, ParkKey) },
-        Settings { max_lag: 5, on_lag: OnFull::DropOldest.into(), ..of(Order::Total, 0, 2, Block) },
-        Settings { max_deaths: 0, max_lag: 3, on_lag: OnFull::Reject.into(), ..of(Order::Key, 1, 2, Block) },
+        Settings {
+            lease_ms: 150,
+            auto_ack: true,
+            ..of(Order::Key, 3, 0, Unspecified)
+        },
+        Settings {
+            max_lag: 4,
+            ..of(Order::None, 0, 3, Park)
+        },
+        Settings {
+            max_lag: 6,
+            on_lag: OnFull::DropOldest.into(),
+            ..of(Order::Key, 3, 2, ParkKey)
+        },
+        Settings {
+            max_lag: 5,
+            on_lag: OnFull::DropOldest.into(),
+            ..of(Order::Total, 0, 2, Block)
+        },
+        Settings {
+            max_deaths: 0,
+            max_lag: 3,
+            on_lag: OnFull::Reject.into(),
+            ..of(Order::Key, 1, 2, Block)
+        },
     ]
 }
 
@@ -93,7 +133,8 @@ pub fn shape(at: usize) -> Settings {
 
 /// One of the shapes of an order, so that an update is not refused for that.
 pub fn shape_of(order: Order, at: usize) -> Settings {
-    let is_same = |shape: &Settings| shape.order() == order || (shape.order == 0 && order == Order::None);
+    let is_same =
+        |shape: &Settings| shape.order() == order || (shape.order == 0 && order == Order::None);
     let shapes: Vec<Settings> = shapes().into_iter().filter(is_same).collect();
     shapes[at % shapes.len()]
 }
@@ -120,8 +161,16 @@ pub fn queue_settings(queue: usize) -> QueueSettings {
 
 impl Filtered {
     pub fn filter(self) -> Option<Filter> {
-        let header = |value: &'static str| Header { name: "kind".into(), value: value.into() };
-        let of = |subject: &str, headers: Vec<Header>| Some(Filter { subject: subject.into(), headers });
+        let header = |value: &'static str| Header {
+            name: "kind".into(),
+            value: value.into(),
+        };
+        let of = |subject: &str, headers: Vec<Header>| {
+            Some(Filter {
+                subject: subject.into(),
+                headers,
+            })
+        };
         match self {
             Filtered::No => None,
             Filtered::Empty => of("", vec![]),
@@ -141,16 +190,42 @@ impl Spoilt {
         let on_exhausted = |one: OnExhausted| one.into();
         match self {
             Spoilt::Settings(0) => Settings { order: 9, ..good },
-            Spoilt::Settings(12) => Settings { on_lag: OnFull::Reject.into(), max_lag: 0, ..good },
-            Spoilt::Settings(13) => Settings { on_lag: 3, max_lag: 1, ..good },
-            Spoilt::Settings(1) => Settings { lease_ms: 99, ..good },
-            Spoilt::Settings(2) => Settings { backoff_first_ms: u64::MAX, ..good },
-            Spoilt::Settings(3) => Settings { backoff_first_ms: 151, ..good },
-            Spoilt::Settings(4) => Settings { jitter_percent: Some(101), ..good },
-            Spoilt::Settings(5) => {
-                Settings { on_exhausted: on_exhausted(OnExhausted::Park), max_attempts: 0, ..good }
-            }
-            Spoilt::Settings(6) => Settings { on_exhausted: 77, max_attempts, ..good },
+            Spoilt::Settings(12) => Settings {
+                on_lag: OnFull::Reject.into(),
+                max_lag: 0,
+                ..good
+            },
+            Spoilt::Settings(13) => Settings {
+                on_lag: 3,
+                max_lag: 1,
+                ..good
+            },
+            Spoilt::Settings(1) => Settings {
+                lease_ms: 99,
+                ..good
+            },
+            Spoilt::Settings(2) => Settings {
+                backoff_first_ms: u64::MAX,
+                ..good
+            },
+            Spoilt::Settings(3) => Settings {
+                backoff_first_ms: 151,
+                ..good
+            },
+            Spoilt::Settings(4) => Settings {
+                jitter_percent: Some(101),
+                ..good
+            },
+            Spoilt::Settings(5) => Settings {
+                on_exhausted: on_exhausted(OnExhausted::Park),
+                max_attempts: 0,
+                ..good
+            },
+            Spoilt::Settings(6) => Settings {
+                on_exhausted: 77,
+                max_attempts,
+                ..good
+            },
             Spoilt::Settings(7) => Settings {
                 order: Order::Total.into(),
                 per_key_inflight: 0,
@@ -165,7 +240,10 @@ impl Spoilt {
                 on_exhausted: on_exhausted(OnExhausted::Block),
                 ..good
             },
-            Spoilt::Settings(9) => Settings { per_key_inflight: 257, ..good },
+            Spoilt::Settings(9) => Settings {
+                per_key_inflight: 257,
+                ..good
+            },
             Spoilt::Settings(10) => Settings {
                 order: Order::Total.into(),
                 per_key_inflight: 2,
@@ -173,24 +251,46 @@ impl Spoilt {
                 on_exhausted: 0,
                 ..good
             },
-            Spoilt::Settings(_) => Settings { lease_ms: 301, ..good },
-            Spoilt::Defaults if good.max_attempts > 0 && good.on_exhausted() == OnExhausted::Park => {
-                Settings { on_exhausted: 0, ..good }
+            Spoilt::Settings(_) => Settings {
+                lease_ms: 301,
+                ..good
+            },
+            Spoilt::Defaults
+                if good.max_attempts > 0 && good.on_exhausted() == OnExhausted::Park =>
+            {
+                Settings {
+                    on_exhausted: 0,
+                    ..good
+                }
             }
             _ => good,
         }
     }
 
     pub fn filter(self, good: Option<Filter>) -> Option<Filter> {
-        let subject = |subject: &str| Some(Filter { subject: subject.into(), headers: Vec::new() });
-        let header = |name: &str| Header { name: name.into(), value: Default::default() };
+        let subject = |subject: &str| {
+            Some(Filter {
+                subject: subject.into(),
+                headers: Vec::new(),
+            })
+        };
+        let header = |name: &str| Header {
+            name: name.into(),
+            value: Default::default(),
+        };
         match self {
             Spoilt::Filter(0) => subject("orders..new"),
             Spoilt::Filter(1) => subject(">.new"),
             Spoilt::Filter(2) => subject("orders*"),
             Spoilt::Filter(3) => subject(&"o".repeat(257)),
-            Spoilt::Filter(4) => Some(Filter { subject: String::new(), headers: vec![header("kind"); 17] }),
-            Spoilt::Filter(5) => Some(Filter { subject: String::new(), headers: vec![header("")] }),
+            Spoilt::Filter(4) => Some(Filter {
+                subject: String::new(),
+                headers: vec![header("kind"); 17],
+            }),
+            Spoilt::Filter(5) => Some(Filter {
+                subject: String::new(),
+                headers: vec![header("")],
+            }),
             Spoilt::Filter(_) => subject("orders."),
             _ => good,
         }
@@ -199,9 +299,18 @@ impl Spoilt {
     /// `queue`: whose subscription it is.
     pub fn forward(self, good: Forward, queue: &str) -> Forward {
         match self {
-            Spoilt::Forward(0) => Forward { dropped: queue.into(), ..good },
-            Spoilt::Forward(1) => Forward { expired: "a b".into(), ..good },
-            Spoilt::Forward(_) => Forward { parked: "nowhere".into(), ..good },
+            Spoilt::Forward(0) => Forward {
+                dropped: queue.into(),
+                ..good
+            },
+            Spoilt::Forward(1) => Forward {
+                expired: "a b".into(),
+                ..good
+            },
+            Spoilt::Forward(_) => Forward {
+                parked: "nowhere".into(),
+                ..good
+            },
             _ => good,
         }
     }
@@ -216,10 +325,18 @@ impl Spoilt {
     }
 
     pub fn name(self, good: &str) -> String {
-        if self == Spoilt::Name { "-".into() } else { good.into() }
+        if self == Spoilt::Name {
+            "-".into()
+        } else {
+            good.into()
+        }
     }
 
     pub fn namespace(self) -> String {
-        if self == Spoilt::Namespace { "elsewhere".into() } else { "default".into() }
+        if self == Spoilt::Namespace {
+            "elsewhere".into()
+        } else {
+            "default".into()
+        }
     }
 }

@@ -44,22 +44,36 @@ pub fn pick() -> impl Strategy<Value = Pick> {
     ];
     let delay_ms = prop_oneof![9 => Just(0u64), 3 => 100u64..600, 1 => 1u64..100, 1 => Just(1)];
     let reason = prop_oneof![5 => Just(0u32), 7 => 1u32..4, 1 => 4u32..6];
-    let along = prop_oneof![2 => Just(Along::Range), 1 => Just(Along::Singly), 3 => Just(Along::Held)];
+    let along =
+        prop_oneof![2 => Just(Along::Range), 1 => Just(Along::Singly), 3 => Just(Along::Held)];
     let off = || prop_oneof![30 => Just(0u64), 1 => 1u64..9];
     let count = prop_oneof![1 => Just(0u64), 20 => 1u64..7, 20 => Just(1)];
-    (any::<u8>(), count, outcome, delay_ms, reason, (off(), off()), along).prop_map(
-        |(start, count, outcome, delay_ms, reason, (position_off, token_off), along)| Pick {
-            start,
-            count,
-            outcome,
-            // Only now and then where it is refused.
-            delay_ms: if matches!(outcome, 1 | 5) && delay_ms % 8 != 0 { 0 } else { delay_ms },
-            reason,
-            position_off,
-            token_off,
-            along,
-        },
+    (
+        any::<u8>(),
+        count,
+        outcome,
+        delay_ms,
+        reason,
+        (off(), off()),
+        along,
     )
+        .prop_map(
+            |(start, count, outcome, delay_ms, reason, (position_off, token_off), along)| Pick {
+                start,
+                count,
+                outcome,
+                // Only now and then where it is refused.
+                delay_ms: if matches!(outcome, 1 | 5) && delay_ms % 8 != 0 {
+                    0
+                } else {
+                    delay_ms
+                },
+                reason,
+                position_off,
+                token_off,
+                along,
+            },
+        )
 }
 
 pub fn sub_of(naive: &Naive, consumer: u64) -> Option<&Sub> {
@@ -74,12 +88,19 @@ pub fn resolve(naive: &Naive, share: usize, anyone: u64, picks: &[Pick]) -> Op {
     let holders: Vec<u64> = naive.consumers.keys().copied().filter(holds).collect();
     let holder = share_of(&holders, share * 7).filter(|_| !share.is_multiple_of(8));
     let consumer = holder.copied().unwrap_or(anyone);
-    let ranges = picks.iter().flat_map(|pick| pick.ranges(naive, consumer)).collect();
+    let ranges = picks
+        .iter()
+        .flat_map(|pick| pick.ranges(naive, consumer))
+        .collect();
     let mut reasons: Vec<String> = REASONS.map(str::to_owned).into();
     if let [Pick { reason: 4, .. }] = picks {
         reasons[3] = reasons[3].repeat(257);
     }
-    Op::Settle(Settle { consumer, ranges, reasons })
+    Op::Settle(Settle {
+        consumer,
+        ranges,
+        reasons,
+    })
 }
 
 impl Pick {
@@ -107,19 +128,29 @@ impl Pick {
             reason: self.reason,
         };
         let lease = |row: &Row| match row.at {
-            At::Leased { consumer: holder, token, .. } if holder == consumer => Some((row.position, token)),
+            At::Leased {
+                consumer: holder,
+                token,
+                ..
+            } if holder == consumer => Some((row.position, token)),
             _ => None,
         };
         let sub = sub_of(naive, consumer);
-        let held: Vec<(u64, u64)> = sub.iter().flat_map(|sub| sub.open().filter_map(lease)).collect();
+        let held: Vec<(u64, u64)> = sub
+            .iter()
+            .flat_map(|sub| sub.open().filter_map(lease))
+            .collect();
         let start = usize::from(self.start) * held.len() / 256;
         let (position, token) = held.get(start).copied().unwrap_or((1, 1));
         match self.along {
             Along::Range => vec![range(position, token, self.count)],
-            Along::Singly => (0..self.count).map(|at| range(position + at, token + at, 1)).collect(),
+            Along::Singly => (0..self.count)
+                .map(|at| range(position + at, token + at, 1))
+                .collect(),
             Along::Held => {
                 let some = held.into_iter().skip(start).take(self.count as usize);
-                some.map(|(position, token)| range(position, token, 1)).collect()
+                some.map(|(position, token)| range(position, token, 1))
+                    .collect()
             }
         }
     }

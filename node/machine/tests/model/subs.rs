@@ -2,8 +2,8 @@
 
 use proptest::prelude::*;
 use quorate_machine::command::{
-    CreateQueue, CreateSub, DeleteSub, OnFull, Op, Order, Pause, QueueSettings, Seek, Settings, Start,
-    StartKind, UpdateQueue, UpdateSub,
+    CreateQueue, CreateSub, DeleteSub, OnFull, Op, Order, Pause, QueueSettings, Seek, Settings,
+    Start, StartKind, UpdateQueue, UpdateSub,
 };
 use quorate_machine::reply::{Outcome, Reply};
 use quorate_model::naive::{Naive, Queue, Sub};
@@ -55,8 +55,13 @@ impl Begin {
     /// What the machine still stores of what is not needed any more is its own affair until the next tick:
     /// until then a subscription begins where that cannot be seen.
     fn start(self, queue: Option<&Queue>) -> Start {
-        let of = |kind: StartKind, at| Start { kind: kind.into(), at };
-        let Some(queue) = queue.filter(|queue| !queue.is_unswept) else { return of(StartKind::Latest, 0) };
+        let of = |kind: StartKind, at| Start {
+            kind: kind.into(),
+            at,
+        };
+        let Some(queue) = queue.filter(|queue| !queue.is_unswept) else {
+            return of(StartKind::Latest, 0);
+        };
         match self {
             Begin::Earliest => of(StartKind::Earliest, 0),
             Begin::Unspecified => of(StartKind::Unspecified, 0),
@@ -64,10 +69,14 @@ impl Begin {
             Begin::Position(share) => {
                 let from = queue.first_stored().saturating_sub(2);
                 let positions: Vec<u64> = (from..queue.next_position() + 3).collect();
-                of(StartKind::Position, *share_of(&positions, share.into()).expect("there is one"))
+                of(
+                    StartKind::Position,
+                    *share_of(&positions, share.into()).expect("there is one"),
+                )
             }
             Begin::Time(share, off) => {
-                let time = share_of(&queue.messages, share.into()).map_or(0, |row| row.published_at_ms);
+                let time =
+                    share_of(&queue.messages, share.into()).map_or(0, |row| row.published_at_ms);
                 of(StartKind::Time, time.saturating_add_signed(off))
             }
             Begin::Unknown => Start { kind: 9, at: 0 },
@@ -94,14 +103,21 @@ impl Revision {
 
 pub fn create_queue(naive: &Naive, queue: usize, spoilt: Spoilt, drawn: Drawn) -> Op {
     let retain = of_created(naive.queues.get(QUEUES[queue]), drawn);
-    let mut own = QueueSettings { retain, ..queue_settings(queue) };
+    let mut own = QueueSettings {
+        retain,
+        ..queue_settings(queue)
+    };
     let mut settings = usual(queue, 0);
     match spoilt {
         Spoilt::Settings(11) => own.ttl_ms = u64::MAX,
         Spoilt::Defaults => (own.priorities, settings) = (true, shape(5)),
         _ => settings = spoilt.settings(settings),
     }
-    let filter = if queue == 3 { Filtered::Some(0) } else { Filtered::No };
+    let filter = if queue == 3 {
+        Filtered::Some(0)
+    } else {
+        Filtered::No
+    };
     Op::CreateQueue(CreateQueue {
         namespace: spoilt.namespace(),
         name: spoilt.name(QUEUES[queue]),
@@ -157,7 +173,11 @@ pub fn update_queue(
         7 => 1 + ttl_ms % 3 * (1 << 29),
         _ => known.map_or(0, |row| row.settings.trace_bytes),
     };
-    let compression = if ttl_ms % 7 == 3 { (ttl_ms % 5) as i32 } else { 0 };
+    let compression = if ttl_ms % 7 == 3 {
+        (ttl_ms % 5) as i32
+    } else {
+        0
+    };
     let queue_settings = QueueSettings {
         ttl_ms,
         priorities,
@@ -195,7 +215,11 @@ pub fn create_sub(
     // Mostly again what is there, if it is there.
     let (settings, filter, forward) = match known {
         Some(sub) if shape_at.is_none() => (sub.settings, sub.filter.clone(), sub.forward.clone()),
-        _ => (settings, filtered.filter(), forward::usual(place.0, place.1)),
+        _ => (
+            settings,
+            filtered.filter(),
+            forward::usual(place.0, place.1),
+        ),
     };
     Op::CreateSub(CreateSub {
         is_share_group: false,
@@ -223,8 +247,14 @@ pub fn update_sub(
     let settings = match (spoilt, known) {
         (Spoilt::Defaults, Some(sub)) => sub.settings,
         (Spoilt::Settings(11), _) => shape(shape_at),
-        (Spoilt::Settings(10), _) => Settings { per_key_inflight: 5, ..shape_of(order, shape_at) },
-        (spoilt, _) => spoilt.settings(Settings { per_key_inflight, ..shape_of(order, shape_at) }),
+        (Spoilt::Settings(10), _) => Settings {
+            per_key_inflight: 5,
+            ..shape_of(order, shape_at)
+        },
+        (spoilt, _) => spoilt.settings(Settings {
+            per_key_inflight,
+            ..shape_of(order, shape_at)
+        }),
     };
     let filter = match (spoilt, known) {
         (Spoilt::Defaults, Some(sub)) => sub.filter.clone(),
@@ -247,24 +277,41 @@ pub fn update_sub(
 pub fn delete_sub(place: Place) -> Op {
     let queue = QUEUES[place.0].into();
     let name = SUBS[place.1].into();
-    Op::DeleteSub(DeleteSub { namespace: namespace(), queue, name })
+    Op::DeleteSub(DeleteSub {
+        namespace: namespace(),
+        queue,
+        name,
+    })
 }
 
 pub fn pause(place: Place, paused: bool) -> Op {
     let queue = QUEUES[place.0].into();
     let name = sub_name(place.1, paused);
-    Op::Pause(Pause { namespace: namespace(), queue, name, paused })
+    Op::Pause(Pause {
+        namespace: namespace(),
+        queue,
+        name,
+        paused,
+    })
 }
 
 pub fn seek(naive: &Naive, place: Place, begin: Begin) -> Op {
     let to = begin.start(naive.queues.get(QUEUES[place.0]));
     let queue = QUEUES[place.0].into();
     let name = sub_name(place.1, to.at.is_multiple_of(2));
-    Op::Seek(Seek { namespace: namespace(), queue, name, to })
+    Op::Seek(Seek {
+        namespace: namespace(),
+        queue,
+        name,
+        to,
+    })
 }
 
 /// A name has to be used, given up and given again in one history for these: they are rarer than the others.
-pub const GOES_ON: [&str; 2] = ["a queue goes on under its name", "a subscription goes on with the tokens"];
+pub const GOES_ON: [&str; 2] = [
+    "a queue goes on under its name",
+    "a subscription goes on with the tokens",
+];
 
 /// Counts names that go on where a former queue or subscription of theirs ended.
 pub fn count(naive: &Naive, op: &Op, answer: &Outcome, tally: &mut Tally) {
@@ -275,7 +322,10 @@ pub fn count(naive: &Naive, op: &Op, answer: &Outcome, tally: &mut Tally) {
             add(tally, GOES_ON[0], case.into());
         }
         (Op::CreateSub(command), Ok(Reply::SubCreated { created: true, .. })) => {
-            let sub = naive.queues.get(&command.queue).and_then(|queue| queue.subs.get(&command.name));
+            let sub = naive
+                .queues
+                .get(&command.queue)
+                .and_then(|queue| queue.subs.get(&command.name));
             let case = sub.is_some_and(|sub| sub.last_token > 0);
             add(tally, GOES_ON[1], case.into());
         }

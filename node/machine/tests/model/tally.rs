@@ -19,12 +19,17 @@ pub fn add(tally: &mut Tally, case: &'static str, times: u64) {
 
 fn of_refusal(refusal: &Refusal) -> &'static str {
     match refusal {
-        Refusal::LimitReached { what: "ids of nodes", .. } => "no node id left",
+        Refusal::LimitReached {
+            what: "ids of nodes",
+            ..
+        } => "no node id left",
         Refusal::QueueExists(_) => "queue exists with other settings",
         Refusal::SubscriptionExists(_) => "subscription exists with other settings",
         Refusal::RevisionChanged { .. } => "revision changed",
         Refusal::LastSubscription => "last subscription",
-        Refusal::QueueFull { what: "messages", .. } => "full of messages",
+        Refusal::QueueFull {
+            what: "messages", ..
+        } => "full of messages",
         Refusal::QueueFull { .. } => "full of bytes",
         Refusal::LagReached { .. } => "a subscription is full",
         Refusal::OutOfRange { .. } => "out of range",
@@ -77,7 +82,9 @@ fn of_reply(reply: &Reply) -> &'static str {
                 _ => "messages known in part",
             }
         }
-        Reply::Attached(attached) if attached.resumed && !attached.leases.is_empty() => "resumed with leases",
+        Reply::Attached(attached) if attached.resumed && !attached.leases.is_empty() => {
+            "resumed with leases"
+        }
         Reply::Settled(settled) => match settled.refused.first().map(|part| &part.refusal) {
             None => "settled whole",
             Some(Refusal::Invalid { .. }) => "invalid range",
@@ -116,9 +123,23 @@ pub struct Before {
 
 impl Before {
     pub fn of(naive: &Naive) -> Self {
-        let revisions = naive.queues.values().map(|queue| (queue.id, queue.revision)).collect();
-        let queues = naive.queues.values().map(|queue| (queue.id, Was::of(queue))).collect();
-        Self { subs: subs(naive), revisions, queues, effects: naive.effects.len(), now_ms: naive.now_ms }
+        let revisions = naive
+            .queues
+            .values()
+            .map(|queue| (queue.id, queue.revision))
+            .collect();
+        let queues = naive
+            .queues
+            .values()
+            .map(|queue| (queue.id, Was::of(queue)))
+            .collect();
+        Self {
+            subs: subs(naive),
+            revisions,
+            queues,
+            effects: naive.effects.len(),
+            now_ms: naive.now_ms,
+        }
     }
 
     /// Counts what a command brought about.
@@ -139,22 +160,42 @@ impl Before {
             }
         }
         for queue in naive.queues.values() {
-            if self.revisions.get(&queue.id).is_some_and(|revision| *revision < queue.revision) {
+            if self
+                .revisions
+                .get(&queue.id)
+                .is_some_and(|revision| *revision < queue.revision)
+            {
                 add(tally, "queue updated", 1);
             }
             let is_hole = |pair: &[quorate_model::naive::Together]| pair[0].end < pair[1].first;
-            add(tally, "batch gone before others", queue.batches.windows(2).any(is_hole).into());
+            add(
+                tally,
+                "batch gone before others",
+                queue.batches.windows(2).any(is_hole).into(),
+            );
             if let Op::Publish(command) = op {
-                let again = id_again(queue)
-                    .filter(|_| naive.queues.get(&command.queue).is_some_and(|one| one.id == queue.id));
-                add(tally, "id given again after its message was done", again.is_some().into());
+                let again = id_again(queue).filter(|_| {
+                    naive
+                        .queues
+                        .get(&command.queue)
+                        .is_some_and(|one| one.id == queue.id)
+                });
+                add(
+                    tally,
+                    "id given again after its message was done",
+                    again.is_some().into(),
+                );
             }
         }
         self.retained(naive, op, answer, tally);
         for (id, sub) in subs(naive) {
             match self.subs.get(&id) {
                 Some(before) => self.sub(before, &sub, op, tally),
-                None => add(tally, "expired before a new subscription looked", sub.counts.expired),
+                None => add(
+                    tally,
+                    "expired before a new subscription looked",
+                    sub.counts.expired,
+                ),
             }
         }
         let revoked = self.effects(naive, op, tally);
@@ -163,7 +204,9 @@ impl Before {
             (Op::Transact(command), answer) => transact::case(command, answer),
             (Op::Reschedule(command), Ok(_)) if !command.id.is_empty() => "rescheduled by id",
             (Op::Reschedule(command), Ok(_)) if command.deliver_at_ms == 0 => "cancelled",
-            (Op::Reschedule(command), Ok(_)) if command.deliver_at_ms <= self.now_ms => "rescheduled at once",
+            (Op::Reschedule(command), Ok(_)) if command.deliver_at_ms <= self.now_ms => {
+                "rescheduled at once"
+            }
             (Op::Reschedule(_), Ok(_)) => "moved to another time",
             (Op::Unpark(command), Ok(Reply::Unparked { messages: 2.., .. })) => {
                 if command.selector == Default::default() {
@@ -176,11 +219,17 @@ impl Before {
                 "updated with nothing new"
             }
             (Op::Seek(command), Ok(_)) => begun(&command.to),
-            (Op::CreateSub(command), Ok(Reply::SubCreated { created: true, .. })) => begun(&command.start),
+            (Op::CreateSub(command), Ok(Reply::SubCreated { created: true, .. })) => {
+                begun(&command.start)
+            }
             _ => "another command",
         };
         add(tally, case, 1);
-        add(tally, "sought with leases", (revoked && matches!(op, Op::Seek(_))).into());
+        add(
+            tally,
+            "sought with leases",
+            (revoked && matches!(op, Op::Seek(_))).into(),
+        );
     }
 
     /// Counts what a command's effects say. Whether a lease was revoked.
@@ -189,13 +238,17 @@ impl Before {
         for effect in &naive.effects[self.effects..] {
             let is_expiry = matches!((op, effect), (Op::Tick(_), Effect::KvChanged { .. }));
             add(tally, "key expired", is_expiry.into());
-            let Effect::Revoked { consumer, lease } = effect else { continue };
+            let Effect::Revoked { consumer, lease } = effect else {
+                continue;
+            };
             revoked = true;
             let order = sub_of(naive, *consumer).map(Sub::order);
             let case = match op {
                 Op::Settle(_) if order == Some(Order::Key) => "revoked by key",
                 Op::Settle(_) => "revoked by total",
-                Op::Tick(_) if lease.deadline_ms > self.now_ms => "revoked behind a lease that ended",
+                Op::Tick(_) if lease.deadline_ms > self.now_ms => {
+                    "revoked behind a lease that ended"
+                }
                 _ => "revoked otherwise",
             };
             add(tally, case, 1);
@@ -205,24 +258,43 @@ impl Before {
 
     fn retained(&self, naive: &Naive, op: &Op, answer: &Outcome, tally: &mut Tally) {
         for (name, queue) in &naive.queues {
-            let Some(was) = self.queues.get(&queue.id) else { continue };
+            let Some(was) = self.queues.get(&queue.id) else {
+                continue;
+            };
             was.count(naive, queue, op, &naive.effects[self.effects..], tally);
             if let Op::Seek(command) = op
                 && command.queue == *name
             {
                 was.sought(queue, &command.name, answer, tally);
             }
-            let Op::UpdateQueue(command) = op else { continue };
-            let differs = command.queue.retain.latest_per_key != queue.settings.retain.latest_per_key;
-            let is_refused = matches!(answer, Err(Refusal::Invalid { field: "retain", .. }));
+            let Op::UpdateQueue(command) = op else {
+                continue;
+            };
+            let differs =
+                command.queue.retain.latest_per_key != queue.settings.retain.latest_per_key;
+            let is_refused = matches!(
+                answer,
+                Err(Refusal::Invalid {
+                    field: "retain",
+                    ..
+                })
+            );
             let case = "latest per key cannot be changed";
-            add(tally, case, (command.name == *name && differs && is_refused).into());
+            add(
+                tally,
+                case,
+                (command.name == *name && differs && is_refused).into(),
+            );
         }
     }
 
     /// Whether any settings did.
     fn changes(&self, naive: &Naive) -> bool {
-        let queues = naive.queues.values().map(|queue| (queue.id, queue.revision)).collect();
+        let queues = naive
+            .queues
+            .values()
+            .map(|queue| (queue.id, queue.revision))
+            .collect();
         let before = self.subs.values().map(|sub| sub.revision);
         self.revisions != queues || before.ne(subs(naive).values().map(|sub| sub.revision))
     }
@@ -234,30 +306,51 @@ impl Before {
         if matches!(op, Op::Seek(_)) {
             return;
         }
-        let case = if matches!(op, Op::Tick(_)) { "expired" } else { "expired as it went back" };
+        let case = if matches!(op, Op::Tick(_)) {
+            "expired"
+        } else {
+            "expired as it went back"
+        };
         add(tally, case, sub.counts.expired - before.counts.expired);
         let by_hand = matches!(op, Op::Unpark(_));
-        let case = if by_hand { "discarded by hand" } else { "discarded when exhausted" };
+        let case = if by_hand {
+            "discarded by hand"
+        } else {
+            "discarded when exhausted"
+        };
         add(tally, case, sub.counts.discarded - before.counts.discarded);
         add(tally, "dropped", sub.counts.dropped - before.counts.dropped);
-        let mut keys_left =
-            before.parked_keys.iter().filter(|key| !sub.parked_keys.contains(*key)).peekable();
+        let mut keys_left = before
+            .parked_keys
+            .iter()
+            .filter(|key| !sub.parked_keys.contains(*key))
+            .peekable();
         let ended = keys_left.peek().is_some();
         let case = match op {
             Op::Unpark(command) if command.action() == Action::Redrive && ended => {
-                let by_one = command.selector.from_position > 0 || command.selector.filter.is_some();
-                if by_one { "key redriven by one of its messages" } else { "key redriven" }
+                let by_one =
+                    command.selector.from_position > 0 || command.selector.filter.is_some();
+                if by_one {
+                    "key redriven by one of its messages"
+                } else {
+                    "key redriven"
+                }
             }
             Op::Unpark(_) if ended => "key discarded",
             Op::Unpark(_)
-                if sub.counts.discarded > before.counts.discarded && !sub.parked_keys.is_empty() =>
+                if sub.counts.discarded > before.counts.discarded
+                    && !sub.parked_keys.is_empty() =>
             {
                 "key stays parked after a discard"
             }
             _ => "nothing of a key",
         };
         add(tally, case, 1);
-        let new_keys = sub.parked_keys.iter().filter(|key| !before.parked_keys.contains(*key)).count();
+        let new_keys = sub
+            .parked_keys
+            .iter()
+            .filter(|key| !before.parked_keys.contains(*key))
+            .count();
         add(tally, "key parked", new_keys as u64);
         for row in &sub.rows {
             match before.find(row.position) {
@@ -289,25 +382,57 @@ fn changed(old: &Row, row: &Row, sub: &Sub, tally: &mut Tally) {
     let said = row.failures.last().map(|failure| failure.reason.as_str());
     if row.deaths > old.deaths {
         let is_last = row.deaths >= sub.settings.max_deaths;
-        add(tally, if is_last { "exhausted by deaths" } else { "a consumer died" }, 1);
+        add(
+            tally,
+            if is_last {
+                "exhausted by deaths"
+            } else {
+                "a consumer died"
+            },
+            1,
+        );
     }
     match row.at {
         At::Ready if old.at == At::Delayed => add(tally, "delayed and due", 1),
         At::Retrying { .. } => {
             add(tally, "retrying", 1);
-            add(tally, if noted { "failure with a reason" } else { "failure without a reason" }, 1);
+            add(
+                tally,
+                if noted {
+                    "failure with a reason"
+                } else {
+                    "failure without a reason"
+                },
+                1,
+            );
         }
         At::Parked { blocks: true } => add(tally, "blocked", 1),
         At::Parked { .. } => {
             let is_last = sub.settings.max_attempts > 0 && row.attempt >= sub.settings.max_attempts;
-            add(tally, if is_last { "parked when exhausted" } else { "parked on demand" }, 1);
+            add(
+                tally,
+                if is_last {
+                    "parked when exhausted"
+                } else {
+                    "parked on demand"
+                },
+                1,
+            );
         }
         _ => {}
     }
-    add(tally, "lease expired and exhausted", (noted && said == Some("lease expired")).into());
+    add(
+        tally,
+        "lease expired and exhausted",
+        (noted && said == Some("lease expired")).into(),
+    );
     let is_full = old.failures.len() == 8 && row.failures != old.failures;
     add(tally, "reasons forgotten", is_full.into());
-    add(tally, "several reasons", (noted && row.failures.len() > 1).into());
+    add(
+        tally,
+        "several reasons",
+        (noted && row.failures.len() > 1).into(),
+    );
 }
 
 /// Counts what an entry left behind.
@@ -325,7 +450,10 @@ pub fn count(naive: &Naive, tally: &mut Tally) {
         add(tally, case, 1);
     }
     forward::count(naive, tally);
-    naive.queues.values().for_each(|queue| retain::standing(queue, tally));
+    naive
+        .queues
+        .values()
+        .for_each(|queue| retain::standing(queue, tally));
     for sub in naive.queues.values().flat_map(|queue| queue.subs.values()) {
         standing(naive, sub, tally);
     }
@@ -335,28 +463,62 @@ fn standing(naive: &Naive, sub: &Sub, tally: &mut Tally) {
     let is_leased = |row: &Row| matches!(row.at, At::Leased { .. });
     let mut seen = |case, times| add(tally, case, times);
     let ready = || sub.open().filter(|row| row.at == At::Ready);
-    seen("paused with something ready", (sub.is_paused && ready().next().is_some()).into());
-    let overtaken =
-        |row: &Row| ready().any(|other| other.position < row.position && other.priority < row.priority);
+    seen(
+        "paused with something ready",
+        (sub.is_paused && ready().next().is_some()).into(),
+    );
+    let overtaken = |row: &Row| {
+        ready().any(|other| other.position < row.position && other.priority < row.priority)
+    };
     let has_order = sub.order() != Order::None;
-    seen("priority overtakes", (!has_order && sub.open().any(|row| is_leased(row) && overtaken(row))).into());
+    seen(
+        "priority overtakes",
+        (!has_order && sub.open().any(|row| is_leased(row) && overtaken(row))).into(),
+    );
     for row in sub.open() {
-        let has_expired = row.expires_ms.is_some_and(|expires_ms| expires_ms <= naive.now_ms);
+        let has_expired = row
+            .expires_ms
+            .is_some_and(|expires_ms| expires_ms <= naive.now_ms);
         let is_back = row.is_kept && has_expired && !sub.is_parked(row) && row.at != At::Done;
         seen("redriven and past its time", is_back.into());
         let in_parked_key = sub.parked_keys.contains(&row.key);
-        seen("leased past its expiry", (is_leased(row) && has_expired).into());
-        seen("kept from expiring", (row.is_kept && has_expired && row.at != At::Done).into());
-        seen("lease before a parked key's message", (in_parked_key && is_leased(row)).into());
-        seen("delayed in a parked key", (in_parked_key && row.at == At::Delayed).into());
+        seen(
+            "leased past its expiry",
+            (is_leased(row) && has_expired).into(),
+        );
+        seen(
+            "kept from expiring",
+            (row.is_kept && has_expired && row.at != At::Done).into(),
+        );
+        seen(
+            "lease before a parked key's message",
+            (in_parked_key && is_leased(row)).into(),
+        );
+        seen(
+            "delayed in a parked key",
+            (in_parked_key && row.at == At::Delayed).into(),
+        );
     }
     if sub.order() != Order::Key {
         return;
     }
-    let of_key = |row: &Row| sub.open().filter(|other| is_leased(other) && other.key == row.key).count();
+    let of_key = |row: &Row| {
+        sub.open()
+            .filter(|other| is_leased(other) && other.key == row.key)
+            .count()
+    };
     let keyed = |row: &&Row| !row.key.is_empty();
-    seen("a key goes on with its holder", sub.open().filter(keyed).any(|row| of_key(row) > 1).into());
-    seen("a key waits for its holder", ready().filter(keyed).any(|row| of_key(row) > 0).into());
+    seen(
+        "a key goes on with its holder",
+        sub.open().filter(keyed).any(|row| of_key(row) > 1).into(),
+    );
+    seen(
+        "a key waits for its holder",
+        ready().filter(keyed).any(|row| of_key(row) > 0).into(),
+    );
     let alone = sub.open().any(|row| row.key.is_empty() && is_leased(row));
-    seen("a message without a key beside keys", (alone && sub.open().any(|row| !row.key.is_empty())).into());
+    seen(
+        "a message without a key beside keys",
+        (alone && sub.open().any(|row| !row.key.is_empty())).into(),
+    );
 }

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use proptest::prelude::*;
 use quorate_machine::command::{
-    Cancel, Condition, Join, LeaseRange, Op, PublishTo, Put, Require, RequireLengthBelow, RequireTail,
-    RequireVersion, SettleLease, TakeParked, Transact,
+    Cancel, Condition, Join, LeaseRange, Op, PublishTo, Put, Require, RequireLengthBelow,
+    RequireTail, RequireVersion, SettleLease, TakeParked, Transact,
 };
 use quorate_machine::reply::{Found, Outcome, Part, Refusal, Reply, Transacted};
 use quorate_model::naive::{self, At, Naive};
@@ -80,8 +80,17 @@ fn putting() -> impl Strategy<Value = Putting> {
     let key = prop_oneof![30 => 0usize..3, 1 => Just(3usize)];
     (key, length, prop::bool::weighted(0.2), ttl_ms).prop_map(|(key, length, delete, ttl_ms)| {
         // Now and then what is deleted has a value.
-        let (length, ttl_ms) = if delete && length != 7 { (0, 0) } else { (length, ttl_ms) };
-        Putting { key, length, delete, ttl_ms }
+        let (length, ttl_ms) = if delete && length != 7 {
+            (0, 0)
+        } else {
+            (length, ttl_ms)
+        };
+        Putting {
+            key,
+            length,
+            delete,
+            ttl_ms,
+        }
     })
 }
 
@@ -106,20 +115,34 @@ pub fn transacting() -> impl Strategy<Value = Transacting> {
     let take_parked = prop::collection::vec((any::<u8>(), off), 1..3);
     let take_parked = prop_oneof![5 => Just(Vec::new()), 1 => take_parked];
     let joins = prop_oneof![3 => Just(Vec::new()), 1 => crate::joins::joins()];
-    (0u8..3, twist, 0u64..3, require, settle, publish, put, cancel, take_parked, joins).prop_map(
-        |(producer, twist, acks, require, settle, publish, put, cancel, take_parked, joins)| Transacting {
-            producer,
-            twist,
-            acks,
-            require,
-            settle,
-            publish,
-            put,
-            cancel,
-            take_parked,
-            joins,
-        },
+    (
+        0u8..3,
+        twist,
+        0u64..3,
+        require,
+        settle,
+        publish,
+        put,
+        cancel,
+        take_parked,
+        joins,
     )
+        .prop_map(
+            |(producer, twist, acks, require, settle, publish, put, cancel, take_parked, joins)| {
+                Transacting {
+                    producer,
+                    twist,
+                    acks,
+                    require,
+                    settle,
+                    publish,
+                    put,
+                    cancel,
+                    take_parked,
+                    joins,
+                }
+            },
+        )
 }
 
 /// A lease that somebody holds: queue, subscription, position, token.
@@ -146,17 +169,33 @@ fn some_delayed(naive: &Naive, (share, off, if_delayed): (u8, u64, bool)) -> Can
             queue.subs.values().any(is)
         };
         let all = (queue.before + 1..).zip(&queue.messages);
-        found.extend(all.filter(|(position, _)| delayed(*position)).map(|(at, row)| (name, at, row)));
+        found.extend(
+            all.filter(|(position, _)| delayed(*position))
+                .map(|(at, row)| (name, at, row)),
+        );
     }
     let Some((queue, position, row)) = share_of(&found, share.into()) else {
-        return Cancel { queue: QUEUES[0].into(), position: 1 + off, if_delayed, ..Cancel::default() };
+        return Cancel {
+            queue: QUEUES[0].into(),
+            position: 1 + off,
+            if_delayed,
+            ..Cancel::default()
+        };
     };
     let queue = (*queue).clone();
     match off {
-        0 if !row.content.id.is_empty() => {
-            Cancel { queue, id: row.content.id.clone(), if_delayed, ..Cancel::default() }
-        }
-        _ => Cancel { queue, position: position + off, if_delayed, ..Cancel::default() },
+        0 if !row.content.id.is_empty() => Cancel {
+            queue,
+            id: row.content.id.clone(),
+            if_delayed,
+            ..Cancel::default()
+        },
+        _ => Cancel {
+            queue,
+            position: position + off,
+            if_delayed,
+            ..Cancel::default()
+        },
     }
 }
 
@@ -170,8 +209,13 @@ fn some_parked(naive: &Naive, (share, off): (u8, u64)) -> TakeParked {
         }
     }
     let none = || (QUEUES[0].into(), String::new(), 1);
-    let (queue, subscription, position) = share_of(&found, share.into()).cloned().unwrap_or_else(none);
-    TakeParked { queue, subscription, position: position + off }
+    let (queue, subscription, position) =
+        share_of(&found, share.into()).cloned().unwrap_or_else(none);
+    TakeParked {
+        queue,
+        subscription,
+        position: position + off,
+    }
 }
 
 impl Wanted {
@@ -179,15 +223,25 @@ impl Wanted {
         let condition = match self {
             Wanted::Version { key, off } => {
                 let version = naive.kv.get(KEYS[key]).map_or(0, |kept| kept.version) + off;
-                Condition::Version(RequireVersion { key: KEYS[key].into(), version })
+                Condition::Version(RequireVersion {
+                    key: KEYS[key].into(),
+                    version,
+                })
             }
             Wanted::Tail { queue, off } => {
-                let last = naive.queues.get(QUEUES[queue]).map_or(0, |queue| queue.next_position() - 1);
-                Condition::Tail(RequireTail { queue: QUEUES[queue].into(), position: last + off })
+                let last = naive
+                    .queues
+                    .get(QUEUES[queue])
+                    .map_or(0, |queue| queue.next_position() - 1);
+                Condition::Tail(RequireTail {
+                    queue: QUEUES[queue].into(),
+                    position: last + off,
+                })
             }
             Wanted::LengthBelow { place, more } => {
-                let length =
-                    |sub: &quorate_model::naive::Sub| sub.open().filter(|row| row.at != At::Done).count();
+                let length = |sub: &quorate_model::naive::Sub| {
+                    sub.open().filter(|row| row.at != At::Done).count()
+                };
                 let length = find(naive, place).map_or(0, |(_, sub)| length(sub)) as u64;
                 let subscription = sub_name(place.1, more % 2 == 0);
                 let length = (length + more).saturating_sub(1);
@@ -198,14 +252,22 @@ impl Wanted {
                 })
             }
             Wanted::Held { share, count, off } => {
-                let (queue, subscription, first_position, token) =
-                    some_lease(naive, share).unwrap_or_else(|| (QUEUES[0].into(), String::new(), 1, 1));
+                let (queue, subscription, first_position, token) = some_lease(naive, share)
+                    .unwrap_or_else(|| (QUEUES[0].into(), String::new(), 1, 1));
                 let first_token = token + off;
-                Condition::Held(LeaseRange { queue, subscription, first_position, count, first_token })
+                Condition::Held(LeaseRange {
+                    queue,
+                    subscription,
+                    first_position,
+                    count,
+                    first_token,
+                })
             }
             Wanted::Nothing => return Require { condition: None },
         };
-        Require { condition: Some(condition) }
+        Require {
+            condition: Some(condition),
+        }
     }
 }
 
@@ -213,7 +275,9 @@ impl Transacting {
     pub fn resolve(&self, naive: &Naive) -> Op {
         let (mut producer, mut epoch, ..) = known_producer(naive, self.producer);
         let row = naive.producers.get(&producer);
-        let last = row.and_then(|row| row.transactions.keys().last().copied()).unwrap_or(0);
+        let last = row
+            .and_then(|row| row.transactions.keys().last().copied())
+            .unwrap_or(0);
         let acked = row.map_or(0, |row| row.transactions_acked);
         let mut seq = last.max(acked) + 1;
         let mut acked_seq = (acked + self.acks).min(last);
@@ -231,16 +295,25 @@ impl Transacting {
         let mut reasons = Vec::new();
         for (share, pick) in &self.settle {
             let op = settle::resolve(naive, (*share).into(), 1, std::slice::from_ref(pick));
-            let Op::Settle(command) = op else { panic!("a settle") };
+            let Op::Settle(command) = op else {
+                panic!("a settle")
+            };
             let sub = settle::sub_of(naive, command.consumer);
             let (queue, subscription) =
                 sub.map_or_else(Default::default, |sub| names_of(naive, sub.queue, sub.id));
             reasons = command.reasons;
-            let lease =
-                |range| SettleLease { queue: queue.clone(), subscription: subscription.clone(), range };
+            let lease = |range| SettleLease {
+                queue: queue.clone(),
+                subscription: subscription.clone(),
+                range,
+            };
             settle.extend(command.ranges.into_iter().map(lease));
         }
-        let full = naive.queues.iter().find(|(_, row)| row.settings.max_length > 0).map(|(name, _)| name);
+        let full = naive
+            .queues
+            .iter()
+            .find(|(_, row)| row.settings.max_length > 0)
+            .map(|(name, _)| name);
         let publish = self.publish.iter().map(|(is_routed, publishing)| {
             let publish = publish_to(publishing.resolve(naive));
             let queue = match (is_routed, full) {
@@ -263,13 +336,25 @@ impl Transacting {
             epoch,
             seq,
             acked_seq,
-            require: self.require.iter().map(|wanted| wanted.resolve(naive)).collect(),
+            require: self
+                .require
+                .iter()
+                .map(|wanted| wanted.resolve(naive))
+                .collect(),
             settle,
             publish: publish.collect(),
             put: self.put.iter().map(Putting::put).collect(),
             reasons,
-            cancel: self.cancel.iter().map(|one| some_delayed(naive, *one)).collect(),
-            take_parked: self.take_parked.iter().map(|one| some_parked(naive, *one)).collect(),
+            cancel: self
+                .cancel
+                .iter()
+                .map(|one| some_delayed(naive, *one))
+                .collect(),
+            take_parked: self
+                .take_parked
+                .iter()
+                .map(|one| some_parked(naive, *one))
+                .collect(),
         })
     }
 }
@@ -277,42 +362,80 @@ impl Transacting {
 impl Putting {
     fn put(&self) -> Put {
         let value = Bytes::from(vec![self.length as u8; self.length]);
-        Put { key: KEYS[self.key].into(), value, delete: self.delete, ttl_ms: self.ttl_ms }
+        Put {
+            key: KEYS[self.key].into(),
+            value,
+            delete: self.delete,
+            ttl_ms: self.ttl_ms,
+        }
     }
 }
 
 fn publish_to(op: Op) -> PublishTo {
-    let Op::Publish(command) = op else { panic!("a publish") };
-    let quorate_machine::command::Publish { queue, lengths, messages, attributes, .. } = command;
-    PublishTo { queue, lengths, messages, attributes }
+    let Op::Publish(command) = op else {
+        panic!("a publish")
+    };
+    let quorate_machine::command::Publish {
+        queue,
+        lengths,
+        messages,
+        attributes,
+        ..
+    } = command;
+    PublishTo {
+        queue,
+        lengths,
+        messages,
+        attributes,
+    }
 }
 
 fn names_of(naive: &Naive, queue: u64, sub: u32) -> (String, String) {
     let named = naive.queues.iter().find(|(_, row)| row.id == queue);
     named.map_or_else(Default::default, |(name, row)| {
         let sub = row.subs.iter().find(|(_, row)| row.id == sub);
-        (name.clone(), sub.map_or_else(String::new, |(name, _)| name.clone()))
+        (
+            name.clone(),
+            sub.map_or_else(String::new, |(name, _)| name.clone()),
+        )
     })
 }
 
 /// What came of a transaction, for the tally.
 pub fn case(command: &Transact, answer: &Outcome) -> &'static str {
-    let is_step = !command.settle.is_empty() && !command.publish.is_empty() && !command.put.is_empty();
+    let is_step =
+        !command.settle.is_empty() && !command.publish.is_empty() && !command.put.is_empty();
     match answer {
-        Ok(Reply::Transacted(Transacted { duplicate: true, .. })) => "transaction known",
+        Ok(Reply::Transacted(Transacted {
+            duplicate: true, ..
+        })) => "transaction known",
         Ok(Reply::Transacted(done)) if done.published.len() > command.publish.len() => {
             "routed to several queues"
         }
-        Ok(_) if command.publish.iter().any(|publish| publish.queue.is_empty()) => "routed",
+        Ok(_)
+            if command
+                .publish
+                .iter()
+                .any(|publish| publish.queue.is_empty()) =>
+        {
+            "routed"
+        }
         Err(Refusal::Unroutable(_)) => "unroutable",
         Ok(_) if !command.cancel.is_empty() => "transaction that cancels",
         Err(Refusal::NotDelayed(_) | Refusal::UnknownMessage(_)) => "nothing to cancel",
         Ok(_) if !command.take_parked.is_empty() => "transaction that takes parked",
-        Err(Refusal::PreconditionFailed { part: Part::TakeParked, .. }) => "nothing parked to take",
+        Err(Refusal::PreconditionFailed {
+            part: Part::TakeParked,
+            ..
+        }) => "nothing parked to take",
         Ok(_) if is_step => "transaction of all kinds",
         Ok(_) if command.producer == 0 => "transaction without a session",
         Ok(_) => "transaction",
-        Err(Refusal::PreconditionFailed { part: Part::Require, found, .. }) => match found {
+        Err(Refusal::PreconditionFailed {
+            part: Part::Require,
+            found,
+            ..
+        }) => match found {
             Found::Version(_) => "another version",
             Found::Tail(_) => "another tail",
             Found::Length(_) => "not below a length",
@@ -325,9 +448,10 @@ pub fn case(command: &Transact, answer: &Outcome) -> &'static str {
         {
             "taken back for a full queue"
         }
-        Err(Refusal::Invalid { field: "value" | "key" | "delete", .. }) if !command.publish.is_empty() => {
-            "publish taken back"
-        }
+        Err(Refusal::Invalid {
+            field: "value" | "key" | "delete",
+            ..
+        }) if !command.publish.is_empty() => "publish taken back",
         Err(_) => "transaction refused",
     }
 }

@@ -21,21 +21,32 @@ pub struct Putting {
 pub fn putting() -> impl Strategy<Value = Putting> {
     let shape = prop_oneof![1 => Just(None), 5 => (0usize..5).prop_map(Some)];
     let spoilt = prop_oneof![4 => Just(None), 1 => (0usize..17).prop_map(Some)];
-    (0usize..3, shape, prop::bool::weighted(0.1), spoilt).prop_map(|(name, shape, stale, spoilt)| Putting {
-        name,
-        shape,
-        stale,
-        spoilt,
-    })
+    (0usize..3, shape, prop::bool::weighted(0.1), spoilt).prop_map(
+        |(name, shape, stale, spoilt)| Putting {
+            name,
+            shape,
+            stale,
+            spoilt,
+        },
+    )
 }
 
 fn grant(namespace: &str, resource: i32, pattern: &str, permissions: &[Permission]) -> Grant {
     let permissions = permissions.iter().map(|one| (*one).into()).collect();
-    Grant { namespace: namespace.into(), resource, pattern: pattern.into(), permissions }
+    Grant {
+        namespace: namespace.into(),
+        resource,
+        pattern: pattern.into(),
+        permissions,
+    }
 }
 
 fn token(name: &str, expires_ms: u64) -> ApiToken {
-    ApiToken { name: name.into(), hash: Bytes::from(vec![3; 32]), expires_ms }
+    ApiToken {
+        name: name.into(),
+        hash: Bytes::from(vec![3; 32]),
+        expires_ms,
+    }
 }
 
 fn shaped(shape: usize) -> User {
@@ -43,10 +54,22 @@ fn shaped(shape: usize) -> User {
     let password = "$".to_owned();
     let tokens = vec![token("a", 0)];
     match shape {
-        0 => User { password, grants: vec![admin()], ..User::default() },
-        1 => User { tokens, grants: vec![admin()], ..User::default() },
+        0 => User {
+            password,
+            grants: vec![admin()],
+            ..User::default()
+        },
+        1 => User {
+            tokens,
+            grants: vec![admin()],
+            ..User::default()
+        },
         // Some day it does not get in any more.
-        2 => User { tokens: vec![token("a", 9)], grants: vec![admin()], ..User::default() },
+        2 => User {
+            tokens: vec![token("a", 9)],
+            grants: vec![admin()],
+            ..User::default()
+        },
         3 => User {
             scram: Vec::new(),
             password,
@@ -54,9 +77,16 @@ fn shaped(shape: usize) -> User {
             grants: vec![grant("default", 0, "*", &[Permission::Admin])],
         },
         _ => {
-            let subject =
-                grant("default", Resource::Subject.into(), "a.*", &[Permission::Publish, Permission::Peek]);
-            User { grants: vec![subject, grant("x", 2, "k*", &[Permission::Peek])], ..User::default() }
+            let subject = grant(
+                "default",
+                Resource::Subject.into(),
+                "a.*",
+                &[Permission::Publish, Permission::Peek],
+            );
+            User {
+                grants: vec![subject, grant("x", 2, "k*", &[Permission::Peek])],
+                ..User::default()
+            }
         }
     }
 }
@@ -68,32 +98,63 @@ fn spoil(user: &mut User, how: usize) {
         0 => user.password = "x".repeat(257),
         1 => user.tokens = vec![token("a", 0), token("a", 1)],
         2 => user.tokens = vec![token("", 0)],
-        3 => user.tokens = vec![ApiToken { hash: Bytes::from_static(b"short"), ..token("a", 0) }],
+        3 => {
+            user.tokens = vec![ApiToken {
+                hash: Bytes::from_static(b"short"),
+                ..token("a", 0)
+            }]
+        }
         4 => user.tokens = (0..65).map(|at| token(&format!("t{at}"), 0)).collect(),
         5 => user.grants = vec![grant("default", 0, "q", peek); 257],
         6 => user.grants = vec![grant("", 0, "q", peek)],
         7 => user.grants = vec![grant("default", 0, "q", &[])],
         8 => user.grants = vec![grant("default", 0, "q", &[Permission::Unspecified])],
-        9 => user.grants = vec![grant("default", 0, "q", &[Permission::Peek, Permission::Peek])],
+        9 => {
+            user.grants = vec![grant(
+                "default",
+                0,
+                "q",
+                &[Permission::Peek, Permission::Peek],
+            )]
+        }
         10 => user.grants = vec![grant("default", 0, "q*", &[Permission::Admin])],
         11 => user.grants = vec![grant("default", 3, "q", peek)],
         12 => user.grants = vec![grant("default", 0, "*q", peek)],
         13 => user.grants = vec![grant("default", 2, &"k".repeat(201), peek)],
         14 => user.grants = vec![grant("default", 1, "a..b", peek)],
         15 => user.grants = vec![grant("default", 1, "", peek)],
-        _ => user.grants = vec![Grant { permissions: vec![7], ..grant("default", 0, "q", peek) }],
+        _ => {
+            user.grants = vec![Grant {
+                permissions: vec![7],
+                ..grant("default", 0, "q", peek)
+            }]
+        }
     }
 }
 
 impl Putting {
     pub fn resolve(self, naive: &Naive) -> Op {
-        let Self { name, shape, stale, spoilt } = self;
-        let name = if spoilt == Some(0) && stale { "a b " } else { NAMES[name] }.to_owned();
+        let Self {
+            name,
+            shape,
+            stale,
+            spoilt,
+        } = self;
+        let name = if spoilt == Some(0) && stale {
+            "a b "
+        } else {
+            NAMES[name]
+        }
+        .to_owned();
         let known = naive.users.get(&name).map_or(0, |known| known.revision);
         let mut user = shape.map(shaped);
         if let (Some(user), Some(how)) = (&mut user, spoilt) {
             spoil(user, how);
         }
-        Op::PutUser(PutUser { name, revision: known + u64::from(stale), user })
+        Op::PutUser(PutUser {
+            name,
+            revision: known + u64::from(stale),
+            user,
+        })
     }
 }

@@ -4,73 +4,142 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use prost::Message as _;
 use quorate_machine::command::{
-    Batch, Condition, CreateQueue, Credit, Measured, Op, OpenProducer, Order, Outcome, Publish, PublishTo,
-    Put, PutNamespace, Quotas, Require, RequireTail, RequireVersion, Settings, Settle, SettleLease, Transact,
+    Batch, Condition, CreateQueue, Credit, Measured, Op, OpenProducer, Order, Outcome, Publish,
+    PublishTo, Put, PutNamespace, Quotas, Require, RequireTail, RequireVersion, Settings, Settle,
+    SettleLease, Transact,
 };
 use quorate_machine::message::{Message, attributes};
 use quorate_machine::reply::{self, Reply};
 use quorate_machine::tables::Table;
-use quorate_machine::{Applied, FORMAT_VERSION, MemoryStore, Versions, apply, check, read, versions};
+use quorate_machine::{
+    Applied, FORMAT_VERSION, MemoryStore, Versions, apply, check, read, versions,
+};
 use quorate_model::naive::Naive;
 use quorate_model::{compare, view};
 
 use crate::common::{Got, attach, holder, range};
 
 pub fn packed(version: u32, ops: &[Op]) -> Bytes {
-    let commands = ops.iter().cloned().map(|op| Measured::of(op).expect("it is short"));
+    let commands = ops
+        .iter()
+        .cloned()
+        .map(|op| Measured::of(op).expect("it is short"));
     Batch::pack(version, 1_000, commands.collect())
 }
 
 /// A message for each key; an empty one is no key.
 pub fn to(queue: &str, keys: impl IntoIterator<Item = String>) -> PublishTo {
-    let message =
-        |key: String| Message { body: format!("of {key:300}").into(), key: key.into(), ..Message::default() };
+    let message = |key: String| Message {
+        body: format!("of {key:300}").into(),
+        key: key.into(),
+        ..Message::default()
+    };
     let all: Vec<Message> = keys.into_iter().map(message).collect();
-    let (lengths, messages) = Publish::pack(&all.iter().map(Message::encode_to_vec).collect::<Vec<_>>());
-    let attributes = all.iter().fold(0, |found, message| found | attributes(message));
-    PublishTo { queue: queue.into(), lengths, messages, attributes }
+    let (lengths, messages) =
+        Publish::pack(&all.iter().map(Message::encode_to_vec).collect::<Vec<_>>());
+    let attributes = all
+        .iter()
+        .fold(0, |found, message| found | attributes(message));
+    PublishTo {
+        queue: queue.into(),
+        lengths,
+        messages,
+        attributes,
+    }
 }
 
 pub fn publish(to: PublishTo) -> Publish {
-    let PublishTo { queue, lengths, messages, attributes } = to;
-    Publish { queue, lengths, messages, attributes, ..Publish::default() }
+    let PublishTo {
+        queue,
+        lengths,
+        messages,
+        attributes,
+    } = to;
+    Publish {
+        queue,
+        lengths,
+        messages,
+        attributes,
+        ..Publish::default()
+    }
 }
 
 pub fn create(name: &str, order: Order) -> Op {
-    let settings = Settings { order: order.into(), ..Settings::default() };
-    CreateQueue { name: name.into(), settings, ..CreateQueue::default() }.into()
+    let settings = Settings {
+        order: order.into(),
+        ..Settings::default()
+    };
+    CreateQueue {
+        name: name.into(),
+        settings,
+        ..CreateQueue::default()
+    }
+    .into()
 }
 
 pub fn open(session: &str) -> Op {
-    OpenProducer { session: session.into(), ttl_ms: 60_000, holder: holder(0), ..OpenProducer::default() }
-        .into()
+    OpenProducer {
+        session: session.into(),
+        ttl_ms: 60_000,
+        holder: holder(0),
+        ..OpenProducer::default()
+    }
+    .into()
 }
 
 pub fn require(key: &str, version: u64) -> Require {
-    Require { condition: Some(Condition::Version(RequireVersion { key: key.into(), version })) }
+    Require {
+        condition: Some(Condition::Version(RequireVersion {
+            key: key.into(),
+            version,
+        })),
+    }
 }
 
 /// Acknowledges a message of `jobs`, and publishes one to `next`.
 pub fn step(seq: u64, got: Got) -> Transact {
-    let lease =
-        SettleLease { queue: "jobs".into(), range: range(got, 1, Outcome::Ack), ..SettleLease::default() };
+    let lease = SettleLease {
+        queue: "jobs".into(),
+        range: range(got, 1, Outcome::Ack),
+        ..SettleLease::default()
+    };
     let settle = vec![lease];
     let publish = vec![to("next", [String::new()])];
-    Transact { producer: 1, epoch: 1, seq, settle, publish, ..Transact::default() }
+    Transact {
+        producer: 1,
+        epoch: 1,
+        seq,
+        settle,
+        publish,
+        ..Transact::default()
+    }
 }
 
 /// An entry for the golden files, with grouped messages and a shared chunk.
 pub fn everything_new(version: u32) -> Bytes {
     let part = |key: &str| to("joined", [key.to_owned()]);
-    let transact = Transact { publish: vec![part("b")], ..Transact::default() };
+    let transact = Transact {
+        publish: vec![part("b")],
+        ..Transact::default()
+    };
     packed(
         version,
-        &[create("joined", Order::Key), publish(part("a")).into(), transact.into(), attach("joined", 9, 1)],
+        &[
+            create("joined", Order::Key),
+            publish(part("a")).into(),
+            transact.into(),
+            attach("joined", 9, 1),
+        ],
     )
 }
 
 fn leased(position: u64) -> Got {
-    Got { consumer: 1, position, token: position, attempt: 1 }
+    Got {
+        consumer: 1,
+        position,
+        token: position,
+        attempt: 1,
+    }
 }
 
 /// The machine, checked against the model after each entry.
@@ -82,7 +151,10 @@ struct Both {
 impl Both {
     /// Positions 1 to 12 of `jobs` are leased under the same tokens, 8 more wait, and there is no credit.
     fn new(order: Order) -> Self {
-        let mut both = Self { store: MemoryStore::new(), naive: Naive::default() };
+        let mut both = Self {
+            store: MemoryStore::new(),
+            naive: Naive::default(),
+        };
         let jobs = publish(to("jobs", (0..20).map(|at| format!("k{}", at % 12))));
         both.entry(&[
             create("jobs", order),
@@ -91,7 +163,13 @@ impl Both {
             jobs.into(),
             attach("jobs", 1, 12),
         ]);
-        both.entry(&[Credit { consumer: 1, generation: 1, credit: 0, away: 0 }.into()]);
+        both.entry(&[Credit {
+            consumer: 1,
+            generation: 1,
+            credit: 0,
+            away: 0,
+        }
+        .into()]);
         both
     }
 
@@ -101,8 +179,10 @@ impl Both {
 
     fn apply(&mut self, entry: &Bytes) -> Applied {
         let applied = apply(&mut self.store, entry).expect("memory works");
-        let expected =
-            self.naive.follow(&versions::read(Versions::OWN, entry).expect("an entry"), &applied.steps);
+        let expected = self.naive.follow(
+            &versions::read(Versions::OWN, entry).expect("an entry"),
+            &applied.steps,
+        );
         compare::answers(&applied, &expected, &self.naive).expect("the model agrees");
         compare::reads(&self.store, &self.naive).expect("the model agrees");
         check::check(&self.store).expect("the state is sound");
@@ -110,28 +190,46 @@ impl Both {
     }
 
     fn rows(&self, table: Table) -> Vec<&Bytes> {
-        self.store.rows().filter(|(key, _)| key[0] == table as u8).map(|(_, value)| value).collect()
+        self.store
+            .rows()
+            .filter(|(key, _)| key[0] == table as u8)
+            .map(|(_, value)| value)
+            .collect()
     }
 }
 
 /// Mostly plain commands, which compete for leases, sequence numbers and keys.
 fn command() -> impl Strategy<Value = Op> {
-    let outcome =
-        prop_oneof![12 => Just(Outcome::Ack), 1 => Just(Outcome::Release), 1 => Just(Outcome::Extend)];
+    let outcome = prop_oneof![12 => Just(Outcome::Ack), 1 => Just(Outcome::Release), 1 => Just(Outcome::Extend)];
     let lease = (1u64..14, 1u32..3, prop::bool::weighted(0.05), outcome).prop_map(
         |(at, count, is_stale, outcome)| {
-            range(Got { token: at + u64::from(is_stale), ..leased(at) }, count, outcome)
+            range(
+                Got {
+                    token: at + u64::from(is_stale),
+                    ..leased(at)
+                },
+                count,
+                outcome,
+            )
         },
     );
     let keys = prop::collection::vec(prop::sample::select(&["", "k1", "k2"][..]), 1..3);
-    let part = (prop::sample::select(&["next", "next", "next", "next", "jobs", "gone"][..]), keys)
+    let part = (
+        prop::sample::select(&["next", "next", "next", "next", "jobs", "gone"][..]),
+        keys,
+    )
         .prop_map(|(queue, keys)| to(queue, keys.into_iter().map(String::from)));
     let tail = |position| Require {
-        condition: Some(Condition::Tail(RequireTail { queue: "next".into(), position })),
+        condition: Some(Condition::Tail(RequireTail {
+            queue: "next".into(),
+            position,
+        })),
     };
-    let required =
-        prop_oneof![4 => (0u64..2).prop_map(|version| require("a", version)), 1 => (0u64..4).prop_map(tail)];
-    let put = prop::sample::select(&["a", "b"][..]).prop_map(|key| Put { key: key.into(), ..Put::default() });
+    let required = prop_oneof![4 => (0u64..2).prop_map(|version| require("a", version)), 1 => (0u64..4).prop_map(tail)];
+    let put = prop::sample::select(&["a", "b"][..]).prop_map(|key| Put {
+        key: key.into(),
+        ..Put::default()
+    });
     let parts = (
         prop::option::weighted(0.3, required),
         prop::collection::vec(lease.clone(), 0..3),
@@ -139,13 +237,30 @@ fn command() -> impl Strategy<Value = Op> {
         prop::option::of(put),
     );
     let transact = (20u64..70, parts).prop_map(|(seq, (required, leases, publish, put))| {
-        let lease = |range| SettleLease { queue: "jobs".into(), range, ..SettleLease::default() };
+        let lease = |range| SettleLease {
+            queue: "jobs".into(),
+            range,
+            ..SettleLease::default()
+        };
         let require = required.into_iter().collect();
         let settle = leases.into_iter().map(lease).collect();
-        Transact { require, settle, publish, put: put.into_iter().collect(), ..step(seq, leased(1)) }.into()
+        Transact {
+            require,
+            settle,
+            publish,
+            put: put.into_iter().collect(),
+            ..step(seq, leased(1))
+        }
+        .into()
     });
-    let settle =
-        lease.prop_map(|range| Settle { consumer: 1, ranges: vec![range], reasons: Vec::new() }.into());
+    let settle = lease.prop_map(|range| {
+        Settle {
+            consumer: 1,
+            ranges: vec![range],
+            reasons: Vec::new(),
+        }
+        .into()
+    });
     prop_oneof![6 => transact, 1 => settle, 1 => part.prop_map(|part| publish(part).into())]
 }
 
@@ -183,8 +298,13 @@ fn bodies_of_batched_transactions_are_stored_without_copying_the_log_entry() {
     let steps: Vec<Op> = (1..=12).map(|at| step(at, leased(at)).into()).collect();
     let entry = packed(FORMAT_VERSION, &steps);
     assert!(both.apply(&entry).replies.iter().all(Result::is_ok));
-    let [_jobs, next] = both.rows(Table::Body)[..] else { panic!("one chunk per queue") };
-    assert!(entry.as_ptr_range().contains(&next.as_ptr()), "the body was copied");
+    let [_jobs, next] = both.rows(Table::Body)[..] else {
+        panic!("one chunk per queue")
+    };
+    assert!(
+        entry.as_ptr_range().contains(&next.as_ptr()),
+        "the body was copied"
+    );
     assert_eq!(both.rows(Table::Receipt).len(), 1);
 }
 
@@ -192,28 +312,70 @@ fn bodies_of_batched_transactions_are_stored_without_copying_the_log_entry() {
 fn rejected_transaction_publishes_nothing_and_does_not_affect_the_rest_of_the_batch() {
     let mut both = Both::new(Order::None);
     let replies = both
-        .entry(&[step(1, leased(1)).into(), step(2, leased(1)).into(), step(3, leased(2)).into()])
+        .entry(&[
+            step(1, leased(1)).into(),
+            step(2, leased(1)).into(),
+            step(3, leased(2)).into(),
+        ])
         .replies;
-    assert_eq!(replies.iter().map(Result::is_ok).collect::<Vec<_>>(), [true, false, true]);
-    assert_eq!(read::stat(&both.store, "", "next", "").expect("the queue exists").length, 2);
+    assert_eq!(
+        replies.iter().map(Result::is_ok).collect::<Vec<_>>(),
+        [true, false, true]
+    );
+    assert_eq!(
+        read::stat(&both.store, "", "next", "")
+            .expect("the queue exists")
+            .length,
+        2
+    );
 }
 
 #[test]
 fn retried_transactions_are_deduplicated_across_log_format_versions() {
     let large = |seq| {
-        let put = (0..200).map(|at| Put { key: format!("k{at}"), ..Put::default() }).collect();
-        Op::from(Transact { put, publish: vec![to("next", [String::new()]); 16], ..step(seq, leased(3)) })
+        let put = (0..200)
+            .map(|at| Put {
+                key: format!("k{at}"),
+                ..Put::default()
+            })
+            .collect();
+        Op::from(Transact {
+            put,
+            publish: vec![to("next", [String::new()]); 16],
+            ..step(seq, leased(3))
+        })
     };
     for (first, retry) in [(2, 3), (3, 2), (3, 3)] {
         let mut both = Both::new(Order::None);
-        let [a, b, c] = [step(40, leased(1)).into(), step(7, leased(2)).into(), large(8)];
+        let [a, b, c] = [
+            step(40, leased(1)).into(),
+            step(7, leased(2)).into(),
+            large(8),
+        ];
         both.apply(&packed(first, &[a.clone(), b.clone(), c.clone()]));
-        let replies = both.apply(&packed(retry, &[b, step(9, leased(4)).into(), c, a])).replies;
-        assert_eq!(replies.iter().map(is_duplicate).collect::<Vec<_>>(), [true, false, true, true]);
-        assert!([7, 8, 9, 40].iter().all(|seq| matches!(read::receipt(&both.store, 1, *seq), Ok(Some(_)))));
+        let replies = both
+            .apply(&packed(retry, &[b, step(9, leased(4)).into(), c, a]))
+            .replies;
+        assert_eq!(
+            replies.iter().map(is_duplicate).collect::<Vec<_>>(),
+            [true, false, true, true]
+        );
+        assert!(
+            [7, 8, 9, 40]
+                .iter()
+                .all(|seq| matches!(read::receipt(&both.store, 1, *seq), Ok(Some(_))))
+        );
 
-        both.entry(&[Transact { acked_seq: 99, ..step(100, leased(5)) }.into()]);
-        assert_eq!(both.rows(Table::Receipt).len(), 1, "acknowledged receipts are deleted");
+        both.entry(&[Transact {
+            acked_seq: 99,
+            ..step(100, leased(5))
+        }
+        .into()]);
+        assert_eq!(
+            both.rows(Table::Receipt).len(),
+            1,
+            "acknowledged receipts are deleted"
+        );
     }
 }
 
@@ -222,20 +384,48 @@ fn byte_quota_counts_earlier_publishes_in_the_same_log_entry() {
     let one = || Op::from(publish(to("next", [String::new()])));
     let mut both = Both::new(Order::None);
     let used = read::namespace(&both.store, "").expect("it exists");
-    let quotas = Some(Quotas { bytes: used.bytes + 700, ..Quotas::default() });
-    both.entry(&[PutNamespace { name: "default".into(), revision: used.revision, quotas }.into()]);
+    let quotas = Some(Quotas {
+        bytes: used.bytes + 700,
+        ..Quotas::default()
+    });
+    both.entry(&[PutNamespace {
+        name: "default".into(),
+        revision: used.revision,
+        quotas,
+    }
+    .into()]);
     // The model has no quota on bytes.
-    let applied =
-        apply(&mut both.store, &packed(FORMAT_VERSION, &[one(), one(), one()])).expect("memory works");
-    assert_eq!(applied.replies.iter().map(Result::is_ok).collect::<Vec<_>>(), [true, true, false]);
+    let applied = apply(
+        &mut both.store,
+        &packed(FORMAT_VERSION, &[one(), one(), one()]),
+    )
+    .expect("memory works");
+    assert_eq!(
+        applied
+            .replies
+            .iter()
+            .map(Result::is_ok)
+            .collect::<Vec<_>>(),
+        [true, true, false]
+    );
 }
 
 #[test]
 fn log_entry_whose_payloads_do_not_match_its_commands_fails_to_decode() {
-    let entry = packed(FORMAT_VERSION, &[step(1, leased(1)).into(), step(2, leased(2)).into()]);
+    let entry = packed(
+        FORMAT_VERSION,
+        &[step(1, leased(1)).into(), step(2, leased(2)).into()],
+    );
     let command = Batch::new(0, vec![Op::from(step(3, leased(3))).into()]);
-    let more = Batch { format_version: 0, ..command }.encode();
+    let more = Batch {
+        format_version: 0,
+        ..command
+    }
+    .encode();
     assert!(versions::read(Versions::OWN, &entry).is_ok());
     assert!(versions::read(Versions::OWN, &[&entry[..], &more].concat().into()).is_err());
-    assert!(versions::read(Versions::OWN, &[&[8, 2], &entry[2..]].concat().into()).is_err(), "as version 2");
+    assert!(
+        versions::read(Versions::OWN, &[&[8, 2], &entry[2..]].concat().into()).is_err(),
+        "as version 2"
+    );
 }

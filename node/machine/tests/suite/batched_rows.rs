@@ -72,8 +72,20 @@ struct Load {
 impl Load {
     /// Consumers have no credit to spare, so a message is published, leased and settled in three entries.
     fn new(version: u32, order: Order, key: fn(u64) -> String) -> Self {
-        let mut load = Self { world: World::new(), version, key, published: 0, leased: Vec::new(), rows: 0 };
-        load.entry(&[create("jobs", order), create("next", Order::None), open("worker"), open("producer")]);
+        let mut load = Self {
+            world: World::new(),
+            version,
+            key,
+            published: 0,
+            leased: Vec::new(),
+            rows: 0,
+        };
+        load.entry(&[
+            create("jobs", order),
+            create("next", Order::None),
+            open("worker"),
+            open("producer"),
+        ]);
         (0..2 * CONSUMERS).for_each(|_| load.publish());
         (0..CONSUMERS).for_each(|name| drop(load.entry(&[attach("jobs", name, BATCH as u32)])));
         load
@@ -82,7 +94,11 @@ impl Load {
     fn entry(&mut self, ops: &[Op]) -> Vec<Reply> {
         let mut store = Counting(&mut self.world.store, Cell::new(0));
         let applied = apply(&mut store, &packed(self.version, ops)).expect("memory works");
-        let replies = applied.replies.iter().map(|reply| reply.clone().expect("it is accepted")).collect();
+        let replies = applied
+            .replies
+            .iter()
+            .map(|reply| reply.clone().expect("it is accepted"))
+            .collect();
         self.rows += store.1.get();
         self.world.last = Some(applied);
         self.leased.extend(self.world.got());
@@ -93,7 +109,14 @@ impl Load {
         let acked_seq = self.published;
         self.published += BATCH;
         let batch = publish(to("jobs", (acked_seq..self.published).map(self.key)));
-        self.entry(&[Publish { producer: 2, epoch: 1, first_seq: acked_seq + 1, acked_seq, ..batch }.into()]);
+        self.entry(&[Publish {
+            producer: 2,
+            epoch: 1,
+            first_seq: acked_seq + 1,
+            acked_seq,
+            ..batch
+        }
+        .into()]);
     }
 
     /// Rows per message, with its first publish.
@@ -119,11 +142,22 @@ fn per_transaction(version: u32) -> f64 {
         let steps = (acked_seq + 1..).zip(leased).map(|(seq, got)| {
             let key = format!("order/{}", slot(seq));
             let require = vec![require(&key, versions[slot(seq)])];
-            let put = vec![Put { key, ..Put::default() }];
-            Transact { acked_seq, require, put, ..step(seq, got) }.into()
+            let put = vec![Put {
+                key,
+                ..Put::default()
+            }];
+            Transact {
+                acked_seq,
+                require,
+                put,
+                ..step(seq, got)
+            }
+            .into()
         });
         for reply in load.entry(&steps.collect::<Vec<_>>()) {
-            let Reply::Transacted(done) = reply else { panic!("{reply:?}") };
+            let Reply::Transacted(done) = reply else {
+                panic!("{reply:?}")
+            };
             seq += 1;
             versions[slot(seq)] = done.versions[0];
         }
@@ -135,10 +169,20 @@ fn per_keyed_message(version: u32, key: fn(u64) -> String) -> f64 {
 }
 
 fn acknowledge(load: &mut Load, leased: Vec<Got>) {
-    let settles = leased.chunk_by(|a, b| a.consumer == b.consumer).map(|held| {
-        let ranges = held.iter().map(|got| range(*got, 1, Outcome::Ack)).collect();
-        Settle { consumer: held[0].consumer, ranges, reasons: Vec::new() }.into()
-    });
+    let settles = leased
+        .chunk_by(|a, b| a.consumer == b.consumer)
+        .map(|held| {
+            let ranges = held
+                .iter()
+                .map(|got| range(*got, 1, Outcome::Ack))
+                .collect();
+            Settle {
+                consumer: held[0].consumer,
+                ranges,
+                reasons: Vec::new(),
+            }
+            .into()
+        });
     for reply in load.entry(&settles.collect::<Vec<_>>()) {
         assert_eq!(reply, Reply::Settled(Default::default()));
     }
@@ -164,9 +208,16 @@ fn message_whose_key_has_no_backlog_accesses_at_most_5_storage_rows_on_average()
 #[test]
 fn per_key_state_migrates_to_paged_storage_while_log_entry_versions_are_mixed() {
     let versions = [3, 3, 4, 3, 4, 1].into_iter().chain(std::iter::repeat(4));
-    let mut load = Load::new(1, Order::Key, |number| format!("key-{}", number * number % 1999));
-    let lane_rows =
-        |load: &Load| load.world.store.rows().filter(|(key, _)| key[0] == Table::Lane as u8).count();
+    let mut load = Load::new(1, Order::Key, |number| {
+        format!("key-{}", number * number % 1999)
+    });
+    let lane_rows = |load: &Load| {
+        load.world
+            .store
+            .rows()
+            .filter(|(key, _)| key[0] == Table::Lane as u8)
+            .count()
+    };
     assert!(lane_rows(&load) > 900);
     for version in versions.take(24) {
         load.version = version;
@@ -181,8 +232,12 @@ fn per_key_state_migrates_to_paged_storage_while_log_entry_versions_are_mixed() 
 /// A tenth of the messages wait behind another of their key, and split the runs around them.
 #[test]
 fn message_with_a_random_key_accesses_at_most_5_storage_rows_on_average() {
-    let random =
-        |number: u64| format!("key-{}", twox_hash::XxHash3_64::oneshot(&number.to_le_bytes()) % KEYS);
+    let random = |number: u64| {
+        format!(
+            "key-{}",
+            twox_hash::XxHash3_64::oneshot(&number.to_le_bytes()) % KEYS
+        )
+    };
     let before = per_keyed_message(1, random);
     let now = per_keyed_message(FORMAT_VERSION, random);
     println!("rows per message, random keys: {now:.3}, in version 1 {before:.1}");

@@ -2,7 +2,9 @@
 
 use prost::Message as _;
 use quorate_machine::MemoryStore;
-use quorate_machine::command::{Batch, Caller, Command, Grant, Op, Permission, PutUser, Tick, User};
+use quorate_machine::command::{
+    Batch, Caller, Command, Grant, Op, Permission, PutUser, Tick, User,
+};
 use quorate_machine::limits::OUTBOX_RETRY_MS_MAX;
 use quorate_machine::message::Message;
 use quorate_machine::read::{self, Warning};
@@ -28,7 +30,11 @@ impl Both {
     }
 
     pub fn try_run(&mut self, command: impl Into<Command>) -> Outcome {
-        lockstep(&mut self.store, &mut self.naive, &Batch::new(self.time_ms, vec![command.into()]))
+        lockstep(
+            &mut self.store,
+            &mut self.naive,
+            &Batch::new(self.time_ms, vec![command.into()]),
+        )
     }
 
     pub fn run(&mut self, command: impl Into<Command>) {
@@ -37,21 +43,40 @@ impl Both {
 
     pub fn run_as(&mut self, name: &str, op: Op) {
         let known = &self.naive.users[name];
-        self.run(Command { caller: Some(Caller { user: known.id, revision: known.revision }), ..op.into() });
+        self.run(Command {
+            caller: Some(Caller {
+                user: known.id,
+                revision: known.revision,
+            }),
+            ..op.into()
+        });
     }
 
     /// Creates a user who may do everything, or deletes it.
     pub fn set_user(&mut self, name: &str, exists: bool) {
         let permissions = vec![Permission::Admin.into()];
-        let grants = vec![Grant { namespace: "*".into(), resource: 0, pattern: "*".into(), permissions }];
+        let grants = vec![Grant {
+            namespace: "*".into(),
+            resource: 0,
+            pattern: "*".into(),
+            permissions,
+        }];
         self.run(self.put_user(name, exists.then_some(grants)));
     }
 
     /// The command that gives a user these grants, or deletes it.
     pub fn put_user(&self, name: &str, grants: Option<Vec<Grant>>) -> Op {
-        let user = grants.map(|grants| User { password: "$".into(), grants, ..User::default() });
+        let user = grants.map(|grants| User {
+            password: "$".into(),
+            grants,
+            ..User::default()
+        });
         let revision = self.naive.users.get(name).map_or(0, |known| known.revision);
-        Op::PutUser(PutUser { name: name.into(), revision, user })
+        Op::PutUser(PutUser {
+            name: name.into(),
+            revision,
+            user,
+        })
     }
 
     /// Lets every outbox become due, also those that an exchange then fills.
@@ -63,8 +88,11 @@ impl Both {
     }
 
     pub fn bodies(&self, queue: &str) -> String {
-        let (found, _) = read::peek(&self.store, "default", queue, "", 0, 0, None).expect("it exists");
-        let bodies = found.into_iter().flat_map(|one| Message::decode(one.message).expect("a message").body);
+        let (found, _) =
+            read::peek(&self.store, "default", queue, "", 0, 0, None).expect("it exists");
+        let bodies = found
+            .into_iter()
+            .flat_map(|one| Message::decode(one.message).expect("a message").body);
         bodies.map(char::from).collect()
     }
 
@@ -73,6 +101,9 @@ impl Both {
     }
 
     pub fn is_empty(&self, table: Table) -> bool {
-        self.store.first(&[table as u8], &[table as u8 + 1]).expect("memory works").is_none()
+        self.store
+            .first(&[table as u8], &[table as u8 + 1])
+            .expect("memory works")
+            .is_none()
     }
 }

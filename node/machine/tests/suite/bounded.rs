@@ -3,8 +3,8 @@
 use crate::common::{World, attach};
 use bytes::Bytes;
 use quorate_machine::command::{
-    CreateQueue, CreateSub, OnExhausted, OnFull, Op, Order, Publish, PublishTo, QueueSettings, Settings,
-    Start, StartKind, Tick, Transact, UpdateQueue,
+    CreateQueue, CreateSub, OnExhausted, OnFull, Op, Order, Publish, PublishTo, QueueSettings,
+    Settings, Start, StartKind, Tick, Transact, UpdateQueue,
 };
 use quorate_machine::limits::{CREDIT_MAX, ENTRY_ROWS, TICK_ROWS};
 use quorate_machine::message::{Message, attributes};
@@ -19,15 +19,27 @@ const BATCH: u64 = 4096;
 const CONSUMERS: u8 = 24;
 
 fn keyed() -> Settings {
-    Settings { order: Order::Key.into(), lease_ms: 1000, ..Settings::default() }
+    Settings {
+        order: Order::Key.into(),
+        lease_ms: 1000,
+        ..Settings::default()
+    }
 }
 
 fn publish(messages: impl Iterator<Item = Message>) -> Op {
     let messages: Vec<Message> = messages.collect();
-    let attributes = messages.iter().fold(0, |all, message| all | attributes(message));
+    let attributes = messages
+        .iter()
+        .fold(0, |all, message| all | attributes(message));
     let encoded: Vec<Vec<u8>> = messages.iter().map(prost::Message::encode_to_vec).collect();
     let (lengths, messages) = Publish::pack(&encoded);
-    Op::Publish(Publish { queue: "jobs".into(), lengths, messages, attributes, ..Publish::default() })
+    Op::Publish(Publish {
+        queue: "jobs".into(),
+        lengths,
+        messages,
+        attributes,
+        ..Publish::default()
+    })
 }
 
 fn message(number: u64) -> Message {
@@ -39,15 +51,31 @@ fn message(number: u64) -> Message {
 }
 
 fn create(world: &mut World, settings: Settings, queue: QueueSettings) {
-    let command = CreateQueue { name: "jobs".into(), settings, queue, ..CreateQueue::default() };
-    world.one(Op::CreateQueue(command)).expect("the name is free");
+    let command = CreateQueue {
+        name: "jobs".into(),
+        settings,
+        queue,
+        ..CreateQueue::default()
+    };
+    world
+        .one(Op::CreateQueue(command))
+        .expect("the name is free");
 }
 
 fn subscribe(world: &mut World, name: &str, settings: Settings) {
-    let start = Start { kind: StartKind::Latest.into(), at: 0 };
+    let start = Start {
+        kind: StartKind::Latest.into(),
+        at: 0,
+    };
     let queue = "jobs".into();
     let name = name.into();
-    let command = CreateSub { queue, name, settings, start, ..CreateSub::default() };
+    let command = CreateSub {
+        queue,
+        name,
+        settings,
+        start,
+        ..CreateSub::default()
+    };
     world.one(Op::CreateSub(command)).expect("the name is free");
 }
 
@@ -57,8 +85,16 @@ fn catch_up(world: &mut World) -> u64 {
     for entries in 1.. {
         world.one(Op::Tick(Tick {})).expect("a tick is carried out");
         let last = world.last.as_ref().expect("an entry was applied");
-        assert!(last.rows <= ROWS_MAX, "entry {entries} touched {} rows: {:?}", last.rows, last.steps);
-        if last.next_deadline_ms.is_none_or(|due_ms| due_ms > world.clock_ms) {
+        assert!(
+            last.rows <= ROWS_MAX,
+            "entry {entries} touched {} rows: {:?}",
+            last.rows,
+            last.steps
+        );
+        if last
+            .next_deadline_ms
+            .is_none_or(|due_ms| due_ms > world.clock_ms)
+        {
             return entries;
         }
         assert!(entries < 1_000_000, "it does not come to an end");
@@ -68,17 +104,28 @@ fn catch_up(world: &mut World) -> u64 {
 
 #[test]
 fn many_delayed_keyed_messages_due_together_become_ready_over_several_log_entries() {
-    let mut world = World { unchecked: true, ..World::new() };
+    let mut world = World {
+        unchecked: true,
+        ..World::new()
+    };
     create(&mut world, keyed(), QueueSettings::default());
     let due_ms = world.clock_ms + 60_000;
     for batch in 0..25 {
-        let delayed = |number: u64| Message { deliver_at_ms: due_ms, ..message(number) };
-        world.one(publish((batch * BATCH..(batch + 1) * BATCH).map(delayed))).expect("there is room");
+        let delayed = |number: u64| Message {
+            deliver_at_ms: due_ms,
+            ..message(number)
+        };
+        world
+            .one(publish((batch * BATCH..(batch + 1) * BATCH).map(delayed)))
+            .expect("there is room");
     }
     assert_eq!(world.stat().delayed, 25 * BATCH);
     world.after(60_000);
     let entries = catch_up(&mut world);
-    assert!(entries > 25 * BATCH * 4 / TICK_ROWS, "a keyed message is four rows or more: {entries}");
+    assert!(
+        entries > 25 * BATCH * 4 / TICK_ROWS,
+        "a keyed message is four rows or more: {entries}"
+    );
     assert_eq!((world.stat().ready, world.stat().delayed), (25 * BATCH, 0));
     quorate_machine::check::check(&world.store).expect("the state is sound");
 }
@@ -86,11 +133,26 @@ fn many_delayed_keyed_messages_due_together_become_ready_over_several_log_entrie
 #[test]
 fn messages_due_at_once_become_ready_in_order() {
     for order in [Order::Key, Order::Total, Order::None] {
-        let mut world = World { unchecked: true, ..World::new() };
-        create(&mut world, Settings { order: order.into(), ..keyed() }, QueueSettings::default());
+        let mut world = World {
+            unchecked: true,
+            ..World::new()
+        };
+        create(
+            &mut world,
+            Settings {
+                order: order.into(),
+                ..keyed()
+            },
+            QueueSettings::default(),
+        );
         let due_ms = world.clock_ms + 1000;
-        let delayed = |number: u64| Message { deliver_at_ms: due_ms, ..message(number % 7) };
-        world.one(publish((0..3000).map(delayed))).expect("there is room");
+        let delayed = |number: u64| Message {
+            deliver_at_ms: due_ms,
+            ..message(number % 7)
+        };
+        world
+            .one(publish((0..3000).map(delayed)))
+            .expect("there is room");
         world.one(attach("jobs", 1, 5)).expect("there is room");
         world.after(1000);
         let mut got = Vec::new();
@@ -112,7 +174,11 @@ fn messages_due_at_once_become_ready_in_order() {
         assert_eq!(sorted.len(), 3000, "each once, {order:?}");
         let in_order = match order {
             Order::Key => (0..7u64).all(|key| {
-                let of_key: Vec<u64> = got.iter().copied().filter(|at: &u64| at % 7 == key).collect();
+                let of_key: Vec<u64> = got
+                    .iter()
+                    .copied()
+                    .filter(|at: &u64| at % 7 == key)
+                    .collect();
                 of_key.is_sorted()
             }),
             _ => got.is_sorted(),
@@ -123,15 +189,34 @@ fn messages_due_at_once_become_ready_in_order() {
 
 #[test]
 fn message_expiry_in_many_subscriptions_is_spread_over_several_log_entries() {
-    let mut world = World { unchecked: true, ..World::new() };
-    create(&mut world, keyed(), QueueSettings { ttl_ms: 5000, ..QueueSettings::default() });
+    let mut world = World {
+        unchecked: true,
+        ..World::new()
+    };
+    create(
+        &mut world,
+        keyed(),
+        QueueSettings {
+            ttl_ms: 5000,
+            ..QueueSettings::default()
+        },
+    );
     for number in 0..8 {
-        let settings =
-            Settings { order: if number % 2 == 0 { Order::Key } else { Order::None }.into(), ..keyed() };
+        let settings = Settings {
+            order: if number % 2 == 0 {
+                Order::Key
+            } else {
+                Order::None
+            }
+            .into(),
+            ..keyed()
+        };
         subscribe(&mut world, &format!("sub-{number}"), settings);
     }
     for _ in 0..3 {
-        world.one(publish((0..BATCH).map(message))).expect("there is room");
+        world
+            .one(publish((0..BATCH).map(message)))
+            .expect("there is room");
         catch_up(&mut world); // what they have not looked at yet
     }
     world.after(5000);
@@ -139,7 +224,11 @@ fn message_expiry_in_many_subscriptions_is_spread_over_several_log_entries() {
     assert!(entries > 20, "{entries}");
     for sub in ["default", "sub-0", "sub-1", "sub-7"] {
         let stat = read::stat(&world.store, "default", "jobs", sub).expect("it is there");
-        assert_eq!((stat.length, stat.counts.expired, stat.bytes), (0, 3 * BATCH, 0), "{sub}");
+        assert_eq!(
+            (stat.length, stat.counts.expired, stat.bytes),
+            (0, 3 * BATCH, 0),
+            "{sub}"
+        );
     }
     quorate_machine::check::check(&world.store).expect("the state is sound");
 }
@@ -147,47 +236,83 @@ fn message_expiry_in_many_subscriptions_is_spread_over_several_log_entries() {
 #[test]
 fn mass_lease_expiry_is_spread_over_several_entries() {
     for on_exhausted in [OnExhausted::Unspecified, OnExhausted::ParkKey] {
-        let mut world = World { unchecked: true, ..World::new() };
+        let mut world = World {
+            unchecked: true,
+            ..World::new()
+        };
         let max_attempts = u32::from(on_exhausted == OnExhausted::ParkKey);
-        let settings =
-            Settings { max_attempts, on_exhausted: on_exhausted.into(), per_key_inflight: 4, ..keyed() };
+        let settings = Settings {
+            max_attempts,
+            on_exhausted: on_exhausted.into(),
+            per_key_inflight: 4,
+            ..keyed()
+        };
         create(&mut world, settings, QueueSettings::default());
         for consumer in 1..=CONSUMERS {
-            world.one(attach("jobs", consumer, CREDIT_MAX)).expect("there is room");
+            world
+                .one(attach("jobs", consumer, CREDIT_MAX))
+                .expect("there is room");
         }
         for _ in 0..4 {
-            world.one(publish((0..BATCH).map(message))).expect("there is room");
+            world
+                .one(publish((0..BATCH).map(message)))
+                .expect("there is room");
             catch_up(&mut world);
         }
         assert_eq!(world.stat().leased, 4 * BATCH);
         for consumer in 1..=CONSUMERS {
             let consumer = consumer.into();
-            let credit = quorate_machine::command::Credit { consumer, generation: 1, credit: 0, away: 0 };
+            let credit = quorate_machine::command::Credit {
+                consumer,
+                generation: 1,
+                credit: 0,
+                away: 0,
+            };
             world.one(Op::Credit(credit)).expect("it is attached");
         }
         world.after(1000);
         let entries = catch_up(&mut world);
         assert!(entries > 10, "{entries}");
         let stat = world.stat();
-        assert_eq!((stat.leased, stat.ready + stat.parked), (0, 4 * BATCH), "{on_exhausted:?}");
+        assert_eq!(
+            (stat.leased, stat.ready + stat.parked),
+            (0, 4 * BATCH),
+            "{on_exhausted:?}"
+        );
         quorate_machine::check::check(&world.store).expect("the state is sound");
     }
 }
 
 #[test]
 fn timers_fire_in_deadline_order_across_log_entries() {
-    let mut world = World { unchecked: true, ..World::new() };
+    let mut world = World {
+        unchecked: true,
+        ..World::new()
+    };
     create(&mut world, keyed(), QueueSettings::default());
     let start_ms = world.clock_ms;
-    let delayed = |number: u64| Message { deliver_at_ms: start_ms + 10 + number % 2, ..message(number) };
-    world.one(publish((0..2000).map(delayed))).expect("there is room");
+    let delayed = |number: u64| Message {
+        deliver_at_ms: start_ms + 10 + number % 2,
+        ..message(number)
+    };
+    world
+        .one(publish((0..2000).map(delayed)))
+        .expect("there is room");
     world.after(1000);
     let mut steps = Vec::new();
-    while world.last.as_ref().is_some_and(|last| last.next_deadline_ms.is_some()) {
+    while world
+        .last
+        .as_ref()
+        .is_some_and(|last| last.next_deadline_ms.is_some())
+    {
         assert_eq!(world.one(Op::Tick(Tick {})), Ok(Reply::Done));
         let last = world.last.as_ref().expect("an entry was applied");
         assert_eq!(last.steps[0].kind, Kind::Tick);
-        steps.extend(last.steps[1..].iter().map(|step| (step.time_ms, step.first, step.end)));
+        steps.extend(
+            last.steps[1..]
+                .iter()
+                .map(|step| (step.time_ms, step.first, step.end)),
+        );
     }
     assert!(steps.is_sorted(), "{steps:?}");
     let done: u64 = steps.iter().map(|(_, first, end)| end - first).sum();
@@ -199,19 +324,47 @@ fn timers_fire_in_deadline_order_across_log_entries() {
 /// all itself.
 #[test]
 fn detached_consumer_gets_no_more_messages_for_its_keys() {
-    let mut world = World { rows_max: Some(1), ..World::new() };
-    create(&mut world, Settings { per_key_inflight: 2, ..keyed() }, QueueSettings::default());
+    let mut world = World {
+        rows_max: Some(1),
+        ..World::new()
+    };
+    create(
+        &mut world,
+        Settings {
+            per_key_inflight: 2,
+            ..keyed()
+        },
+        QueueSettings::default(),
+    );
     world.one(attach("jobs", 1, 2)).expect("there is room");
-    let of_key =
-        |key: &'static str| Message { key: Bytes::from_static(key.as_bytes()), ..Message::default() };
-    world.one(publish(["a", "b"].into_iter().map(of_key))).expect("there is room");
+    let of_key = |key: &'static str| Message {
+        key: Bytes::from_static(key.as_bytes()),
+        ..Message::default()
+    };
+    world
+        .one(publish(["a", "b"].into_iter().map(of_key)))
+        .expect("there is room");
     catch_up(&mut world);
-    world.one(publish(["b"].into_iter().map(of_key))).expect("there is room");
+    world
+        .one(publish(["b"].into_iter().map(of_key)))
+        .expect("there is room");
     catch_up(&mut world);
-    assert_eq!(world.stat().leased, 2, "it has no credit left for the second message of a key");
-    let detach = quorate_machine::command::Detach { consumer: 1, generation: 1, died: false };
+    assert_eq!(
+        world.stat().leased,
+        2,
+        "it has no credit left for the second message of a key"
+    );
+    let detach = quorate_machine::command::Detach {
+        consumer: 1,
+        generation: 1,
+        died: false,
+    };
     world.one(Op::Detach(detach)).expect("it is attached");
-    assert_eq!(world.stat().leased, 1, "one is released, and the other has to wait");
+    assert_eq!(
+        world.stat().leased,
+        1,
+        "one is released, and the other has to wait"
+    );
     world.one(attach("jobs", 2, 9)).expect("there is room");
     catch_up(&mut world);
     assert_eq!((world.stat().leased, world.stat().ready), (3, 0));
@@ -223,22 +376,51 @@ fn detached_consumer_gets_no_more_messages_for_its_keys() {
 fn each_publish_in_a_transaction_reports_dropped_messages() {
     let mut world = World::new();
     create(&mut world, keyed(), QueueSettings::default());
-    world.one(publish((0..20).map(message))).expect("there is room");
-    let queue =
-        QueueSettings { max_length: 2, on_full: OnFull::DropOldest.into(), ..QueueSettings::default() };
-    let lowered = UpdateQueue { name: "jobs".into(), queue, ..UpdateQueue::default() };
-    world.one(Op::UpdateQueue(lowered)).expect("a limit may be below what is there");
+    world
+        .one(publish((0..20).map(message)))
+        .expect("there is room");
+    let queue = QueueSettings {
+        max_length: 2,
+        on_full: OnFull::DropOldest.into(),
+        ..QueueSettings::default()
+    };
+    let lowered = UpdateQueue {
+        name: "jobs".into(),
+        queue,
+        ..UpdateQueue::default()
+    };
+    world
+        .one(Op::UpdateQueue(lowered))
+        .expect("a limit may be below what is there");
     let producer = world.open("p");
     let (lengths, messages) = Publish::pack(&[prost::Message::encode_to_vec(&message(0))]);
-    let one = PublishTo { queue: "jobs".into(), lengths, messages, attributes: attributes(&message(0)) };
+    let one = PublishTo {
+        queue: "jobs".into(),
+        lengths,
+        messages,
+        attributes: attributes(&message(0)),
+    };
     let publish = vec![one.clone(), one];
     let seq = 1;
     let epoch = producer.epoch;
     let producer = producer.producer;
-    let command = Transact { producer, epoch, seq, publish, ..Transact::default() };
+    let command = Transact {
+        producer,
+        epoch,
+        seq,
+        publish,
+        ..Transact::default()
+    };
     world.rows_max = Some(36);
-    world.one(Op::Transact(command)).expect("the oldest make room");
+    world
+        .one(Op::Transact(command))
+        .expect("the oldest make room");
     let steps = &world.last.as_ref().expect("an entry was applied").steps;
     let dropped = steps.iter().filter(|step| step.kind == Kind::Dropped);
-    assert_eq!(dropped.map(|step| (step.first, step.end)).collect::<Vec<_>>(), [(22, 1), (23, 1)]);
+    assert_eq!(
+        dropped
+            .map(|step| (step.first, step.end))
+            .collect::<Vec<_>>(),
+        [(22, 1), (23, 1)]
+    );
 }

@@ -9,9 +9,9 @@ use std::time::Duration;
 use crate::common::{Clock, World, attach, held_singly, untimed};
 use bytes::Bytes;
 use quorate_machine::command::{
-    Action, CreateQueue, CreateSub, Credit, DeleteSub, Detach, Op, Order, Outcome, Pause, Publish, PublishTo,
-    Purge, Put, QueueSettings, Reschedule, Retain, Seek, Selector, Settings, Settle, SettleLease,
-    SettleRange, Start, StartKind, Tick, Transact, Unpark, UpdateQueue,
+    Action, CreateQueue, CreateSub, Credit, DeleteSub, Detach, Op, Order, Outcome, Pause, Publish,
+    PublishTo, Purge, Put, QueueSettings, Reschedule, Retain, Seek, Selector, Settings, Settle,
+    SettleLease, SettleRange, Start, StartKind, Tick, Transact, Unpark, UpdateQueue,
 };
 use quorate_machine::limits::{
     CREDIT_MAX, ENTRY_ROWS, PUBLISH_MESSAGES_MAX, TRANSACTION_MESSAGES_MAX, TRANSACTION_PARTS_MAX,
@@ -29,7 +29,13 @@ const SINGLES: u64 = 1500;
 
 fn settings() -> Settings {
     let order = Order::Key.into();
-    Settings { order, lease_ms: 60_000, per_key_inflight: 4, jitter_percent: Some(0), ..Settings::default() }
+    Settings {
+        order,
+        lease_ms: 60_000,
+        per_key_inflight: 4,
+        jitter_percent: Some(0),
+        ..Settings::default()
+    }
 }
 
 /// With everything that a message can have.
@@ -46,7 +52,9 @@ fn message(number: u64) -> Message {
 
 fn packed(messages: impl Iterator<Item = Message>) -> (Vec<u32>, Bytes, u32) {
     let messages: Vec<Message> = messages.collect();
-    let attributes = messages.iter().fold(0, |all, message| all | attributes(message));
+    let attributes = messages
+        .iter()
+        .fold(0, |all, message| all | attributes(message));
     let encoded: Vec<Vec<u8>> = messages.iter().map(prost::Message::encode_to_vec).collect();
     let (lengths, messages) = Publish::pack(&encoded);
     (lengths, messages, attributes)
@@ -54,7 +62,13 @@ fn packed(messages: impl Iterator<Item = Message>) -> (Vec<u32>, Bytes, u32) {
 
 fn publish(numbers: std::ops::Range<u64>) -> Op {
     let (lengths, messages, attributes) = packed(numbers.map(message));
-    Op::Publish(Publish { queue: "jobs".into(), lengths, messages, attributes, ..Publish::default() })
+    Op::Publish(Publish {
+        queue: "jobs".into(),
+        lengths,
+        messages,
+        attributes,
+        ..Publish::default()
+    })
 }
 
 fn catch_up(world: &mut World) {
@@ -68,17 +82,39 @@ fn catch_up(world: &mut World) {
 
 /// Long batches and short ones in subscriptions with keys, of which one has leased as much as it can.
 fn world(leased: u32, trace_bytes: u64) -> World {
-    let mut world = World { unchecked: true, ..World::new() };
+    let mut world = World {
+        unchecked: true,
+        ..World::new()
+    };
     let routes = vec!["orders.>".into()];
-    let queue = QueueSettings { trace_bytes, ..QueueSettings::default() };
-    let create =
-        CreateQueue { name: "jobs".into(), settings: settings(), queue, routes, ..CreateQueue::default() };
-    world.one(Op::CreateQueue(create)).expect("the name is free");
+    let queue = QueueSettings {
+        trace_bytes,
+        ..QueueSettings::default()
+    };
+    let create = CreateQueue {
+        name: "jobs".into(),
+        settings: settings(),
+        queue,
+        routes,
+        ..CreateQueue::default()
+    };
+    world
+        .one(Op::CreateQueue(create))
+        .expect("the name is free");
     for number in 1..SUBS {
-        let start = Start { kind: StartKind::Earliest.into(), at: 0 };
+        let start = Start {
+            kind: StartKind::Earliest.into(),
+            at: 0,
+        };
         let queue = "jobs".into();
         let name = format!("sub-{number}");
-        let command = CreateSub { queue, name, settings: settings(), start, ..CreateSub::default() };
+        let command = CreateSub {
+            queue,
+            name,
+            settings: settings(),
+            start,
+            ..CreateSub::default()
+        };
         world.one(Op::CreateSub(command)).expect("the name is free");
     }
     if leased > 0 {
@@ -86,11 +122,17 @@ fn world(leased: u32, trace_bytes: u64) -> World {
     }
     let batch = PUBLISH_MESSAGES_MAX as u64;
     for number in 0..BATCHES {
-        world.one(publish(number * batch..(number + 1) * batch)).expect("there is room");
+        world
+            .one(publish(number * batch..(number + 1) * batch))
+            .expect("there is room");
         catch_up(&mut world);
     }
     for number in 0..SINGLES {
-        world.one(publish(BATCHES * batch + number..BATCHES * batch + number + 1)).expect("there is room");
+        world
+            .one(publish(
+                BATCHES * batch + number..BATCHES * batch + number + 1,
+            ))
+            .expect("there is room");
     }
     catch_up(&mut world);
     world
@@ -98,15 +140,22 @@ fn world(leased: u32, trace_bytes: u64) -> World {
 
 /// The ranges that settle what the consumer holds, each message by itself.
 fn ranges(world: &World, outcome: Outcome) -> Vec<SettleRange> {
-    held_singly(&world.store, 1, outcome, u32::from(outcome == Outcome::Retry))
+    held_singly(
+        &world.store,
+        1,
+        outcome,
+        u32::from(outcome == Outcome::Retry),
+    )
 }
 
 fn everything_at_once(world: &World) -> Op {
-    let settle = ranges(world, Outcome::Ack).into_iter().map(|range| SettleLease {
-        queue: "jobs".into(),
-        subscription: String::new(),
-        range,
-    });
+    let settle = ranges(world, Outcome::Ack)
+        .into_iter()
+        .map(|range| SettleLease {
+            queue: "jobs".into(),
+            subscription: String::new(),
+            range,
+        });
     let (lengths, messages, attributes) =
         packed((100_000..100_000 + TRANSACTION_MESSAGES_MAX as u64).map(message));
     let put = |number: usize| Put {
@@ -117,7 +166,12 @@ fn everything_at_once(world: &World) -> Op {
     };
     Op::Transact(Transact {
         settle: settle.collect(),
-        publish: vec![PublishTo { queue: String::new(), lengths, messages, attributes }],
+        publish: vec![PublishTo {
+            queue: String::new(),
+            lengths,
+            messages,
+            attributes,
+        }],
         put: (0..TRANSACTION_PARTS_MAX).map(put).collect(),
         ..Transact::default()
     })
@@ -127,21 +181,46 @@ fn everything_at_once(world: &World) -> Op {
 fn cases(world: &World) -> Vec<(&'static str, Op)> {
     let name = || "jobs".to_owned();
     let queue = || "jobs".to_owned();
-    let earliest = || Start { kind: StartKind::Earliest.into(), at: 0 };
+    let earliest = || Start {
+        kind: StartKind::Earliest.into(),
+        at: 0,
+    };
     let settle = |outcome| {
         let ranges = ranges(world, outcome);
         let reasons = vec!["no luck".into()];
-        Op::Settle(Settle { consumer: 1, ranges, reasons })
+        Op::Settle(Settle {
+            consumer: 1,
+            ranges,
+            reasons,
+        })
     };
     let unpark = |action: Action| {
         let selector = Selector::default();
-        Op::Unpark(Unpark { queue: "jobs".into(), action: action.into(), selector, ..Unpark::default() })
+        Op::Unpark(Unpark {
+            queue: "jobs".into(),
+            action: action.into(),
+            selector,
+            ..Unpark::default()
+        })
     };
-    let retain = Retain { count: 1, ..Retain::default() };
-    let bounds = QueueSettings { retain, trace_bytes: 1, ..QueueSettings::default() };
+    let retain = Retain {
+        count: 1,
+        ..Retain::default()
+    };
+    let bounds = QueueSettings {
+        retain,
+        trace_bytes: 1,
+        ..QueueSettings::default()
+    };
     vec![
-        ("publish", publish(200_000..200_000 + PUBLISH_MESSAGES_MAX as u64)),
-        ("publish what is there", publish(0..PUBLISH_MESSAGES_MAX as u64)),
+        (
+            "publish",
+            publish(200_000..200_000 + PUBLISH_MESSAGES_MAX as u64),
+        ),
+        (
+            "publish what is there",
+            publish(0..PUBLISH_MESSAGES_MAX as u64),
+        ),
         ("acknowledge", settle(Outcome::Ack)),
         ("retry", settle(Outcome::Retry)),
         ("release", settle(Outcome::Release)),
@@ -149,12 +228,41 @@ fn cases(world: &World) -> Vec<(&'static str, Op)> {
         ("extend", settle(Outcome::Extend)),
         ("transact", everything_at_once(world)),
         ("attach", attach("jobs", 2, CREDIT_MAX)),
-        ("credit", Op::Credit(Credit { consumer: 1, generation: 1, credit: CREDIT_MAX, away: 0 })),
-        ("detach", Op::Detach(Detach { consumer: 1, generation: 1, died: false })),
+        (
+            "credit",
+            Op::Credit(Credit {
+                consumer: 1,
+                generation: 1,
+                credit: CREDIT_MAX,
+                away: 0,
+            }),
+        ),
+        (
+            "detach",
+            Op::Detach(Detach {
+                consumer: 1,
+                generation: 1,
+                died: false,
+            }),
+        ),
         ("redrive", unpark(Action::Redrive)),
         ("discard", unpark(Action::Discard)),
-        ("reschedule", Op::Reschedule(Reschedule { queue: queue(), position: 1, ..Reschedule::default() })),
-        ("retain", Op::UpdateQueue(UpdateQueue { name: name(), queue: bounds, ..UpdateQueue::default() })),
+        (
+            "reschedule",
+            Op::Reschedule(Reschedule {
+                queue: queue(),
+                position: 1,
+                ..Reschedule::default()
+            }),
+        ),
+        (
+            "retain",
+            Op::UpdateQueue(UpdateQueue {
+                name: name(),
+                queue: bounds,
+                ..UpdateQueue::default()
+            }),
+        ),
         (
             "create a subscription",
             Op::CreateSub(CreateSub {
@@ -165,16 +273,44 @@ fn cases(world: &World) -> Vec<(&'static str, Op)> {
                 ..CreateSub::default()
             }),
         ),
-        ("seek", Op::Seek(Seek { queue: queue(), name: "sub-1".into(), to: earliest(), ..Seek::default() })),
-        ("pause", Op::Pause(Pause { queue: queue(), paused: true, ..Pause::default() })),
-        ("purge", Op::Purge(Purge { name: name(), ..Purge::default() })),
+        (
+            "seek",
+            Op::Seek(Seek {
+                queue: queue(),
+                name: "sub-1".into(),
+                to: earliest(),
+                ..Seek::default()
+            }),
+        ),
+        (
+            "pause",
+            Op::Pause(Pause {
+                queue: queue(),
+                paused: true,
+                ..Pause::default()
+            }),
+        ),
+        (
+            "purge",
+            Op::Purge(Purge {
+                name: name(),
+                ..Purge::default()
+            }),
+        ),
         (
             "delete a subscription",
-            Op::DeleteSub(DeleteSub { queue: queue(), name: "sub-1".into(), ..DeleteSub::default() }),
+            Op::DeleteSub(DeleteSub {
+                queue: queue(),
+                name: "sub-1".into(),
+                ..DeleteSub::default()
+            }),
         ),
         (
             "delete",
-            Op::DeleteQueue(quorate_machine::command::DeleteQueue { name: name(), ..Default::default() }),
+            Op::DeleteQueue(quorate_machine::command::DeleteQueue {
+                name: name(),
+                ..Default::default()
+            }),
         ),
     ]
 }
@@ -187,10 +323,19 @@ fn apply_all(trace_bytes: u64, clock: Clock, mut each: impl FnMut(&str, u64, Opt
     for _ in 0..2 {
         let consumer = 1;
         let ranges = ranges(&parked, Outcome::Park);
-        let _ = parked.one(Op::Settle(Settle { consumer, ranges, ..Settle::default() }));
+        let _ = parked.one(Op::Settle(Settle {
+            consumer,
+            ranges,
+            ..Settle::default()
+        }));
     }
     for (name, op) in cases(&held) {
-        let mut world = if matches!(op, Op::Unpark(_)) { &parked } else { &held }.again();
+        let mut world = if matches!(op, Op::Unpark(_)) {
+            &parked
+        } else {
+            &held
+        }
+        .again();
         let (_, time) = world.measured(op, clock, 0);
         each(name, world.rows(), time);
         if name == "retry" || name == "release" {
@@ -278,12 +423,25 @@ const FEW_ROWS: [&str; 19] = [
 
 #[test]
 fn every_operation_has_a_worst_case_test_or_touches_few_rows() {
-    let cases = cases(&world(4096, 0)).into_iter().map(|(_, op)| op).chain([Op::Tick(Tick {})]);
+    let cases = cases(&world(4096, 0))
+        .into_iter()
+        .map(|(_, op)| op)
+        .chain([Op::Tick(Tick {})]);
     // See `exchanges.rs`.
     let with_bindings = ["Bind", "RemoveExchange", "RemoveQueue"];
-    let elsewhere = with_bindings.into_iter().chain(ON_PARTITIONS).chain(ON_LOGS);
-    let known: BTreeSet<&str> = cases.map(|op| op.name()).chain(FEW_ROWS).chain(elsewhere).collect();
-    let missing: Vec<_> = Op::ALL.iter().filter(|(_, name)| !known.contains(name)).collect();
+    let elsewhere = with_bindings
+        .into_iter()
+        .chain(ON_PARTITIONS)
+        .chain(ON_LOGS);
+    let known: BTreeSet<&str> = cases
+        .map(|op| op.name())
+        .chain(FEW_ROWS)
+        .chain(elsewhere)
+        .collect();
+    let missing: Vec<_> = Op::ALL
+        .iter()
+        .filter(|(_, name)| !known.contains(name))
+        .collect();
     assert!(
         missing.is_empty(),
         "add one at its largest to `cases` here, or name it in `FEW_ROWS`: {missing:?}"
@@ -298,17 +456,23 @@ fn how_long_a_row_access_takes() {
         let mut rows_all = 0;
         let mut time_all = Duration::ZERO;
         let mut longest = Duration::ZERO;
-        apply_all(trace_bytes, crate::common::on_disk::time, |name, rows, time| {
-            let Some(time) = time else { return };
-            if name != "a tick after it" || time.as_millis() >= 12 {
-                println!("{name}: {rows} rows in {time:?}");
-            }
-            rows_all = rows_all + rows;
-            time_all = time_all + time;
-            longest = longest.max(time);
-        });
+        apply_all(
+            trace_bytes,
+            crate::common::on_disk::time,
+            |name, rows, time| {
+                let Some(time) = time else { return };
+                if name != "a tick after it" || time.as_millis() >= 12 {
+                    println!("{name}: {rows} rows in {time:?}");
+                }
+                rows_all = rows_all + rows;
+                time_all = time_all + time;
+                longest = longest.max(time);
+            },
+        );
         let each = time_all.as_nanos() / u128::from(rows_all.max(1));
-        println!("with {trace_bytes} bytes of trace: {each} ns a row, the longest entry {longest:?}");
+        println!(
+            "with {trace_bytes} bytes of trace: {each} ns a row, the longest entry {longest:?}"
+        );
         assert!(longest.as_millis() < 20, "{longest:?}");
     }
 }

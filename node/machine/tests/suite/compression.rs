@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_machine::command::{
-    Batch, Compression, CreateQueue, CreateSub, Filter, Measured, Op, Order, Publish, PublishTo, Purge,
-    PutNamespace, QueueSettings, Quotas, Retain, Transact, UpdateQueue,
+    Batch, Compression, CreateQueue, CreateSub, Filter, Measured, Op, Order, Publish, PublishTo,
+    Purge, PutNamespace, QueueSettings, Quotas, Retain, Transact, UpdateQueue,
 };
 use quorate_machine::compression::{Policy, is_compressed};
 use quorate_machine::effect::Effect;
@@ -25,31 +25,56 @@ fn order(number: usize) -> Message {
         id: format!("order-{number}"),
         key: format!("customer-{}", number % 3).into(),
         subject: "orders.paid".into(),
-        headers: vec![Header { name: EXCHANGE_HEADER.into(), value: "amq.topic".into() }],
-        body: format!("{{\"order\":{number},\"state\":\"paid\"}}").repeat(40).into(),
+        headers: vec![Header {
+            name: EXCHANGE_HEADER.into(),
+            value: "amq.topic".into(),
+        }],
+        body: format!("{{\"order\":{number},\"state\":\"paid\"}}")
+            .repeat(40)
+            .into(),
         ..Message::default()
     }
 }
 
 fn orders(queue: &str, numbers: std::ops::Range<usize>) -> PublishTo {
-    let (lengths, messages) = Publish::pack(&Vec::from_iter(numbers.map(|at| order(at).encode_to_vec())));
-    PublishTo { queue: queue.into(), lengths, messages, attributes: attributes(&order(0)) }
+    let (lengths, messages) =
+        Publish::pack(&Vec::from_iter(numbers.map(|at| order(at).encode_to_vec())));
+    PublishTo {
+        queue: queue.into(),
+        lengths,
+        messages,
+        attributes: attributes(&order(0)),
+    }
 }
 
 fn transact(to: PublishTo) -> Op {
-    Transact { publish: vec![to], ..Transact::default() }.into()
+    Transact {
+        publish: vec![to],
+        ..Transact::default()
+    }
+    .into()
 }
 
 fn with(name: &str, compression: Compression) -> Op {
-    let queue = QueueSettings { compression: compression.into(), ..QueueSettings::default() };
-    CreateQueue { name: name.into(), queue, ..CreateQueue::default() }.into()
+    let queue = QueueSettings {
+        compression: compression.into(),
+        ..QueueSettings::default()
+    };
+    CreateQueue {
+        name: name.into(),
+        queue,
+        ..CreateQueue::default()
+    }
+    .into()
 }
 
 /// The entry that a leader with this state would propose.
 fn entry(store: &MemoryStore, ops: impl IntoIterator<Item = Op>) -> Bytes {
     let commands = ops.into_iter().map(|op| {
         let mut command = Measured::of(op).expect("it is short");
-        command.compress(Policy::DEFAULT, |to, lengths, bytes| read::compression(store, to, lengths, bytes));
+        command.compress(Policy::DEFAULT, |to, lengths, bytes| {
+            read::compression(store, to, lengths, bytes)
+        });
         command
     });
     Batch::pack(FORMAT_VERSION, 1_000, commands.collect())
@@ -70,17 +95,24 @@ fn set_up(ops: impl IntoIterator<Item = Op>) -> MemoryStore {
 
 fn bodies(store: &MemoryStore) -> Vec<(Vec<u8>, Bytes)> {
     let rows = store.rows().filter(|(key, _)| key[0] == Table::Body as u8);
-    rows.map(|(key, value)| (key.to_vec(), value.clone())).collect()
+    rows.map(|(key, value)| (key.to_vec(), value.clone()))
+        .collect()
 }
 
 fn peeked(store: &MemoryStore, queue: &str) -> Vec<Message> {
     let (found, _) = read::peek(store, "", queue, "", 0, 100, None).expect("it exists");
-    found.into_iter().map(|one| Message::decode(one.message).expect("a message")).collect()
+    found
+        .into_iter()
+        .map(|one| Message::decode(one.message).expect("a message"))
+        .collect()
 }
 
 /// Flips a bit in the checksum of the first block.
 fn damaged(bytes: &[u8]) -> Bytes {
-    let at = bytes.windows(3).position(|window| window == b"\0QZ").expect("it has a block");
+    let at = bytes
+        .windows(3)
+        .position(|window| window == b"\0QZ")
+        .expect("it has a block");
     let mut bytes = bytes.to_vec();
     bytes[at + 16] ^= 1;
     bytes.into()
@@ -96,27 +128,61 @@ fn queue_stores_batches_with_its_configured_compression_codec() {
         assert_eq!(peeked(&store, "q"), Vec::from_iter((0..100).map(order)));
         let stat = read::stat(&store, "", "q", "").expect("it exists");
         assert_eq!(stat.bytes, batch.messages.len() as u64);
-        assert_eq!(stat.bytes - stat.saved_bytes, bodies(&store)[0].1.len() as u64);
+        assert_eq!(
+            stat.bytes - stat.saved_bytes,
+            bodies(&store)[0].1.len() as u64
+        );
         stat.saved_bytes
     });
-    assert!(saved[0] == 0 && saved[1] > 80_000 && saved[1] == saved[2] && saved[2] < saved[3], "{saved:?}");
+    assert!(
+        saved[0] == 0 && saved[1] > 80_000 && saved[1] == saved[2] && saved[2] < saved[3],
+        "{saved:?}"
+    );
 }
 
 #[test]
 fn applying_keyed_filtered_and_routed_batches_does_not_decompress_them() {
-    let filter = Some(Filter { subject: "orders.*".into(), ..Filter::default() });
-    let filtered = CreateSub { queue: "q".into(), name: "some".into(), filter, ..CreateSub::default() };
-    let queues =
-        [create("q", Order::Key), filtered.into(), bind("amq.topic", "q", "orders.#"), attach("q", 1, 9)];
-    for op in [publish(orders("q", 0..9)).into(), transact(orders(EXCHANGES, 0..9))] {
+    let filter = Some(Filter {
+        subject: "orders.*".into(),
+        ..Filter::default()
+    });
+    let filtered = CreateSub {
+        queue: "q".into(),
+        name: "some".into(),
+        filter,
+        ..CreateSub::default()
+    };
+    let queues = [
+        create("q", Order::Key),
+        filtered.into(),
+        bind("amq.topic", "q", "orders.#"),
+        attach("q", 1, 9),
+    ];
+    for op in [
+        publish(orders("q", 0..9)).into(),
+        transact(orders(EXCHANGES, 0..9)),
+    ] {
         let mut store = set_up(queues.clone());
         // Decompression would notice the damage.
         let entry = damaged(&entry(&store, [op]));
         let applied = apply(&mut store, &entry).expect("nothing is decompressed");
-        assert!(applied.effects.iter().any(|effect| matches!(effect, Effect::Assigned { .. })));
-        assert_eq!(read::stat(&store, "", "q", "some").expect("it exists").ready, 9);
+        assert!(
+            applied
+                .effects
+                .iter()
+                .any(|effect| matches!(effect, Effect::Assigned { .. }))
+        );
+        assert_eq!(
+            read::stat(&store, "", "q", "some")
+                .expect("it exists")
+                .ready,
+            9
+        );
         let (_, body) = &bodies(&store)[0];
-        assert!(is_compressed(body) && entry.as_ptr_range().contains(&body.as_ptr()), "it stays in the log");
+        assert!(
+            is_compressed(body) && entry.as_ptr_range().contains(&body.as_ptr()),
+            "it stays in the log"
+        );
     }
 }
 
@@ -124,50 +190,107 @@ fn applying_keyed_filtered_and_routed_batches_does_not_decompress_them() {
 fn damaged_compressed_batch_is_reported_instead_of_delivered() {
     let mut store = set_up([with("q", Compression::Zstd)]);
     run(&mut store, [publish(orders("q", 0..9)).into()]);
-    let leased = run(&mut store, [attach("q", 1, 9)]).effects.into_iter().find_map(|effect| match effect {
-        Effect::Assigned { lease, .. } => Some(lease),
-        _ => None,
-    });
+    let leased = run(&mut store, [attach("q", 1, 9)])
+        .effects
+        .into_iter()
+        .find_map(|effect| match effect {
+            Effect::Assigned { lease, .. } => Some(lease),
+            _ => None,
+        });
     let lease = leased.expect("the messages are leased");
-    assert_eq!(read::lease_messages(&store, &lease).expect("it is intact").len(), 9);
+    assert_eq!(
+        read::lease_messages(&store, &lease)
+            .expect("it is intact")
+            .len(),
+        9
+    );
     let (key, body) = bodies(&store).remove(0);
     let without_magic = Bytes::from([&[10], &body[1..]].concat());
     for body in [damaged(&body), without_magic, body.slice(..body.len() - 1)] {
         store.put(&key, body).expect("memory works");
         let error = read::lease_messages(&store, &lease).expect_err("it is damaged");
         assert!(error.0.contains("damaged"), "{error}");
-        assert!(read::peek(&store, "", "q", "", 0, 0, None).is_err() && check::check(&store).is_err());
+        assert!(
+            read::peek(&store, "", "q", "", 0, 0, None).is_err() && check::check(&store).is_err()
+        );
     }
 }
 
 #[test]
 fn saved_bytes_leave_out_retained_batches_that_are_finished() {
-    let retain = Retain { until_done: true, for_ms: 60_000, ..Retain::default() };
-    let queue = QueueSettings { retain, ..QueueSettings::default() };
-    let mut store = set_up([CreateQueue { name: "q".into(), queue, ..CreateQueue::default() }.into()]);
+    let retain = Retain {
+        until_done: true,
+        for_ms: 60_000,
+        ..Retain::default()
+    };
+    let queue = QueueSettings {
+        retain,
+        ..QueueSettings::default()
+    };
+    let mut store = set_up([CreateQueue {
+        name: "q".into(),
+        queue,
+        ..CreateQueue::default()
+    }
+    .into()]);
     run(&mut store, [publish(orders("q", 0..90)).into()]);
-    run(&mut store, [Purge { name: "q".into(), ..Purge::default() }.into()]);
+    run(
+        &mut store,
+        [Purge {
+            name: "q".into(),
+            ..Purge::default()
+        }
+        .into()],
+    );
     // The second batch is too small to be compressed.
     for (numbers, unfinished) in [(90..91, 1), (91..99, 2)] {
         run(&mut store, [publish(orders("q", numbers)).into()]);
         let stat = read::stat(&store, "", "q", "").expect("it exists");
-        let stored: Vec<usize> = bodies(&store)[1..].iter().map(|(_, body)| body.len()).collect();
+        let stored: Vec<usize> = bodies(&store)[1..]
+            .iter()
+            .map(|(_, body)| body.len())
+            .collect();
         assert_eq!(stored.len(), unfinished);
-        assert_eq!(stat.bytes - stat.saved_bytes, stored.iter().sum::<usize>() as u64);
+        assert_eq!(
+            stat.bytes - stat.saved_bytes,
+            stored.iter().sum::<usize>() as u64
+        );
     }
 }
 
 #[test]
 fn byte_limits_and_quotas_count_the_uncompressed_size() {
     let size = orders("q", 0..9).messages.len() as u64;
-    for (max_bytes, bytes, fits) in [(size, size, true), (size - 1, 0, false), (0, size - 1, false)] {
-        let queue = QueueSettings { max_bytes, ..QueueSettings::default() };
-        let quotas = Some(Quotas { bytes, ..Quotas::default() });
+    for (max_bytes, bytes, fits) in [
+        (size, size, true),
+        (size - 1, 0, false),
+        (0, size - 1, false),
+    ] {
+        let queue = QueueSettings {
+            max_bytes,
+            ..QueueSettings::default()
+        };
+        let quotas = Some(Quotas {
+            bytes,
+            ..Quotas::default()
+        });
         let mut store = set_up([
-            CreateQueue { name: "q".into(), queue, ..CreateQueue::default() }.into(),
-            PutNamespace { name: "default".into(), revision: 1, quotas }.into(),
+            CreateQueue {
+                name: "q".into(),
+                queue,
+                ..CreateQueue::default()
+            }
+            .into(),
+            PutNamespace {
+                name: "default".into(),
+                revision: 1,
+                quotas,
+            }
+            .into(),
         ]);
-        let reply = run(&mut store, [publish(orders("q", 0..9)).into()]).replies.remove(0);
+        let reply = run(&mut store, [publish(orders("q", 0..9)).into()])
+            .replies
+            .remove(0);
         assert_eq!(reply.is_ok(), fits, "{reply:?}");
     }
 }
@@ -176,7 +299,10 @@ fn byte_limits_and_quotas_count_the_uncompressed_size() {
 fn routed_batch_is_compressed_only_if_all_target_queues_use_the_same_codec() {
     let mut store = set_up([with("a", Compression::Lz4), bind("amq.topic", "a", "#")]);
     run(&mut store, [transact(orders(EXCHANGES, 0..9))]);
-    run(&mut store, [with("b", Compression::None), bind("amq.topic", "b", "#")]);
+    run(
+        &mut store,
+        [with("b", Compression::None), bind("amq.topic", "b", "#")],
+    );
     run(&mut store, [transact(orders(EXCHANGES, 9..18))]);
     assert_eq!(
         Vec::from_iter(bodies(&store).iter().map(|(_, body)| is_compressed(body))),
@@ -188,33 +314,73 @@ fn routed_batch_is_compressed_only_if_all_target_queues_use_the_same_codec() {
 #[test]
 fn requests_that_omit_the_compression_setting_keep_the_queues_existing_codec() {
     let mut store = set_up([with("q", Compression::Zstd)]);
-    let update = UpdateQueue { name: "q".into(), ..UpdateQueue::default() };
-    let replies =
-        run(&mut store, [with("q", Compression::Unspecified), update.into(), with("q", Compression::Lz4)])
-            .replies;
-    assert!(matches!(replies[..], [Ok(_), Ok(_), Err(Refusal::QueueExists(_))]), "{replies:?}");
-    assert_eq!(read::queue(&store, "", "q").expect("it exists").queue.compression(), Compression::Zstd);
+    let update = UpdateQueue {
+        name: "q".into(),
+        ..UpdateQueue::default()
+    };
+    let replies = run(
+        &mut store,
+        [
+            with("q", Compression::Unspecified),
+            update.into(),
+            with("q", Compression::Lz4),
+        ],
+    )
+    .replies;
+    assert!(
+        matches!(replies[..], [Ok(_), Ok(_), Err(Refusal::QueueExists(_))]),
+        "{replies:?}"
+    );
+    assert_eq!(
+        read::queue(&store, "", "q")
+            .expect("it exists")
+            .queue
+            .compression(),
+        Compression::Zstd
+    );
 }
 
 #[test]
 fn format_version_5_entries_reject_compression() {
     let mut store = set_up([with("q", Compression::Lz4)]);
-    let entry = entry(&store, [publish(orders("q", 0..9)).into(), with("other", Compression::None)]);
-    let replies = apply(&mut store, &[&[8, 5], &entry[2..]].concat().into()).expect("memory works").replies;
-    assert!(replies.iter().all(|reply| matches!(reply, Err(Refusal::Invalid { field: "version", .. }))));
+    let entry = entry(
+        &store,
+        [
+            publish(orders("q", 0..9)).into(),
+            with("other", Compression::None),
+        ],
+    );
+    let replies = apply(&mut store, &[&[8, 5], &entry[2..]].concat().into())
+        .expect("memory works")
+        .replies;
+    assert!(replies.iter().all(|reply| matches!(
+        reply,
+        Err(Refusal::Invalid {
+            field: "version",
+            ..
+        })
+    )));
 }
 
 /// The file is only read, because a newer compressor may write other bytes.
 #[test]
 fn golden_compressed_entry_still_yields_its_messages() {
-    let mut store = set_up([with("lz4", Compression::Lz4), with("zstd", Compression::Zstd)]);
-    let written = entry(&store, ["lz4", "zstd"].map(|queue| publish(orders(queue, 0..5)).into()));
+    let mut store = set_up([
+        with("lz4", Compression::Lz4),
+        with("zstd", Compression::Zstd),
+    ]);
+    let written = entry(
+        &store,
+        ["lz4", "zstd"].map(|queue| publish(orders(queue, 0..5)).into()),
+    );
     let stored = unhex(golden("v6.compressed", &(hex(&written) + "\n")).trim());
     apply(&mut store, &stored).expect("memory works");
     for queue in ["lz4", "zstd"] {
         assert_eq!(peeked(&store, queue), Vec::from_iter((0..5).map(order)));
     }
     let chunks = store.rows().filter(|(key, _)| key[0] == Table::Chunk as u8);
-    let rows: String = chunks.map(|(key, value)| format!("{} {}\n", hex(key), hex(value))).collect();
+    let rows: String = chunks
+        .map(|(key, value)| format!("{} {}\n", hex(key), hex(value)))
+        .collect();
     assert_eq!(golden("v6.compressed.rows", &rows), rows);
 }

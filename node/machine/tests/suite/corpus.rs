@@ -8,8 +8,12 @@ use quorate_machine::command::{Batch, Command, Op, Tick};
 use quorate_machine::{ApplyError, MemoryStore, apply, check};
 
 fn inputs(target: &str) -> Vec<Vec<u8>> {
-    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/fuzz/corpus").join(target);
-    let files = fs::read_dir(dir).expect("the inputs").map(|file| file.expect("a file").path());
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("../../tests/fuzz/corpus")
+        .join(target);
+    let files = fs::read_dir(dir)
+        .expect("the inputs")
+        .map(|file| file.expect("a file").path());
     // The fuzzer's own are named by a hash, and not in the repository.
     let kept = files.filter(|file| file.file_name().is_some_and(|name| name.len() < 40));
     kept.map(|file| fs::read(file).expect("an input")).collect()
@@ -47,7 +51,10 @@ fn applying_a_log_entry_to_corrupt_snapshots_from_the_fuzz_corpus_does_not_panic
         while let Some(row) = part().and_then(|key| Some((key, Bytes::from(part()?)))) {
             rows.push(row);
         }
-        let mut store: MemoryStore = rows.into_iter().filter(|(key, _)| !key.is_empty()).collect();
+        let mut store: MemoryStore = rows
+            .into_iter()
+            .filter(|(key, _)| !key.is_empty())
+            .collect();
         let tick = Batch::new(9, vec![Command::from(Op::Tick(Tick {}))]);
         drop(apply(&mut store, &tick.encode()));
     }

@@ -9,8 +9,14 @@ use quorate_machine::reply::{Outcome, PositionRun, ProducerOpened, Refusal, Repl
 fn published(runs: &[(u64, u32)], duplicates: u32) -> Outcome {
     let mut positions: Vec<PositionRun> = Vec::new();
     for (first_position, count) in runs {
-        let known = duplicates.saturating_sub(positions.iter().map(|run| run.count).sum()).min(*count);
-        let part = |first_position, count, duplicate| PositionRun { first_position, count, duplicate };
+        let known = duplicates
+            .saturating_sub(positions.iter().map(|run| run.count).sum())
+            .min(*count);
+        let part = |first_position, count, duplicate| PositionRun {
+            first_position,
+            count,
+            duplicate,
+        };
         let parts = [
             part(*first_position, known, true),
             part(first_position + u64::from(known), count - known, false),
@@ -34,35 +40,81 @@ fn world() -> (World, (u64, u64)) {
 #[test]
 fn duplicate_publish_returns_the_original_positions() {
     let (mut world, session) = world();
-    assert_eq!(send(&mut world, session, 1, &["a", "b"]), published(&[(1, 2)], 0));
+    assert_eq!(
+        send(&mut world, session, 1, &["a", "b"]),
+        published(&[(1, 2)], 0)
+    );
     world.publish(&["someone else's"]);
-    assert_eq!(send(&mut world, session, 3, &["c"]), published(&[(4, 1)], 0));
-    assert_eq!(send(&mut world, session, 1, &["a", "b"]), published(&[(1, 2)], 2));
-    assert_eq!(send(&mut world, session, 2, &["b", "c", "d"]), published(&[(2, 1), (4, 2)], 2));
-    assert_eq!(world.stat().last_position, 5, "of the last batch only d was new");
+    assert_eq!(
+        send(&mut world, session, 3, &["c"]),
+        published(&[(4, 1)], 0)
+    );
+    assert_eq!(
+        send(&mut world, session, 1, &["a", "b"]),
+        published(&[(1, 2)], 2)
+    );
+    assert_eq!(
+        send(&mut world, session, 2, &["b", "c", "d"]),
+        published(&[(2, 1), (4, 2)], 2)
+    );
+    assert_eq!(
+        world.stat().last_position,
+        5,
+        "of the last batch only d was new"
+    );
 }
 
 #[test]
 fn sequence_gap_is_rejected_and_can_be_filled_later() {
     let (mut world, session) = world();
-    assert_eq!(send(&mut world, session, 2, &["b"]), Err(Refusal::SequenceGap { given: 2, last: 0 }));
+    assert_eq!(
+        send(&mut world, session, 2, &["b"]),
+        Err(Refusal::SequenceGap { given: 2, last: 0 })
+    );
     assert_eq!(world.stat().length, 0);
-    assert_eq!(send(&mut world, session, 1, &["a"]), published(&[(1, 1)], 0));
-    assert_eq!(send(&mut world, session, 2, &["b"]), published(&[(2, 1)], 0));
+    assert_eq!(
+        send(&mut world, session, 1, &["a"]),
+        published(&[(1, 1)], 0)
+    );
+    assert_eq!(
+        send(&mut world, session, 2, &["b"]),
+        published(&[(2, 1)], 0)
+    );
 }
 
 #[test]
 fn deduplication_records_are_kept_until_the_producer_acknowledges_them() {
     let (mut world, session) = world();
-    assert_eq!(send(&mut world, session, 1, &["a", "b"]), published(&[(1, 2)], 0));
-    let acks = Publish { acked_seq: 1, ..publish("jobs", session, 3, &["c"]) };
+    assert_eq!(
+        send(&mut world, session, 1, &["a", "b"]),
+        published(&[(1, 2)], 0)
+    );
+    let acks = Publish {
+        acked_seq: 1,
+        ..publish("jobs", session, 3, &["c"])
+    };
     assert_eq!(world.one(Op::Publish(acks)), published(&[(3, 1)], 0));
     let forgotten = Err(Refusal::ReceiptForgotten { given: 1, acked: 1 });
     assert_eq!(send(&mut world, session, 1, &["a", "b"]), forgotten);
-    assert_eq!(send(&mut world, session, 2, &["b"]), published(&[(2, 1)], 1));
-    let ahead = Publish { acked_seq: 4, ..publish("jobs", session, 4, &["d"]) };
+    assert_eq!(
+        send(&mut world, session, 2, &["b"]),
+        published(&[(2, 1)], 1)
+    );
+    let ahead = Publish {
+        acked_seq: 4,
+        ..publish("jobs", session, 4, &["d"])
+    };
     let refused = world.one(Op::Publish(ahead));
-    assert!(matches!(refused, Err(Refusal::Invalid { field: "acked_seq", .. })), "{refused:?}");
+    assert!(
+        matches!(
+            refused,
+            Err(Refusal::Invalid {
+                field: "acked_seq",
+                ..
+            })
+        ),
+        "{refused:?}"
+    );
 }
 
 #[test]
@@ -70,9 +122,21 @@ fn reopening_a_session_fences_the_old_producer() {
     let (mut world, old) = world();
     assert_eq!(send(&mut world, old, 1, &["a"]), published(&[(1, 1)], 0));
     let opened = world.open("billing");
-    assert_eq!((opened.producer, opened.epoch, opened.last_seq), (old.0, 2, 1));
-    assert_eq!(send(&mut world, old, 2, &["b"]), Err(Refusal::ProducerFenced { given: 1, current: 2 }));
-    assert_eq!(send(&mut world, (old.0, 2), 1, &["a"]), published(&[(1, 1)], 1));
+    assert_eq!(
+        (opened.producer, opened.epoch, opened.last_seq),
+        (old.0, 2, 1)
+    );
+    assert_eq!(
+        send(&mut world, old, 2, &["b"]),
+        Err(Refusal::ProducerFenced {
+            given: 1,
+            current: 2
+        })
+    );
+    assert_eq!(
+        send(&mut world, (old.0, 2), 1, &["a"]),
+        published(&[(1, 1)], 1)
+    );
 }
 
 /// Otherwise two clients could share sequence numbers and get receipts for messages that were never stored.
@@ -81,30 +145,70 @@ fn only_the_latest_producer_can_resume_a_session() {
     let mut world = World::with_queue(Order::None);
     let first = world.open("billing");
     let opened = |epoch, last_seq| {
-        Ok(Reply::ProducerOpened(ProducerOpened { producer: first.producer, epoch, last_seq }))
+        Ok(Reply::ProducerOpened(ProducerOpened {
+            producer: first.producer,
+            epoch,
+            last_seq,
+        }))
     };
-    assert_eq!(send(&mut world, (first.producer, 1), 1, &["a"]), published(&[(1, 1)], 0));
+    assert_eq!(
+        send(&mut world, (first.producer, 1), 1, &["a"]),
+        published(&[(1, 1)], 0)
+    );
     assert_eq!(world.open_as("billing", 0, first.producer), opened(2, 1));
-    assert_eq!(world.open_as("billing", 9, first.producer), Err(Refusal::ProducerTaken { epoch: 2 }));
-    assert_eq!(world.open_as("billing", 9, 0), opened(3, 1), "by its name anybody may take it");
-    assert_eq!(world.open_as("billing", 0, first.producer), Err(Refusal::ProducerTaken { epoch: 3 }));
+    assert_eq!(
+        world.open_as("billing", 9, first.producer),
+        Err(Refusal::ProducerTaken { epoch: 2 })
+    );
+    assert_eq!(
+        world.open_as("billing", 9, 0),
+        opened(3, 1),
+        "by its name anybody may take it"
+    );
+    assert_eq!(
+        world.open_as("billing", 0, first.producer),
+        Err(Refusal::ProducerTaken { epoch: 3 })
+    );
     assert_eq!(world.open_as("billing", 9, first.producer), opened(4, 1));
-    assert_eq!(world.open_as("other", 9, first.producer), Err(Refusal::UnknownProducer));
+    assert_eq!(
+        world.open_as("other", 9, first.producer),
+        Err(Refusal::UnknownProducer)
+    );
     world.after(5000).tick();
-    assert_eq!(world.open_as("billing", 9, first.producer), Err(Refusal::UnknownProducer), "it expired");
+    assert_eq!(
+        world.open_as("billing", 9, first.producer),
+        Err(Refusal::UnknownProducer),
+        "it expired"
+    );
     assert_ne!(world.open("billing").producer, first.producer);
-    assert_eq!(world.open_as("billing", 0, first.producer), Err(Refusal::UnknownProducer), "a new one began");
+    assert_eq!(
+        world.open_as("billing", 0, first.producer),
+        Err(Refusal::UnknownProducer),
+        "a new one began"
+    );
 }
 
 #[test]
 fn same_sequence_for_another_queue_is_not_treated_as_a_duplicate() {
     let (mut world, session) = world();
-    world.create("other", Order::None).expect("the name is free");
-    assert_eq!(send(&mut world, session, 1, &["a"]), published(&[(1, 1)], 0));
+    world
+        .create("other", Order::None)
+        .expect("the name is free");
+    assert_eq!(
+        send(&mut world, session, 1, &["a"]),
+        published(&[(1, 1)], 0)
+    );
     let astray = world.one(Op::Publish(publish("other", session, 1, &["a"])));
-    assert!(matches!(astray, Err(Refusal::Invalid { field: "queue", .. })), "{astray:?}");
+    assert!(
+        matches!(astray, Err(Refusal::Invalid { field: "queue", .. })),
+        "{astray:?}"
+    );
     let next = world.one(Op::Publish(publish("other", session, 2, &["b"])));
-    assert_eq!(next, published(&[(1, 1)], 0), "one session may publish to many queues");
+    assert_eq!(
+        next,
+        published(&[(1, 1)], 0),
+        "one session may publish to many queues"
+    );
     let nowhere = world.one(Op::Publish(publish("nowhere", session, 9, &["x"])));
     assert_eq!(nowhere, Err(Refusal::UnknownQueue("nowhere".into())));
 }
@@ -114,12 +218,25 @@ fn only_idle_producer_sessions_expire() {
     let (mut world, session) = world();
     world.open("idle");
     world.after(4000);
-    assert_eq!(send(&mut world, session, 1, &["a"]), published(&[(1, 1)], 0));
+    assert_eq!(
+        send(&mut world, session, 1, &["a"]),
+        published(&[(1, 1)], 0)
+    );
     world.after(1000).tick();
-    assert_eq!(world.open("idle").epoch, 1, "it was forgotten: this is a new one");
-    assert_eq!(send(&mut world, session, 2, &["b"]), published(&[(2, 1)], 0));
+    assert_eq!(
+        world.open("idle").epoch,
+        1,
+        "it was forgotten: this is a new one"
+    );
+    assert_eq!(
+        send(&mut world, session, 2, &["b"]),
+        published(&[(2, 1)], 0)
+    );
     world.after(5000).tick();
-    assert_eq!(send(&mut world, session, 3, &["c"]), Err(Refusal::UnknownProducer));
+    assert_eq!(
+        send(&mut world, session, 3, &["c"]),
+        Err(Refusal::UnknownProducer)
+    );
 }
 
 #[test]
@@ -130,9 +247,18 @@ fn closing_a_session_deletes_its_state() {
         alone.tick();
         alone.store.len()
     };
-    assert_eq!(send(&mut world, (producer, epoch), 1, &["a"]), published(&[(1, 1)], 0));
+    assert_eq!(
+        send(&mut world, (producer, epoch), 1, &["a"]),
+        published(&[(1, 1)], 0)
+    );
     let close = |epoch| Op::CloseProducer(CloseProducer { producer, epoch });
-    assert_eq!(world.one(close(9)), Err(Refusal::ProducerFenced { given: 9, current: 1 }));
+    assert_eq!(
+        world.one(close(9)),
+        Err(Refusal::ProducerFenced {
+            given: 9,
+            current: 1
+        })
+    );
     assert_eq!(world.one(close(epoch)), Ok(Reply::Done));
     assert_eq!(world.one(close(epoch)), Err(Refusal::UnknownProducer));
     world.tick();
@@ -151,7 +277,19 @@ fn publish_is_rejected_when_the_producer_has_too_many_deduplication_records() {
         seq += step;
     }
     let full = send(&mut world, session, seq, &["one more"]);
-    assert!(matches!(full, Err(Refusal::LimitReached { limit: PRODUCER_UNACKED_MAX, .. })), "{full:?}");
-    let acks = Publish { acked_seq: 1, ..publish("jobs", session, seq, &["one more"]) };
+    assert!(
+        matches!(
+            full,
+            Err(Refusal::LimitReached {
+                limit: PRODUCER_UNACKED_MAX,
+                ..
+            })
+        ),
+        "{full:?}"
+    );
+    let acks = Publish {
+        acked_seq: 1,
+        ..publish("jobs", session, seq, &["one more"])
+    };
     assert_eq!(world.one(Op::Publish(acks)), published(&[(seq, 1)], 0));
 }

@@ -16,11 +16,22 @@ fn lease_tokens_distinguish_a_consumers_existing_leases_from_those_granted_later
     world.settle_one(first[1], Outcome::Ack);
 
     let look = held(&world.store, session.consumer).expect("the store works");
-    let at: Vec<(u64, u32)> = look.leases.iter().map(|lease| (lease.first_position, lease.count)).collect();
+    let at: Vec<(u64, u32)> = look
+        .leases
+        .iter()
+        .map(|lease| (lease.first_position, lease.count))
+        .collect();
     assert_eq!(at, [(1, 1), (3, 1)], "what is settled is no longer held");
-    assert!(first.iter().all(|got| got.token < look.next_token), "the news of these is old");
+    assert!(
+        first.iter().all(|got| got.token < look.next_token),
+        "the news of these is old"
+    );
     let may_hold: Vec<bool> = first.iter().map(|got| look.may_hold(got.token)).collect();
-    assert_eq!(may_hold, [true, false, true], "so is the news of what became of the second");
+    assert_eq!(
+        may_hold,
+        [true, false, true],
+        "so is the news of what became of the second"
+    );
 
     world.publish(&["d"]);
     let later = world.got();
@@ -31,7 +42,10 @@ fn lease_tokens_distinguish_a_consumers_existing_leases_from_those_granted_later
     );
     assert!(look.is_session);
     let nobody = held(&world.store, 77).expect("the store works");
-    assert!(!nobody.is_session && nobody.leases.is_empty(), "no such session holds nothing");
+    assert!(
+        !nobody.is_session && nobody.leases.is_empty(),
+        "no such session holds nothing"
+    );
 }
 
 #[test]
@@ -40,9 +54,13 @@ fn reading_leased_messages_in_byte_limited_pages_returns_every_message() {
     world.publish(&["aaaaaaaaaa", "b", "c"]);
     world.publish(&["dddd", "e"]);
     let session = world.attach(1, 10);
-    let leases = held(&world.store, session.consumer).expect("the store works").leases;
-    let whole: Vec<_> =
-        leases.iter().flat_map(|l| lease_messages(&world.store, l).expect("it works")).collect();
+    let leases = held(&world.store, session.consumer)
+        .expect("the store works")
+        .leases;
+    let whole: Vec<_> = leases
+        .iter()
+        .flat_map(|l| lease_messages(&world.store, l).expect("it works"))
+        .collect();
     assert_eq!(whole.len(), 5);
 
     for bytes_max in [0, 1, 4, 20, 1000] {
@@ -50,7 +68,8 @@ fn reading_leased_messages_in_byte_limited_pages_returns_every_message() {
         for lease in &leases {
             let mut rest = *lease;
             while rest.count > 0 {
-                let (part, looked_at) = lease_part(&world.store, &rest, bytes_max).expect("it works");
+                let (part, looked_at) =
+                    lease_part(&world.store, &rest, bytes_max).expect("it works");
                 let bytes: usize = part.iter().map(|message| message.message.len()).sum();
                 let last = part.last().map_or(0, |message| message.message.len());
                 assert!(
@@ -77,7 +96,9 @@ fn reading_leased_messages_skips_deleted_ones() {
     world.publish(&["a"]);
     world.publish(&["b"]);
     let session = world.attach(1, 2);
-    let leases = held(&world.store, session.consumer).expect("the store works").leases;
+    let leases = held(&world.store, session.consumer)
+        .expect("the store works")
+        .leases;
     let got = world.got();
     world.settle_one(got[0], Outcome::Ack);
     let left: Vec<u64> = leases

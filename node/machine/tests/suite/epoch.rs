@@ -2,7 +2,8 @@
 
 use crate::common::{World, positions};
 use quorate_machine::command::{
-    BeginEpoch, Op, Order, Outcome as To, Put, QueueSettings, Retain, Start, StartKind, Transact, UpdateQueue,
+    BeginEpoch, Op, Order, Outcome as To, Put, QueueSettings, Retain, Start, StartKind, Transact,
+    UpdateQueue,
 };
 use quorate_machine::read;
 use quorate_machine::reply::Reply;
@@ -10,13 +11,22 @@ use quorate_machine::reply::Reply;
 const FROM: u64 = 1_000;
 
 fn lose(world: &mut World) {
-    world.one(Op::BeginEpoch(BeginEpoch { numbers_from: FROM })).expect("it is always possible");
+    world
+        .one(Op::BeginEpoch(BeginEpoch { numbers_from: FROM }))
+        .expect("it is always possible");
 }
 
 /// Writes a key. Returns its version.
 fn put(world: &mut World) -> u64 {
-    let put = vec![Put { key: "k".into(), value: "v".into(), ..Put::default() }];
-    match world.one(Op::Transact(Transact { put, ..Transact::default() })) {
+    let put = vec![Put {
+        key: "k".into(),
+        value: "v".into(),
+        ..Put::default()
+    }];
+    match world.one(Op::Transact(Transact {
+        put,
+        ..Transact::default()
+    })) {
         Ok(Reply::Transacted(done)) => done.versions[0],
         other => panic!("it is carried out, not {other:?}"),
     }
@@ -33,7 +43,10 @@ fn positions_tokens_and_versions_are_not_reused_after_data_loss() {
         lose(&mut world);
         assert_eq!(world.publish(&["d"])[0].first_position, FROM);
         let stat = world.stat();
-        assert_eq!((stat.length, stat.ready, stat.unseen, stat.published), (4, 3, 0, 4));
+        assert_eq!(
+            (stat.length, stat.ready, stat.unseen, stat.published),
+            (4, 3, 0, 4)
+        );
         assert_eq!(put(&mut world), FROM);
         // What was held stays so, and all others come in order.
         world.settle_one(held, To::Ack);
@@ -50,7 +63,10 @@ fn positions_tokens_and_versions_are_not_reused_after_data_loss() {
 fn reader_positioned_in_lost_data_resumes_at_the_next_message() {
     let mut world = World::with_queue(Order::None);
     world.publish(&["a"]);
-    let start = Start { kind: StartKind::Position.into(), at: 5 };
+    let start = Start {
+        kind: StartKind::Position.into(),
+        at: 5,
+    };
     let read = |world: &World| read::messages(&world.store, "default", "jobs", &start, 9);
     assert!(read(&world).is_err(), "there never was such a position");
     lose(&mut world);
@@ -66,16 +82,31 @@ fn reader_positioned_in_lost_data_resumes_at_the_next_message() {
 #[test]
 fn skipped_positions_do_not_count_towards_queue_limits() {
     let mut world = World::with_queue(Order::None);
-    let retain = Retain { count: 3, until_done: true, ..Retain::default() };
-    let queue = QueueSettings { retain, max_length: 5, ..QueueSettings::default() };
+    let retain = Retain {
+        count: 3,
+        until_done: true,
+        ..Retain::default()
+    };
+    let queue = QueueSettings {
+        retain,
+        max_length: 5,
+        ..QueueSettings::default()
+    };
     world
-        .one(Op::UpdateQueue(UpdateQueue { name: "jobs".into(), queue, ..UpdateQueue::default() }))
+        .one(Op::UpdateQueue(UpdateQueue {
+            name: "jobs".into(),
+            queue,
+            ..UpdateQueue::default()
+        }))
         .expect("it is there");
     world.publish(&["a"]);
     lose(&mut world);
     world.publish(&["b"]);
     world.attach(1, 9);
-    let start = Start { kind: StartKind::Earliest.into(), at: 0 };
+    let start = Start {
+        kind: StartKind::Earliest.into(),
+        at: 0,
+    };
     let page = read::messages(&world.store, "default", "jobs", &start, 9).expect("there is one");
     assert_eq!(page.messages.len(), 2);
 }
@@ -83,14 +114,24 @@ fn skipped_positions_do_not_count_towards_queue_limits() {
 #[test]
 fn id_counters_never_decrease_after_data_loss_even_if_the_clock_is_behind() {
     let mut world = World::with_queue(Order::None);
-    let next =
-        |world: &World, wall_ms| read::numbers_after_loss(&world.store, wall_ms).expect("it can be read");
+    let next = |world: &World, wall_ms| {
+        read::numbers_after_loss(&world.store, wall_ms).expect("it can be read")
+    };
     let wall_ms = 2_000_000_000_000;
     let numbers_from = next(&world, wall_ms);
     assert_eq!(numbers_from, wall_ms * 1000);
-    world.one(Op::BeginEpoch(BeginEpoch { numbers_from })).expect("it is possible");
+    world
+        .one(Op::BeginEpoch(BeginEpoch { numbers_from }))
+        .expect("it is possible");
     world.publish(&["a"]);
-    assert_eq!(next(&world, wall_ms + 5), numbers_from + 5000, "as from any other state at that time");
+    assert_eq!(
+        next(&world, wall_ms + 5),
+        numbers_from + 5000,
+        "as from any other state at that time"
+    );
     assert!(next(&world, wall_ms - 5) > numbers_from + 100_000_000_000);
-    assert_eq!(read::data_loss_epoch(&world.store).expect("it can be read"), 1);
+    assert_eq!(
+        read::data_loss_epoch(&world.store).expect("it can be read"),
+        1
+    );
 }

@@ -3,10 +3,13 @@
 use prost::Message as _;
 use quorate_machine::command::{
     Attach, Batch, Bind, Binding, CreateQueue, DeadLetter, DeclareExchange, DeclareQueue, Exchange,
-    ExchangeKind, Forward, HeaderRule, Label, OnFull, Op, Publish, PublishTo, PutNamespace, QueueOptions,
-    QueueSettings, Quotas, RemoveExchange, RemoveQueue, RenewQueue, Role, Tick, Tolerance, Transact,
+    ExchangeKind, Forward, HeaderRule, Label, OnFull, Op, Publish, PublishTo, PutNamespace,
+    QueueOptions, QueueSettings, Quotas, RemoveExchange, RemoveQueue, RenewQueue, Role, Tick,
+    Tolerance, Transact,
 };
-use quorate_machine::limits::{BINDINGS_MAX, DEATH_RECORDS_MAX, ROUTING_ROWS_MAX, TARGET_BINDINGS_MAX};
+use quorate_machine::limits::{
+    BINDINGS_MAX, DEATH_RECORDS_MAX, ROUTING_ROWS_MAX, TARGET_BINDINGS_MAX,
+};
 use quorate_machine::message::{Header, Message};
 use quorate_machine::read::Bindings;
 use quorate_machine::reply::{Refusal, Reply};
@@ -21,19 +24,34 @@ use crate::lockstep::lockstep;
 const WIDE: &str = "celery@host: é/1";
 
 fn queue(name: &str) -> CreateQueue {
-    CreateQueue { name: name.into(), ..CreateQueue::default() }
+    CreateQueue {
+        name: name.into(),
+        ..CreateQueue::default()
+    }
 }
 
 fn exchange(name: &str, exchange: Exchange) -> Op {
-    Op::DeclareExchange(DeclareExchange { name: name.into(), exchange, ..DeclareExchange::default() })
+    Op::DeclareExchange(DeclareExchange {
+        name: name.into(),
+        exchange,
+        ..DeclareExchange::default()
+    })
 }
 
 fn binding(source: &str, target: &str, key: &str) -> Binding {
-    Binding { source: source.into(), target: target.into(), key: key.into(), ..Binding::default() }
+    Binding {
+        source: source.into(),
+        target: target.into(),
+        key: key.into(),
+        ..Binding::default()
+    }
 }
 
 fn add(binding: Binding) -> Op {
-    Op::Bind(Bind { binding, ..Bind::default() })
+    Op::Bind(Bind {
+        binding,
+        ..Bind::default()
+    })
 }
 
 pub fn bind(source: &str, target: &str, key: &str) -> Op {
@@ -41,41 +59,82 @@ pub fn bind(source: &str, target: &str, key: &str) -> Op {
 }
 
 pub fn via(exchange: &str, keys: impl IntoIterator<Item: ToString>) -> Op {
-    let headers = vec![Header { name: EXCHANGE_HEADER.into(), value: exchange.to_owned().into() }];
-    let message =
-        |subject| Message { subject, headers: headers.clone(), ..Message::default() }.encode_to_vec();
-    let (lengths, messages) =
-        Publish::pack(&keys.into_iter().map(|key| message(key.to_string())).collect::<Vec<_>>());
-    let publish = vec![PublishTo { queue: EXCHANGES.into(), lengths, messages, attributes: 0 }];
-    Op::Transact(Transact { publish, tolerance: Tolerance::Rejected.into(), ..Transact::default() })
+    let headers = vec![Header {
+        name: EXCHANGE_HEADER.into(),
+        value: exchange.to_owned().into(),
+    }];
+    let message = |subject| {
+        Message {
+            subject,
+            headers: headers.clone(),
+            ..Message::default()
+        }
+        .encode_to_vec()
+    };
+    let (lengths, messages) = Publish::pack(
+        &keys
+            .into_iter()
+            .map(|key| message(key.to_string()))
+            .collect::<Vec<_>>(),
+    );
+    let publish = vec![PublishTo {
+        queue: EXCHANGES.into(),
+        lengths,
+        messages,
+        attributes: 0,
+    }];
+    Op::Transact(Transact {
+        publish,
+        tolerance: Tolerance::Rejected.into(),
+        ..Transact::default()
+    })
 }
 
 fn remove_exchange(name: &str) -> Op {
-    Op::RemoveExchange(RemoveExchange { name: name.into(), ..RemoveExchange::default() })
+    Op::RemoveExchange(RemoveExchange {
+        name: name.into(),
+        ..RemoveExchange::default()
+    })
 }
 
 fn remove_queue(name: &str) -> Op {
-    Op::RemoveQueue(RemoveQueue { name: name.into(), if_unused: true, ..RemoveQueue::default() })
+    Op::RemoveQueue(RemoveQueue {
+        name: name.into(),
+        if_unused: true,
+        ..RemoveQueue::default()
+    })
 }
 
 /// Each succeeds after those before it. For the golden files too.
 pub fn everything_new() -> Vec<Op> {
-    let labels = vec![Label { name: "team".into(), value: "shop".into() }];
+    let labels = vec![Label {
+        name: "team".into(),
+        value: "shop".into(),
+    }];
     let options = QueueOptions {
         labels: labels.clone(),
         auto_delete: true,
         expires_ms: 60_000,
         max_priority: 20,
         key_header: Some(String::new()),
-        dead_letter: Some(DeadLetter { exchange: "inner".into(), routing_key: Some("dead".into()) }),
+        dead_letter: Some(DeadLetter {
+            exchange: "inner".into(),
+            routing_key: Some("dead".into()),
+        }),
         id_header: Some("id".into()),
         ..QueueOptions::default()
     };
-    let ring =
-        QueueSettings { max_length: 1, on_full: OnFull::DropOldest.into(), ..QueueSettings::default() };
+    let ring = QueueSettings {
+        max_length: 1,
+        on_full: OnFull::DropOldest.into(),
+        ..QueueSettings::default()
+    };
     let kind = ExchangeKind::Headers.into();
     let alternate = "amq.fanout".into();
-    let headers = vec![HeaderRule { name: "tier".into(), value: Some("gold".into()) }];
+    let headers = vec![HeaderRule {
+        name: "tier".into(),
+        value: Some("gold".into()),
+    }];
     let attach = |queue: &str, role: Role| {
         Op::Attach(Attach {
             queue: queue.into(),
@@ -87,7 +146,10 @@ pub fn everything_new() -> Vec<Op> {
     };
     vec![
         Op::DeclareQueue(DeclareQueue {
-            create: CreateQueue { queue: ring, ..queue("ring") },
+            create: CreateQueue {
+                queue: ring,
+                ..queue("ring")
+            },
             options,
             replace: false,
         }),
@@ -95,18 +157,35 @@ pub fn everything_new() -> Vec<Op> {
         Op::CreateQueue(queue(&"n".repeat(240))),
         exchange(
             "inner",
-            Exchange { kind, auto_delete: true, internal: true, alternate, labels, delays: false },
+            Exchange {
+                kind,
+                auto_delete: true,
+                internal: true,
+                alternate,
+                labels,
+                delays: false,
+            },
         ),
         exchange("gone", Exchange::default()),
-        add(Binding { to_exchange: true, ..binding("amq.topic", "inner", "in.#") }),
-        add(Binding { headers, match_any: true, ..binding("inner", WIDE, "") }),
+        add(Binding {
+            to_exchange: true,
+            ..binding("amq.topic", "inner", "in.#")
+        }),
+        add(Binding {
+            headers,
+            match_any: true,
+            ..binding("inner", WIDE, "")
+        }),
         bind("amq.fanout", WIDE, ""),
         bind("amq.topic", "ring", "*.eu"),
         via("amq.topic", ["in.eu", "nowhere"]),
         via("amq.topic", ["out.eu"]),
         attach(WIDE, Role::Exclusive),
         attach("ring", Role::Passive),
-        Op::RenewQueue(RenewQueue { name: "ring".into(), ..RenewQueue::default() }),
+        Op::RenewQueue(RenewQueue {
+            name: "ring".into(),
+            ..RenewQueue::default()
+        }),
         remove_queue(&"n".repeat(240)),
         remove_exchange("gone"),
     ]
@@ -115,23 +194,60 @@ pub fn everything_new() -> Vec<Op> {
 #[test]
 fn format_version_4_entries_reject_exchange_features() {
     for op in everything_new() {
-        let entry = Batch { format_version: 4, time_ms: 1, commands: vec![op.clone().into()] }.encode();
-        let replies = apply(&mut MemoryStore::new(), &entry).expect("memory works").replies;
-        assert!(matches!(replies[0], Err(Refusal::Invalid { field: "version", .. })), "{op:?}: {replies:?}");
+        let entry = Batch {
+            format_version: 4,
+            time_ms: 1,
+            commands: vec![op.clone().into()],
+        }
+        .encode();
+        let replies = apply(&mut MemoryStore::new(), &entry)
+            .expect("memory works")
+            .replies;
+        assert!(
+            matches!(
+                replies[0],
+                Err(Refusal::Invalid {
+                    field: "version",
+                    ..
+                })
+            ),
+            "{op:?}: {replies:?}"
+        );
     }
 }
 
 #[test]
 fn expired_message_does_not_loop_between_queues_that_dead_letter_to_each_other() {
-    let brief =
-        |name| CreateQueue { queue: QueueSettings { ttl_ms: 1, ..QueueSettings::default() }, ..queue(name) };
-    let dead_letter = Some(DeadLetter { exchange: String::new(), routing_key: Some("back".into()) });
-    let options = QueueOptions { dead_letter, ..QueueOptions::default() };
-    let forward = Forward { expired: "jobs".into(), ..Forward::default() };
+    let brief = |name| CreateQueue {
+        queue: QueueSettings {
+            ttl_ms: 1,
+            ..QueueSettings::default()
+        },
+        ..queue(name)
+    };
+    let dead_letter = Some(DeadLetter {
+        exchange: String::new(),
+        routing_key: Some("back".into()),
+    });
+    let options = QueueOptions {
+        dead_letter,
+        ..QueueOptions::default()
+    };
+    let forward = Forward {
+        expired: "jobs".into(),
+        ..Forward::default()
+    };
     let mut world = World::new();
     world.entry(vec![
-        Op::DeclareQueue(DeclareQueue { create: brief("jobs"), options, replace: false }),
-        Op::CreateQueue(CreateQueue { forward, ..brief("back") }),
+        Op::DeclareQueue(DeclareQueue {
+            create: brief("jobs"),
+            options,
+            replace: false,
+        }),
+        Op::CreateQueue(CreateQueue {
+            forward,
+            ..brief("back")
+        }),
         via("", ["jobs"]),
     ]);
     (0..10).for_each(|_| world.after(10).tick());
@@ -141,53 +257,103 @@ fn expired_message_does_not_loop_between_queues_that_dead_letter_to_each_other()
 /// How many messages reach the end of a chain of queues that each let them expire.
 fn after_deaths(deaths: usize) -> usize {
     let declare = |nth: usize| {
-        let next = DeadLetter { exchange: String::new(), routing_key: Some((nth + 1).to_string()) };
+        let next = DeadLetter {
+            exchange: String::new(),
+            routing_key: Some((nth + 1).to_string()),
+        };
         let mut create = queue(&nth.to_string());
         create.queue.ttl_ms = u64::from(nth < deaths);
-        let options = QueueOptions { dead_letter: Some(next), ..QueueOptions::default() };
-        Op::DeclareQueue(DeclareQueue { create, options, replace: false })
+        let options = QueueOptions {
+            dead_letter: Some(next),
+            ..QueueOptions::default()
+        };
+        Op::DeclareQueue(DeclareQueue {
+            create,
+            options,
+            replace: false,
+        })
     };
     let ticks = vec![Op::Tick(Tick::default()); 2 * deaths];
     let mut store = MemoryStore::new();
     let mut naive = Naive::default();
-    for (nth, op) in (1..).zip((0..=deaths).map(declare).chain([via("", ["0"])]).chain(ticks)) {
-        let batch = Batch { format_version: 5, time_ms: 10 * nth, commands: vec![op.into()] };
+    for (nth, op) in (1..).zip(
+        (0..=deaths)
+            .map(declare)
+            .chain([via("", ["0"])])
+            .chain(ticks),
+    ) {
+        let batch = Batch {
+            format_version: 5,
+            time_ms: 10 * nth,
+            commands: vec![op.into()],
+        };
         lockstep(&mut store, &mut naive, &batch).expect("it is valid");
     }
-    read::peek(&store, "default", &deaths.to_string(), "", 0, 0, None).expect("it is there").0.len()
+    read::peek(&store, "default", &deaths.to_string(), "", 0, 0, None)
+        .expect("it is there")
+        .0
+        .len()
 }
 
 #[test]
 fn message_is_dropped_once_its_dead_letter_history_exceeds_the_limit() {
-    assert_eq!([DEATH_RECORDS_MAX, DEATH_RECORDS_MAX + 1].map(after_deaths), [1, 0]);
+    assert_eq!(
+        [DEATH_RECORDS_MAX, DEATH_RECORDS_MAX + 1].map(after_deaths),
+        [1, 0]
+    );
 }
 
 fn bounded(world: &mut World, op: Op) -> Result<Reply, Refusal> {
     let reply = world.one(op);
-    assert!(world.rows() < ROUTING_ROWS_MAX + BINDINGS_MAX, "{} rows for {reply:?}", world.rows());
+    assert!(
+        world.rows() < ROUTING_ROWS_MAX + BINDINGS_MAX,
+        "{} rows for {reply:?}",
+        world.rows()
+    );
     reply
 }
 
 fn limit_of(world: &mut World, op: Op) -> u64 {
-    let Err(Refusal::LimitReached { limit, .. }) = bounded(world, op) else { panic!("no limit was reached") };
+    let Err(Refusal::LimitReached { limit, .. }) = bounded(world, op) else {
+        panic!("no limit was reached")
+    };
     limit
 }
 
 #[test]
 fn operations_on_an_exchange_with_many_bindings_touch_a_bounded_number_of_rows() {
-    let world = &mut World { unchecked: true, ..World::new() };
-    let topic = exchange("x", Exchange { kind: ExchangeKind::Topic.into(), ..Exchange::default() });
-    world.entry(vec![topic, Op::CreateQueue(queue("a")), Op::CreateQueue(queue("b"))]);
+    let world = &mut World {
+        unchecked: true,
+        ..World::new()
+    };
+    let topic = exchange(
+        "x",
+        Exchange {
+            kind: ExchangeKind::Topic.into(),
+            ..Exchange::default()
+        },
+    );
+    world.entry(vec![
+        topic,
+        Op::CreateQueue(queue("a")),
+        Op::CreateQueue(queue("b")),
+    ]);
     for number in 0..TARGET_BINDINGS_MAX {
         bounded(world, bind("x", "a", &format!("*.{number}"))).expect("there is room");
     }
-    assert_eq!(limit_of(world, bind("x", "a", "plain")), TARGET_BINDINGS_MAX);
+    assert_eq!(
+        limit_of(world, bind("x", "a", "plain")),
+        TARGET_BINDINGS_MAX
+    );
     bounded(world, bind("x", "b", "plain")).expect("another target and another prefix");
     assert_eq!(limit_of(world, via("x", 0..1024)), ROUTING_ROWS_MAX);
     bounded(world, via("x", ["same.1"; 1024])).expect("a key is routed once");
     bounded(&mut world.again(), remove_queue("a")).expect("it is unused");
     for is_gone in [false, false, true] {
-        assert_eq!(bounded(world, remove_exchange("x")), Ok(Reply::ExchangeRemoved { is_gone }));
+        assert_eq!(
+            bounded(world, remove_exchange("x")),
+            Ok(Reply::ExchangeRemoved { is_gone })
+        );
         check::check(&world.store).expect("the state is sound");
     }
 }
@@ -195,39 +361,95 @@ fn operations_on_an_exchange_with_many_bindings_touch_a_bounded_number_of_rows()
 #[test]
 fn exchanges_and_bindings_count_against_the_byte_quota() {
     let mut world = World::new();
-    let quotas = Some(Quotas { bytes: 1000, ..Quotas::default() });
-    let quota = Op::PutNamespace(PutNamespace { name: "default".into(), revision: 1, quotas });
-    world.entry(vec![quota, Op::CreateQueue(queue("a")), exchange("x", Exchange::default())]);
-    let replies = world.entry((0..10).map(|key| bind("x", "a", &key.to_string())).collect());
+    let quotas = Some(Quotas {
+        bytes: 1000,
+        ..Quotas::default()
+    });
+    let quota = Op::PutNamespace(PutNamespace {
+        name: "default".into(),
+        revision: 1,
+        quotas,
+    });
+    world.entry(vec![
+        quota,
+        Op::CreateQueue(queue("a")),
+        exchange("x", Exchange::default()),
+    ]);
+    let replies = world.entry(
+        (0..10)
+            .map(|key| bind("x", "a", &key.to_string()))
+            .collect(),
+    );
     assert_eq!(replies.iter().filter(|reply| reply.is_ok()).count(), 6);
-    assert!(matches!(world.one(exchange("y", Exchange::default())), Err(Refusal::QuotaReached { .. })));
-    world.one(bind("x", "a", "0")).expect("an existing binding costs nothing");
+    assert!(matches!(
+        world.one(exchange("y", Exchange::default())),
+        Err(Refusal::QuotaReached { .. })
+    ));
+    world
+        .one(bind("x", "a", "0"))
+        .expect("an existing binding costs nothing");
     world.one(remove_exchange("x")).expect("it exists");
-    assert_eq!(read::namespace(&world.store, "default").expect("it exists").bytes, 0);
+    assert_eq!(
+        read::namespace(&world.store, "default")
+            .expect("it exists")
+            .bytes,
+        0
+    );
 }
 
 #[test]
 fn format_version_5_entries_reject_version_6_features() {
-    let new = crate::outbox::everything_new().into_iter().filter(|op| op.check_before_outboxes().is_err());
+    let new = crate::outbox::everything_new()
+        .into_iter()
+        .filter(|op| op.check_before_outboxes().is_err());
     assert_eq!(new.clone().count(), 6);
     for op in new {
-        let entry = Batch { format_version: 5, time_ms: 1, commands: vec![op.clone().into()] }.encode();
-        let replies = apply(&mut MemoryStore::new(), &entry).expect("memory works").replies;
-        assert!(matches!(replies[0], Err(Refusal::Invalid { field: "version", .. })), "{op:?}: {replies:?}");
+        let entry = Batch {
+            format_version: 5,
+            time_ms: 1,
+            commands: vec![op.clone().into()],
+        }
+        .encode();
+        let replies = apply(&mut MemoryStore::new(), &entry)
+            .expect("memory works")
+            .replies;
+        assert!(
+            matches!(
+                replies[0],
+                Err(Refusal::Invalid {
+                    field: "version",
+                    ..
+                })
+            ),
+            "{op:?}: {replies:?}"
+        );
     }
 }
 
 #[test]
 fn unbinding_with_labels_also_removes_an_unlabelled_binding_from_format_version_5() {
     let labelled = |remove| {
-        let binding = Binding { labels: vec![Label::default()], ..binding("amq.direct", "a", "") };
-        Op::Bind(Bind { binding, remove, ..Bind::default() })
+        let binding = Binding {
+            labels: vec![Label::default()],
+            ..binding("amq.direct", "a", "")
+        };
+        Op::Bind(Bind {
+            binding,
+            remove,
+            ..Bind::default()
+        })
     };
     for (format_version, left) in [(5, 0), (6, 1)] {
         let mut both = Both::with([Op::CreateQueue(queue("a"))]);
-        let batch = Batch { format_version, time_ms: 0, commands: vec![bind("amq.direct", "a", "").into()] };
+        let batch = Batch {
+            format_version,
+            time_ms: 0,
+            commands: vec![bind("amq.direct", "a", "").into()],
+        };
         lockstep(&mut both.store, &mut both.naive, &batch).expect("it is valid");
-        [false, true].into_iter().for_each(|remove| both.run(labelled(remove)));
+        [false, true]
+            .into_iter()
+            .for_each(|remove| both.run(labelled(remove)));
         let (found, _) =
             read::bindings(&both.store, "default", Bindings::ToQueue("a"), &[]).expect("it exists");
         assert_eq!(found.len(), left);

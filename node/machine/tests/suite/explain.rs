@@ -1,13 +1,17 @@
 //! Tests that `explain` reports each reason why messages are not being delivered.
 
-use quorate_machine::command::{Away, Credit, Detach, OnExhausted, Op, Order, Outcome, Pause, Settings};
+use quorate_machine::command::{
+    Away, Credit, Detach, OnExhausted, Op, Order, Outcome, Pause, Settings,
+};
 use quorate_machine::read::{self, Obstacle};
 use quorate_machine::reply::Attached;
 
 use crate::common::{BACKOFF_MS, LEASE_MS, World, attach};
 
 fn explained(world: &World) -> Vec<Obstacle> {
-    read::explain(&world.store, "default", "jobs", "").expect("the queue is there").0
+    read::explain(&world.store, "default", "jobs", "")
+        .expect("the queue is there")
+        .0
 }
 
 fn world(order: Order, max_attempts: u32, on_exhausted: OnExhausted) -> World {
@@ -22,15 +26,22 @@ fn world(order: Order, max_attempts: u32, on_exhausted: OnExhausted) -> World {
         on_exhausted: on_exhausted.into(),
         ..Settings::default()
     };
-    world.create_with("jobs", settings).expect("the name is free");
+    world
+        .create_with("jobs", settings)
+        .expect("the name is free");
     world
 }
 
 /// A consumer with a name for people.
 fn named(world: &mut World, nth: u8, credit: u32) -> Attached {
-    let Op::Attach(command) = attach("jobs", nth, credit) else { unreachable!("it attaches") };
+    let Op::Attach(command) = attach("jobs", nth, credit) else {
+        unreachable!("it attaches")
+    };
     let name = format!("worker-{nth}");
-    match world.one(Op::Attach(quorate_machine::command::Attach { name, ..command })) {
+    match world.one(Op::Attach(quorate_machine::command::Attach {
+        name,
+        ..command
+    })) {
         Ok(quorate_machine::reply::Reply::Attached(attached)) => attached,
         other => panic!("{other:?}"),
     }
@@ -41,16 +52,34 @@ fn explain_command_reports_when_a_queue_was_paused_or_lost_its_last_consumer() {
     let mut world = world(Order::None, 0, OnExhausted::Unspecified);
     let created_ms = world.clock_ms;
     world.after(5).publish(&["a"]);
-    assert_eq!(explained(&world), [Obstacle::NoConsumer { since_ms: created_ms }]);
+    assert_eq!(
+        explained(&world),
+        [Obstacle::NoConsumer {
+            since_ms: created_ms
+        }]
+    );
     let one = world.attach(1, 1);
     world.after(7).detach(&one).expect("it is there");
     let left_ms = world.clock_ms;
-    let pause = Pause { queue: "jobs".into(), name: "default".into(), paused: true, ..Pause::default() };
+    let pause = Pause {
+        queue: "jobs".into(),
+        name: "default".into(),
+        paused: true,
+        ..Pause::default()
+    };
     for _ in 0..2 {
-        world.after(9).one(Op::Pause(pause.clone())).expect("it is there");
+        world
+            .after(9)
+            .one(Op::Pause(pause.clone()))
+            .expect("it is there");
     }
-    let paused = Obstacle::Paused { since_ms: left_ms + 9 };
-    assert_eq!(explained(&world), [paused, Obstacle::NoConsumer { since_ms: left_ms }]);
+    let paused = Obstacle::Paused {
+        since_ms: left_ms + 9,
+    };
+    assert_eq!(
+        explained(&world),
+        [paused, Obstacle::NoConsumer { since_ms: left_ms }]
+    );
 }
 
 #[test]
@@ -59,14 +88,26 @@ fn explain_command_reports_why_an_unordered_queue_is_not_delivering() {
     let one = named(&mut world, 1, 100);
     world.publish(&["x"; 81]);
     let until_ms = world.clock_ms + LEASE_MS;
-    let leased = |messages| Obstacle::Leased { messages, consumer: "worker-1".into(), position: 1, until_ms };
+    let leased = |messages| Obstacle::Leased {
+        messages,
+        consumer: "worker-1".into(),
+        position: 1,
+        until_ms,
+    };
     assert_eq!(explained(&world), [leased(81)]);
     let got = world.got();
-    got.iter().for_each(|got| world.settle_one(*got, Outcome::Retry));
+    got.iter()
+        .for_each(|got| world.settle_one(*got, Outcome::Retry));
     assert_eq!(explained(&world), [Obstacle::Parked { messages: 81 }]);
     world.credit(&one, 0).expect("it is there");
     world.publish(&["y"]);
-    assert_eq!(explained(&world), [Obstacle::NoCredit { consumers: 1 }, Obstacle::Parked { messages: 81 }]);
+    assert_eq!(
+        explained(&world),
+        [
+            Obstacle::NoCredit { consumers: 1 },
+            Obstacle::Parked { messages: 81 }
+        ]
+    );
 }
 
 #[test]
@@ -76,14 +117,40 @@ fn explain_command_names_the_active_consumer_of_a_totally_ordered_queue() {
     let _two = named(&mut world, 2, 2);
     world.publish(&["a", "b", "c"]);
     let consumer = || "worker-1".to_owned();
-    assert_eq!(explained(&world)[0], Obstacle::Active { consumer: consumer(), messages: 2 });
+    assert_eq!(
+        explained(&world)[0],
+        Obstacle::Active {
+            consumer: consumer(),
+            messages: 2
+        }
+    );
     let consumer_id = one.consumer;
     let generation = one.generation;
-    let away = Credit { consumer: consumer_id, generation, credit: 0, away: Away::Lost.into() };
+    let away = Credit {
+        consumer: consumer_id,
+        generation,
+        credit: 0,
+        away: Away::Lost.into(),
+    };
     world.one(Op::Credit(away)).expect("it is there");
-    assert_eq!(explained(&world)[0], Obstacle::Away { consumer: consumer(), messages: 2 });
-    world.one(Op::Detach(Detach { consumer: consumer_id, generation, died: true })).expect("it is there");
-    let active = Obstacle::Active { consumer: "worker-2".into(), messages: 2 };
+    assert_eq!(
+        explained(&world)[0],
+        Obstacle::Away {
+            consumer: consumer(),
+            messages: 2
+        }
+    );
+    world
+        .one(Op::Detach(Detach {
+            consumer: consumer_id,
+            generation,
+            died: true,
+        }))
+        .expect("it is there");
+    let active = Obstacle::Active {
+        consumer: "worker-2".into(),
+        messages: 2,
+    };
     assert_eq!(explained(&world)[0], active);
 }
 
@@ -93,22 +160,48 @@ fn explain_command_reports_a_suspected_poison_message_awaiting_an_idle_consumer(
     let mut world = world(Order::None, 0, OnExhausted::Unspecified);
     world.publish(&["deadly"]);
     for nth in 1..=2 {
-        let Attached { consumer, generation, .. } = world.attach(nth, 1);
-        world.one(Op::Detach(Detach { consumer, generation, died: true })).expect("it is there");
+        let Attached {
+            consumer,
+            generation,
+            ..
+        } = world.attach(nth, 1);
+        world
+            .one(Op::Detach(Detach {
+                consumer,
+                generation,
+                died: true,
+            }))
+            .expect("it is there");
     }
     world.publish(&["b", "c", "d"]);
     // It comes to hold something while the message is not ready.
-    let pause = |paused| Pause { queue: "jobs".into(), name: "default".into(), paused, ..Pause::default() };
+    let pause = |paused| Pause {
+        queue: "jobs".into(),
+        name: "default".into(),
+        paused,
+        ..Pause::default()
+    };
     world.one(Op::Pause(pause(true))).expect("it is there");
     let one = named(&mut world, 3, 5);
     assert!(one.leases.is_empty());
     assert!(!explained(&world).contains(&Obstacle::NoCredit { consumers: 1 }));
     assert!(
-        explained(&world).contains(&Obstacle::Alone { position: 1, messages: 1 }),
+        explained(&world).contains(&Obstacle::Alone {
+            position: 1,
+            messages: 1
+        }),
         "{:?}",
         explained(&world)
     );
     world.one(Op::Pause(pause(false))).expect("it is there");
-    assert_eq!(crate::common::positions(&world.got()), [1], "it goes out alone");
-    assert_eq!(explained(&world)[0], Obstacle::NoCredit { consumers: 1 }, "it takes nothing else meanwhile");
+    assert_eq!(
+        crate::common::positions(&world.got()),
+        [1],
+        "it goes out alone"
+    );
+    assert_eq!(
+        explained(&world)[0],
+        Obstacle::NoCredit { consumers: 1 },
+        "it takes nothing else meanwhile"
+    );
 }

@@ -16,7 +16,11 @@ fn fields(source: &str) -> BTreeSet<String> {
     let mut of = String::new();
     let mut attribute = None::<String>;
     let mut found = BTreeSet::new();
-    for line in source.lines().map(str::trim).filter(|line| !line.starts_with("//")) {
+    for line in source
+        .lines()
+        .map(str::trim)
+        .filter(|line| !line.starts_with("//"))
+    {
         let declared = line.strip_suffix(" {").and_then(|line| {
             ["pub struct ", "pub enum ", "pub(crate) struct "]
                 .iter()
@@ -25,7 +29,8 @@ fn fields(source: &str) -> BTreeSet<String> {
         if let Some(name) = declared {
             of = name.to_owned();
             attribute = None; // what stands above a type is of no field
-        } else if line.starts_with("#[prost(") || attribute.as_ref().is_some_and(|text| !text.ends_with(")]"))
+        } else if line.starts_with("#[prost(")
+            || attribute.as_ref().is_some_and(|text| !text.ends_with(")]"))
         {
             let text = attribute.take().unwrap_or_default() + line;
             attribute = Some(text);
@@ -44,9 +49,13 @@ fn fields(source: &str) -> BTreeSet<String> {
 /// The fields that the table of operations generates.
 fn operations() -> Vec<String> {
     let tags: Vec<String> = Op::ALL.iter().map(|(tag, _)| tag.to_string()).collect();
-    let list = format!("Command #[prost(oneof = \"Op\",tags = \"{}\")] pub op: Option<Op>,", tags.join(", "));
-    let each =
-        Op::ALL.iter().map(|(tag, name)| format!("Op #[prost(message, tag = \"{tag}\")] {name}({name}),"));
+    let list = format!(
+        "Command #[prost(oneof = \"Op\",tags = \"{}\")] pub op: Option<Op>,",
+        tags.join(", ")
+    );
+    let each = Op::ALL
+        .iter()
+        .map(|(tag, name)| format!("Op #[prost(message, tag = \"{tag}\")] {name}({name}),"));
     each.chain([list]).collect()
 }
 
@@ -62,16 +71,27 @@ fn with_released_names(field: &str) -> String {
     ];
     let released = |part: &str| {
         let word = part.trim_end_matches(|c: char| !c.is_alphanumeric());
-        let old = RELEASED.iter().find(|(new, _)| *new == word).map_or(word, |(_, old)| old);
+        let old = RELEASED
+            .iter()
+            .find(|(new, _)| *new == word)
+            .map_or(word, |(_, old)| old);
         format!("{old}{}", &part[word.len()..])
     };
-    field.split_inclusive(|c: char| !c.is_alphanumeric() && c != '_').map(released).collect()
+    field
+        .split_inclusive(|c: char| !c.is_alphanumeric() && c != '_')
+        .map(released)
+        .collect()
 }
 
 #[test]
 fn fields_of_each_format_version_match_the_recorded_list() {
-    let folders = ["src/command", "src/tables"].map(|path| std::fs::read_dir(at(path)).expect("a folder"));
-    let mut files: Vec<PathBuf> = folders.into_iter().flatten().map(|e| e.expect("a file").path()).collect();
+    let folders =
+        ["src/command", "src/tables"].map(|path| std::fs::read_dir(at(path)).expect("a folder"));
+    let mut files: Vec<PathBuf> = folders
+        .into_iter()
+        .flatten()
+        .map(|e| e.expect("a file").path())
+        .collect();
     files.retain(|path| path.is_file());
     files.extend(["src/catalogue.rs", "src/reply.rs", "src/message.rs"].map(at));
     let found: BTreeSet<String> = files
@@ -100,5 +120,8 @@ fn fields_of_each_format_version_match_the_recorded_list() {
 fn source_scanner_finds_protobuf_fields_and_enum_values() {
     let source = "pub struct A {\n    /// Says.\n    #[prost(uint32, tag = \"1\")]\n    pub b: u32,\n}\npub enum C {\n    D = 1,\n}\n";
     let found: Vec<String> = fields(source).into_iter().collect();
-    assert_eq!(found, ["A #[prost(uint32, tag = \"1\")] pub b: u32,", "C D = 1,"]);
+    assert_eq!(
+        found,
+        ["A #[prost(uint32, tag = \"1\")] pub b: u32,", "C D = 1,"]
+    );
 }

@@ -18,13 +18,30 @@ use crate::common::{Got, LEASE_MS, World, publish, range};
 
 fn to(queue: &str) -> Forward {
     let queue = queue.to_owned();
-    Forward { exhausted: queue.clone(), parked: queue.clone(), expired: queue.clone(), dropped: queue }
+    Forward {
+        exhausted: queue.clone(),
+        parked: queue.clone(),
+        expired: queue.clone(),
+        dropped: queue,
+    }
 }
 
 fn create(world: &mut World, name: &str, forward: Forward, queue: QueueSettings) {
-    let settings = Settings { lease_ms: LEASE_MS, max_attempts: 1, ..Settings::default() };
-    let create = CreateQueue { name: name.into(), settings, queue, forward, ..CreateQueue::default() };
-    world.one(Op::CreateQueue(create)).expect("the name is free, and so are the queues that it names");
+    let settings = Settings {
+        lease_ms: LEASE_MS,
+        max_attempts: 1,
+        ..Settings::default()
+    };
+    let create = CreateQueue {
+        name: name.into(),
+        settings,
+        queue,
+        forward,
+        ..CreateQueue::default()
+    };
+    world
+        .one(Op::CreateQueue(create))
+        .expect("the name is free, and so are the queues that it names");
 }
 
 /// `jobs` forwards everything to `dead`.
@@ -37,13 +54,22 @@ fn world(jobs: QueueSettings, dead: QueueSettings) -> World {
 
 /// What a queue holds.
 fn held(world: &World, queue: &str) -> Vec<Message> {
-    let (found, _) = read::peek(&world.store, "default", queue, "", 0, 0, None).expect("it is there");
-    found.iter().map(|one| Message::decode(one.message.clone()).expect("a message")).collect()
+    let (found, _) =
+        read::peek(&world.store, "default", queue, "", 0, 0, None).expect("it is there");
+    found
+        .iter()
+        .map(|one| Message::decode(one.message.clone()).expect("a message"))
+        .collect()
 }
 
 fn said(message: &Message, name: &str) -> String {
-    let mut found = message.headers.iter().filter(|header| header.name == format!("forwarded-{name}"));
-    let value = found.next().map_or_else(String::new, |header| String::from_utf8_lossy(&header.value).into());
+    let mut found = message
+        .headers
+        .iter()
+        .filter(|header| header.name == format!("forwarded-{name}"));
+    let value = found.next().map_or_else(String::new, |header| {
+        String::from_utf8_lossy(&header.value).into()
+    });
     assert_eq!(found.next(), None, "{name} stands there once");
     value
 }
@@ -58,27 +84,47 @@ fn counts(world: &World, queue: &str) -> (u64, u64) {
 }
 
 fn park(world: &mut World, got: Got, reason: &str) {
-    let ranges = vec![SettleRange { reason: 1, ..range(got, 1, Outcome::Park) }];
+    let ranges = vec![SettleRange {
+        reason: 1,
+        ..range(got, 1, Outcome::Park)
+    }];
     let reasons = vec![reason.to_owned()];
-    world.one(Op::Settle(Settle { consumer: got.consumer, ranges, reasons })).expect("it is held");
+    world
+        .one(Op::Settle(Settle {
+            consumer: got.consumer,
+            ranges,
+            reasons,
+        }))
+        .expect("it is held");
 }
 
 #[test]
 fn dead_letter_is_forwarded_immediately_with_its_cause_in_headers() {
-    let queue = QueueSettings { max_length: 3, on_full: OnFull::DropOldest.into(), ..Default::default() };
+    let queue = QueueSettings {
+        max_length: 3,
+        on_full: OnFull::DropOldest.into(),
+        ..Default::default()
+    };
     let mut world = world(queue, QueueSettings::default());
     world.publish(&["a", "b"]);
     world.attach(1, 2);
     let got = world.got();
     world.settle_one(got[0], Outcome::Retry);
-    assert_eq!(held(&world, "dead").len(), 1, "exhausted at the first failure");
+    assert_eq!(
+        held(&world, "dead").len(),
+        1,
+        "exhausted at the first failure"
+    );
     park(&mut world, got[1], "no such customer");
     world.attach(1, 0);
     // Both are parked still: a fourth and a fifth message drop them.
     world.publish(&["c", "d", "e"]);
     let update = UpdateQueue {
         name: "jobs".into(),
-        queue: QueueSettings { ttl_ms: 50, ..QueueSettings::default() },
+        queue: QueueSettings {
+            ttl_ms: 50,
+            ..QueueSettings::default()
+        },
         ..Default::default()
     };
     world.one(Op::UpdateQueue(update)).expect("lawful");
@@ -89,8 +135,9 @@ fn dead_letter_is_forwarded_immediately_with_its_cause_in_headers() {
         .iter()
         .map(|one| ["on", "position", "reason", "attempt", "from"].map(|name| said(one, name)))
         .collect();
-    let jobs =
-        |on: &str, position: &str, reason: &str| [on, position, reason, "1", "jobs"].map(str::to_owned);
+    let jobs = |on: &str, position: &str, reason: &str| {
+        [on, position, reason, "1", "jobs"].map(str::to_owned)
+    };
     let expected = [
         jobs("exhausted", "1", ""),
         jobs("parked", "2", "no such customer"),
@@ -99,7 +146,10 @@ fn dead_letter_is_forwarded_immediately_with_its_cause_in_headers() {
         jobs("expired", "6", ""),
     ];
     assert_eq!(told, expected);
-    assert_eq!(dead.iter().map(|one| &one.body[..]).collect::<Vec<_>>(), [b"a", b"b", b"a", b"b", b"f"]);
+    assert_eq!(
+        dead.iter().map(|one| &one.body[..]).collect::<Vec<_>>(),
+        [b"a", b"b", b"a", b"b", b"f"]
+    );
     assert_eq!(
         (said(&dead[0], "subscription"), said(&dead[0], "through")),
         ("default".into(), "jobs".into())
@@ -134,47 +184,112 @@ fn forwarded_message_keeps_its_metadata_except_id_delay_and_ttl() {
     world.after(30).tick();
     let dead = held(&world, "dead");
     assert_eq!(dead.len(), 1);
-    let plain = Message { headers: Vec::new(), ..dead[0].clone() };
-    assert_eq!(plain, Message { id: String::new(), delay_ms: 0, ttl_ms: 0, ..message });
+    let plain = Message {
+        headers: Vec::new(),
+        ..dead[0].clone()
+    };
+    assert_eq!(
+        plain,
+        Message {
+            id: String::new(),
+            delay_ms: 0,
+            ttl_ms: 0,
+            ..message
+        }
+    );
     assert_eq!(said(&dead[0], "id"), "order 7");
-    assert_eq!((stat(&world, "dead").ready, stat(&world, "jobs").length), (1, 0));
+    assert_eq!(
+        (stat(&world, "dead").ready, stat(&world, "jobs").length),
+        (1, 0)
+    );
 }
 
 #[test]
 fn format_5_drops_and_counts_a_forwarded_message_that_the_target_queue_rejects() {
-    let full = QueueSettings { max_length: 1, ..QueueSettings::default() };
-    let traced = QueueSettings { trace_bytes: 1 << 16, ttl_ms: 50, ..QueueSettings::default() };
-    let mut world = World { version: Some(5), ..world(traced, full) };
+    let full = QueueSettings {
+        max_length: 1,
+        ..QueueSettings::default()
+    };
+    let traced = QueueSettings {
+        trace_bytes: 1 << 16,
+        ttl_ms: 50,
+        ..QueueSettings::default()
+    };
+    let mut world = World {
+        version: Some(5),
+        ..world(traced, full)
+    };
     world.publish(&["a", "b"]);
     world.after(60).tick();
-    assert_eq!((counts(&world, "jobs"), stat(&world, "jobs").counts.expired), ((1, 1), 2));
+    assert_eq!(
+        (counts(&world, "jobs"), stat(&world, "jobs").counts.expired),
+        ((1, 1), 2)
+    );
     world.delete("dead").expect("it is there");
     world.publish(&["c"]);
     world.after(60).tick();
-    assert_eq!((counts(&world, "jobs"), stat(&world, "jobs").counts.expired), ((1, 2), 3));
+    assert_eq!(
+        (counts(&world, "jobs"), stat(&world, "jobs").counts.expired),
+        ((1, 2), 3)
+    );
     let why = |position| {
-        let trace: Trace = read::trace(&world.store, "", "jobs", position, 0).expect("it keeps one");
+        let trace: Trace =
+            read::trace(&world.store, "", "jobs", position, 0).expect("it keeps one");
         let mut events = trace.events.into_iter();
-        events.find(|event| event.kind == EventKind::NotForwarded).map(|event| event.reason)
+        events
+            .find(|event| event.kind == EventKind::NotForwarded)
+            .map(|event| event.reason)
     };
-    assert_eq!([why(1), why(2)], [None, Some("dead: it has no room".into())]);
+    assert_eq!(
+        [why(1), why(2)],
+        [None, Some("dead: it has no room".into())]
+    );
     assert_eq!(why(3).as_deref(), Some("dead: there is no such queue"));
 }
 
 #[test]
 fn forwarding_does_not_loop() {
     let mut world = World::new();
-    let expires = QueueSettings { ttl_ms: 50, ..QueueSettings::default() };
+    let expires = QueueSettings {
+        ttl_ms: 50,
+        ..QueueSettings::default()
+    };
     create(&mut world, "a", Forward::default(), expires);
     create(&mut world, "b", to("a"), expires);
-    let itself = CreateQueue { name: "c".into(), forward: to("c"), ..CreateQueue::default() };
+    let itself = CreateQueue {
+        name: "c".into(),
+        forward: to("c"),
+        ..CreateQueue::default()
+    };
     let refused = world.one(Op::CreateQueue(itself));
-    assert!(matches!(refused, Err(Refusal::Invalid { field: "forward", .. })), "{refused:?}");
-    let nowhere = CreateQueue { name: "c".into(), forward: to("nowhere"), ..CreateQueue::default() };
-    assert_eq!(world.one(Op::CreateQueue(nowhere)), Err(Refusal::UnknownQueue("nowhere".into())));
-    let back = UpdateSub { queue: "a".into(), forward: to("b"), ..Default::default() };
+    assert!(
+        matches!(
+            refused,
+            Err(Refusal::Invalid {
+                field: "forward",
+                ..
+            })
+        ),
+        "{refused:?}"
+    );
+    let nowhere = CreateQueue {
+        name: "c".into(),
+        forward: to("nowhere"),
+        ..CreateQueue::default()
+    };
+    assert_eq!(
+        world.one(Op::CreateQueue(nowhere)),
+        Err(Refusal::UnknownQueue("nowhere".into()))
+    );
+    let back = UpdateSub {
+        queue: "a".into(),
+        forward: to("b"),
+        ..Default::default()
+    };
     world.one(Op::UpdateSub(back)).expect("lawful");
-    world.one(Op::Publish(publish("a", (0, 0), 0, &["x"]))).expect("there is room");
+    world
+        .one(Op::Publish(publish("a", (0, 0), 0, &["x"])))
+        .expect("there is room");
     for _ in 0..5 {
         world.after(60).tick();
     }
@@ -184,7 +299,10 @@ fn forwarding_does_not_loop() {
 #[test]
 fn a_refused_transaction_forwards_nothing() {
     let mut world = world(QueueSettings::default(), QueueSettings::default());
-    let full = QueueSettings { max_length: 1, ..QueueSettings::default() };
+    let full = QueueSettings {
+        max_length: 1,
+        ..QueueSettings::default()
+    };
     create(&mut world, "full", Forward::default(), full);
     world.publish(&["a"]);
     world.attach(1, 1);
@@ -195,29 +313,63 @@ fn a_refused_transaction_forwards_nothing() {
         range: range(got, 1, Outcome::Park),
     };
     let transact = |bodies: &[&str]| {
-        let Publish { lengths, messages, .. } = publish("full", (0, 0), 0, bodies);
-        let publish = vec![PublishTo { queue: "full".into(), lengths, messages, ..PublishTo::default() }];
-        Op::Transact(Transact { settle: vec![lease.clone()], publish, ..Transact::default() })
+        let Publish {
+            lengths, messages, ..
+        } = publish("full", (0, 0), 0, bodies);
+        let publish = vec![PublishTo {
+            queue: "full".into(),
+            lengths,
+            messages,
+            ..PublishTo::default()
+        }];
+        Op::Transact(Transact {
+            settle: vec![lease.clone()],
+            publish,
+            ..Transact::default()
+        })
     };
-    world.one(transact(&["b", "c"])).expect_err("it does not fit");
-    assert_eq!((held(&world, "dead").len(), counts(&world, "jobs")), (0, (0, 0)));
+    world
+        .one(transact(&["b", "c"]))
+        .expect_err("it does not fit");
+    assert_eq!(
+        (held(&world, "dead").len(), counts(&world, "jobs")),
+        (0, (0, 0))
+    );
     world.one(transact(&["b"])).expect("it fits");
-    assert_eq!((held(&world, "dead").len(), counts(&world, "jobs")), (1, (1, 0)));
+    assert_eq!(
+        (held(&world, "dead").len(), counts(&world, "jobs")),
+        (1, (1, 0))
+    );
 }
 
 /// Big messages that expire together: none of their entries copies more than it may, the bodies stay until
 /// they were copied, though nobody needs them, and nothing is left of them afterwards.
 #[test]
 fn forwarding_many_large_messages_is_spread_over_several_log_entries_in_order() {
-    let mut world = world(QueueSettings { ttl_ms: 50, ..QueueSettings::default() }, QueueSettings::default());
+    let mut world = world(
+        QueueSettings {
+            ttl_ms: 50,
+            ..QueueSettings::default()
+        },
+        QueueSettings::default(),
+    );
     let body = "x".repeat(1 << 20);
     for _ in 0..20 {
         world.publish(&[&body, &body, &body, &body]);
     }
     world.after(60).tick();
-    assert_eq!((stat(&world, "jobs").counts.expired, stat(&world, "jobs").length), (80, 0));
+    assert_eq!(
+        (
+            stat(&world, "jobs").counts.expired,
+            stat(&world, "jobs").length
+        ),
+        (80, 0)
+    );
     let (begun, _) = counts(&world, "jobs");
-    assert!((1..80).contains(&begun), "{begun} of 80 MiB were copied at once");
+    assert!(
+        (1..80).contains(&begun),
+        "{begun} of 80 MiB were copied at once"
+    );
     let mut most = world.rows();
     while world.is_due() {
         world.tick();
@@ -225,16 +377,34 @@ fn forwarding_many_large_messages_is_spread_over_several_log_entries_in_order() 
     }
     assert!(most < 2 * ENTRY_ROWS, "{most}");
     assert_eq!(counts(&world, "jobs"), (80, 0));
-    let positions: Vec<String> = held(&world, "dead").iter().map(|one| said(one, "position")).collect();
-    assert_eq!(positions, (1..=positions.len()).map(|at| at.to_string()).collect::<Vec<_>>());
+    let positions: Vec<String> = held(&world, "dead")
+        .iter()
+        .map(|one| said(one, "position"))
+        .collect();
+    assert_eq!(
+        positions,
+        (1..=positions.len())
+            .map(|at| at.to_string())
+            .collect::<Vec<_>>()
+    );
     assert_eq!(stat(&world, "dead").length, 80);
     let table = Table::Garbage as u8;
-    assert_eq!(world.store.first(&[table], &[table + 1]).expect("memory works"), None);
+    assert_eq!(
+        world
+            .store
+            .first(&[table], &[table + 1])
+            .expect("memory works"),
+        None
+    );
 }
 
 #[test]
 fn format_5_drops_and_counts_forwarded_messages_beyond_the_backlog_limit() {
-    let queue = QueueSettings { max_length: 4000, on_full: OnFull::DropOldest.into(), ..Default::default() };
+    let queue = QueueSettings {
+        max_length: 4000,
+        on_full: OnFull::DropOldest.into(),
+        ..Default::default()
+    };
     let mut world = world(queue, QueueSettings::default());
     // An entry has hardly any room for copies, and drops as much as it publishes all the same.
     world.unchecked = true;
@@ -246,6 +416,9 @@ fn format_5_drops_and_counts_forwarded_messages_beyond_the_backlog_limit() {
     let (forwarded, not_forwarded) = counts(&world, "jobs");
     assert_eq!(stat(&world, "jobs").counts.dropped, 27 * 4000);
     let waiting = 27 * 4000 - forwarded - not_forwarded;
-    assert!(not_forwarded > 0 && waiting <= FORWARDS_WAITING_MAX, "{waiting} wait, {not_forwarded} do not");
+    assert!(
+        not_forwarded > 0 && waiting <= FORWARDS_WAITING_MAX,
+        "{waiting} wait, {not_forwarded} do not"
+    );
     assert!(waiting > FORWARDS_WAITING_MAX - 4000, "{waiting}");
 }

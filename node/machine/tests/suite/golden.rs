@@ -7,12 +7,13 @@ use crate::common::{Got, attach, golden, holder, publish, range};
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_machine::command::{
-    Act, Action, Actor, ApiToken, Batch, BeginEpoch, Caller, Cancel, CloseProducer, Command, Condition,
-    CreateQueue, CreateSub, Credit, DeleteQueue, DeleteSub, Detach, Filter, GiveNodeIds, Grant, LeaseRange,
-    OnExhausted, Op, OpenProducer, Order, Outcome, Pause, Permission, Publish, PublishTo, Purge, Put,
-    PutNamespace, PutUser, QueueSettings, Quotas, RaiseVersion, RecordAudit, Require, RequireLengthBelow,
-    RequireTail, RequireVersion, Reschedule, Resource, Retain, Seek, Selector, Settings, Settle, SettleLease,
-    Start, StartKind, TakeParked, Tick, Transact, Unpark, UpdateQueue, UpdateSub, User,
+    Act, Action, Actor, ApiToken, Batch, BeginEpoch, Caller, Cancel, CloseProducer, Command,
+    Condition, CreateQueue, CreateSub, Credit, DeleteQueue, DeleteSub, Detach, Filter, GiveNodeIds,
+    Grant, LeaseRange, OnExhausted, Op, OpenProducer, Order, Outcome, Pause, Permission, Publish,
+    PublishTo, Purge, Put, PutNamespace, PutUser, QueueSettings, Quotas, RaiseVersion, RecordAudit,
+    Require, RequireLengthBelow, RequireTail, RequireVersion, Reschedule, Resource, Retain, Seek,
+    Selector, Settings, Settle, SettleLease, Start, StartKind, TakeParked, Tick, Transact, Unpark,
+    UpdateQueue, UpdateSub, User,
 };
 use quorate_machine::message::{Header, Message, attributes};
 use quorate_machine::reply::Reply;
@@ -26,14 +27,19 @@ pub fn hex(bytes: &[u8]) -> String {
 }
 
 pub fn unhex(text: &str) -> Bytes {
-    let digit = |at: usize| u8::from_str_radix(&text[at..at + 2], 16).expect("the file is hexadecimal");
+    let digit =
+        |at: usize| u8::from_str_radix(&text[at..at + 2], 16).expect("the file is hexadecimal");
     (0..text.len()).step_by(2).map(digit).collect()
 }
 
 #[test]
 fn golden_entries_cover_every_operation() {
-    let batches = entries(FORMAT_VERSION).into_iter().map(|entry| Batch::decode(entry).expect("an entry"));
-    let verbs = batches.flat_map(|batch| batch.commands).filter_map(|command| command.op);
+    let batches = entries(FORMAT_VERSION)
+        .into_iter()
+        .map(|entry| Batch::decode(entry).expect("an entry"));
+    let verbs = batches
+        .flat_map(|batch| batch.commands)
+        .filter_map(|command| command.op);
     crate::common::op_names::assert_every(
         verbs,
         "add one to the entries here, and write the golden files with QUORATE_GOLDEN=write",
@@ -42,24 +48,56 @@ fn golden_entries_cover_every_operation() {
 
 fn create(name: &str, order: Order) -> Op {
     let order = order.into();
-    let settings =
-        Settings { order, lease_ms: 1000, backoff_first_ms: 0, backoff_last_ms: 0, ..Settings::default() };
+    let settings = Settings {
+        order,
+        lease_ms: 1000,
+        backoff_first_ms: 0,
+        backoff_last_ms: 0,
+        ..Settings::default()
+    };
     let namespace = "default".into();
     let name = name.into();
-    Op::CreateQueue(CreateQueue { namespace, name, settings, ..CreateQueue::default() })
+    Op::CreateQueue(CreateQueue {
+        namespace,
+        name,
+        settings,
+        ..CreateQueue::default()
+    })
 }
 
 fn open(session: &str) -> Op {
     let namespace = "default".into();
     let session = session.into();
-    Op::OpenProducer(OpenProducer { namespace, session, ttl_ms: 60_000, holder: holder(5), resume: 0 })
+    Op::OpenProducer(OpenProducer {
+        namespace,
+        session,
+        ttl_ms: 60_000,
+        holder: holder(5),
+        resume: 0,
+    })
 }
 
 /// Entries that leave a row in every table.
 fn entries(version: u32) -> Vec<Bytes> {
-    let batch = |time_ms, commands| Batch { format_version: version, time_ms, commands }.encode();
-    let got = Got { consumer: 1, position: 1, token: 1, attempt: 1 };
-    let at = |position| Got { position, token: position, ..got };
+    let batch = |time_ms, commands| {
+        Batch {
+            format_version: version,
+            time_ms,
+            commands,
+        }
+        .encode()
+    };
+    let got = Got {
+        consumer: 1,
+        position: 1,
+        token: 1,
+        attempt: 1,
+    };
+    let at = |position| Got {
+        position,
+        token: position,
+        ..got
+    };
     let settle = Op::Settle(Settle {
         consumer: 1,
         ranges: vec![
@@ -70,12 +108,19 @@ fn entries(version: u32) -> Vec<Bytes> {
         ],
         ..Settle::default()
     });
-    let delete = DeleteQueue { namespace: "default".into(), name: "gone".into() };
+    let delete = DeleteQueue {
+        namespace: "default".into(),
+        name: "gone".into(),
+    };
     let batches = [
         (1_000, model_first()),
         (
             1_000,
-            vec![create("jobs", Order::None), create("strict", Order::Total), create("gone", Order::None)],
+            vec![
+                create("jobs", Order::None),
+                create("strict", Order::Total),
+                create("gone", Order::None),
+            ],
         ),
         (
             1_001,
@@ -86,65 +131,152 @@ fn entries(version: u32) -> Vec<Bytes> {
                 open("closed"),
             ],
         ),
-        (1_002, vec![attach("jobs", 1, 5), attach("strict", 2, 9), attach("jobs", 3, 0)]),
-        (1_003, vec![Op::Credit(Credit { consumer: 1, generation: 1, credit: 1, away: 0 }), settle]),
-        (1_004, vec![Op::Publish(Publish { acked_seq: 2, ..publish("strict", (1, 1), 6, &["f", "g"]) })]),
+        (
+            1_002,
+            vec![
+                attach("jobs", 1, 5),
+                attach("strict", 2, 9),
+                attach("jobs", 3, 0),
+            ],
+        ),
+        (
+            1_003,
+            vec![
+                Op::Credit(Credit {
+                    consumer: 1,
+                    generation: 1,
+                    credit: 1,
+                    away: 0,
+                }),
+                settle,
+            ],
+        ),
+        (
+            1_004,
+            vec![Op::Publish(Publish {
+                acked_seq: 2,
+                ..publish("strict", (1, 1), 6, &["f", "g"])
+            })],
+        ),
         (
             1_005,
             vec![
-                Op::Detach(Detach { consumer: 3, generation: 1, died: false }),
+                Op::Detach(Detach {
+                    consumer: 3,
+                    generation: 1,
+                    died: false,
+                }),
                 Op::Tick(Tick {}),
-                Op::CloseProducer(CloseProducer { producer: 2, epoch: 1 }),
+                Op::CloseProducer(CloseProducer {
+                    producer: 2,
+                    epoch: 1,
+                }),
             ],
         ),
-        (1_006, vec![Op::DeleteQueue(delete), Op::GiveNodeIds(GiveNodeIds { above: 3, count: 1 })]),
+        (
+            1_006,
+            vec![
+                Op::DeleteQueue(delete),
+                Op::GiveNodeIds(GiveNodeIds { above: 3, count: 1 }),
+            ],
+        ),
         (1_007, model_published()),
         (1_008, model_settled()),
         (1_009, model_changed()),
         (1_010, vec![transacted(), taken()]),
         (1_011, model_retained()),
         (1_012, [vec![user()], namespaces()].concat()),
-        (1_013, [model_retained_later(), vec![Op::RaiseVersion(RaiseVersion { to: version })]].concat()),
+        (
+            1_013,
+            [
+                model_retained_later(),
+                vec![Op::RaiseVersion(RaiseVersion { to: version })],
+            ]
+            .concat(),
+        ),
     ];
-    let encode =
-        |(time_ms, verbs): (u64, Vec<Op>)| batch(time_ms, verbs.into_iter().map(Command::from).collect());
+    let encode = |(time_ms, verbs): (u64, Vec<Op>)| {
+        batch(time_ms, verbs.into_iter().map(Command::from).collect())
+    };
     let mut entries = batches.map(encode).to_vec();
-    let caller = Some(Caller { user: 1, revision: 1 });
+    let caller = Some(Caller {
+        user: 1,
+        revision: 1,
+    });
     let asked = Command {
         caller,
-        ..Command::from(Op::Credit(Credit { consumer: 1, generation: 1, credit: 2, away: 0 }))
+        ..Command::from(Op::Credit(Credit {
+            consumer: 1,
+            generation: 1,
+            credit: 2,
+            away: 0,
+        }))
     };
-    let by = Some(Actor { user: "ada".into(), token: "ci".into() });
-    let note = RecordAudit { act: Act::RemoveMember.into(), subject: "n9".into(), done: true };
-    let noted = Command { by, ..Command::from(Op::RecordAudit(note)) };
+    let by = Some(Actor {
+        user: "ada".into(),
+        token: "ci".into(),
+    });
+    let note = RecordAudit {
+        act: Act::RemoveMember.into(),
+        subject: "n9".into(),
+        done: true,
+    };
+    let noted = Command {
+        by,
+        ..Command::from(Op::RecordAudit(note))
+    };
     entries.push(batch(1_014, vec![asked, noted]));
-    let begun = Op::BeginEpoch(BeginEpoch { numbers_from: 1_000 });
+    let begun = Op::BeginEpoch(BeginEpoch {
+        numbers_from: 1_000,
+    });
     let after = Op::Publish(publish("strict", (0, 0), 0, &["after the loss"]));
     entries.push(batch(1_015, vec![begun.into(), after.into()]));
     entries.extend((version >= 2).then(|| batch(1_016, crate::owners::everything_new())));
     entries.extend((version >= 3).then(|| crate::batched::everything_new(version)));
     entries.extend((version >= 5).then(|| encode((1_020, crate::exchanges::everything_new()))));
-    entries.extend(entries_of_version_6().filter(|_| version >= 6).map(|ops| encode((1_021, ops))));
-    entries.extend(entries_of_version_7().filter(|_| version >= 7).map(|ops| encode((1_022, ops))));
+    entries.extend(
+        entries_of_version_6()
+            .filter(|_| version >= 6)
+            .map(|ops| encode((1_021, ops))),
+    );
+    entries.extend(
+        entries_of_version_7()
+            .filter(|_| version >= 7)
+            .map(|ops| encode((1_022, ops))),
+    );
     entries
 }
 
 /// A user with everything that there can be of one.
 fn user() -> Op {
-    let token = ApiToken { name: "ci".into(), hash: vec![7; 32].into(), expires_ms: 9_000 };
-    let grant = |namespace: &str, resource: Resource, pattern: &str, permission: Permission| Grant {
-        namespace: namespace.into(),
-        resource: resource.into(),
-        pattern: pattern.into(),
-        permissions: vec![permission.into()],
+    let token = ApiToken {
+        name: "ci".into(),
+        hash: vec![7; 32].into(),
+        expires_ms: 9_000,
     };
+    let grant =
+        |namespace: &str, resource: Resource, pattern: &str, permission: Permission| Grant {
+            namespace: namespace.into(),
+            resource: resource.into(),
+            pattern: pattern.into(),
+            permissions: vec![permission.into()],
+        };
     let grants = vec![
         grant("*", Resource::Queue, "*", Permission::Admin),
         grant("default", Resource::Subject, "a.>", Permission::Publish),
         grant("default", Resource::Key, "k*", Permission::Peek),
     ];
-    let user = Some(User { password: "$argon2id$".into(), tokens: vec![token], grants, scram: Vec::new() });
-    Op::PutUser(PutUser { name: "ada".into(), revision: 0, user })
+    let user = Some(User {
+        password: "$argon2id$".into(),
+        tokens: vec![token],
+        grants,
+        scram: Vec::new(),
+    });
+    Op::PutUser(PutUser {
+        name: "ada".into(),
+        revision: 0,
+        user,
+    })
 }
 
 /// A namespace that stays, and one that was deleted and had something.
@@ -158,8 +290,13 @@ fn namespaces() -> Vec<Op> {
         connections: 6,
         ..Quotas::default()
     };
-    let put =
-        |name: &str, revision, quotas| Op::PutNamespace(PutNamespace { name: name.into(), revision, quotas });
+    let put = |name: &str, revision, quotas| {
+        Op::PutNamespace(PutNamespace {
+            name: name.into(),
+            revision,
+            quotas,
+        })
+    };
     let namespace = "bank".to_owned();
     let name = "jobs".to_owned();
     vec![
@@ -170,7 +307,10 @@ fn namespaces() -> Vec<Op> {
             name: name.clone(),
             ..CreateQueue::default()
         }),
-        Op::Publish(Publish { namespace: namespace.clone(), ..publish("jobs", (0, 0), 0, &["n"]) }),
+        Op::Publish(Publish {
+            namespace: namespace.clone(),
+            ..publish("jobs", (0, 0), 0, &["n"])
+        }),
         Op::DeleteQueue(DeleteQueue { namespace, name }),
         put("bank", 1, None),
     ]
@@ -186,10 +326,21 @@ fn model_first() -> Vec<Op> {
         jitter_percent: Some(0),
         ..Settings::default()
     };
-    let header = Header { name: "tier".into(), value: "gold".into() };
-    let filter = Filter { subject: "a.>".into(), headers: vec![header] };
+    let header = Header {
+        name: "tier".into(),
+        value: "gold".into(),
+    };
+    let filter = Filter {
+        subject: "a.>".into(),
+        headers: vec![header],
+    };
     let create = |name: &str, settings, queue| {
-        Op::CreateQueue(CreateQueue { name: name.into(), settings, queue, ..CreateQueue::default() })
+        Op::CreateQueue(CreateQueue {
+            name: name.into(),
+            settings,
+            queue,
+            ..CreateQueue::default()
+        })
     };
     let sub = |name: &str, settings, filter, kind: StartKind| {
         Op::CreateSub(CreateSub {
@@ -197,7 +348,10 @@ fn model_first() -> Vec<Op> {
             name: name.into(),
             settings,
             filter,
-            start: Start { kind: kind.into(), at: 0 },
+            start: Start {
+                kind: kind.into(),
+                at: 0,
+            },
             ..CreateSub::default()
         })
     };
@@ -212,11 +366,27 @@ fn model_first() -> Vec<Op> {
                 ..QueueSettings::default()
             },
         ),
-        create("urgent", Settings::default(), QueueSettings { priorities: true, ..QueueSettings::default() }),
-        sub("some", Settings::default(), Some(filter), StartKind::Earliest),
+        create(
+            "urgent",
+            Settings::default(),
+            QueueSettings {
+                priorities: true,
+                ..QueueSettings::default()
+            },
+        ),
+        sub(
+            "some",
+            Settings::default(),
+            Some(filter),
+            StartKind::Earliest,
+        ),
         sub(
             "spare",
-            Settings { auto_ack: true, max_lag: 50, ..Settings::default() },
+            Settings {
+                auto_ack: true,
+                max_lag: 50,
+                ..Settings::default()
+            },
             None,
             StartKind::Latest,
         ),
@@ -225,9 +395,18 @@ fn model_first() -> Vec<Op> {
 
 /// Messages with everything that a message may have.
 fn model_published() -> Vec<Op> {
-    let plain = Message { body: Bytes::from_static(b"x"), ..Message::default() };
-    let of_key = |key: &'static str| Message { key: Bytes::from_static(key.as_bytes()), ..plain.clone() };
-    let header = Header { name: "tier".into(), value: "gold".into() };
+    let plain = Message {
+        body: Bytes::from_static(b"x"),
+        ..Message::default()
+    };
+    let of_key = |key: &'static str| Message {
+        key: Bytes::from_static(key.as_bytes()),
+        ..plain.clone()
+    };
+    let header = Header {
+        name: "tier".into(),
+        value: "gold".into(),
+    };
     let written = [
         of_key("a"),
         of_key("a"),
@@ -235,27 +414,63 @@ fn model_published() -> Vec<Op> {
         of_key("b"),
         of_key("b"),
         of_key("c"),
-        Message { delay_ms: 5_000, ..of_key("a") },
-        Message { deliver_at_ms: 9_000, ttl_ms: 70, id: "i".into(), ..plain.clone() },
-        Message { subject: "a.b".into(), headers: vec![header], content_type: "t".into(), ..plain.clone() },
+        Message {
+            delay_ms: 5_000,
+            ..of_key("a")
+        },
+        Message {
+            deliver_at_ms: 9_000,
+            ttl_ms: 70,
+            id: "i".into(),
+            ..plain.clone()
+        },
+        Message {
+            subject: "a.b".into(),
+            headers: vec![header],
+            content_type: "t".into(),
+            ..plain.clone()
+        },
     ];
     vec![
         publish_all("keyed", &written),
-        publish_all("urgent", &[plain.clone(), Message { priority: 7, ..plain }]),
+        publish_all(
+            "urgent",
+            &[
+                plain.clone(),
+                Message {
+                    priority: 7,
+                    ..plain
+                },
+            ],
+        ),
         attach("keyed", 4, 5),
     ]
 }
 
 /// One key parked, one with a holder that may get more, a message parked alone.
 fn model_settled() -> Vec<Op> {
-    let at = |position, token| Got { consumer: 4, position, token, attempt: 1 };
+    let at = |position, token| Got {
+        consumer: 4,
+        position,
+        token,
+        attempt: 1,
+    };
     let mut exhausted = range(at(1, 1), 1, Outcome::Retry);
     exhausted.reason = 1;
     let ranges = vec![exhausted, range(at(9, 4), 1, Outcome::Park)];
     let reasons = vec!["no luck".into()];
     vec![
-        Op::Settle(Settle { consumer: 4, ranges, reasons }),
-        Op::Credit(Credit { consumer: 4, generation: 1, credit: 2, away: 0 }),
+        Op::Settle(Settle {
+            consumer: 4,
+            ranges,
+            reasons,
+        }),
+        Op::Credit(Credit {
+            consumer: 4,
+            generation: 1,
+            credit: 2,
+            away: 0,
+        }),
     ]
 }
 
@@ -263,8 +478,14 @@ fn model_settled() -> Vec<Op> {
 fn model_changed() -> Vec<Op> {
     let names = |name: &str| ("keyed".to_owned(), name.to_owned());
     let (queue, name) = names("some");
-    let to = Start { kind: StartKind::Position.into(), at: 2 };
-    let selector = Selector { from_position: 2, ..Selector::default() };
+    let to = Start {
+        kind: StartKind::Position.into(),
+        at: 2,
+    };
+    let selector = Selector {
+        from_position: 2,
+        ..Selector::default()
+    };
     vec![
         Op::Reschedule(Reschedule {
             queue: queue.clone(),
@@ -272,23 +493,47 @@ fn model_changed() -> Vec<Op> {
             deliver_at_ms: 8_000,
             ..Reschedule::default()
         }),
-        Op::Pause(Pause { queue: queue.clone(), name: name.clone(), paused: true, ..Pause::default() }),
-        Op::Seek(Seek { queue: queue.clone(), name: name.clone(), to, ..Seek::default() }),
+        Op::Pause(Pause {
+            queue: queue.clone(),
+            name: name.clone(),
+            paused: true,
+            ..Pause::default()
+        }),
+        Op::Seek(Seek {
+            queue: queue.clone(),
+            name: name.clone(),
+            to,
+            ..Seek::default()
+        }),
         Op::UpdateSub(UpdateSub {
             queue: queue.clone(),
             name,
-            filter: Some(Filter { subject: "a.*".into(), headers: Vec::new() }),
+            filter: Some(Filter {
+                subject: "a.*".into(),
+                headers: Vec::new(),
+            }),
             revision: 1,
             ..UpdateSub::default()
         }),
-        Op::DeleteSub(DeleteSub { queue: queue.clone(), name: "spare".into(), ..DeleteSub::default() }),
+        Op::DeleteSub(DeleteSub {
+            queue: queue.clone(),
+            name: "spare".into(),
+            ..DeleteSub::default()
+        }),
         Op::UpdateQueue(UpdateQueue {
             name: "urgent".into(),
-            queue: QueueSettings { ttl_ms: 9, priorities: true, ..QueueSettings::default() },
+            queue: QueueSettings {
+                ttl_ms: 9,
+                priorities: true,
+                ..QueueSettings::default()
+            },
             revision: 1,
             ..UpdateQueue::default()
         }),
-        Op::Purge(Purge { name: "urgent".into(), ..Purge::default() }),
+        Op::Purge(Purge {
+            name: "urgent".into(),
+            ..Purge::default()
+        }),
         Op::Unpark(Unpark {
             queue,
             action: Action::Redrive.into(),
@@ -303,11 +548,33 @@ fn model_changed() -> Vec<Op> {
 fn taken() -> Op {
     let queue = || "strict".to_owned();
     let subscription = "default".to_owned();
-    let parked = range(Got { consumer: 2, position: 2, token: 2, attempt: 1 }, 1, Outcome::Park);
-    let cancel = Cancel { queue: queue(), position: 2, if_delayed: true, ..Cancel::default() };
-    let take_parked = TakeParked { queue: queue(), subscription: subscription.clone(), position: 2 };
+    let parked = range(
+        Got {
+            consumer: 2,
+            position: 2,
+            token: 2,
+            attempt: 1,
+        },
+        1,
+        Outcome::Park,
+    );
+    let cancel = Cancel {
+        queue: queue(),
+        position: 2,
+        if_delayed: true,
+        ..Cancel::default()
+    };
+    let take_parked = TakeParked {
+        queue: queue(),
+        subscription: subscription.clone(),
+        position: 2,
+    };
     Op::Transact(Transact {
-        settle: vec![SettleLease { queue: queue(), subscription, range: parked }],
+        settle: vec![SettleLease {
+            queue: queue(),
+            subscription,
+            range: parked,
+        }],
         cancel: vec![cancel],
         take_parked: vec![take_parked],
         ..Transact::default()
@@ -316,7 +583,9 @@ fn taken() -> Op {
 
 /// A transaction with everything else that there can be in one.
 fn transacted() -> Op {
-    let requires = |condition| Require { condition: Some(condition) };
+    let requires = |condition| Require {
+        condition: Some(condition),
+    };
     let queue = "strict".to_owned();
     let subscription = "default".to_owned();
     let held = LeaseRange {
@@ -326,27 +595,67 @@ fn transacted() -> Op {
         count: 1,
         first_token: 2,
     };
-    let below = RequireLengthBelow { queue: queue.clone(), subscription: subscription.clone(), length: 9 };
-    let acked = range(Got { consumer: 2, position: 1, token: 1, attempt: 1 }, 1, Outcome::Ack);
-    let Publish { lengths, messages, .. } = publish("jobs", (1, 1), 1, &["h"]);
-    let put = |key: &str, value: &'static str| Put { key: key.into(), value: value.into(), ..Put::default() };
+    let below = RequireLengthBelow {
+        queue: queue.clone(),
+        subscription: subscription.clone(),
+        length: 9,
+    };
+    let acked = range(
+        Got {
+            consumer: 2,
+            position: 1,
+            token: 1,
+            attempt: 1,
+        },
+        1,
+        Outcome::Ack,
+    );
+    let Publish {
+        lengths, messages, ..
+    } = publish("jobs", (1, 1), 1, &["h"]);
+    let put = |key: &str, value: &'static str| Put {
+        key: key.into(),
+        value: value.into(),
+        ..Put::default()
+    };
     Op::Transact(Transact {
         producer: 1,
         epoch: 1,
         seq: 5,
         acked_seq: 2,
         require: vec![
-            requires(Condition::Version(RequireVersion { key: "k".into(), version: 0 })),
-            requires(Condition::Tail(RequireTail { queue: queue.clone(), position: 2 })),
+            requires(Condition::Version(RequireVersion {
+                key: "k".into(),
+                version: 0,
+            })),
+            requires(Condition::Tail(RequireTail {
+                queue: queue.clone(),
+                position: 2,
+            })),
             requires(Condition::LengthBelow(below)),
             requires(Condition::Held(held)),
         ],
-        settle: vec![SettleLease { queue, subscription, range: acked }],
-        publish: vec![PublishTo { queue: "jobs".into(), lengths, messages, attributes: 0 }],
+        settle: vec![SettleLease {
+            queue,
+            subscription,
+            range: acked,
+        }],
+        publish: vec![PublishTo {
+            queue: "jobs".into(),
+            lengths,
+            messages,
+            attributes: 0,
+        }],
         put: vec![
             put("k", "kept"),
-            Put { ttl_ms: 70_000, ..put("l", "for a while") },
-            Put { delete: true, ..put("m", "") },
+            Put {
+                ttl_ms: 70_000,
+                ..put("l", "for a while")
+            },
+            Put {
+                delete: true,
+                ..put("m", "")
+            },
         ],
         reasons: vec!["none".into()],
         ..Transact::default()
@@ -356,31 +665,59 @@ fn transacted() -> Op {
 /// A queue that retains the latest message of each key, for a time, and no more than so many and so much
 /// after it.
 fn model_retained() -> Vec<Op> {
-    let subject = Message { subject: "a.b".into(), key: "r".into(), ..Message::default() };
+    let subject = Message {
+        subject: "a.b".into(),
+        key: "r".into(),
+        ..Message::default()
+    };
     let (lengths, messages) = Publish::pack(&[subject.encode_to_vec()]);
     let attributes = attributes(&subject);
-    let routed = PublishTo { lengths, messages, attributes, ..PublishTo::default() };
-    let retain = Retain { until_done: true, for_ms: 60_000, bytes: 4_000, count: 2, latest_per_key: true };
+    let routed = PublishTo {
+        lengths,
+        messages,
+        attributes,
+        ..PublishTo::default()
+    };
+    let retain = Retain {
+        until_done: true,
+        for_ms: 60_000,
+        bytes: 4_000,
+        count: 2,
+        latest_per_key: true,
+    };
     vec![
         Op::CreateQueue(CreateQueue {
             name: "prices".into(),
-            queue: QueueSettings { retain, ..QueueSettings::default() },
+            queue: QueueSettings {
+                retain,
+                ..QueueSettings::default()
+            },
             routes: vec!["a.*".into(), "a.>".into(), "*.c".into()],
             ..CreateQueue::default()
         }),
-        Op::Transact(Transact { publish: vec![routed], ..Transact::default() }),
+        Op::Transact(Transact {
+            publish: vec![routed],
+            ..Transact::default()
+        }),
         publish_keys("prices", &["a", "b", "a"]),
     ]
 }
 
 /// What came later supersedes, and is beyond a bound that is new.
 fn model_retained_later() -> Vec<Op> {
-    let retain = Retain { count: 3, latest_per_key: true, ..Retain::default() };
+    let retain = Retain {
+        count: 3,
+        latest_per_key: true,
+        ..Retain::default()
+    };
     vec![
         publish_keys("prices", &["c", "a"]),
         Op::UpdateQueue(UpdateQueue {
             name: "prices".into(),
-            queue: QueueSettings { retain, ..QueueSettings::default() },
+            queue: QueueSettings {
+                retain,
+                ..QueueSettings::default()
+            },
             routes: vec!["a.>".into(), "*.c".into()],
             ..UpdateQueue::default()
         }),
@@ -388,7 +725,10 @@ fn model_retained_later() -> Vec<Op> {
         Op::UpdateQueue(UpdateQueue {
             name: "jobs".into(),
             queue: QueueSettings {
-                retain: Retain { for_ms: 9_000, ..Retain::default() },
+                retain: Retain {
+                    for_ms: 9_000,
+                    ..Retain::default()
+                },
                 ..QueueSettings::default()
             },
             ..UpdateQueue::default()
@@ -397,7 +737,10 @@ fn model_retained_later() -> Vec<Op> {
 }
 
 fn publish_keys(queue: &str, keys: &[&str]) -> Op {
-    let message = |key: &&str| Message { key: Bytes::copy_from_slice(key.as_bytes()), ..Message::default() };
+    let message = |key: &&str| Message {
+        key: Bytes::copy_from_slice(key.as_bytes()),
+        ..Message::default()
+    };
     let messages: Vec<Message> = keys.iter().map(message).collect();
     publish_all(queue, &messages)
 }
@@ -405,28 +748,44 @@ fn publish_keys(queue: &str, keys: &[&str]) -> Op {
 fn publish_all(queue: &str, messages: &[Message]) -> Op {
     let encoded: Vec<Vec<u8>> = messages.iter().map(Message::encode_to_vec).collect();
     let (lengths, packed) = Publish::pack(&encoded);
-    let attributes = messages.iter().fold(0, |all, message| all | attributes(message));
-    Op::Publish(Publish { queue: queue.into(), lengths, messages: packed, attributes, ..Publish::default() })
+    let attributes = messages
+        .iter()
+        .fold(0, |all, message| all | attributes(message));
+    Op::Publish(Publish {
+        queue: queue.into(),
+        lengths,
+        messages: packed,
+        attributes,
+        ..Publish::default()
+    })
 }
 
 #[test]
 fn entries_and_resulting_rows_match_the_golden_files() {
     for version in 1..=FORMAT_VERSION {
-        let written: String = entries(version).iter().map(|entry| hex(entry) + "\n").collect();
+        let written: String = entries(version)
+            .iter()
+            .map(|entry| hex(entry) + "\n")
+            .collect();
         assert_eq!(golden(&format!("v{version}.entries"), &written), written);
         let mut store = MemoryStore::new();
         for line in written.lines() {
             let applied = apply(&mut store, &unhex(line)).expect("memory works");
-            assert!(applied.replies.iter().all(Result::is_ok), "{:?}", applied.replies);
-            let refused = applied
-                .replies
-                .iter()
-                .any(|reply| matches!(reply, Ok(Reply::Settled(settled)) if !settled.refused.is_empty()));
+            assert!(
+                applied.replies.iter().all(Result::is_ok),
+                "{:?}",
+                applied.replies
+            );
+            let refused = applied.replies.iter().any(
+                |reply| matches!(reply, Ok(Reply::Settled(settled)) if !settled.refused.is_empty()),
+            );
             assert!(!refused, "{:?}", applied.replies);
             check::check(&store).expect("the state is sound");
         }
-        let rows: String =
-            store.rows().map(|(key, value)| format!("{} {}\n", hex(key), hex(value))).collect();
+        let rows: String = store
+            .rows()
+            .map(|(key, value)| format!("{} {}\n", hex(key), hex(value)))
+            .collect();
         assert_eq!(golden(&format!("v{version}.rows"), &rows), rows);
         let tables: std::collections::BTreeSet<u8> = store.rows().map(|(key, _)| key[0]).collect();
         let last_table = [43, 44, 44, 44, 48, 67, 72][version as usize - 1];
@@ -438,15 +797,25 @@ fn entries_and_resulting_rows_match_the_golden_files() {
 /// The golden rows of release `1b0962f`, which has one in each of its tables.
 #[test]
 fn state_written_by_the_legacy_lmdb_release_is_valid_after_upgrade() {
-    let row = |line: &str| line.split_once(' ').map(|(key, value)| (unhex(key).to_vec(), unhex(value)));
-    let mut store: MemoryStore = include_str!("../golden/lmdb.rows").lines().filter_map(row).collect();
+    let row = |line: &str| {
+        line.split_once(' ')
+            .map(|(key, value)| (unhex(key).to_vec(), unhex(value)))
+    };
+    let mut store: MemoryStore = include_str!("../golden/lmdb.rows")
+        .lines()
+        .filter_map(row)
+        .collect();
     assert!(check::check(&store).is_err());
     quorate_machine::legacy::upgrade(&mut store).expect("they can be read");
     check::check(&store).expect("the state is sound");
     let stat = read::stat(&store, "default", "strict", "").expect("the queue is there");
     assert_eq!((stat.leased, stat.consumers), (1, 1));
     for time_ms in [2_000, 10_000, 1_000_000, 2_000_000] {
-        apply(&mut store, &Batch::new(time_ms, vec![Op::Tick(Tick {}).into()]).encode()).expect("a tick");
+        apply(
+            &mut store,
+            &Batch::new(time_ms, vec![Op::Tick(Tick {}).into()]).encode(),
+        )
+        .expect("a tick");
         check::check(&store).expect("the state stays sound");
     }
 }
@@ -455,12 +824,23 @@ fn state_written_by_the_legacy_lmdb_release_is_valid_after_upgrade() {
 fn entries_of_version_6() -> impl Iterator<Item = Vec<Op>> {
     [crate::outbox::everything_new()]
         .into_iter()
-        .chain(crate::status::everything_new(1_000).into_iter().map(|op| vec![op]))
+        .chain(
+            crate::status::everything_new(1_000)
+                .into_iter()
+                .map(|op| vec![op]),
+        )
         .chain([crate::catalogue::everything_new()])
-        .chain([vec![crate::partitions::add_partition(1)], crate::partitions::everything_new()])
+        .chain([
+            vec![crate::partitions::add_partition(1)],
+            crate::partitions::everything_new(),
+        ])
         .chain([crate::logs::everything_new()])
 }
 
 fn entries_of_version_7() -> impl Iterator<Item = Vec<Op>> {
-    [crate::partitions::joins::everything_new(), crate::logs::new_in_version_7()].into_iter()
+    [
+        crate::partitions::joins::everything_new(),
+        crate::logs::new_in_version_7(),
+    ]
+    .into_iter()
 }

@@ -8,10 +8,10 @@ use proptest::prelude::*;
 use prost::Message as _;
 use quorate_machine::command::{
     Action, Batch, BeginEpoch, CloseProducer, Command, CreateQueue, CreateSub, Credit, DeleteQueue,
-    DeleteSub, Detach, GiveNodeIds, Grant, Op, OpenProducer, Order, Outcome, Pause, Permission, Publish,
-    PublishTo, Purge, Put, PutNamespace, PutUser, QueueSettings, Quotas, RaiseVersion, RecordAudit,
-    Reschedule, Retain, Seek, Selector, Settings, Settle, Start, StartKind, Tick, Transact, Unpark,
-    UpdateQueue, UpdateSub, User,
+    DeleteSub, Detach, GiveNodeIds, Grant, Op, OpenProducer, Order, Outcome, Pause, Permission,
+    Publish, PublishTo, Purge, Put, PutNamespace, PutUser, QueueSettings, Quotas, RaiseVersion,
+    RecordAudit, Reschedule, Retain, Seek, Selector, Settings, Settle, Start, StartKind, Tick,
+    Transact, Unpark, UpdateQueue, UpdateSub, User,
 };
 use quorate_machine::message::{Message, attributes};
 use quorate_machine::reply::Refusal;
@@ -21,15 +21,45 @@ use quorate_machine::{ApplyError, MemoryStore, apply, check, is_limited};
 /// A state with something of everything in it.
 fn lived_in() -> World {
     let mut world = World::with_queue(Order::None);
-    world.create("strict", Order::Total).expect("the name is free");
+    world
+        .create("strict", Order::Total)
+        .expect("the name is free");
     let opened = world.open("billing");
     let bodies = ["a", "b", "c", "d", "e", "f"];
-    world.one(Op::Publish(publish("jobs", (opened.producer, 1), 1, &bodies))).expect("it is open");
-    world.one(Op::Publish(publish("strict", (opened.producer, 1), 7, &bodies))).expect("it is open");
-    let retain = Retain { latest_per_key: true, count: 3, for_ms: 100, bytes: 50, until_done: false };
-    world.one(Op::CreateQueue(log(retain))).expect("the name is free");
-    world.one(Op::Publish(keyed("log", &["a", "b", "a", "c"]))).expect("all have keys");
-    let later = Message { delay_ms: 90_000, id: "later".into(), ..Message::default() };
+    world
+        .one(Op::Publish(publish(
+            "jobs",
+            (opened.producer, 1),
+            1,
+            &bodies,
+        )))
+        .expect("it is open");
+    world
+        .one(Op::Publish(publish(
+            "strict",
+            (opened.producer, 1),
+            7,
+            &bodies,
+        )))
+        .expect("it is open");
+    let retain = Retain {
+        latest_per_key: true,
+        count: 3,
+        for_ms: 100,
+        bytes: 50,
+        until_done: false,
+    };
+    world
+        .one(Op::CreateQueue(log(retain)))
+        .expect("the name is free");
+    world
+        .one(Op::Publish(keyed("log", &["a", "b", "a", "c"])))
+        .expect("all have keys");
+    let later = Message {
+        delay_ms: 90_000,
+        id: "later".into(),
+        ..Message::default()
+    };
     let (lengths, messages) = Publish::pack(&[later.encode_to_vec()]);
     let later = Publish {
         queue: "late".into(),
@@ -40,34 +70,70 @@ fn lived_in() -> World {
     };
     world.create("late", Order::None).expect("the name is free");
     world.one(Op::Publish(later)).expect("the queue is there");
-    world.one(partitions::add_partition(1)).expect("the name is free");
+    world
+        .one(partitions::add_partition(1))
+        .expect("the name is free");
     world.attach(1, 4);
     let got = world.got();
     world.settle_one(got[1], Outcome::Retry);
-    world.one(attach("strict", 2, 4)).expect("the queue is there");
     world
-        .one(Op::DeleteQueue(DeleteQueue { namespace: String::new(), name: "nothing".into() }))
+        .one(attach("strict", 2, 4))
+        .expect("the queue is there");
+    world
+        .one(Op::DeleteQueue(DeleteQueue {
+            namespace: String::new(),
+            name: "nothing".into(),
+        }))
         .expect_err("none");
     world
 }
 
 fn log(retain: Retain) -> CreateQueue {
-    let queue = QueueSettings { retain, ..QueueSettings::default() };
-    CreateQueue { name: "log".into(), queue, ..CreateQueue::default() }
+    let queue = QueueSettings {
+        retain,
+        ..QueueSettings::default()
+    };
+    CreateQueue {
+        name: "log".into(),
+        queue,
+        ..CreateQueue::default()
+    }
 }
 
 fn keyed(queue: &str, keys: &[&str]) -> Publish {
-    let message = |key: &&str| Message { key: Bytes::copy_from_slice(key.as_bytes()), ..Message::default() };
-    let encoded: Vec<Vec<u8>> = keys.iter().map(|key| message(key).encode_to_vec()).collect();
+    let message = |key: &&str| Message {
+        key: Bytes::copy_from_slice(key.as_bytes()),
+        ..Message::default()
+    };
+    let encoded: Vec<Vec<u8>> = keys
+        .iter()
+        .map(|key| message(key).encode_to_vec())
+        .collect();
     let (lengths, messages) = Publish::pack(&encoded);
-    Publish { queue: queue.into(), lengths, messages, attributes: 1, ..Publish::default() }
+    Publish {
+        queue: queue.into(),
+        lengths,
+        messages,
+        attributes: 1,
+        ..Publish::default()
+    }
 }
 
 /// One of each verb, all of which find what they name.
 fn valid() -> Vec<Op> {
-    let got = Got { consumer: 1, position: 1, token: 1, attempt: 1 };
-    let settings =
-        Settings { order: 2, lease_ms: 500, backoff_first_ms: 3, backoff_last_ms: 9, ..Settings::default() };
+    let got = Got {
+        consumer: 1,
+        position: 1,
+        token: 1,
+        attempt: 1,
+    };
+    let settings = Settings {
+        order: 2,
+        lease_ms: 500,
+        backoff_first_ms: 3,
+        backoff_last_ms: 9,
+        ..Settings::default()
+    };
     let all = vec![
         Op::CreateQueue(CreateQueue {
             namespace: "default".into(),
@@ -82,43 +148,82 @@ fn valid() -> Vec<Op> {
             holder: holder(1),
             resume: 0,
         }),
-        Op::Publish(Publish { acked_seq: 3, ..publish("jobs", (1, 1), 13, &["g", "h"]) }),
+        Op::Publish(Publish {
+            acked_seq: 3,
+            ..publish("jobs", (1, 1), 13, &["g", "h"])
+        }),
         Op::Publish(publish("strict", (0, 0), 0, &["i"])),
         Op::Publish(keyed("log", &["a", "d"])),
         Op::UpdateQueue(UpdateQueue {
             name: "log".into(),
             queue: QueueSettings {
-                retain: Retain { latest_per_key: true, count: 1, ..Retain::default() },
+                retain: Retain {
+                    latest_per_key: true,
+                    count: 1,
+                    ..Retain::default()
+                },
                 ..QueueSettings::default()
             },
             ..UpdateQueue::default()
         }),
         attach("jobs", 1, 9),
         attach("jobs", 3, 2),
-        Op::Credit(Credit { consumer: 2, generation: 1, credit: 6, away: 0 }),
+        Op::Credit(Credit {
+            consumer: 2,
+            generation: 1,
+            credit: 6,
+            away: 0,
+        }),
         Op::Settle(Settle {
             consumer: 1,
             ranges: vec![
                 range(got, 1, Outcome::Ack),
-                range(Got { position: 3, token: 3, ..got }, 2, Outcome::Release),
+                range(
+                    Got {
+                        position: 3,
+                        token: 3,
+                        ..got
+                    },
+                    2,
+                    Outcome::Release,
+                ),
             ],
             ..Settle::default()
         }),
-        Op::CreateSub(CreateSub { queue: "late".into(), name: "more".into(), ..CreateSub::default() }),
+        Op::CreateSub(CreateSub {
+            queue: "late".into(),
+            name: "more".into(),
+            ..CreateSub::default()
+        }),
         Op::UpdateSub(UpdateSub {
             queue: "late".into(),
             name: "more".into(),
-            settings: Settings { order: 0, ..settings },
+            settings: Settings {
+                order: 0,
+                ..settings
+            },
             ..UpdateSub::default()
         }),
-        Op::Pause(Pause { queue: "late".into(), name: "more".into(), paused: true, ..Pause::default() }),
+        Op::Pause(Pause {
+            queue: "late".into(),
+            name: "more".into(),
+            paused: true,
+            ..Pause::default()
+        }),
         Op::Seek(Seek {
             queue: "late".into(),
             name: "more".into(),
-            to: Start { kind: StartKind::Earliest.into(), at: 0 },
+            to: Start {
+                kind: StartKind::Earliest.into(),
+                at: 0,
+            },
             ..Seek::default()
         }),
-        Op::Reschedule(Reschedule { queue: "late".into(), id: "later".into(), ..Reschedule::default() }),
+        Op::Reschedule(Reschedule {
+            queue: "late".into(),
+            id: "later".into(),
+            ..Reschedule::default()
+        }),
         Op::Unpark(Unpark {
             queue: "jobs".into(),
             action: Action::Redrive.into(),
@@ -126,14 +231,37 @@ fn valid() -> Vec<Op> {
             ..Unpark::default()
         }),
         Op::Transact(transacted()),
-        Op::DeleteSub(DeleteSub { queue: "late".into(), name: "more".into(), ..DeleteSub::default() }),
-        Op::Purge(Purge { name: "late".into(), ..Purge::default() }),
-        Op::Detach(Detach { consumer: 2, generation: 1, died: false }),
-        Op::CloseProducer(CloseProducer { producer: 1, epoch: 1 }),
-        Op::DeleteQueue(DeleteQueue { namespace: "default".into(), name: "strict".into() }),
+        Op::DeleteSub(DeleteSub {
+            queue: "late".into(),
+            name: "more".into(),
+            ..DeleteSub::default()
+        }),
+        Op::Purge(Purge {
+            name: "late".into(),
+            ..Purge::default()
+        }),
+        Op::Detach(Detach {
+            consumer: 2,
+            generation: 1,
+            died: false,
+        }),
+        Op::CloseProducer(CloseProducer {
+            producer: 1,
+            epoch: 1,
+        }),
+        Op::DeleteQueue(DeleteQueue {
+            namespace: "default".into(),
+            name: "strict".into(),
+        }),
         Op::Tick(Tick {}),
     ];
-    [all, newer(), administrative(), crate::catalogue::everything_new()].concat()
+    [
+        all,
+        newer(),
+        administrative(),
+        crate::catalogue::everything_new(),
+    ]
+    .concat()
 }
 
 fn newer() -> Vec<Op> {
@@ -155,36 +283,78 @@ fn administrative() -> Vec<Op> {
         Op::GiveNodeIds(GiveNodeIds { above: 3, count: 1 }),
         Op::BeginEpoch(BeginEpoch { numbers_from: 9 }),
         Op::RaiseVersion(RaiseVersion { to: 1 }),
-        Op::PutUser(PutUser { name: "ada".into(), user: Some(admin()), ..PutUser::default() }),
-        Op::PutNamespace(PutNamespace { name: "shop".into(), quotas: Some(Quotas::default()), revision: 0 }),
-        Op::RecordAudit(RecordAudit { act: 20, subject: "n4".into(), done: true }),
+        Op::PutUser(PutUser {
+            name: "ada".into(),
+            user: Some(admin()),
+            ..PutUser::default()
+        }),
+        Op::PutNamespace(PutNamespace {
+            name: "shop".into(),
+            quotas: Some(Quotas::default()),
+            revision: 0,
+        }),
+        Op::RecordAudit(RecordAudit {
+            act: 20,
+            subject: "n4".into(),
+            done: true,
+        }),
     ]
 }
 
 /// A user who may do everything.
 fn admin() -> User {
     let permissions = vec![Permission::Admin.into()];
-    let grant = Grant { namespace: "*".into(), pattern: "*".into(), permissions, ..Grant::default() };
-    User { password: "$".into(), grants: vec![grant], ..User::default() }
+    let grant = Grant {
+        namespace: "*".into(),
+        pattern: "*".into(),
+        permissions,
+        ..Grant::default()
+    };
+    User {
+        password: "$".into(),
+        grants: vec![grant],
+        ..User::default()
+    }
 }
 
 /// A message and a key.
 fn transacted() -> Transact {
-    let Publish { lengths, messages, .. } = publish("jobs", (0, 0), 0, &["t"]);
-    let publish = vec![PublishTo { queue: "jobs".into(), lengths, messages, attributes: 0 }];
-    let put = vec![Put { key: "k".into(), value: "v".into(), ..Put::default() }];
-    Transact { publish, put, ..Transact::default() }
+    let Publish {
+        lengths, messages, ..
+    } = publish("jobs", (0, 0), 0, &["t"]);
+    let publish = vec![PublishTo {
+        queue: "jobs".into(),
+        lengths,
+        messages,
+        attributes: 0,
+    }];
+    let put = vec![Put {
+        key: "k".into(),
+        value: "v".into(),
+        ..Put::default()
+    }];
+    Transact {
+        publish,
+        put,
+        ..Transact::default()
+    }
 }
 
 #[test]
 fn valid_sample_commands_cover_every_operation() {
-    crate::common::op_names::assert_every(valid(), "add one that finds what it names to `valid` here");
+    crate::common::op_names::assert_every(
+        valid(),
+        "add one that finds what it names to `valid` here",
+    );
 }
 
 /// Rows but for replicated time and the digest.
 fn rows(store: &MemoryStore) -> Vec<(Vec<u8>, Bytes)> {
-    let kept = store.rows().filter(|(key, _)| *key != [1, 1] && *key != [1, 3]);
-    kept.map(|(key, value)| (key.to_vec(), value.clone())).collect()
+    let kept = store
+        .rows()
+        .filter(|(key, _)| *key != [1, 1] && *key != [1, 3]);
+    kept.map(|(key, value)| (key.to_vec(), value.clone()))
+        .collect()
 }
 
 fn survives(entry: &Bytes) -> Result<(), TestCaseError> {
@@ -226,7 +396,11 @@ fn maximum_timestamp_does_not_panic() {
     }
     world.clock_ms = 5;
     world.tick();
-    assert_eq!(quorate_machine::read::now_ms(&world.store).ok(), Some(u64::MAX), "time does not go back");
+    assert_eq!(
+        quorate_machine::read::now_ms(&world.store).ok(),
+        Some(u64::MAX),
+        "time does not go back"
+    );
 }
 
 fn refused() -> Vec<Op> {
@@ -243,12 +417,20 @@ fn refused() -> Vec<Op> {
     let open = |session: String, ttl_ms| {
         let holder = holder(1);
         let resume = 0;
-        Op::OpenProducer(OpenProducer { namespace: namespace(), session, ttl_ms, holder, resume })
+        Op::OpenProducer(OpenProducer {
+            namespace: namespace(),
+            session,
+            ttl_ms,
+            holder,
+            resume,
+        })
     };
     let good = || publish("jobs", (1, 1), 13, &["x"]);
     let mut attach_badly = Vec::new();
     for twist in 0..5 {
-        let Op::Attach(mut op) = attach("jobs", 9, 1) else { unreachable!("it is an attach") };
+        let Op::Attach(mut op) = attach("jobs", 9, 1) else {
+            unreachable!("it is an attach")
+        };
         match twist {
             0 => op.session = Bytes::from_static(b"short"),
             1 => op.credit = 70_000,
@@ -264,34 +446,106 @@ fn refused() -> Vec<Op> {
         create(&"x".repeat(241), settings),
         create("two\nlines", settings),
         create("jobs", settings),
-        create("fine", Settings { order: 7, ..settings }),
-        create("fine", Settings { lease_ms: 1, ..settings }),
-        create("fine", Settings { backoff_first_ms: 10, backoff_last_ms: 5, ..settings }),
+        create(
+            "fine",
+            Settings {
+                order: 7,
+                ..settings
+            },
+        ),
+        create(
+            "fine",
+            Settings {
+                lease_ms: 1,
+                ..settings
+            },
+        ),
+        create(
+            "fine",
+            Settings {
+                backoff_first_ms: 10,
+                backoff_last_ms: 5,
+                ..settings
+            },
+        ),
         Op::CreateQueue(CreateQueue {
             namespace: "else".into(),
             name: "fine".into(),
             settings,
             ..CreateQueue::default()
         }),
-        Op::DeleteQueue(DeleteQueue { namespace: namespace(), name: "x".repeat(400) }),
+        Op::DeleteQueue(DeleteQueue {
+            namespace: namespace(),
+            name: "x".repeat(400),
+        }),
         open(String::new(), 0),
         open("x".repeat(129), 0),
         open("fine".into(), 1),
-        Op::CloseProducer(CloseProducer { producer: 1, epoch: 2 }),
-        Op::CloseProducer(CloseProducer { producer: 9, epoch: 1 }),
-        Op::Publish(Publish { lengths: vec![], messages: Bytes::new(), ..good() }),
-        Op::Publish(Publish { lengths: vec![1; 5000], messages: Bytes::from(vec![0; 5000]), ..good() }),
-        Op::Publish(Publish { lengths: vec![u32::MAX, 4], ..good() }),
-        Op::Publish(Publish { first_seq: 0, ..good() }),
-        Op::Publish(Publish { first_seq: u64::MAX, ..good() }),
-        Op::Publish(Publish { acked_seq: u64::MAX, ..good() }),
+        Op::CloseProducer(CloseProducer {
+            producer: 1,
+            epoch: 2,
+        }),
+        Op::CloseProducer(CloseProducer {
+            producer: 9,
+            epoch: 1,
+        }),
+        Op::Publish(Publish {
+            lengths: vec![],
+            messages: Bytes::new(),
+            ..good()
+        }),
+        Op::Publish(Publish {
+            lengths: vec![1; 5000],
+            messages: Bytes::from(vec![0; 5000]),
+            ..good()
+        }),
+        Op::Publish(Publish {
+            lengths: vec![u32::MAX, 4],
+            ..good()
+        }),
+        Op::Publish(Publish {
+            first_seq: 0,
+            ..good()
+        }),
+        Op::Publish(Publish {
+            first_seq: u64::MAX,
+            ..good()
+        }),
+        Op::Publish(Publish {
+            acked_seq: u64::MAX,
+            ..good()
+        }),
         Op::Publish(Publish { epoch: 0, ..good() }),
-        Op::Publish(Publish { producer: 0, ..good() }),
-        Op::Publish(Publish { queue: "x".repeat(400), ..good() }),
-        Op::Credit(Credit { consumer: 1, generation: 1, credit: 70_000, away: 0 }),
-        Op::Credit(Credit { consumer: 1, generation: 9, credit: 7, away: 0 }),
-        Op::Detach(Detach { consumer: 1, generation: 9, died: false }),
-        Op::Settle(Settle { consumer: 77, ranges: vec![], ..Settle::default() }),
+        Op::Publish(Publish {
+            producer: 0,
+            ..good()
+        }),
+        Op::Publish(Publish {
+            queue: "x".repeat(400),
+            ..good()
+        }),
+        Op::Credit(Credit {
+            consumer: 1,
+            generation: 1,
+            credit: 70_000,
+            away: 0,
+        }),
+        Op::Credit(Credit {
+            consumer: 1,
+            generation: 9,
+            credit: 7,
+            away: 0,
+        }),
+        Op::Detach(Detach {
+            consumer: 1,
+            generation: 9,
+            died: false,
+        }),
+        Op::Settle(Settle {
+            consumer: 77,
+            ranges: vec![],
+            ..Settle::default()
+        }),
     ];
     all.append(&mut attach_badly);
     all.extend(refused_to_administrators());
@@ -300,13 +554,40 @@ fn refused() -> Vec<Op> {
 
 fn refused_to_administrators() -> Vec<Op> {
     vec![
-        Op::PutUser(PutUser { name: "ada".into(), user: Some(User::default()), ..PutUser::default() }),
-        Op::PutUser(PutUser { name: "ada".into(), revision: 1, user: Some(admin()) }),
-        Op::PutUser(PutUser { name: "ada".into(), ..PutUser::default() }),
-        Op::RecordAudit(RecordAudit { act: 20, subject: "n".repeat(200), done: true }),
-        Op::PutNamespace(PutNamespace { name: "default".into(), revision: 1, quotas: None }),
-        Op::PutNamespace(PutNamespace { name: "shop".into(), revision: 0, quotas: None }),
-        Op::PutNamespace(PutNamespace { name: "a b".into(), revision: 0, quotas: Some(Quotas::default()) }),
+        Op::PutUser(PutUser {
+            name: "ada".into(),
+            user: Some(User::default()),
+            ..PutUser::default()
+        }),
+        Op::PutUser(PutUser {
+            name: "ada".into(),
+            revision: 1,
+            user: Some(admin()),
+        }),
+        Op::PutUser(PutUser {
+            name: "ada".into(),
+            ..PutUser::default()
+        }),
+        Op::RecordAudit(RecordAudit {
+            act: 20,
+            subject: "n".repeat(200),
+            done: true,
+        }),
+        Op::PutNamespace(PutNamespace {
+            name: "default".into(),
+            revision: 1,
+            quotas: None,
+        }),
+        Op::PutNamespace(PutNamespace {
+            name: "shop".into(),
+            revision: 0,
+            quotas: None,
+        }),
+        Op::PutNamespace(PutNamespace {
+            name: "a b".into(),
+            revision: 0,
+            quotas: Some(Quotas::default()),
+        }),
     ]
 }
 
@@ -328,8 +609,15 @@ fn a_refused_command_changes_no_row() {
 fn precheck_rejects_a_command_with_the_same_error_as_applying_it() {
     let mut foreseen = 0;
     let strange = [
-        Op::Purge(Purge { namespace: String::new(), name: "nowhere".into() }),
-        Op::Pause(Pause { queue: "jobs".into(), name: "nobody".into(), ..Pause::default() }),
+        Op::Purge(Purge {
+            namespace: String::new(),
+            name: "nowhere".into(),
+        }),
+        Op::Pause(Pause {
+            queue: "jobs".into(),
+            name: "nobody".into(),
+            ..Pause::default()
+        }),
         Op::Publish(publish("nowhere", (0, 0), 0, &["x"])),
     ];
     assert_eq!(valid().iter().find_map(|op| op.validate().err()), None);
@@ -348,9 +636,16 @@ fn precheck_rejects_a_command_with_the_same_error_as_applying_it() {
 #[test]
 fn precheck_rejects_a_publish_to_a_full_queue_unless_it_is_a_duplicate() {
     let mut world = World::new();
-    let queue = QueueSettings { max_length: 2, ..QueueSettings::default() };
+    let queue = QueueSettings {
+        max_length: 2,
+        ..QueueSettings::default()
+    };
     world
-        .one(Op::CreateQueue(CreateQueue { name: "jobs".into(), queue, ..CreateQueue::default() }))
+        .one(Op::CreateQueue(CreateQueue {
+            name: "jobs".into(),
+            queue,
+            ..CreateQueue::default()
+        }))
         .expect("new");
     let opened = world.open("p");
     let session = (opened.producer, opened.epoch);
@@ -359,12 +654,24 @@ fn precheck_rejects_a_publish_to_a_full_queue_unless_it_is_a_duplicate() {
     assert_eq!(two.precheck(&world.store).ok(), Some(None));
     world.one(two.clone()).expect("room for two");
     let third = Op::Publish(publish("jobs", session, 3, &["c"]));
-    let full = Refusal::QueueFull { what: "messages", holds: 2, more: 1, limit: 2 };
+    let full = Refusal::QueueFull {
+        what: "messages",
+        holds: 2,
+        more: 1,
+        limit: 2,
+    };
     assert_eq!(third.precheck(&world.store).ok(), Some(Some(full)));
-    assert_eq!(two.precheck(&world.store).ok(), Some(None), "it has its receipt");
+    assert_eq!(
+        two.precheck(&world.store).ok(),
+        Some(None),
+        "it has its receipt"
+    );
     let fenced = Op::Publish(publish("jobs", (session.0, session.1 + 1), 3, &["c"]));
     let told = fenced.precheck(&world.store).ok().flatten();
-    assert!(matches!(told, Some(Refusal::ProducerFenced { .. })), "{told:?}");
+    assert!(
+        matches!(told, Some(Refusal::ProducerFenced { .. })),
+        "{told:?}"
+    );
 }
 
 proptest! {
@@ -434,7 +741,11 @@ struct Damaged {
 
 impl Damaged {
     fn readable<T>(&self, found: T, key: Option<&[u8]>) -> Result<T, StoreError> {
-        if key == Some(&self.key) { Err(StoreError("damaged".into())) } else { Ok(found) }
+        if key == Some(&self.key) {
+            Err(StoreError("damaged".into()))
+        } else {
+            Ok(found)
+        }
     }
 }
 
@@ -470,7 +781,10 @@ fn corrupt_row_returns_an_error_without_panicking() {
     let mut met = 0;
     for (key, _) in world.store.rows() {
         for op in valid() {
-            let mut store = Damaged { rows: world.store.clone(), key: key.to_vec() };
+            let mut store = Damaged {
+                rows: world.store.clone(),
+                key: key.to_vec(),
+            };
             let entry = Batch::new(world.clock_ms + 10, vec![Command::from(op)]).encode();
             met += usize::from(apply(&mut store, &entry).is_err());
         }

@@ -37,11 +37,22 @@ fn key_of(position: u64) -> u64 {
 fn batch(from: u64) -> Op {
     let message = |number: u64| {
         let key = Bytes::from((number % KEYS).to_string());
-        Message { key, body: Bytes::from_static(b"x"), ..Message::default() }.encode_to_vec()
+        Message {
+            key,
+            body: Bytes::from_static(b"x"),
+            ..Message::default()
+        }
+        .encode_to_vec()
     };
     let encoded: Vec<Vec<u8>> = (from..from + BATCH).map(message).collect();
     let (lengths, messages) = Publish::pack(&encoded);
-    Op::Publish(Publish { queue: "jobs".into(), lengths, messages, attributes: KEYED, ..Publish::default() })
+    Op::Publish(Publish {
+        queue: "jobs".into(),
+        lengths,
+        messages,
+        attributes: KEYED,
+        ..Publish::default()
+    })
 }
 
 /// What is known from the outside.
@@ -59,7 +70,10 @@ struct Watched {
 impl Watched {
     fn look(&mut self, world: &World) {
         for lost in world.lost() {
-            assert!(self.held.remove(&lost.position).is_some(), "{lost:?} was revoked and not held");
+            assert!(
+                self.held.remove(&lost.position).is_some(),
+                "{lost:?} was revoked and not held"
+            );
             self.revoked += 1;
         }
         for got in world.got() {
@@ -67,10 +81,18 @@ impl Watched {
             let done = self.acknowledged.get(&key).map_or(0, Vec::len) as u64;
             let first_open = key + 1 + done * KEYS;
             assert_eq!(got.position, first_open, "the lowest of its key goes first");
-            assert_eq!(self.held.insert(got.position, got), None, "one holder at a time");
+            assert_eq!(
+                self.held.insert(got.position, got),
+                None,
+                "one holder at a time"
+            );
         }
         let keys: BTreeSet<u64> = self.held.keys().map(|position| key_of(*position)).collect();
-        assert_eq!(keys.len(), self.held.len(), "one message of a key at a time");
+        assert_eq!(
+            keys.len(),
+            self.held.len(),
+            "one message of a key at a time"
+        );
         self.most_keys_at_once = self.most_keys_at_once.max(keys.len());
     }
 
@@ -92,7 +114,9 @@ fn messages_with_the_same_key_are_acked_in_publish_order_despite_consumer_failur
         backoff_last_ms: 400,
         ..Settings::default()
     };
-    world.create_with("jobs", settings).expect("the name is free");
+    world
+        .create_with("jobs", settings)
+        .expect("the name is free");
     let mut numbers = Numbers(0x9e37_79b9_7f4a_7c15);
     let mut watched = Watched::default();
     let mut consumers: Vec<(u64, u64)> = Vec::new();
@@ -125,8 +149,15 @@ fn messages_with_the_same_key_are_acked_in_publish_order_despite_consumer_failur
         assert_eq!(*positions, expected, "key {key}");
     }
     assert_eq!(watched.acknowledged.len() as u64, KEYS);
-    assert!(watched.most_keys_at_once >= 1000, "{} keys in flight at once", watched.most_keys_at_once);
-    assert!(watched.failures > 1000 && watched.revoked > 1000, "there was trouble");
+    assert!(
+        watched.most_keys_at_once >= 1000,
+        "{} keys in flight at once",
+        watched.most_keys_at_once
+    );
+    assert!(
+        watched.failures > 1000 && watched.revoked > 1000,
+        "there was trouble"
+    );
     let stat = read::stat(&world.store, "default", "jobs", "").expect("the queue is there");
     assert_eq!((stat.length, stat.ready, stat.leased), (0, 0, 0));
     quorate_machine::check::check(&world.store).expect("the state is sound");
@@ -142,11 +173,22 @@ fn step(
 ) {
     let (consumer, generation) = consumers[at];
     if numbers.below(40) == 0 {
-        world.one(Op::Detach(Detach { consumer, generation, died: false })).expect("it is attached");
+        world
+            .one(Op::Detach(Detach {
+                consumer,
+                generation,
+                died: false,
+            }))
+            .expect("it is attached");
         consumers.swap_remove(at);
         watched.held.retain(|_, got| got.consumer != consumer);
         let ended = |effect: &Effect| *effect == Effect::Ended { consumer };
-        assert!(world.last.as_ref().is_some_and(|last| last.effects.iter().any(ended)));
+        assert!(
+            world
+                .last
+                .as_ref()
+                .is_some_and(|last| last.effects.iter().any(ended))
+        );
         return watched.look(world);
     }
     let mut ranges = Vec::new();
@@ -165,11 +207,21 @@ fn step(
         watched.held.remove(&got.position);
         ranges.push(range(got, 1, outcome));
     }
-    let settle = Settle { consumer, ranges, ..Settle::default() };
-    let Ok(Reply::Settled(settled)) = world.one(Op::Settle(settle)) else { panic!("it is attached") };
+    let settle = Settle {
+        consumer,
+        ranges,
+        ..Settle::default()
+    };
+    let Ok(Reply::Settled(settled)) = world.one(Op::Settle(settle)) else {
+        panic!("it is attached")
+    };
     assert_eq!(settled.refused, [], "what is held can be settled");
     for position in acknowledged {
-        watched.acknowledged.entry(key_of(position)).or_default().push(position);
+        watched
+            .acknowledged
+            .entry(key_of(position))
+            .or_default()
+            .push(position);
     }
     watched.look(world);
 }

@@ -2,34 +2,56 @@
 
 use crate::common::{World, attach, publish};
 use quorate_machine::command::{
-    CreateQueue, CreateSub, DeleteQueue, Op, OpenProducer, Order, Publish, Put, PutNamespace, Quotas,
-    Transact,
+    CreateQueue, CreateSub, DeleteQueue, Op, OpenProducer, Order, Publish, Put, PutNamespace,
+    Quotas, Transact,
 };
 use quorate_machine::limits::NAMESPACES_MAX;
 use quorate_machine::read;
 use quorate_machine::reply::{Refusal, Reply};
 
 fn put(name: &str, revision: u64, quotas: Option<Quotas>) -> Op {
-    Op::PutNamespace(PutNamespace { name: name.into(), revision, quotas })
+    Op::PutNamespace(PutNamespace {
+        name: name.into(),
+        revision,
+        quotas,
+    })
 }
 
 fn create(namespace: &str, name: &str) -> Op {
     let namespace = namespace.into();
     let name = name.into();
-    Op::CreateQueue(CreateQueue { namespace, name, ..CreateQueue::default() })
+    Op::CreateQueue(CreateQueue {
+        namespace,
+        name,
+        ..CreateQueue::default()
+    })
 }
 
 fn delete(namespace: &str, name: &str) -> Op {
-    Op::DeleteQueue(DeleteQueue { namespace: namespace.into(), name: name.into() })
+    Op::DeleteQueue(DeleteQueue {
+        namespace: namespace.into(),
+        name: name.into(),
+    })
 }
 
 fn publish_in(namespace: &str, bodies: &[&str]) -> Op {
-    Op::Publish(Publish { namespace: namespace.into(), ..publish("jobs", (0, 0), 0, bodies) })
+    Op::Publish(Publish {
+        namespace: namespace.into(),
+        ..publish("jobs", (0, 0), 0, bodies)
+    })
 }
 
 fn write(namespace: &str, value: usize) -> Op {
-    let put = vec![Put { key: "k".into(), value: vec![7; value].into(), ..Put::default() }];
-    Op::Transact(Transact { namespace: namespace.into(), put, ..Transact::default() })
+    let put = vec![Put {
+        key: "k".into(),
+        value: vec![7; value].into(),
+        ..Put::default()
+    }];
+    Op::Transact(Transact {
+        namespace: namespace.into(),
+        put,
+        ..Transact::default()
+    })
 }
 
 fn first_position(outcome: &Result<Reply, Refusal>) -> u64 {
@@ -42,23 +64,42 @@ fn first_position(outcome: &Result<Reply, Refusal>) -> u64 {
 #[test]
 fn namespaces_isolate_names_and_sessions() {
     let mut world = World::with_queue(Order::None);
-    world.one(put("shop", 0, Some(Quotas::default()))).expect("created");
-    world.one(create("shop", "jobs")).expect("the name is free there");
+    world
+        .one(put("shop", 0, Some(Quotas::default())))
+        .expect("created");
+    world
+        .one(create("shop", "jobs"))
+        .expect("the name is free there");
     world.publish(&["a", "b"]);
     assert_eq!(first_position(&world.one(publish_in("shop", &["c"]))), 1);
     world.one(attach("jobs", 1, 9)).expect("attached");
-    assert_eq!(world.got().len(), 2, "what is published there is nobody's here");
+    assert_eq!(
+        world.got().len(),
+        2,
+        "what is published there is nobody's here"
+    );
     let session = world.open("p");
-    let there =
-        Publish { namespace: "shop".into(), ..publish("jobs", (session.producer, session.epoch), 1, &["d"]) };
+    let there = Publish {
+        namespace: "shop".into(),
+        ..publish("jobs", (session.producer, session.epoch), 1, &["d"])
+    };
     assert_eq!(world.one(Op::Publish(there)), Err(Refusal::UnknownProducer));
-    assert_eq!(world.one(create("bank", "jobs")), Err(Refusal::UnknownNamespace("bank".into())));
+    assert_eq!(
+        world.one(create("bank", "jobs")),
+        Err(Refusal::UnknownNamespace("bank".into()))
+    );
 }
 
 #[test]
 fn quota_is_enforced_exactly() {
     let mut world = World::new();
-    let quotas = Quotas { queues: 2, subscriptions: 3, consumers: 1, bytes: 100, ..Quotas::default() };
+    let quotas = Quotas {
+        queues: 2,
+        subscriptions: 3,
+        consumers: 1,
+        bytes: 100,
+        ..Quotas::default()
+    };
     world.one(put("shop", 0, Some(quotas))).expect("created");
     let reached = |what, limit| Err(Refusal::QuotaReached { what, limit });
     world.one(create("shop", "jobs")).expect("one");
@@ -68,39 +109,68 @@ fn quota_is_enforced_exactly() {
         let namespace = "shop".into();
         let queue = "jobs".into();
         let name = name.into();
-        Op::CreateSub(CreateSub { namespace, queue, name, ..CreateSub::default() })
+        Op::CreateSub(CreateSub {
+            namespace,
+            queue,
+            name,
+            ..CreateSub::default()
+        })
     };
     world.one(subscribe("a")).expect("three");
     assert_eq!(world.one(subscribe("b")), reached("subscriptions", 3));
     let attach_in = |name| {
-        let Op::Attach(attach) = attach("jobs", name, 0) else { panic!("it attaches") };
-        Op::Attach(quorate_machine::command::Attach { namespace: "shop".into(), ..attach })
+        let Op::Attach(attach) = attach("jobs", name, 0) else {
+            panic!("it attaches")
+        };
+        Op::Attach(quorate_machine::command::Attach {
+            namespace: "shop".into(),
+            ..attach
+        })
     };
     world.one(attach_in(1)).expect("one");
     world.one(attach_in(1)).expect("the same again");
     assert_eq!(world.one(attach_in(2)), reached("consumers", 1));
     // Of messages and the KV together.
     let long = "x".repeat(58);
-    world.one(publish_in("shop", &[&long])).expect("60 bytes with tag and length");
+    world
+        .one(publish_in("shop", &[&long]))
+        .expect("60 bytes with tag and length");
     world.one(write("shop", 39)).expect("40 with the key");
     assert_eq!(world.one(write("shop", 40)), reached("bytes", 100));
     assert_eq!(world.one(publish_in("shop", &["x"])), reached("bytes", 100));
     world.one(write("shop", 36)).expect("less than before");
     world.one(publish_in("shop", &["x"])).expect("3 bytes");
     let info = read::namespace(&world.store, "shop").expect("it is there");
-    assert_eq!((info.queues, info.subscriptions, info.consumers, info.bytes), (2, 3, 1, 100));
+    assert_eq!(
+        (info.queues, info.subscriptions, info.consumers, info.bytes),
+        (2, 3, 1, 100)
+    );
     // Nobody else is concerned, and a higher quota is all it takes.
     world.one(create("", "third")).expect("in default");
-    world.one(put("shop", 1, Some(Quotas { queues: 3, ..Quotas::default() }))).expect("changed");
+    world
+        .one(put(
+            "shop",
+            1,
+            Some(Quotas {
+                queues: 3,
+                ..Quotas::default()
+            }),
+        ))
+        .expect("changed");
     world.one(create("shop", "third")).expect("three");
 }
 
 #[test]
 fn deleted_namespace_leaves_only_a_tombstone() {
     let mut world = World::new();
-    world.one(put("shop", 0, Some(Quotas::default()))).expect("created");
+    world
+        .one(put("shop", 0, Some(Quotas::default())))
+        .expect("created");
     world.one(create("shop", "jobs")).expect("created");
-    assert_eq!(first_position(&world.one(publish_in("shop", &["a", "b", "c"]))), 1);
+    assert_eq!(
+        first_position(&world.one(publish_in("shop", &["a", "b", "c"]))),
+        1
+    );
     world.one(write("shop", 1)).expect("written");
     let in_use = Err(Refusal::NamespaceInUse { queues: 1, keys: 1 });
     assert_eq!(world.one(put("shop", 1, None)), in_use);
@@ -108,12 +178,26 @@ fn deleted_namespace_leaves_only_a_tombstone() {
     let session = "p".to_owned();
     let holder = crate::common::holder(1);
     world
-        .one(Op::OpenProducer(OpenProducer { namespace, session, holder, ttl_ms: 2000, resume: 0 }))
+        .one(Op::OpenProducer(OpenProducer {
+            namespace,
+            session,
+            holder,
+            ttl_ms: 2000,
+            resume: 0,
+        }))
         .expect("open");
     world.one(delete("shop", "jobs")).expect("deleted");
-    let gone = Put { key: "k".into(), delete: true, ..Put::default() };
+    let gone = Put {
+        key: "k".into(),
+        delete: true,
+        ..Put::default()
+    };
     world
-        .one(Op::Transact(Transact { namespace: "shop".into(), put: vec![gone], ..Transact::default() }))
+        .one(Op::Transact(Transact {
+            namespace: "shop".into(),
+            put: vec![gone],
+            ..Transact::default()
+        }))
         .expect("deleted");
     world.one(put("shop", 1, None)).expect("it is empty");
     while world.is_due() {
@@ -123,18 +207,30 @@ fn deleted_namespace_leaves_only_a_tombstone() {
     while world.is_due() {
         world.tick();
     }
-    let left: Vec<u8> = world.store.rows().map(|(key, _)| key[0]).filter(|table| *table != 1).collect();
+    let left: Vec<u8> = world
+        .store
+        .rows()
+        .map(|(key, _)| key[0])
+        .filter(|table| *table != 1)
+        .collect();
     assert_eq!(left, [41], "what remembers the name");
-    world.one(put("shop", 0, Some(Quotas::default()))).expect("another");
+    world
+        .one(put("shop", 0, Some(Quotas::default())))
+        .expect("another");
     world.one(create("shop", "jobs")).expect("created");
     assert_eq!(first_position(&world.one(publish_in("shop", &["d"]))), 4);
-    let Ok(Reply::Transacted(done)) = world.one(write("shop", 1)) else { panic!("it is written") };
+    let Ok(Reply::Transacted(done)) = world.one(write("shop", 1)) else {
+        panic!("it is written")
+    };
     assert_eq!(done.versions, [3]);
 }
 
 #[test]
 fn positions_are_not_reused_after_a_namespace_tombstone_is_evicted() {
-    let mut world = World { unchecked: true, ..World::new() };
+    let mut world = World {
+        unchecked: true,
+        ..World::new()
+    };
     for at in 0..=NAMESPACES_MAX {
         let name = format!("n{at:05}");
         let entry = vec![
@@ -145,7 +241,10 @@ fn positions_are_not_reused_after_a_namespace_tombstone_is_evicted() {
             put(&name, 1, None),
             Op::Tick(quorate_machine::command::Tick {}),
         ];
-        world.entry(entry).into_iter().for_each(|outcome| drop(outcome.expect("carried out")));
+        world
+            .entry(entry)
+            .into_iter()
+            .for_each(|outcome| drop(outcome.expect("carried out")));
     }
     world.unchecked = false;
     // The first by name was forgotten: whoever is new begins above it.

@@ -3,9 +3,10 @@
 
 use prost::Message as _;
 use quorate_machine::command::{
-    Attach, Bind, Binding, CreateQueue, DeadLetter, DeclareExchange, DeclareQueue, DeleteQueue, Detach,
-    Exchange, Forward, Grant, Label, OnFull, Op, Permission, Publish, Purge, PutUser, QueueOptions,
-    QueueSettings, ReadyLimit, RemoveQueue, Tolerance, Transact, UpdateQueue, UpdateSub, User,
+    Attach, Bind, Binding, CreateQueue, DeadLetter, DeclareExchange, DeclareQueue, DeleteQueue,
+    Detach, Exchange, Forward, Grant, Label, OnFull, Op, Permission, Publish, Purge, PutUser,
+    QueueOptions, QueueSettings, ReadyLimit, RemoveQueue, Tolerance, Transact, UpdateQueue,
+    UpdateSub, User,
 };
 use quorate_machine::message::{Header, Message};
 use quorate_machine::read::{self, Stat, Warning};
@@ -20,22 +21,38 @@ use crate::fan_out::send;
 impl Both {
     /// `jobs` holds one message, so each publish dead-letters the one before.
     pub fn publish(&mut self, bodies: &str) {
-        bodies
-            .chars()
-            .for_each(|body| self.run(Op::Publish(publish("jobs", (0, 0), 0, &[&body.to_string()]))));
+        bodies.chars().for_each(|body| {
+            self.run(Op::Publish(publish(
+                "jobs",
+                (0, 0),
+                0,
+                &[&body.to_string()],
+            )))
+        });
     }
 
     /// Pending, forwarded and dropped copies of `jobs`.
     pub fn counts(&self) -> [u64; 3] {
-        let Stat { pending_copies, counts, .. } =
-            read::stat(&self.store, "default", "jobs", "").expect("it exists");
+        let Stat {
+            pending_copies,
+            counts,
+            ..
+        } = read::stat(&self.store, "default", "jobs", "").expect("it exists");
         [pending_copies, counts.forwarded, counts.not_forwarded]
     }
 }
 
 pub fn limited(name: &str, max_length: u64, on_full: OnFull) -> CreateQueue {
-    let queue = QueueSettings { max_length, on_full: on_full.into(), ..QueueSettings::default() };
-    CreateQueue { name: name.into(), queue, ..CreateQueue::default() }
+    let queue = QueueSettings {
+        max_length,
+        on_full: on_full.into(),
+        ..QueueSettings::default()
+    };
+    CreateQueue {
+        name: name.into(),
+        queue,
+        ..CreateQueue::default()
+    }
 }
 
 pub fn target(name: &str, max_length: u64) -> Op {
@@ -44,41 +61,82 @@ pub fn target(name: &str, max_length: u64) -> Op {
 
 pub fn set_limit(name: &str, max_length: u64) -> Op {
     let queue = limited(name, max_length, OnFull::Reject).queue;
-    Op::UpdateQueue(UpdateQueue { name: name.into(), queue, ..UpdateQueue::default() })
+    Op::UpdateQueue(UpdateQueue {
+        name: name.into(),
+        queue,
+        ..UpdateQueue::default()
+    })
 }
 
 pub fn delete(name: &str) -> Op {
-    Op::DeleteQueue(DeleteQueue { namespace: String::new(), name: name.into() })
+    Op::DeleteQueue(DeleteQueue {
+        namespace: String::new(),
+        name: name.into(),
+    })
 }
 
 fn to_dead() -> Forward {
-    Forward { dropped: "dead".into(), ..Forward::default() }
+    Forward {
+        dropped: "dead".into(),
+        ..Forward::default()
+    }
 }
 
 fn with_rule() -> Op {
-    Op::CreateQueue(CreateQueue { forward: to_dead(), ..limited("jobs", 1, OnFull::DropOldest) })
+    Op::CreateQueue(CreateQueue {
+        forward: to_dead(),
+        ..limited("jobs", 1, OnFull::DropOldest)
+    })
 }
 
 pub fn declare(name: &str, exchange: &str, labels: &[(&str, &str)]) -> Op {
-    let dead_letter = Some(DeadLetter { exchange: exchange.into(), routing_key: Some("dead".into()) });
-    let labels = labels.iter().map(|(name, value)| Label { name: (*name).into(), value: (*value).into() });
-    let options = QueueOptions { dead_letter, labels: labels.collect(), ..QueueOptions::default() };
-    Op::DeclareQueue(DeclareQueue { create: limited(name, 1, OnFull::DropOldest), options, replace: false })
+    let dead_letter = Some(DeadLetter {
+        exchange: exchange.into(),
+        routing_key: Some("dead".into()),
+    });
+    let labels = labels.iter().map(|(name, value)| Label {
+        name: (*name).into(),
+        value: (*value).into(),
+    });
+    let options = QueueOptions {
+        dead_letter,
+        labels: labels.collect(),
+        ..QueueOptions::default()
+    };
+    Op::DeclareQueue(DeclareQueue {
+        create: limited(name, 1, OnFull::DropOldest),
+        options,
+        replace: false,
+    })
 }
 
 pub const AMQP: (&str, &str) = ("amqp.durable", "true");
 
 /// For the golden files: leaves a row in each table of version 6.
 pub fn everything_new() -> Vec<Op> {
-    let ready_limit = Some(ReadyLimit { zero_length: true, zero_bytes: true });
-    let options =
-        QueueOptions { ready_limit, single_active: true, normal_priority: 4, ..QueueOptions::default() };
+    let ready_limit = Some(ReadyLimit {
+        zero_length: true,
+        zero_bytes: true,
+    });
+    let options = QueueOptions {
+        ready_limit,
+        single_active: true,
+        normal_priority: 4,
+        ..QueueOptions::default()
+    };
     let mut create = limited("sized", 9, OnFull::DropOldest);
     create.queue.max_bytes = 1 << 20;
     let declare_sized = |replace| {
-        Op::DeclareQueue(DeclareQueue { create: create.clone(), options: options.clone(), replace })
+        Op::DeclareQueue(DeclareQueue {
+            create: create.clone(),
+            options: options.clone(),
+            replace,
+        })
     };
-    let exchange = Exchange { delays: true, ..Exchange::default() };
+    let exchange = Exchange {
+        delays: true,
+        ..Exchange::default()
+    };
     let later = |replace| {
         Op::DeclareExchange(DeclareExchange {
             name: "later".into(),
@@ -87,8 +145,16 @@ pub fn everything_new() -> Vec<Op> {
             ..DeclareExchange::default()
         })
     };
-    let labels = vec![Label { name: "x-owner".into(), value: "shop".into() }];
-    let binding = Binding { source: "later".into(), target: "sized".into(), labels, ..Binding::default() };
+    let labels = vec![Label {
+        name: "x-owner".into(),
+        value: "shop".into(),
+    }];
+    let binding = Binding {
+        source: "later".into(),
+        target: "sized".into(),
+        labels,
+        ..Binding::default()
+    };
     let attach = Attach {
         queue: "sized".into(),
         session: holder(50),
@@ -96,32 +162,84 @@ pub fn everything_new() -> Vec<Op> {
         discards: true,
         ..Attach::default()
     };
-    let mut all = vec![declare("blocked", "missing", &[]), via("", ["blocked"]), via("", ["blocked"])];
-    all.extend([declare_sized(false), declare_sized(true), later(false), later(true), Op::Attach(attach)]);
-    all.push(Op::Bind(Bind { binding, ..Bind::default() }));
+    let mut all = vec![
+        declare("blocked", "missing", &[]),
+        via("", ["blocked"]),
+        via("", ["blocked"]),
+    ];
+    all.extend([
+        declare_sized(false),
+        declare_sized(true),
+        later(false),
+        later(true),
+        Op::Attach(attach),
+    ]);
+    all.push(Op::Bind(Bind {
+        binding,
+        ..Bind::default()
+    }));
     all.extend((0..32).map(|key| bind("later", "blocked", &"k".repeat(key))));
-    let user = |revision, user| Op::PutUser(PutUser { name: "gone".into(), revision, user });
-    all.extend([user(0, Some(User { password: "$".into(), ..User::default() })), user(1, None)]);
+    let user = |revision, user| {
+        Op::PutUser(PutUser {
+            name: "gone".into(),
+            revision,
+            user,
+        })
+    };
+    all.extend([
+        user(
+            0,
+            Some(User {
+                password: "$".into(),
+                ..User::default()
+            }),
+        ),
+        user(1, None),
+    ]);
     all.push(send("later", &[&"x".repeat(16 << 10)]));
     all
 }
 
 #[test]
 fn dead_letters_for_a_full_queue_arrive_in_order_once_it_has_space() {
-    for source in [with_rule(), declare("jobs", "", &[]), declare("jobs", "", &[AMQP])] {
+    for source in [
+        with_rule(),
+        declare("jobs", "", &[]),
+        declare("jobs", "", &[AMQP]),
+    ] {
         let mut both = Both::with([target("dead", 1), source]);
         both.publish("abcde");
         both.wait();
-        assert_eq!((both.bodies("dead").as_str(), both.counts()), ("a", [3, 1, 0]));
-        assert_eq!(both.warnings("jobs"), [Warning::CopiesBlocked("queue dead".into(), 3, Blocked::Full)]);
+        assert_eq!(
+            (both.bodies("dead").as_str(), both.counts()),
+            ("a", [3, 1, 0])
+        );
+        assert_eq!(
+            both.warnings("jobs"),
+            [Warning::CopiesBlocked(
+                "queue dead".into(),
+                3,
+                Blocked::Full
+            )]
+        );
         both.run(set_limit("dead", 2));
         both.publish("f"); // the new copy must not take the free place
         both.wait();
-        assert_eq!((both.bodies("dead").as_str(), both.counts()), ("ab", [3, 2, 0]));
+        assert_eq!(
+            (both.bodies("dead").as_str(), both.counts()),
+            ("ab", [3, 2, 0])
+        );
         both.run(set_limit("dead", 9));
         both.wait();
-        assert_eq!((both.bodies("dead").as_str(), both.counts()), ("abcde", [0, 5, 0]));
-        assert!([Table::Outbox, Table::Pending, Table::Pin].iter().all(|table| both.is_empty(*table)));
+        assert_eq!(
+            (both.bodies("dead").as_str(), both.counts()),
+            ("abcde", [0, 5, 0])
+        );
+        assert!(
+            [Table::Outbox, Table::Pending, Table::Pin]
+                .iter()
+                .all(|table| both.is_empty(*table))
+        );
     }
 }
 
@@ -138,7 +256,9 @@ fn dead_letters_for_a_deleted_queue_arrive_once_it_is_recreated() {
 #[test]
 fn unused_queue_is_not_deleted_while_it_has_pending_dead_letters() {
     for (auto_delete, expires_ms) in [(true, 0), (false, 100)] {
-        let Op::DeclareQueue(mut jobs) = declare("jobs", "late", &[]) else { unreachable!() };
+        let Op::DeclareQueue(mut jobs) = declare("jobs", "late", &[]) else {
+            unreachable!()
+        };
         jobs.options.auto_delete = auto_delete;
         jobs.options.expires_ms = expires_ms;
         let mut both = Both::with([target("dead", 9), Op::DeclareQueue(jobs)]);
@@ -149,13 +269,27 @@ fn unused_queue_is_not_deleted_while_it_has_pending_dead_letters() {
             credit: 1,
             ..Attach::default()
         }));
-        let remove = RemoveQueue { name: "jobs".into(), if_empty: true, ..RemoveQueue::default() };
-        assert!(matches!(both.try_run(Op::RemoveQueue(remove)), Err(Refusal::InUse { .. })));
+        let remove = RemoveQueue {
+            name: "jobs".into(),
+            if_empty: true,
+            ..RemoveQueue::default()
+        };
+        assert!(matches!(
+            both.try_run(Op::RemoveQueue(remove)),
+            Err(Refusal::InUse { .. })
+        ));
         let (&consumer, session) = both.naive.consumers.first_key_value().unwrap();
-        both.run(Op::Detach(Detach { consumer, generation: session.generation, ..Detach::default() }));
+        both.run(Op::Detach(Detach {
+            consumer,
+            generation: session.generation,
+            ..Detach::default()
+        }));
         both.wait();
         assert_eq!(both.counts(), [2, 0, 0]);
-        both.run(Op::DeclareExchange(DeclareExchange { name: "late".into(), ..DeclareExchange::default() }));
+        both.run(Op::DeclareExchange(DeclareExchange {
+            name: "late".into(),
+            ..DeclareExchange::default()
+        }));
         both.run(bind("late", "dead", "dead"));
         both.wait();
         assert_eq!(both.bodies("dead"), "ab");
@@ -167,15 +301,26 @@ fn unused_queue_is_not_deleted_while_it_has_pending_dead_letters() {
 fn dead_letters_wait_for_a_missing_exchange_and_binding() {
     let strategy = "x-dead-letter-strategy";
     let policy = "amqp.policy.x-dead-letter-strategy";
-    for labels in [&[][..], &[AMQP, (strategy, "at-least-once")], &[AMQP, (policy, "at-least-once")]] {
+    for labels in [
+        &[][..],
+        &[AMQP, (strategy, "at-least-once")],
+        &[AMQP, (policy, "at-least-once")],
+    ] {
         let mut both = Both::with([target("dead", 9), declare("jobs", "late", labels)]);
         both.publish("ab");
-        both.run(Op::DeclareExchange(DeclareExchange { name: "late".into(), ..DeclareExchange::default() }));
+        both.run(Op::DeclareExchange(DeclareExchange {
+            name: "late".into(),
+            ..DeclareExchange::default()
+        }));
         both.publish("c");
         both.wait();
         assert_eq!(
             both.warnings("jobs"),
-            [Warning::CopiesBlocked("exchange \"late\"".into(), 2, Blocked::Unroutable)]
+            [Warning::CopiesBlocked(
+                "exchange \"late\"".into(),
+                2,
+                Blocked::Unroutable
+            )]
         );
         both.run(bind("late", "dead", "dead"));
         both.wait();
@@ -187,14 +332,23 @@ fn dead_letters_wait_for_a_missing_exchange_and_binding() {
 fn at_most_once_amqp_queue_drops_a_dead_letter_that_matches_no_binding() {
     let mut both = Both::with([declare("jobs", "amq.direct", &[AMQP])]);
     both.publish("ab");
-    assert_eq!((both.counts(), both.warnings("jobs")), ([0, 0, 1], vec![Warning::CopiesDropped(1)]));
+    assert_eq!(
+        (both.counts(), both.warnings("jobs")),
+        ([0, 0, 1], vec![Warning::CopiesDropped(1)])
+    );
 }
 
 #[test]
 fn one_full_queue_in_a_fan_out_neither_delays_nor_duplicates_dead_letters_for_the_others() {
     let binds = ["full", "free"].map(|queue| bind("amq.fanout", queue, ""));
     let mut both = Both::with(
-        [target("full", 1), target("free", 9), declare("jobs", "amq.fanout", &[])].into_iter().chain(binds),
+        [
+            target("full", 1),
+            target("free", 9),
+            declare("jobs", "amq.fanout", &[]),
+        ]
+        .into_iter()
+        .chain(binds),
     );
     both.publish("abcd");
     assert_eq!([both.bodies("full"), both.bodies("free")], ["a", "abc"]);
@@ -205,15 +359,25 @@ fn one_full_queue_in_a_fan_out_neither_delays_nor_duplicates_dead_letters_for_th
 
 #[test]
 fn forwarding_resumes_when_another_user_recreates_a_deleted_users_rule() {
-    let update = |forward| Op::UpdateSub(UpdateSub { queue: "jobs".into(), forward, ..UpdateSub::default() });
+    let update = |forward| {
+        Op::UpdateSub(UpdateSub {
+            queue: "jobs".into(),
+            forward,
+            ..UpdateSub::default()
+        })
+    };
     let mut both = Both::with([target("dead", 9)]);
-    ["old", "new"].into_iter().for_each(|name| both.set_user(name, true));
+    ["old", "new"]
+        .into_iter()
+        .for_each(|name| both.set_user(name, true));
     both.run_as("old", with_rule());
     both.set_user("old", false);
     both.publish("abc");
     both.wait();
     assert_eq!(both.counts(), [2, 0, 0]);
-    [Forward::default(), to_dead()].into_iter().for_each(|rule| both.run_as("new", update(rule)));
+    [Forward::default(), to_dead()]
+        .into_iter()
+        .for_each(|rule| both.run_as("new", update(rule)));
     both.wait();
     assert_eq!(both.bodies("dead"), "ab");
 }
@@ -221,11 +385,19 @@ fn forwarding_resumes_when_another_user_recreates_a_deleted_users_rule() {
 #[test]
 fn dead_lettering_resumes_when_an_authorized_user_redeclares_the_queue_or_binding() {
     for (again, warning) in [
-        (declare("jobs", "amq.fanout", &[AMQP]), ("jobs", Warning::DeadLetterStopped("amq.fanout".into()))),
-        (bind("amq.fanout", "dead", ""), ("dead", Warning::BindingStopped("amq.fanout".into()))),
+        (
+            declare("jobs", "amq.fanout", &[AMQP]),
+            ("jobs", Warning::DeadLetterStopped("amq.fanout".into())),
+        ),
+        (
+            bind("amq.fanout", "dead", ""),
+            ("dead", Warning::BindingStopped("amq.fanout".into())),
+        ),
     ] {
         let mut both = Both::with([target("dead", 9), bind("amq.fanout", "dead", "")]);
-        ["old", "new"].into_iter().for_each(|name| both.set_user(name, true));
+        ["old", "new"]
+            .into_iter()
+            .for_each(|name| both.set_user(name, true));
         both.run_as("old", again.clone());
         both.run(declare("jobs", "amq.fanout", &[AMQP])); // no effect if it exists
         both.run(both.put_user("old", Some(Vec::new())));
@@ -242,16 +414,23 @@ fn dead_lettering_resumes_when_an_authorized_user_redeclares_the_queue_or_bindin
 
 #[test]
 fn admin_who_deletes_a_user_becomes_the_owner_of_that_users_bindings() {
-    let raise = quorate_machine::command::RaiseVersion { to: quorate_machine::FORMAT_VERSION };
+    let raise = quorate_machine::command::RaiseVersion {
+        to: quorate_machine::FORMAT_VERSION,
+    };
     let mut both = Both::with([Op::RaiseVersion(raise), target("dead", 9)]);
-    ["app", "first", "second", "root"].into_iter().for_each(|name| both.set_user(name, true));
+    ["app", "first", "second", "root"]
+        .into_iter()
+        .for_each(|name| both.set_user(name, true));
     both.run_as("app", declare("jobs", "amq.fanout", &[]));
     both.run_as("app", bind("amq.fanout", "dead", ""));
     both.run_as("first", both.put_user("app", None));
     both.publish("ab");
     both.run_as("second", both.put_user("first", None));
     both.publish("c");
-    assert_eq!((both.bodies("dead").as_str(), both.warnings("dead")), ("ab", vec![]));
+    assert_eq!(
+        (both.bodies("dead").as_str(), both.warnings("dead")),
+        ("ab", vec![])
+    );
     both.run(both.put_user("second", Some(Vec::new())));
     both.publish("d");
     assert_eq!(both.counts(), [1, 2, 0]);
@@ -267,24 +446,35 @@ fn publish_is_refused_while_a_binding_is_stopped_because_its_owner_lost_permissi
     };
     let mut both = Both::with([target("pay", 9)]);
     both.set_user("root", true);
-    both.run(
-        both.put_user(
-            "ops",
-            Some(vec![grant("amq.*", Permission::Consume), grant("pay", Permission::Manage)]),
-        ),
-    );
+    both.run(both.put_user(
+        "ops",
+        Some(vec![
+            grant("amq.*", Permission::Consume),
+            grant("pay", Permission::Manage),
+        ]),
+    ));
     both.run_as("ops", bind("amq.fanout", "pay", ""));
     both.run(send("amq.fanout", &["a"]));
     both.run(both.put_user("ops", Some(vec![grant("*", Permission::Consume)])));
-    let Op::Transact(tolerant) = send("amq.fanout", &["b"]) else { panic!("a publish is a transaction") };
-    let strict = Op::from(Transact { tolerance: Tolerance::Unroutable.into(), ..tolerant.clone() });
-    assert_eq!(both.try_run(strict.clone()), Err(Refusal::Stopped("pay".into())));
+    let Op::Transact(tolerant) = send("amq.fanout", &["b"]) else {
+        panic!("a publish is a transaction")
+    };
+    let strict = Op::from(Transact {
+        tolerance: Tolerance::Unroutable.into(),
+        ..tolerant.clone()
+    });
+    assert_eq!(
+        both.try_run(strict.clone()),
+        Err(Refusal::Stopped("pay".into()))
+    );
     both.run(target("other", 9));
     both.run(bind("amq.fanout", "other", ""));
     assert_eq!(both.try_run(strict), Err(Refusal::Stopped("pay".into())));
     assert_eq!([both.bodies("pay"), both.bodies("other")], ["a", ""]);
 
-    let Ok(Reply::Transacted(done)) = both.try_run(Op::from(tolerant)) else { panic!("it commits") };
+    let Ok(Reply::Transacted(done)) = both.try_run(Op::from(tolerant)) else {
+        panic!("it commits")
+    };
     assert_eq!(done.rejected, [0]);
     assert_eq!([both.bodies("pay"), both.bodies("other")], ["a", "b"]);
 }
@@ -308,7 +498,10 @@ fn dead_letter_routing_works_while_any_user_who_declared_it_still_has_permission
 fn purging_a_queue_discards_its_pending_dead_letters_but_not_later_ones() {
     let mut both = Both::with([declare("jobs", "", &[])]);
     both.publish("abc");
-    both.run(Op::Purge(Purge { namespace: String::new(), name: "jobs".into() }));
+    both.run(Op::Purge(Purge {
+        namespace: String::new(),
+        name: "jobs".into(),
+    }));
     both.publish("de");
     both.wait();
     both.run(target("dead", 9));
@@ -326,18 +519,34 @@ fn deleting_a_queue_forwards_pending_dead_letters_that_fit_the_target_and_drops_
     assert_eq!(both.bodies("dead"), "ab");
     both.run(delete("dead"));
     both.wait();
-    assert!([Table::Outbox, Table::Pin, Table::Body].iter().all(|table| both.is_empty(*table)));
+    assert!(
+        [Table::Outbox, Table::Pin, Table::Body]
+            .iter()
+            .all(|table| both.is_empty(*table))
+    );
 }
 
 #[test]
 fn retargeting_a_deleted_users_forwarding_rule_does_not_redirect_pending_dead_letters() {
     let mut both = Both::with([target("dead", 9), target("other", 9)]);
-    ["new", "old"].into_iter().for_each(|name| both.set_user(name, true));
+    ["new", "old"]
+        .into_iter()
+        .for_each(|name| both.set_user(name, true));
     both.run_as("old", with_rule());
     both.set_user("old", false);
     both.publish("ab");
-    let forward = Forward { dropped: "other".into(), ..Forward::default() };
-    both.run_as("new", Op::UpdateSub(UpdateSub { queue: "jobs".into(), forward, ..UpdateSub::default() }));
+    let forward = Forward {
+        dropped: "other".into(),
+        ..Forward::default()
+    };
+    both.run_as(
+        "new",
+        Op::UpdateSub(UpdateSub {
+            queue: "jobs".into(),
+            forward,
+            ..UpdateSub::default()
+        }),
+    );
     both.publish("c");
     both.wait();
     assert_eq!([both.bodies("dead"), both.bodies("other")], ["", "b"]);
@@ -348,28 +557,54 @@ fn retargeting_a_deleted_users_forwarding_rule_does_not_redirect_pending_dead_le
 fn redeclaring_a_queue_changes_its_dead_letter_exchange_only_with_the_replace_flag() {
     let mut both = Both::with([target("dead", 9), declare("jobs", "amq.direct", &[AMQP])]);
     both.publish("ab");
-    let Op::DeclareQueue(other) = declare("jobs", "", &[AMQP]) else { unreachable!() };
+    let Op::DeclareQueue(other) = declare("jobs", "", &[AMQP]) else {
+        unreachable!()
+    };
     both.run(Op::DeclareQueue(other.clone()));
     both.publish("c");
-    both.run(Op::DeclareQueue(DeclareQueue { replace: true, ..other }));
+    both.run(Op::DeclareQueue(DeclareQueue {
+        replace: true,
+        ..other
+    }));
     both.publish("d");
-    assert_eq!((both.bodies("dead").as_str(), both.counts()), ("c", [0, 1, 2]));
+    assert_eq!(
+        (both.bodies("dead").as_str(), both.counts()),
+        ("c", [0, 1, 2])
+    );
 }
 
 #[test]
 fn dead_letter_with_an_oversized_routing_key_does_not_block_later_ones() {
-    let dead_letter = Some(DeadLetter { exchange: "amq.fanout".into(), routing_key: None });
-    let options = QueueOptions { dead_letter, ..QueueOptions::default() };
+    let dead_letter = Some(DeadLetter {
+        exchange: "amq.fanout".into(),
+        routing_key: None,
+    });
+    let options = QueueOptions {
+        dead_letter,
+        ..QueueOptions::default()
+    };
     let jobs = Op::DeclareQueue(DeclareQueue {
         create: limited("jobs", 1, OnFull::DropOldest),
         options,
         replace: false,
     });
     let mut both = Both::with([target("dead", 9), bind("amq.fanout", "dead", ""), jobs]);
-    let headers = vec![Header { name: "quorate-routing-key".into(), value: "é".repeat(200).into() }];
-    let (lengths, messages) =
-        Publish::pack(&[Message { headers, body: "a".into(), ..Message::default() }.encode_to_vec()]);
-    both.run(Op::Publish(Publish { queue: "jobs".into(), lengths, messages, ..Publish::default() }));
+    let headers = vec![Header {
+        name: "quorate-routing-key".into(),
+        value: "é".repeat(200).into(),
+    }];
+    let (lengths, messages) = Publish::pack(&[Message {
+        headers,
+        body: "a".into(),
+        ..Message::default()
+    }
+    .encode_to_vec()]);
+    both.run(Op::Publish(Publish {
+        queue: "jobs".into(),
+        lengths,
+        messages,
+        ..Publish::default()
+    }));
     both.publish("bc");
     assert_eq!(both.bodies("dead"), "ab");
 }

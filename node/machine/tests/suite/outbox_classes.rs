@@ -2,8 +2,8 @@
 
 use prost::Message as _;
 use quorate_machine::command::{
-    Bind, Binding, CreateQueue, DeclareExchange, Exchange, ExchangeKind, Forward, HeaderRule, OnFull, Op,
-    Publish, Retain,
+    Bind, Binding, CreateQueue, DeclareExchange, Exchange, ExchangeKind, Forward, HeaderRule,
+    OnFull, Op, Publish, Retain,
 };
 use quorate_machine::message::{Header, Message};
 use quorate_machine::read::Warning;
@@ -15,41 +15,89 @@ use crate::outbox::{AMQP, declare, limited, target};
 
 /// `jobs` holds one message, and dead-letters the one before with that message's own routing key.
 pub fn jobs(exchange: &str, labels: &[(&str, &str)]) -> Op {
-    let Op::DeclareQueue(mut jobs) = declare("jobs", exchange, labels) else { unreachable!() };
-    jobs.options.dead_letter.as_mut().expect("it has one").routing_key = None;
+    let Op::DeclareQueue(mut jobs) = declare("jobs", exchange, labels) else {
+        unreachable!()
+    };
+    jobs.options
+        .dead_letter
+        .as_mut()
+        .expect("it has one")
+        .routing_key = None;
     Op::DeclareQueue(jobs)
 }
 
 pub fn publish(messages: impl IntoIterator<Item = Message>) -> Op {
-    let (lengths, messages) =
-        Publish::pack(&messages.into_iter().map(|one| one.encode_to_vec()).collect::<Vec<_>>());
-    Op::Publish(Publish { queue: "jobs".into(), lengths, messages, ..Publish::default() })
+    let (lengths, messages) = Publish::pack(
+        &messages
+            .into_iter()
+            .map(|one| one.encode_to_vec())
+            .collect::<Vec<_>>(),
+    );
+    Op::Publish(Publish {
+        queue: "jobs".into(),
+        lengths,
+        messages,
+        ..Publish::default()
+    })
 }
 
 pub fn with_header(name: &str, value: &str, body: char) -> Message {
-    let headers = vec![Header { name: name.into(), value: value.to_owned().into() }];
-    Message { headers, body: body.to_string().into(), ..Message::default() }
+    let headers = vec![Header {
+        name: name.into(),
+        value: value.to_owned().into(),
+    }];
+    Message {
+        headers,
+        body: body.to_string().into(),
+        ..Message::default()
+    }
 }
 
 /// Publishes each letter with a header that says whether it is `upper` or `lower` case.
 fn letters(both: &mut Both, header: &str, bodies: &str) {
     for body in bodies.chars() {
-        both.run(publish([with_header(header, if body.is_uppercase() { "upper" } else { "lower" }, body)]));
+        both.run(publish([with_header(
+            header,
+            if body.is_uppercase() {
+                "upper"
+            } else {
+                "lower"
+            },
+            body,
+        )]));
     }
 }
 
 pub const KEY: &str = "quorate-routing-key";
 
 fn by_header(case: &str) -> Op {
-    let headers = vec![HeaderRule { name: "case".into(), value: Some(case.into()) }];
-    let binding =
-        Binding { source: "amq.headers".into(), target: case.into(), headers, ..Binding::default() };
-    Op::Bind(Bind { binding, ..Bind::default() })
+    let headers = vec![HeaderRule {
+        name: "case".into(),
+        value: Some(case.into()),
+    }];
+    let binding = Binding {
+        source: "amq.headers".into(),
+        target: case.into(),
+        headers,
+        ..Binding::default()
+    };
+    Op::Bind(Bind {
+        binding,
+        ..Bind::default()
+    })
 }
 
 fn exchange(name: &str, kind: ExchangeKind, alternate: &str) -> Op {
-    let exchange = Exchange { kind: kind.into(), alternate: alternate.into(), ..Exchange::default() };
-    Op::DeclareExchange(DeclareExchange { name: name.into(), exchange, ..DeclareExchange::default() })
+    let exchange = Exchange {
+        kind: kind.into(),
+        alternate: alternate.into(),
+        ..Exchange::default()
+    };
+    Op::DeclareExchange(DeclareExchange {
+        name: name.into(),
+        exchange,
+        ..DeclareExchange::default()
+    })
 }
 
 #[test]
@@ -59,42 +107,82 @@ fn unroutable_dead_letters_keep_their_order_and_do_not_delay_routable_ones() {
         "amq.headers" => vec![target(case, 9), by_header(case)],
         _ => vec![target(case, 9), bind("amq.direct", case, case)],
     };
-    for (name, header) in [("amq.direct", KEY), ("", KEY), ("front", KEY), ("amq.headers", "case")] {
-        let mut both = Both::with([exchange("front", ExchangeKind::Direct, "amq.direct"), jobs(name, &[])]);
+    for (name, header) in [
+        ("amq.direct", KEY),
+        ("", KEY),
+        ("front", KEY),
+        ("amq.headers", "case"),
+    ] {
+        let mut both = Both::with([
+            exchange("front", ExchangeKind::Direct, "amq.direct"),
+            jobs(name, &[]),
+        ]);
         route(name, "lower").into_iter().for_each(|op| both.run(op));
         letters(&mut both, header, "AaBbC");
         both.wait();
-        assert_eq!((both.bodies("lower").as_str(), both.counts()), ("ab", [2, 2, 0]), "{name}");
+        assert_eq!(
+            (both.bodies("lower").as_str(), both.counts()),
+            ("ab", [2, 2, 0]),
+            "{name}"
+        );
         let key = if header == KEY { "upper" } else { "jobs" };
         let to = format!("exchange {name:?} with the routing key {key:?}");
-        assert_eq!(both.warnings("jobs"), [Warning::CopiesBlocked(to, 2, Blocked::Unroutable)]);
+        assert_eq!(
+            both.warnings("jobs"),
+            [Warning::CopiesBlocked(to, 2, Blocked::Unroutable)]
+        );
         route(name, "upper").into_iter().for_each(|op| both.run(op));
         letters(&mut both, header, "cd"); // C is routable at once, but must wait for A and B
         both.wait();
-        assert_eq!([both.bodies("upper"), both.bodies("lower")], ["ABC", "abc"], "{name}");
-        assert!([Table::Outbox, Table::Pending, Table::Pin].iter().all(|table| both.is_empty(*table)));
+        assert_eq!(
+            [both.bodies("upper"), both.bodies("lower")],
+            ["ABC", "abc"],
+            "{name}"
+        );
+        assert!(
+            [Table::Outbox, Table::Pending, Table::Pin]
+                .iter()
+                .all(|table| both.is_empty(*table))
+        );
     }
 }
 
 #[test]
 fn new_header_binding_receives_matching_pending_dead_letters_in_order() {
-    let mut both = Both::with([target("lower", 9), target("pay", 9), jobs("amq.headers", &[])]);
+    let mut both = Both::with([
+        target("lower", 9),
+        target("pay", 9),
+        jobs("amq.headers", &[]),
+    ]);
     both.run(by_header("lower"));
     let send = |both: &mut Both, case, kind, body| {
         let mut message = with_header("case", case, body);
-        message.headers.extend(with_header("kind", kind, body).headers);
+        message
+            .headers
+            .extend(with_header("kind", kind, body).headers);
         both.run(publish([message]));
     };
-    for (case, kind, body) in [("x", "ship", '-'), ("x", "pay", 'A'), ("y", "ship", '-'), ("x", "pay", 'B')] {
+    for (case, kind, body) in [
+        ("x", "ship", '-'),
+        ("x", "pay", 'A'),
+        ("y", "ship", '-'),
+        ("x", "pay", 'B'),
+    ] {
         send(&mut both, case, kind, body);
     }
     both.wait();
     let to = r#"exchange "amq.headers" with the routing key "jobs""#;
-    assert_eq!(both.warnings("jobs"), [Warning::CopiesBlocked(to.into(), 3, Blocked::Unroutable)]);
-    let Op::Bind(mut pay) = by_header("pay") else { unreachable!() };
+    assert_eq!(
+        both.warnings("jobs"),
+        [Warning::CopiesBlocked(to.into(), 3, Blocked::Unroutable)]
+    );
+    let Op::Bind(mut pay) = by_header("pay") else {
+        unreachable!()
+    };
     pay.binding.headers[0].name = "kind".into();
     both.run(Op::Bind(pay));
-    "CD".chars().for_each(|body| send(&mut both, "x", "pay", body));
+    "CD".chars()
+        .for_each(|body| send(&mut both, "x", "pay", body));
     both.wait();
     assert_eq!((both.bodies("pay").as_str(), both.counts()[0]), ("ABC", 2));
 }
@@ -104,7 +192,9 @@ fn unauthorized_binding_does_not_delay_an_authorized_binding_to_the_same_queue()
     let mut both = Both::with([target("all", 9), target("dead", 9), jobs("amq.topic", &[])]);
     both.run(bind("amq.topic", "all", "#"));
     both.run(bind("amq.topic", "dead", "lower"));
-    ["root", "app"].into_iter().for_each(|name| both.set_user(name, true));
+    ["root", "app"]
+        .into_iter()
+        .for_each(|name| both.set_user(name, true));
     both.run_as("app", bind("amq.topic", "dead", "upper"));
     both.run(both.put_user("app", Some(Vec::new())));
     letters(&mut both, KEY, "AaBbC");
@@ -113,7 +203,10 @@ fn unauthorized_binding_does_not_delay_an_authorized_binding_to_the_same_queue()
     both.set_user("app", true);
     letters(&mut both, KEY, "D");
     both.wait();
-    assert_eq!([both.bodies("all"), both.bodies("dead")], ["AaBbC", "abABC"]);
+    assert_eq!(
+        [both.bodies("all"), both.bodies("dead")],
+        ["AaBbC", "abABC"]
+    );
 }
 
 #[test]
@@ -128,7 +221,11 @@ fn dead_letters_with_different_keys_keep_their_order_while_the_exchange_has_no_b
 
 #[test]
 fn at_most_once_dead_letters_older_than_their_exchange_are_kept_until_a_binding_matches() {
-    let mut both = Both::with([target("lower", 9), target("upper", 9), jobs("late", &[AMQP])]);
+    let mut both = Both::with([
+        target("lower", 9),
+        target("upper", 9),
+        jobs("late", &[AMQP]),
+    ]);
     letters(&mut both, KEY, "AaBC");
     both.run(exchange("late", ExchangeKind::Direct, ""));
     both.run(bind("late", "lower", "lower"));
@@ -142,7 +239,11 @@ fn at_most_once_dead_letters_older_than_their_exchange_are_kept_until_a_binding_
 
 /// The owner of the binding to `stopped` has lost its grants, and "ab" were dead-lettered since.
 fn with_stopped_binding(source: &str) -> Both {
-    let mut both = Both::with([target("works", 9), target("stopped", 9), jobs("amq.fanout", &[AMQP])]);
+    let mut both = Both::with([
+        target("works", 9),
+        target("stopped", 9),
+        jobs("amq.fanout", &[AMQP]),
+    ]);
     both.run(bind("amq.fanout", "works", ""));
     both.run(exchange("inner", ExchangeKind::Fanout, ""));
     let binding = Binding {
@@ -151,8 +252,13 @@ fn with_stopped_binding(source: &str) -> Both {
         to_exchange: true,
         ..Binding::default()
     };
-    both.run(Op::Bind(Bind { binding, ..Bind::default() }));
-    ["root", "app"].into_iter().for_each(|name| both.set_user(name, true));
+    both.run(Op::Bind(Bind {
+        binding,
+        ..Bind::default()
+    }));
+    ["root", "app"]
+        .into_iter()
+        .for_each(|name| both.set_user(name, true));
     both.run_as("app", bind(source, "stopped", ""));
     both.run(both.put_user("app", Some(Vec::new())));
     both.publish("abc");
@@ -160,7 +266,11 @@ fn with_stopped_binding(source: &str) -> Both {
     assert_eq!([both.bodies("works"), both.bodies("stopped")], ["ab", ""]);
     assert_eq!(
         both.warnings("jobs"),
-        [Warning::CopiesBlocked("queue stopped".into(), 2, Blocked::NotPermitted)]
+        [Warning::CopiesBlocked(
+            "queue stopped".into(),
+            2,
+            Blocked::NotPermitted
+        )]
     );
     both
 }
@@ -172,31 +282,61 @@ fn binding_delivers_pending_dead_letters_in_order_once_its_owner_regains_permiss
         both.set_user("app", true);
         both.publish("d");
         both.wait();
-        assert_eq!([both.bodies("works"), both.bodies("stopped")], ["abc", "abc"]);
+        assert_eq!(
+            [both.bodies("works"), both.bodies("stopped")],
+            ["abc", "abc"]
+        );
     }
 }
 
 #[test]
 fn removing_an_unauthorized_binding_drops_its_pending_dead_letters() {
     let mut both = with_stopped_binding("amq.fanout");
-    let Op::Bind(stopped) = bind("amq.fanout", "stopped", "") else { unreachable!() };
-    both.run(Op::Bind(Bind { remove: true, ..stopped }));
+    let Op::Bind(stopped) = bind("amq.fanout", "stopped", "") else {
+        unreachable!()
+    };
+    both.run(Op::Bind(Bind {
+        remove: true,
+        ..stopped
+    }));
     both.wait();
-    assert_eq!((both.bodies("stopped").as_str(), both.counts()), ("", [0, 2, 2]));
+    assert_eq!(
+        (both.bodies("stopped").as_str(), both.counts()),
+        ("", [0, 2, 2])
+    );
 }
 
 #[test]
 fn keyless_dead_letter_for_a_compacted_queue_does_not_delay_keyed_ones() {
-    let forward = Forward { dropped: "dead".into(), ..Forward::default() };
-    let with_rule = Op::CreateQueue(CreateQueue { forward, ..limited("jobs", 1, OnFull::DropOldest) });
+    let forward = Forward {
+        dropped: "dead".into(),
+        ..Forward::default()
+    };
+    let with_rule = Op::CreateQueue(CreateQueue {
+        forward,
+        ..limited("jobs", 1, OnFull::DropOldest)
+    });
     for source in [with_rule, declare("jobs", "", &[])] {
-        let mut dead = CreateQueue { name: "dead".into(), ..CreateQueue::default() };
-        dead.queue.retain = Retain { latest_per_key: true, ..Retain::default() };
+        let mut dead = CreateQueue {
+            name: "dead".into(),
+            ..CreateQueue::default()
+        };
+        dead.queue.retain = Retain {
+            latest_per_key: true,
+            ..Retain::default()
+        };
         let mut both = Both::with([Op::CreateQueue(dead), source]);
         for (key, body) in [("", "a"), ("1", "b"), ("", "c"), ("2", "d"), ("", "e")] {
-            both.run(publish([Message { key: key.into(), body: body.into(), ..Message::default() }]));
+            both.run(publish([Message {
+                key: key.into(),
+                body: body.into(),
+                ..Message::default()
+            }]));
         }
         both.wait();
-        assert_eq!((both.bodies("dead").as_str(), both.counts()), ("bd", [2, 2, 0]));
+        assert_eq!(
+            (both.bodies("dead").as_str(), both.counts()),
+            ("bd", [2, 2, 0])
+        );
     }
 }

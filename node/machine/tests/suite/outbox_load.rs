@@ -16,31 +16,53 @@ use crate::exchanges::bind;
 use crate::outbox_classes::{self, KEY, jobs, with_header};
 
 fn plain(name: &str) -> Op {
-    Op::CreateQueue(CreateQueue { name: name.into(), ..CreateQueue::default() })
+    Op::CreateQueue(CreateQueue {
+        name: name.into(),
+        ..CreateQueue::default()
+    })
 }
 
 fn expiring() -> QueueSettings {
-    QueueSettings { ttl_ms: 50, ..QueueSettings::default() }
+    QueueSettings {
+        ttl_ms: 50,
+        ..QueueSettings::default()
+    }
 }
 
 fn ring(max_length: u64) -> QueueSettings {
-    QueueSettings { max_length, on_full: OnFull::DropOldest.into(), ..QueueSettings::default() }
+    QueueSettings {
+        max_length,
+        on_full: OnFull::DropOldest.into(),
+        ..QueueSettings::default()
+    }
 }
 
 /// Its dead letters have the routing key `{name}-dead`.
 fn source(name: &str, queue: QueueSettings, exchange: &str) -> Op {
-    let dead_letter =
-        Some(DeadLetter { exchange: exchange.into(), routing_key: Some(format!("{name}-dead")) });
-    let create = CreateQueue { name: name.into(), queue, ..CreateQueue::default() };
+    let dead_letter = Some(DeadLetter {
+        exchange: exchange.into(),
+        routing_key: Some(format!("{name}-dead")),
+    });
+    let create = CreateQueue {
+        name: name.into(),
+        queue,
+        ..CreateQueue::default()
+    };
     Op::DeclareQueue(DeclareQueue {
         create,
-        options: QueueOptions { dead_letter, ..QueueOptions::default() },
+        options: QueueOptions {
+            dead_letter,
+            ..QueueOptions::default()
+        },
         replace: false,
     })
 }
 
 fn world(ops: Vec<Op>) -> World {
-    let mut world = World { unchecked: true, ..World::new() };
+    let mut world = World {
+        unchecked: true,
+        ..World::new()
+    };
     assert!(world.entry(ops).iter().all(Result::is_ok));
     world
 }
@@ -74,10 +96,20 @@ fn queue_with_too_many_pending_dead_letters_rejects_publishes_and_loses_no_messa
             Ok(_) => confirmed += 4000,
             Err(refusal) => break refusal,
         }
-        assert!(confirmed < 2 * PENDING_COPIES_MAX, "there is no backpressure");
+        assert!(
+            confirmed < 2 * PENDING_COPIES_MAX,
+            "there is no backpressure"
+        );
     };
-    assert!(matches!(refusal, Refusal::CopiesPending { messages, .. } if messages == confirmed - 1));
-    assert_eq!(to("jobs", &["x"]).precheck(&world.store).expect("memory works"), Some(refusal));
+    assert!(
+        matches!(refusal, Refusal::CopiesPending { messages, .. } if messages == confirmed - 1)
+    );
+    assert_eq!(
+        to("jobs", &["x"])
+            .precheck(&world.store)
+            .expect("memory works"),
+        Some(refusal)
+    );
     world
         .entry(vec![to("other", &["x"]), plain("jobs-dead")])
         .into_iter()
@@ -90,7 +122,12 @@ fn queue_with_too_many_pending_dead_letters_rejects_publishes_and_loses_no_messa
 #[test]
 fn dead_letter_backlog_of_one_queue_does_not_delay_the_dead_letters_of_another() {
     let sources = [source("jobs", ring(1), ""), source("small", ring(1), "")];
-    let world = &mut world([plain("jobs-dead"), plain("small-dead")].into_iter().chain(sources).collect());
+    let world = &mut world(
+        [plain("jobs-dead"), plain("small-dead")]
+            .into_iter()
+            .chain(sources)
+            .collect(),
+    );
     (0..5).for_each(|_| drop(world.publish(&["x"; 4000])));
     world.one(to("small", &["a", "b"])).expect("it is valid");
     assert_eq!(stat(world, "small-dead").length, 1);
@@ -99,10 +136,15 @@ fn dead_letter_backlog_of_one_queue_does_not_delay_the_dead_letters_of_another()
 
 #[test]
 fn unroutable_dead_letters_are_retried_less_often_when_they_have_many_routing_keys() {
-    for (keys, is_due) in [(OUTBOXES_AT_FULL_RATE, true), (OUTBOXES_AT_FULL_RATE + 1, false)] {
+    for (keys, is_due) in [
+        (OUTBOXES_AT_FULL_RATE, true),
+        (OUTBOXES_AT_FULL_RATE + 1, false),
+    ] {
         let world = &mut world(vec![jobs("", &[])]);
         let messages = (0..=keys).map(|key| with_header(KEY, &key.to_string(), 'x'));
-        world.one(outbox_classes::publish(messages)).expect("it is valid");
+        world
+            .one(outbox_classes::publish(messages))
+            .expect("it is valid");
         (0..2).for_each(|_| assert!(settle(world) < 2 * ENTRY_ROWS));
         assert_eq!(world.after(OUTBOX_RETRY_MS_MAX).is_due(), is_due);
     }
@@ -110,31 +152,60 @@ fn unroutable_dead_letters_are_retried_less_often_when_they_have_many_routing_ke
 
 #[test]
 fn pending_dead_letters_count_against_the_byte_quota_but_can_still_be_forwarded() {
-    let quotas = Some(Quotas { bytes: 100_000, ..Quotas::default() });
-    let quota = Op::PutNamespace(PutNamespace { name: "default".into(), revision: 1, quotas });
+    let quotas = Some(Quotas {
+        bytes: 100_000,
+        ..Quotas::default()
+    });
+    let quota = Op::PutNamespace(PutNamespace {
+        name: "default".into(),
+        revision: 1,
+        quotas,
+    });
     let world = &mut world(vec![quota, source("jobs", expiring(), "")]);
     let body = "x".repeat(60_000);
     world.publish(&[&body]);
     settle(world);
     assert_eq!((world.stat().length, world.stat().pending_copies), (0, 1));
-    assert!(matches!(world.one(to("jobs", &[&body])), Err(Refusal::QuotaReached { .. })));
+    assert!(matches!(
+        world.one(to("jobs", &[&body])),
+        Err(Refusal::QuotaReached { .. })
+    ));
     world.one(plain("jobs-dead")).expect("the name is free");
     settle(world);
     assert_eq!(stat(world, "jobs-dead").length, 1);
-    assert!(read::namespace(&world.store, "default").expect("it exists").bytes < 61_000);
+    assert!(
+        read::namespace(&world.store, "default")
+            .expect("it exists")
+            .bytes
+            < 61_000
+    );
 }
 
 #[test]
 fn binding_that_unblocks_pending_dead_letters_is_accepted_despite_a_full_byte_quota() {
-    let world = &mut world(vec![source("jobs", expiring(), "amq.fanout"), plain("dead")]);
+    let world = &mut world(vec![
+        source("jobs", expiring(), "amq.fanout"),
+        plain("dead"),
+    ]);
     world.publish(&[&"x".repeat(1000)[..]; 4]);
     settle(world);
-    let bytes = read::namespace(&world.store, "default").expect("it exists").bytes;
-    let quotas = Some(Quotas { bytes, ..Quotas::default() });
+    let bytes = read::namespace(&world.store, "default")
+        .expect("it exists")
+        .bytes;
+    let quotas = Some(Quotas {
+        bytes,
+        ..Quotas::default()
+    });
     world
-        .one(Op::PutNamespace(PutNamespace { name: "default".into(), revision: 1, quotas }))
+        .one(Op::PutNamespace(PutNamespace {
+            name: "default".into(),
+            revision: 1,
+            quotas,
+        }))
         .expect("a quota");
-    world.one(bind("amq.fanout", "dead", "")).expect("the binding is accepted");
+    world
+        .one(bind("amq.fanout", "dead", ""))
+        .expect("the binding is accepted");
     settle(world);
     assert!(stat(world, "dead").length > 0);
 }
@@ -143,17 +214,29 @@ fn binding_that_unblocks_pending_dead_letters_is_accepted_despite_a_full_byte_qu
 fn dead_letter_reaches_every_queue_of_a_large_fan_out_in_bounded_steps() {
     for (queues, bytes) in [(40, 2 << 20), (600, 10)] {
         let names: Vec<String> = (0..queues).map(|number| format!("q{number}")).collect();
-        let targets = names.iter().flat_map(|name| [plain(name), bind("amq.fanout", name, "")]);
-        let world = &mut world(targets.chain([source("jobs", expiring(), "amq.fanout")]).collect());
+        let targets = names
+            .iter()
+            .flat_map(|name| [plain(name), bind("amq.fanout", name, "")]);
+        let world = &mut world(
+            targets
+                .chain([source("jobs", expiring(), "amq.fanout")])
+                .collect(),
+        );
         world.publish(&[&"x".repeat(bytes)]);
         assert!(settle(world) < COMMAND_ROWS_MAX + ENTRY_ROWS);
-        assert!(names.iter().all(|name| stat(world, name).length == 1), "{queues} queues");
+        assert!(
+            names.iter().all(|name| stat(world, name).length == 1),
+            "{queues} queues"
+        );
     }
 }
 
 #[test]
 fn dead_letters_left_pending_by_format_5_survive_the_upgrade() {
-    let forward = Forward { dropped: "dead".into(), ..Forward::default() };
+    let forward = Forward {
+        dropped: "dead".into(),
+        ..Forward::default()
+    };
     let jobs = Op::CreateQueue(CreateQueue {
         name: "jobs".into(),
         queue: ring(1),
@@ -161,8 +244,17 @@ fn dead_letters_left_pending_by_format_5_survive_the_upgrade() {
         ..CreateQueue::default()
     });
     let world = &mut World::new();
-    for op in [plain("dead"), jobs, to("jobs", &["x"; 4000]), to("jobs", &["x"; 4000])] {
-        let batch = Batch { format_version: 5, time_ms: 1, commands: vec![op.into()] };
+    for op in [
+        plain("dead"),
+        jobs,
+        to("jobs", &["x"; 4000]),
+        to("jobs", &["x"; 4000]),
+    ] {
+        let batch = Batch {
+            format_version: 5,
+            time_ms: 1,
+            commands: vec![op.into()],
+        };
         apply(&mut world.store, &batch.encode()).expect("memory works");
     }
     let before = stat(world, "dead").length;

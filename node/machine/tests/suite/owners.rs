@@ -5,9 +5,9 @@ use bytes::Bytes;
 use prost::Message as _;
 use quorate_machine::MemoryStore;
 use quorate_machine::command::{
-    Act, Actor, Batch, Caller, Command, Condition, CreateQueue, Forward, Grant, OnFull, Op, Permission,
-    Publish, PublishTo, Put, PutUser, QueueSettings, Require, RequireVersion, Resource, Transact, UpdateSub,
-    User,
+    Act, Actor, Batch, Caller, Command, Condition, CreateQueue, Forward, Grant, OnFull, Op,
+    Permission, Publish, PublishTo, Put, PutUser, QueueSettings, Require, RequireVersion, Resource,
+    Transact, UpdateSub, User,
 };
 use quorate_machine::message::{Header, Message};
 use quorate_machine::read::{self, Warning};
@@ -27,15 +27,35 @@ struct Both {
 
 impl Both {
     fn new(version: u32) -> Self {
-        let mut both = Self { store: MemoryStore::new(), naive: Naive::default(), version };
-        let grants = vec![Grant { namespace: "*".into(), ..grant(Permission::Admin, "*") }];
-        let user = Some(User { password: "$".into(), grants, ..User::default() });
-        both.run(Op::PutUser(PutUser { name: "ada".into(), revision: 0, user })).expect("the first user");
+        let mut both = Self {
+            store: MemoryStore::new(),
+            naive: Naive::default(),
+            version,
+        };
+        let grants = vec![Grant {
+            namespace: "*".into(),
+            ..grant(Permission::Admin, "*")
+        }];
+        let user = Some(User {
+            password: "$".into(),
+            grants,
+            ..User::default()
+        });
+        both.run(Op::PutUser(PutUser {
+            name: "ada".into(),
+            revision: 0,
+            user,
+        }))
+        .expect("the first user");
         both
     }
 
     fn run(&mut self, command: impl Into<Command>) -> Outcome {
-        let batch = Batch { format_version: self.version, time_ms: 1_000, commands: vec![command.into()] };
+        let batch = Batch {
+            format_version: self.version,
+            time_ms: 1_000,
+            commands: vec![command.into()],
+        };
         lockstep(&mut self.store, &mut self.naive, &batch)
     }
 
@@ -45,18 +65,37 @@ impl Both {
 
     /// Replaces the grants of the second user, or deletes it.
     fn set(&mut self, grants: Option<Vec<Grant>>) {
-        let user = grants.map(|grants| User { grants, ..User::default() });
-        self.run(Op::PutUser(PutUser { name: BEN.into(), revision: self.revision(), user })).expect("a user");
+        let user = grants.map(|grants| User {
+            grants,
+            ..User::default()
+        });
+        self.run(Op::PutUser(PutUser {
+            name: BEN.into(),
+            revision: self.revision(),
+            user,
+        }))
+        .expect("a user");
     }
 
     fn as_ben(&mut self, op: Op) {
-        let caller = Some(Caller { user: self.naive.users[BEN].id, revision: self.revision() });
-        self.run(Command { caller, ..op.into() }).expect("it is valid");
+        let caller = Some(Caller {
+            user: self.naive.users[BEN].id,
+            revision: self.revision(),
+        });
+        self.run(Command {
+            caller,
+            ..op.into()
+        })
+        .expect("it is valid");
     }
 
     fn stored(&self, queue: &str) -> Vec<Message> {
-        let (found, _) = read::peek(&self.store, "default", queue, "", 0, 0, None).expect("it is there");
-        found.into_iter().map(|one| Message::decode(one.message).expect("a message")).collect()
+        let (found, _) =
+            read::peek(&self.store, "default", queue, "", 0, 0, None).expect("it is there");
+        found
+            .into_iter()
+            .map(|one| Message::decode(one.message).expect("a message"))
+            .collect()
     }
 
     fn warnings(&self, queue: &str) -> Vec<Warning> {
@@ -74,43 +113,110 @@ fn grant(permission: Permission, pattern: &str) -> Grant {
 }
 
 fn plain(name: &str) -> CreateQueue {
-    CreateQueue { name: name.into(), ..CreateQueue::default() }
+    CreateQueue {
+        name: name.into(),
+        ..CreateQueue::default()
+    }
 }
 
 fn dropped_to(queue: &str) -> Forward {
-    Forward { dropped: queue.into(), ..Forward::default() }
+    Forward {
+        dropped: queue.into(),
+        ..Forward::default()
+    }
 }
 
 /// A queue that holds one message, and forwards the one before.
 fn ring(name: &str, to: &str) -> CreateQueue {
-    let queue =
-        QueueSettings { max_length: 1, on_full: OnFull::DropOldest.into(), ..QueueSettings::default() };
-    CreateQueue { queue, forward: dropped_to(to), ..plain(name) }
+    let queue = QueueSettings {
+        max_length: 1,
+        on_full: OnFull::DropOldest.into(),
+        ..QueueSettings::default()
+    };
+    CreateQueue {
+        queue,
+        forward: dropped_to(to),
+        ..plain(name)
+    }
 }
 
 fn publish(queue: &str, headers: &[(&str, &'static str)]) -> Op {
-    let headers = headers.iter().map(|(name, value)| Header { name: (*name).into(), value: (*value).into() });
-    let message = Message { subject: "pay.eu".into(), headers: headers.collect(), ..Message::default() };
+    let headers = headers.iter().map(|(name, value)| Header {
+        name: (*name).into(),
+        value: (*value).into(),
+    });
+    let message = Message {
+        subject: "pay.eu".into(),
+        headers: headers.collect(),
+        ..Message::default()
+    };
     let (lengths, messages) = Publish::pack(&[message.encode_to_vec()]);
-    let publish = vec![PublishTo { queue: queue.into(), lengths, messages, attributes: 0 }];
-    Op::Transact(Transact { publish, ..Transact::default() })
+    let publish = vec![PublishTo {
+        queue: queue.into(),
+        lengths,
+        messages,
+        attributes: 0,
+    }];
+    Op::Transact(Transact {
+        publish,
+        ..Transact::default()
+    })
 }
 
 fn schedule(version: u64, delete: bool) -> Command {
     let key = "$schedule/nightly".to_owned();
-    let require =
-        vec![Require { condition: Some(Condition::Version(RequireVersion { key: key.clone(), version })) }];
-    let put = vec![Put { key, delete, value: Bytes::new(), ttl_ms: 0 }];
-    let by = Some(Actor { user: "ada".into(), token: String::new() });
-    Command { by, ..Op::Transact(Transact { require, put, ..Transact::default() }).into() }
+    let require = vec![Require {
+        condition: Some(Condition::Version(RequireVersion {
+            key: key.clone(),
+            version,
+        })),
+    }];
+    let put = vec![Put {
+        key,
+        delete,
+        value: Bytes::new(),
+        ttl_ms: 0,
+    }];
+    let by = Some(Actor {
+        user: "ada".into(),
+        token: String::new(),
+    });
+    Command {
+        by,
+        ..Op::Transact(Transact {
+            require,
+            put,
+            ..Transact::default()
+        })
+        .into()
+    }
 }
 
 /// For the golden files, whose first user is an administrator.
 pub fn everything_new() -> Vec<Command> {
-    let tap = Op::CreateQueue(CreateQueue { routes: vec!["pay.*".into()], ..ring("tap", "copies") });
-    let owned = Command { caller: Some(Caller { user: 1, revision: 1 }), ..tap.into() };
-    let message = || publish("", &[("forwarded-for", "shop"), ("forwarded-through", "copies")]).into();
-    let user = Op::PutUser(PutUser { name: BEN.into(), revision: 0, user: Some(User::default()) });
+    let tap = Op::CreateQueue(CreateQueue {
+        routes: vec!["pay.*".into()],
+        ..ring("tap", "copies")
+    });
+    let owned = Command {
+        caller: Some(Caller {
+            user: 1,
+            revision: 1,
+        }),
+        ..tap.into()
+    };
+    let message = || {
+        publish(
+            "",
+            &[("forwarded-for", "shop"), ("forwarded-through", "copies")],
+        )
+        .into()
+    };
+    let user = Op::PutUser(PutUser {
+        name: BEN.into(),
+        revision: 0,
+        user: Some(User::default()),
+    });
     vec![
         Op::CreateQueue(plain("copies")).into(),
         owned,
@@ -133,11 +239,18 @@ fn a_forward_rule_works_only_while_its_owner_may_read_and_publish() {
         both.run(publish("secret", &[])).expect("the first");
         let all = Some(vec![peek.clone(), write.clone()]);
         // The last is another user of the same name.
-        let steps =
-            [all.clone(), Some(vec![write.clone()]), Some(vec![peek]), Some(vec![consume, write]), None, all];
+        let steps = [
+            all.clone(),
+            Some(vec![write.clone()]),
+            Some(vec![peek]),
+            Some(vec![consume, write]),
+            None,
+            all,
+        ];
         let copies = steps.map(|grants| {
             both.set(grants);
-            both.run(publish("secret", &[])).expect("it drops the one before");
+            both.run(publish("secret", &[]))
+                .expect("it drops the one before");
             both.stored("mine").len()
         });
         assert_eq!(copies, expected, "version {version}");
@@ -154,7 +267,10 @@ fn subject_route_works_only_while_its_owner_may_consume_the_subject() {
             resource: Resource::Subject.into(),
             ..grant(Permission::Consume, "pay.>")
         }]));
-        both.as_ben(Op::CreateQueue(CreateQueue { routes: vec!["pay.*".into()], ..plain("mine") }));
+        both.as_ben(Op::CreateQueue(CreateQueue {
+            routes: vec!["pay.*".into()],
+            ..plain("mine")
+        }));
         both.run(publish("", &[])).expect("it is routed");
         both.set(Some(Vec::new()));
         let refusal = (version == 2).then(|| Refusal::Unroutable("pay.eu".into()));
@@ -168,13 +284,24 @@ fn client_supplied_forwarding_headers_do_not_trigger_loop_detection_since_format
     for version in [1, 2] {
         let mut both = Both::new(version);
         both.run(Op::CreateQueue(plain("dead"))).expect("a queue");
-        both.run(Op::CreateQueue(ring("work", "dead"))).expect("a queue");
-        for headers in [&[("forwarded-for", "shop")][..], &[("forwarded-through", "dead")], &[]] {
+        both.run(Op::CreateQueue(ring("work", "dead")))
+            .expect("a queue");
+        for headers in [
+            &[("forwarded-for", "shop")][..],
+            &[("forwarded-through", "dead")],
+            &[],
+        ] {
             both.run(publish("work", headers)).expect("it is stored");
         }
         let copies = both.stored("dead");
-        let is_kept = copies[0].headers.iter().any(|header| header.name == "forwarded-for");
-        assert_eq!((copies.len(), is_kept), if version == 1 { (1, false) } else { (2, true) });
+        let is_kept = copies[0]
+            .headers
+            .iter()
+            .any(|header| header.name == "forwarded-for");
+        assert_eq!(
+            (copies.len(), is_kept),
+            if version == 1 { (1, false) } else { (2, true) }
+        );
     }
 }
 
@@ -190,22 +317,45 @@ fn cycle_of_forwarding_rules_raises_a_warning_and_does_not_loop() {
         ..UpdateSub::default()
     }))
     .expect("a rule");
-    assert_eq!(both.warnings("b"), [Warning::Cycle("default".into(), "a".into())]);
-    assert_eq!(read::forwarded_from(&both.store, "default", "a").expect("it is there"), ["b"]);
+    assert_eq!(
+        both.warnings("b"),
+        [Warning::Cycle("default".into(), "a".into())]
+    );
+    assert_eq!(
+        read::forwarded_from(&both.store, "default", "a").expect("it is there"),
+        ["b"]
+    );
     (0..3).for_each(|_| drop(both.run(publish("a", &[]))));
-    assert_eq!(read::stat(&both.store, "default", "b", "").expect("it is there").counts.not_forwarded, 1);
+    assert_eq!(
+        read::stat(&both.store, "default", "b", "")
+            .expect("it is there")
+            .counts
+            .not_forwarded,
+        1
+    );
 }
 
 #[test]
 fn changes_of_a_schedule_are_audited() {
     let mut both = Both::new(2);
     for (version, delete) in [(0, false), (1, false), (2, true)] {
-        both.run(schedule(version, delete)).expect("it has that version");
+        both.run(schedule(version, delete))
+            .expect("it has that version");
     }
-    let acts: Vec<_> = both.naive.acts.iter().map(|one| (one.act(), one.subject.as_str())).collect();
+    let acts: Vec<_> = both
+        .naive
+        .acts
+        .iter()
+        .map(|one| (one.act(), one.subject.as_str()))
+        .collect();
     assert_eq!(
         acts,
-        [Act::CreateSchedule, Act::UpdateSchedule, Act::DeleteSchedule].map(|act| (act, "nightly"))
+        [
+            Act::CreateSchedule,
+            Act::UpdateSchedule,
+            Act::DeleteSchedule
+        ]
+        .map(|act| (act, "nightly"))
     );
 }
 
@@ -216,10 +366,15 @@ fn a_binding_works_only_while_its_owner_may_consume_from_the_exchange() {
     both.set(Some(allowed.clone()));
     both.run(Op::CreateQueue(plain("mine"))).expect("a queue");
     both.as_ben(crate::exchanges::bind("amq.topic", "mine", "#"));
-    for (grants, stored) in [(Some(allowed.clone()), 1), (Some(Vec::new()), 1), (Some(allowed), 2), (None, 2)]
-    {
+    for (grants, stored) in [
+        (Some(allowed.clone()), 1),
+        (Some(Vec::new()), 1),
+        (Some(allowed), 2),
+        (None, 2),
+    ] {
         both.set(grants);
-        both.run(crate::exchanges::via("amq.topic", ["key"])).expect("it is valid");
+        both.run(crate::exchanges::via("amq.topic", ["key"]))
+            .expect("it is valid");
         assert_eq!(both.stored("mine").len(), stored);
     }
 }

@@ -43,14 +43,32 @@ fn parked_in(order: Order, bodies: &[&str]) -> World {
 #[test]
 fn redrive_never_exceeds_its_rate() {
     let mut world = parked(&["a", "b", "c", "d", "e"]);
-    assert_eq!(unpark(&mut world, Action::Redrive, 4), (1, 1), "one at once, the others as a job");
+    assert_eq!(
+        unpark(&mut world, Action::Redrive, 4),
+        (1, 1),
+        "one at once, the others as a job"
+    );
     assert_eq!(positions(&world.got()), [1]);
-    for (ms, redriven) in [(249, &[][..]), (1, &[2]), (249, &[]), (251, &[3, 4]), (249, &[])] {
+    for (ms, redriven) in [
+        (249, &[][..]),
+        (1, &[2]),
+        (249, &[]),
+        (251, &[3, 4]),
+        (249, &[]),
+    ] {
         world.after(ms).tick();
-        assert_eq!(positions(&world.got()), redriven, "what a late tick owes is made up for");
+        assert_eq!(
+            positions(&world.got()),
+            redriven,
+            "what a late tick owes is made up for"
+        );
     }
     world.after(1).tick();
-    assert_eq!(positions(&world.got()), [1, 5], "the last one, and the first one's lease is over");
+    assert_eq!(
+        positions(&world.got()),
+        [1, 5],
+        "the last one, and the first one's lease is over"
+    );
     assert_eq!(world.stat().parked, 0);
 }
 
@@ -76,12 +94,21 @@ fn redrive_job_ends_even_if_messages_are_parked_again() {
     let command = Unpark {
         queue: "jobs".into(),
         action: Action::Redrive.into(),
-        selector: Selector { to_position: 1, ..Selector::default() },
+        selector: Selector {
+            to_position: 1,
+            ..Selector::default()
+        },
         per_second: 1,
         ..Unpark::default()
     };
     let redriven = world.one(Op::Unpark(command));
-    assert_eq!(redriven, Ok(Reply::Unparked { messages: 1, job: 1 }));
+    assert_eq!(
+        redriven,
+        Ok(Reply::Unparked {
+            messages: 1,
+            job: 1
+        })
+    );
     let again = world.got();
     assert_eq!(positions(&again), [1]);
     world.settle_one(again[0], Outcome::Park);
@@ -116,6 +143,9 @@ fn large_redrive_runs_in_bounded_steps() {
         let stat = world.stat();
         assert_eq!(stat.parked, 0, "{order:?} {action:?}");
         let discarded = if action == Action::Discard { 3000 } else { 0 };
-        assert_eq!((stat.counts.discarded, stat.length), (discarded, 3000 - discarded));
+        assert_eq!(
+            (stat.counts.discarded, stat.length),
+            (discarded, 3000 - discarded)
+        );
     }
 }

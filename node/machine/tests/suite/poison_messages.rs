@@ -2,7 +2,9 @@
 
 use crate::common::{Got, LEASE_MS, World, attach, range};
 use prost::Message as _;
-use quorate_machine::command::{Away, Credit, Detach, Op, Order, Outcome, Publish, Settings, SettleRange};
+use quorate_machine::command::{
+    Away, Credit, Detach, Op, Order, Outcome, Publish, Settings, SettleRange,
+};
 use quorate_machine::limits::DEATHS_DEFAULT;
 use quorate_machine::message::Message;
 use quorate_machine::read::{self, State};
@@ -21,12 +23,25 @@ fn world(order: Order, per_key_inflight: u32) -> World {
         max_attempts: 3,
         ..Settings::default()
     };
-    world.create_with("jobs", settings).expect("the name is free");
-    let keyed =
-        |at: u64| Message { key: format!("k{}", at % 10).into(), ..Message::default() }.encode_to_vec();
+    world
+        .create_with("jobs", settings)
+        .expect("the name is free");
+    let keyed = |at: u64| {
+        Message {
+            key: format!("k{}", at % 10).into(),
+            ..Message::default()
+        }
+        .encode_to_vec()
+    };
     let (lengths, messages) = Publish::pack(&(1..=MESSAGES).map(keyed).collect::<Vec<_>>());
     let publish = crate::common::publish("jobs", (0, 0), 0, &[]);
-    world.one(Op::Publish(Publish { lengths, messages, ..publish })).expect("there is room");
+    world
+        .one(Op::Publish(Publish {
+            lengths,
+            messages,
+            ..publish
+        }))
+        .expect("there is room");
     world
 }
 
@@ -66,7 +81,10 @@ fn work(world: &mut World, credit: u32, concurrency: usize, by_lease: bool) -> u
             let begun = begun(world, &workers[at], concurrency);
             assert!(begun.iter().all(|got| got.attempt == 1), "nothing failed");
             if !begun.iter().any(|got| got.position == POISON) {
-                let done = begun.iter().map(|got| range(*got, 1, Outcome::Ack)).collect();
+                let done = begun
+                    .iter()
+                    .map(|got| range(*got, 1, Outcome::Ack))
+                    .collect();
                 assert_eq!(world.settle(consumer, done), vec![]);
                 continue;
             }
@@ -75,14 +93,28 @@ fn work(world: &mut World, credit: u32, concurrency: usize, by_lease: bool) -> u
                 // The other one is well.
                 let other = workers[1 - at].consumer;
                 let held = crate::common::held_singly(&world.store, other, Outcome::Extend, 0);
-                let longer = held.into_iter().map(|range| SettleRange { delay_ms: 3 * LEASE_MS, ..range });
+                let longer = held.into_iter().map(|range| SettleRange {
+                    delay_ms: 3 * LEASE_MS,
+                    ..range
+                });
                 assert_eq!(world.settle(other, longer.collect()), vec![]);
                 world
-                    .one(Op::Credit(Credit { consumer, generation, credit: 0, away: Away::Lost.into() }))
+                    .one(Op::Credit(Credit {
+                        consumer,
+                        generation,
+                        credit: 0,
+                        away: Away::Lost.into(),
+                    }))
                     .expect("known");
                 world.after(LEASE_MS).tick();
             }
-            world.one(Op::Detach(Detach { consumer, generation, died: true })).expect("it is known");
+            world
+                .one(Op::Detach(Detach {
+                    consumer,
+                    generation,
+                    died: true,
+                }))
+                .expect("it is known");
             workers[at] = attached(world, 10 + deaths as u8, credit);
         }
     }
@@ -91,21 +123,47 @@ fn work(world: &mut World, credit: u32, concurrency: usize, by_lease: bool) -> u
 
 #[test]
 fn only_the_message_that_crashes_consumers_is_parked() {
-    let orders = [(Order::None, 0), (Order::Key, 1), (Order::Key, 8), (Order::Total, 0)];
+    let orders = [
+        (Order::None, 0),
+        (Order::Key, 1),
+        (Order::Key, 8),
+        (Order::Total, 0),
+    ];
     for (order, per_key_inflight) in orders {
         for (credit, concurrency) in [(1, 1), (2, 1), (32, 32), (256, 1), (256, 32)] {
             for by_lease in [false, true] {
-                let what = format!("{order:?} {per_key_inflight}, {credit} {concurrency} {by_lease}");
+                let what =
+                    format!("{order:?} {per_key_inflight}, {credit} {concurrency} {by_lease}");
                 let mut world = world(order, per_key_inflight);
                 let deaths = work(&mut world, credit, concurrency, by_lease);
                 assert_eq!(deaths, DEATHS_DEFAULT, "{what}");
-                let parked = read::peek(&world.store, "default", "jobs", "", 0, 9, Some(State::Parked));
+                let parked = read::peek(
+                    &world.store,
+                    "default",
+                    "jobs",
+                    "",
+                    0,
+                    9,
+                    Some(State::Parked),
+                );
                 let parked = parked.expect("the queue is there").0;
-                assert_eq!(parked.iter().map(|row| row.position).collect::<Vec<_>>(), [POISON], "{what}");
-                let reasons: Vec<&str> = parked[0].failures.iter().map(|one| one.reason.as_str()).collect();
+                assert_eq!(
+                    parked.iter().map(|row| row.position).collect::<Vec<_>>(),
+                    [POISON],
+                    "{what}"
+                );
+                let reasons: Vec<&str> = parked[0]
+                    .failures
+                    .iter()
+                    .map(|one| one.reason.as_str())
+                    .collect();
                 assert_eq!(reasons, ["its consumer died"; 3], "{what}");
                 let counts = world.stat().counts;
-                assert_eq!((counts.acknowledged, counts.failed), (MESSAGES - 1, 0), "{what}");
+                assert_eq!(
+                    (counts.acknowledged, counts.failed),
+                    (MESSAGES - 1, 0),
+                    "{what}"
+                );
             }
         }
     }
@@ -118,7 +176,13 @@ fn explicitly_retried_message_is_not_parked_as_poison_when_its_consumer_then_cra
         let worker = attached(&mut world, name as u8, 1);
         let consumer = worker.consumer;
         let generation = worker.generation;
-        world.one(Op::Detach(Detach { consumer, generation, died: true })).expect("it is known");
+        world
+            .one(Op::Detach(Detach {
+                consumer,
+                generation,
+                died: true,
+            }))
+            .expect("it is known");
     }
     let worker = attached(&mut world, 20, 5);
     let got = world.got();
@@ -126,6 +190,12 @@ fn explicitly_retried_message_is_not_parked_as_poison_when_its_consumer_then_cra
     world.settle_one(got[0], Outcome::Retry);
     let consumer = worker.consumer;
     let generation = worker.generation;
-    world.one(Op::Detach(Detach { consumer, generation, died: true })).expect("it is known");
+    world
+        .one(Op::Detach(Detach {
+            consumer,
+            generation,
+            died: true,
+        }))
+        .expect("it is known");
     assert_eq!(world.stat().parked, 0, "a failure is no death");
 }

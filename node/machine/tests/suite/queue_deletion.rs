@@ -20,25 +20,46 @@ fn deleting_a_queue_ends_its_consumer_sessions_and_frees_its_name() {
     world.settle_one(got[0], Outcome::Retry);
     assert_eq!(world.delete("jobs"), Ok(Reply::Done));
     let applied = world.last.clone().unwrap();
-    assert_eq!(applied.effects, [Effect::Ended { consumer: session.consumer }]);
-    assert_eq!(applied.next_deadline_ms, Some(world.clock_ms), "there is something to sweep");
+    assert_eq!(
+        applied.effects,
+        [Effect::Ended {
+            consumer: session.consumer
+        }]
+    );
+    assert_eq!(
+        applied.next_deadline_ms,
+        Some(world.clock_ms),
+        "there is something to sweep"
+    );
     let late = Settle {
         consumer: session.consumer,
         ranges: vec![range(got[1], 1, Outcome::Ack)],
         ..Settle::default()
     };
     assert_eq!(world.one(Op::Settle(late)), Err(Refusal::UnknownConsumer));
-    assert_eq!(world.delete("jobs"), Err(Refusal::UnknownQueue("jobs".into())));
+    assert_eq!(
+        world.delete("jobs"),
+        Err(Refusal::UnknownQueue("jobs".into()))
+    );
 
-    world.create("jobs", Order::Total).expect("the name is free");
-    let nothing = read::Stat { last_position: 3, published: 3, ..read::Stat::default() };
+    world
+        .create("jobs", Order::Total)
+        .expect("the name is free");
+    let nothing = read::Stat {
+        last_position: 3,
+        published: 3,
+        ..read::Stat::default()
+    };
     assert_eq!(
         world.stat(),
         nothing,
         "nothing of the old queue shows in the new one, and no position is used again"
     );
     assert_eq!(world.publish(&["x"])[0].first_position, 4);
-    assert!(world.one(attach("jobs", 1, 5)).is_ok(), "the session's name is free too");
+    assert!(
+        world.one(attach("jobs", 1, 5)).is_ok(),
+        "the session's name is free too"
+    );
     assert_eq!(positions(&world.got()), [4]);
 }
 
@@ -59,7 +80,14 @@ fn rows_of_a_deleted_queue_are_removed_in_bounded_steps() {
     world.attach(1, 1000);
     let got = world.got();
     for at in (0..300).step_by(3) {
-        world.settle_one(got[at], if at % 2 == 0 { Outcome::Retry } else { Outcome::Release });
+        world.settle_one(
+            got[at],
+            if at % 2 == 0 {
+                Outcome::Retry
+            } else {
+                Outcome::Release
+            },
+        );
     }
     world.unchecked = false;
     world.after(LEASE_MS * 10);
@@ -69,8 +97,16 @@ fn rows_of_a_deleted_queue_are_removed_in_bounded_steps() {
     let mut progress = Vec::new();
     while world.last.as_ref().unwrap().next_deadline_ms.is_some() {
         world.tick();
-        assert_eq!(world.lost(), [], "leases of a deleted queue do not expire, they are gone");
-        assert!(world.rows() < 2048 + 256, "{} rows in one tick", world.rows());
+        assert_eq!(
+            world.lost(),
+            [],
+            "leases of a deleted queue do not expire, they are gone"
+        );
+        assert!(
+            world.rows() < 2048 + 256,
+            "{} rows in one tick",
+            world.rows()
+        );
         ticks += 1;
         // Where the sweep goes on: behind what it has removed, so that it never wades through that again.
         let is_garbage = |(key, _): &(&[u8], &Bytes)| key[0] == Table::Garbage as u8;
@@ -97,7 +133,11 @@ fn many_expired_leases_are_processed_in_bounded_steps() {
     let sessions = [world.attach(1, 0), world.attach(2, 0)];
     for at in 0..MESSAGES {
         for (index, session) in sessions.iter().enumerate() {
-            let credit = if index == at % 2 { (at / 2 + 1) as u32 } else { 0 };
+            let credit = if index == at % 2 {
+                (at / 2 + 1) as u32
+            } else {
+                0
+            };
             world.credit(session, credit).expect("it is attached");
         }
     }
@@ -119,7 +159,11 @@ fn many_expired_leases_are_processed_in_bounded_steps() {
         ticks += 1;
     }
     assert!(ticks > 3, "{ticks}");
-    assert_eq!(lost, (1..=MESSAGES as u64).collect::<Vec<u64>>(), "in their order");
+    assert_eq!(
+        lost,
+        (1..=MESSAGES as u64).collect::<Vec<u64>>(),
+        "in their order"
+    );
     assert_eq!(world.last.as_ref().unwrap().next_deadline_ms, None);
 }
 
@@ -127,11 +171,20 @@ fn many_expired_leases_are_processed_in_bounded_steps() {
 fn message_bodies_are_stored_without_copying_the_log_entry() {
     use quorate_machine::command::{Batch, Command};
     let mut world = World::with_queue(Order::None);
-    let publish = Op::Publish(crate::common::publish("jobs", (0, 0), 0, &["some body", "another"]));
+    let publish = Op::Publish(crate::common::publish(
+        "jobs",
+        (0, 0),
+        0,
+        &["some body", "another"],
+    ));
     let entry: Bytes = Batch::new(world.clock_ms, vec![Command::from(publish)]).encode();
     quorate_machine::apply(&mut world.store, &entry).expect("memory works");
     let within = entry.as_ptr_range();
-    let (_, body) = world.store.rows().find(|(key, _)| key[0] == 8).expect("the body's row is there");
+    let (_, body) = world
+        .store
+        .rows()
+        .find(|(key, _)| key[0] == 8)
+        .expect("the body's row is there");
     assert!(within.contains(&body.as_ptr()), "the body was copied");
     assert!(world.store.get(&[9, 9]).expect("memory works").is_none());
 }
@@ -139,14 +192,44 @@ fn message_bodies_are_stored_without_copying_the_log_entry() {
 #[test]
 fn expired_queue_keeps_its_leases_until_its_consumers_have_ended() {
     for (version, active, keeps) in [(6, 6, false), (6, 7, true), (7, 7, true)] {
-        let mut world = World { version: Some(version), ..World::new() };
-        world.one(RaiseVersion { to: active }.into()).expect("it is known");
-        let create = CreateQueue { name: "jobs".into(), ..CreateQueue::default() };
-        let options = QueueOptions { expires_ms: 100, ..QueueOptions::default() };
-        world.one(DeclareQueue { create, options, replace: false }.into()).expect("the name is free");
+        let mut world = World {
+            version: Some(version),
+            ..World::new()
+        };
+        world
+            .one(RaiseVersion { to: active }.into())
+            .expect("it is known");
+        let create = CreateQueue {
+            name: "jobs".into(),
+            ..CreateQueue::default()
+        };
+        let options = QueueOptions {
+            expires_ms: 100,
+            ..QueueOptions::default()
+        };
+        world
+            .one(
+                DeclareQueue {
+                    create,
+                    options,
+                    replace: false,
+                }
+                .into(),
+            )
+            .expect("the name is free");
         world.publish(&["a"]);
-        let Op::Attach(consumer) = attach("jobs", 1, 1) else { panic!("another operation") };
-        world.one(Attach { role: Role::Passive.into(), ..consumer }.into()).expect("it attaches");
+        let Op::Attach(consumer) = attach("jobs", 1, 1) else {
+            panic!("another operation")
+        };
+        world
+            .one(
+                Attach {
+                    role: Role::Passive.into(),
+                    ..consumer
+                }
+                .into(),
+            )
+            .expect("it attaches");
         let has = |world: &World, table| world.store.rows().any(|(key, _)| key[0] == table);
 
         world.rows_max = Some(1);

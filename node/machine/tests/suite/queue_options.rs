@@ -1,7 +1,8 @@
 //! Tests the queue and consumer options that give AMQP arguments their meaning.
 
 use quorate_machine::command::{
-    Attach, CreateQueue, DeclareQueue, Detach, OnFull, Op, Outcome, QueueOptions, QueueSettings, ReadyLimit,
+    Attach, CreateQueue, DeclareQueue, Detach, OnFull, Op, Outcome, QueueOptions, QueueSettings,
+    ReadyLimit,
 };
 use quorate_machine::reply::{Attached, Refusal, Reply};
 
@@ -9,16 +10,44 @@ use crate::common::{World, holder, positions, publish};
 
 fn world(queue: QueueSettings, options: QueueOptions) -> World {
     let mut world = World::new();
-    let create = CreateQueue { name: "jobs".into(), queue, ..CreateQueue::default() };
-    world.one(Op::DeclareQueue(DeclareQueue { create, options, replace: false })).expect("the name is free");
+    let create = CreateQueue {
+        name: "jobs".into(),
+        queue,
+        ..CreateQueue::default()
+    };
+    world
+        .one(Op::DeclareQueue(DeclareQueue {
+            create,
+            options,
+            replace: false,
+        }))
+        .expect("the name is free");
     world
 }
 
 fn limited(max_length: u64, max_bytes: u64, on_full: OnFull) -> World {
-    let ready_limit = Some(ReadyLimit { zero_length: max_length == 0 && max_bytes == 0, zero_bytes: false });
-    let max_length = if max_bytes == 0 { max_length.max(1) } else { max_length };
-    let queue = QueueSettings { max_length, max_bytes, on_full: on_full.into(), ..QueueSettings::default() };
-    world(queue, QueueOptions { ready_limit, ..QueueOptions::default() })
+    let ready_limit = Some(ReadyLimit {
+        zero_length: max_length == 0 && max_bytes == 0,
+        zero_bytes: false,
+    });
+    let max_length = if max_bytes == 0 {
+        max_length.max(1)
+    } else {
+        max_length
+    };
+    let queue = QueueSettings {
+        max_length,
+        max_bytes,
+        on_full: on_full.into(),
+        ..QueueSettings::default()
+    };
+    world(
+        queue,
+        QueueOptions {
+            ready_limit,
+            ..QueueOptions::default()
+        },
+    )
 }
 
 fn attach(world: &mut World, name: u8, credit: u32, priority: i32, discards: bool) -> Attached {
@@ -30,7 +59,9 @@ fn attach(world: &mut World, name: u8, credit: u32, priority: i32, discards: boo
         discards,
         ..Attach::default()
     };
-    let Ok(Reply::Attached(attached)) = world.one(Op::Attach(attach)) else { panic!("it was refused") };
+    let Ok(Reply::Attached(attached)) = world.one(Op::Attach(attach)) else {
+        panic!("it was refused")
+    };
     attached
 }
 
@@ -40,8 +71,13 @@ fn offer(world: &mut World, bodies: &[&str]) -> Result<Reply, Refusal> {
 
 #[test]
 fn consumer_that_attaches_once_loses_its_credit_only_if_that_entry_leases_messages() {
-    let attach =
-        || Attach { queue: "jobs".into(), session: holder(1), credit: 3, once: true, ..Attach::default() };
+    let attach = || Attach {
+        queue: "jobs".into(),
+        session: holder(1),
+        credit: 3,
+        once: true,
+        ..Attach::default()
+    };
     for (before, expected) in [(&["a"][..], 1), (&[], 2)] {
         let world = &mut world(QueueSettings::default(), QueueOptions::default());
         before.iter().for_each(|body| _ = world.publish(&[body]));
@@ -70,7 +106,10 @@ fn queue_with_max_length_zero_drops_messages_that_cannot_be_delivered_immediatel
     world.publish(&["a"]);
     world.attach(1, 1);
     world.publish(&["b"]);
-    assert_eq!((positions(&world.got()), world.stat().counts.dropped), (vec![2], 1));
+    assert_eq!(
+        (positions(&world.got()), world.stat().counts.dropped),
+        (vec![2], 1)
+    );
 }
 
 #[test]
@@ -79,7 +118,10 @@ fn dead_lettered_and_leased_messages_do_not_count_towards_the_reject_publish_lim
     world.attach(1, 2);
     world.publish(&["a", "b", "c"]);
     let first = world.got()[0];
-    assert!(matches!(offer(world, &["d"]), Err(Refusal::QueueFull { holds: 1, .. })));
+    assert!(matches!(
+        offer(world, &["d"]),
+        Err(Refusal::QueueFull { holds: 1, .. })
+    ));
     world.settle_one(first, Outcome::Park);
     offer(world, &["d"]).expect("nothing is ready");
 }
@@ -95,8 +137,13 @@ fn queue_byte_limit_counts_only_message_bodies() {
 
 #[test]
 fn single_active_consumer_gets_all_deliveries_until_it_disconnects() {
-    let world =
-        &mut world(QueueSettings::default(), QueueOptions { single_active: true, ..QueueOptions::default() });
+    let world = &mut world(
+        QueueSettings::default(),
+        QueueOptions {
+            single_active: true,
+            ..QueueOptions::default()
+        },
+    );
     let first = world.attach(1, 3);
     let second = world.attach(2, 9);
     world.publish(&["x"; 4]);
@@ -105,9 +152,19 @@ fn single_active_consumer_gets_all_deliveries_until_it_disconnects() {
     world.settle_one(got[0], Outcome::Release);
     assert_eq!((positions(&world.got()), world.lost()), (vec![1], vec![]));
     world
-        .one(Op::Detach(Detach { consumer: first.consumer, generation: 1, died: false }))
+        .one(Op::Detach(Detach {
+            consumer: first.consumer,
+            generation: 1,
+            died: false,
+        }))
         .expect("it is attached");
-    assert!(world.got().len() == 4 && world.got().iter().all(|one| one.consumer == second.consumer));
+    assert!(
+        world.got().len() == 4
+            && world
+                .got()
+                .iter()
+                .all(|one| one.consumer == second.consumer)
+    );
 }
 
 #[test]
@@ -116,7 +173,11 @@ fn low_priority_consumer_gets_messages_only_when_the_others_reach_their_prefetch
     let low = attach(world, 1, 9, -1, false);
     attach(world, 2, 3, 0, false);
     world.publish(&["x"; 4]);
-    let of_low: Vec<_> = world.got().into_iter().filter(|one| one.consumer == low.consumer).collect();
+    let of_low: Vec<_> = world
+        .got()
+        .into_iter()
+        .filter(|one| one.consumer == low.consumer)
+        .collect();
     assert_eq!(positions(&of_low), [4]);
 }
 

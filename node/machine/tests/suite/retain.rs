@@ -13,23 +13,49 @@ use quorate_machine::read;
 use quorate_machine::reply::{Outcome, Refusal, Reply};
 use quorate_machine::tables::Table;
 
-const NONE: Retain = Retain { until_done: false, for_ms: 0, bytes: 0, count: 0, latest_per_key: false };
+const NONE: Retain = Retain {
+    until_done: false,
+    for_ms: 0,
+    bytes: 0,
+    count: 0,
+    latest_per_key: false,
+};
 /// An entry of these tests leaves the rest when it has touched so many rows.
 const ROWS: u64 = 4000;
 const MANY: u64 = 1500;
 
 fn create(retain: Retain) -> World {
     let mut world = World::new();
-    let queue = QueueSettings { retain, ..QueueSettings::default() };
-    let settings = Settings { lease_ms: 60_000, ..Settings::default() };
-    let create = CreateQueue { name: "jobs".into(), queue, settings, ..CreateQueue::default() };
-    world.one(Op::CreateQueue(create)).expect("the name is free");
+    let queue = QueueSettings {
+        retain,
+        ..QueueSettings::default()
+    };
+    let settings = Settings {
+        lease_ms: 60_000,
+        ..Settings::default()
+    };
+    let create = CreateQueue {
+        name: "jobs".into(),
+        queue,
+        settings,
+        ..CreateQueue::default()
+    };
+    world
+        .one(Op::CreateQueue(create))
+        .expect("the name is free");
     world
 }
 
 fn update(world: &mut World, retain: Retain) {
-    let queue = QueueSettings { retain, ..QueueSettings::default() };
-    let command = UpdateQueue { name: "jobs".into(), queue, ..UpdateQueue::default() };
+    let queue = QueueSettings {
+        retain,
+        ..QueueSettings::default()
+    };
+    let command = UpdateQueue {
+        name: "jobs".into(),
+        queue,
+        ..UpdateQueue::default()
+    };
     world.one(Op::UpdateQueue(command)).expect("it is allowed");
 }
 
@@ -43,32 +69,54 @@ fn publish_singly(world: &mut World, count: u64) {
 }
 
 fn publish_keys(world: &mut World, keys: &[String]) -> Outcome {
-    let message = |key: &String| Message { key: Bytes::from(key.clone()), ..Message::default() };
+    let message = |key: &String| Message {
+        key: Bytes::from(key.clone()),
+        ..Message::default()
+    };
     let messages: Vec<Message> = keys.iter().map(message).collect();
     let encoded: Vec<Vec<u8>> = messages.iter().map(Message::encode_to_vec).collect();
     let (lengths, packed) = Publish::pack(&encoded);
     let attributes = messages.iter().fold(0, |all, one| all | attributes(one));
     let queue = "jobs".into();
-    world.one(Op::Publish(Publish { queue, lengths, messages: packed, attributes, ..Publish::default() }))
+    world.one(Op::Publish(Publish {
+        queue,
+        lengths,
+        messages: packed,
+        attributes,
+        ..Publish::default()
+    }))
 }
 
 fn page(world: &World, from: u64) -> read::Page {
-    let start = Start { kind: StartKind::Position.into(), at: from };
+    let start = Start {
+        kind: StartKind::Position.into(),
+        at: from,
+    };
     read::messages(&world.store, "default", "jobs", &start, 5).expect("it is there")
 }
 
 /// The first position that is stored.
 fn first(world: &World) -> u64 {
-    page(world, 1).messages.first().map_or(0, |stored| stored.position)
+    page(world, 1)
+        .messages
+        .first()
+        .map_or(0, |stored| stored.position)
 }
 
 fn is_due(world: &World) -> bool {
-    let next = world.last.as_ref().and_then(|applied| applied.next_deadline_ms);
+    let next = world
+        .last
+        .as_ref()
+        .and_then(|applied| applied.next_deadline_ms);
     next.is_some_and(|due_ms| due_ms <= world.clock_ms)
 }
 
 fn rows_of(world: &World, table: Table) -> usize {
-    world.store.rows().filter(|(key, _)| key[0] == table as u8).count()
+    world
+        .store
+        .rows()
+        .filter(|(key, _)| key[0] == table as u8)
+        .count()
 }
 
 /// Goes on until nothing is due, in several entries that each let something go. Returns how many those were.
@@ -79,7 +127,10 @@ fn let_go(world: &mut World) -> u64 {
         world.tick();
         assert!(world.rows() < ROWS + ROWS / 2, "{} rows", world.rows());
         let now = first(world);
-        assert!(now == 0 || now > last || !is_due(world), "a tick gets on from {last}");
+        assert!(
+            now == 0 || now > last || !is_due(world),
+            "a tick gets on from {last}"
+        );
         last = now;
         ticks += 1;
     }
@@ -89,7 +140,10 @@ fn let_go(world: &mut World) -> u64 {
 #[test]
 fn new_retention_limit_evicts_in_bounded_steps() {
     for until_done in [false, true] {
-        let mut world = create(Retain { for_ms: 1_000_000, ..NONE });
+        let mut world = create(Retain {
+            for_ms: 1_000_000,
+            ..NONE
+        });
         publish_singly(&mut world, MANY);
         if until_done {
             world.attach(1, 10_000);
@@ -101,9 +155,19 @@ fn new_retention_limit_evicts_in_bounded_steps() {
             world.unchecked = false;
         }
         world.rows_max = Some(ROWS);
-        update(&mut world, Retain { until_done, count: 10, ..NONE });
+        update(
+            &mut world,
+            Retain {
+                until_done,
+                count: 10,
+                ..NONE
+            },
+        );
         assert!(world.rows() < ROWS + ROWS / 2, "{} rows", world.rows());
-        assert!((2..MANY - 9).contains(&first(&world)), "as many as an entry may let go");
+        assert!(
+            (2..MANY - 9).contains(&first(&world)),
+            "as many as an entry may let go"
+        );
         assert!(is_due(&world), "ticks carry on");
         let_go(&mut world);
         assert_eq!(first(&world), MANY - 9);
@@ -113,7 +177,10 @@ fn new_retention_limit_evicts_in_bounded_steps() {
 
 #[test]
 fn publish_evicts_many_batches_in_bounded_steps() {
-    let mut world = create(Retain { count: MANY, ..NONE });
+    let mut world = create(Retain {
+        count: MANY,
+        ..NONE
+    });
     publish_singly(&mut world, MANY);
     assert_eq!(first(&world), 1);
     world.rows_max = Some(ROWS);
@@ -126,7 +193,10 @@ fn publish_evicts_many_batches_in_bounded_steps() {
 
 #[test]
 fn age_limit_evicts_in_bounded_steps() {
-    let mut world = create(Retain { for_ms: 1_000, ..NONE });
+    let mut world = create(Retain {
+        for_ms: 1_000,
+        ..NONE
+    });
     publish_singly(&mut world, MANY);
     world.rows_max = Some(ROWS);
     world.after(999).tick();
@@ -134,18 +204,39 @@ fn age_limit_evicts_in_bounded_steps() {
     world.after(1);
     assert!(let_go(&mut world) > 2);
     assert_eq!((first(&world), is_due(&world)), (0, false));
-    assert_eq!(page(&world, 1).missing, [(1, MANY + 1)], "what is missing to the end is said as well");
+    assert_eq!(
+        page(&world, 1).missing,
+        [(1, MANY + 1)],
+        "what is missing to the end is said as well"
+    );
 }
 
 #[test]
 fn large_keyed_batch_ages_out_in_bounded_steps() {
     let mut world = World::new();
-    let retain = Retain { for_ms: 1_000, ..NONE };
-    let queue = QueueSettings { retain, ..QueueSettings::default() };
+    let retain = Retain {
+        for_ms: 1_000,
+        ..NONE
+    };
+    let queue = QueueSettings {
+        retain,
+        ..QueueSettings::default()
+    };
     let order = quorate_machine::command::Order::Key.into();
-    let settings = Settings { lease_ms: 60_000, order, ..Settings::default() };
-    let create = CreateQueue { name: "jobs".into(), queue, settings, ..CreateQueue::default() };
-    world.one(Op::CreateQueue(create)).expect("the name is free");
+    let settings = Settings {
+        lease_ms: 60_000,
+        order,
+        ..Settings::default()
+    };
+    let create = CreateQueue {
+        name: "jobs".into(),
+        queue,
+        settings,
+        ..CreateQueue::default()
+    };
+    world
+        .one(Op::CreateQueue(create))
+        .expect("the name is free");
     let keys: Vec<String> = (0..1000).map(|key| key.to_string()).collect();
     publish_keys(&mut world, &keys).expect("there is room");
     world.attach(1, 100);
@@ -159,20 +250,38 @@ fn large_keyed_batch_ages_out_in_bounded_steps() {
     }
     assert!(ticks > 1, "{ticks}");
     let stat = world.stat();
-    assert_eq!((stat.length, stat.counts.dropped, first(&world)), (0, 1000, 0));
+    assert_eq!(
+        (stat.length, stat.counts.dropped, first(&world)),
+        (0, 1000, 0)
+    );
 }
 
 #[test]
 fn newest_batch_is_kept_despite_size_and_count_limits() {
-    let mut world = create(Retain { bytes: 1, count: 1, ..NONE });
+    let mut world = create(Retain {
+        bytes: 1,
+        count: 1,
+        ..NONE
+    });
     world.publish(&["a", "b", "c"]);
     assert_eq!(first(&world), 1);
     world.publish(&["d", "e"]);
     assert_eq!(first(&world), 4);
     assert_eq!(world.stat().length, 2);
-    update(&mut world, Retain { bytes: 1, until_done: true, ..NONE });
+    update(
+        &mut world,
+        Retain {
+            bytes: 1,
+            until_done: true,
+            ..NONE
+        },
+    );
     world.publish(&["f"]);
-    assert_eq!((first(&world), world.stat().length), (4, 3), "nothing leaves now that is not done");
+    assert_eq!(
+        (first(&world), world.stat().length),
+        (4, 3),
+        "nothing leaves now that is not done"
+    );
 }
 
 #[test]
@@ -183,38 +292,62 @@ fn evicting_a_message_revokes_its_lease() {
     assert_eq!(positions(&world.got()), [1, 2]);
     world.publish(&["d", "e"]);
     assert_eq!(positions(&world.lost()), [1, 2]);
-    assert_eq!(positions(&world.got()), [4, 5], "what is left goes to whom that made free");
+    assert_eq!(
+        positions(&world.got()),
+        [4, 5],
+        "what is left goes to whom that made free"
+    );
     assert_eq!(world.stat().counts.dropped, 3);
     assert_eq!(world.detach(&session), Ok(Reply::Done));
 }
 
 #[test]
 fn key_compaction_index_has_one_row_per_stored_key() {
-    let mut world = create(Retain { latest_per_key: true, count: 50, ..NONE });
+    let mut world = create(Retain {
+        latest_per_key: true,
+        count: 50,
+        ..NONE
+    });
     for round in 0..300u32 {
-        let keys: Vec<String> = (0..4).map(|at| format!("k{}", (round * 3 + at) % 40)).collect();
+        let keys: Vec<String> = (0..4)
+            .map(|at| format!("k{}", (round * 3 + at) % 40))
+            .collect();
         publish_keys(&mut world, &keys).expect("all have keys");
     }
     let many = rows_of(&world, Table::Latest);
     assert!((30..=40).contains(&many), "{many} rows for 40 keys");
     let refused = publish_keys(&mut world, &["a".into(), String::new()]);
-    assert!(matches!(refused, Err(Refusal::Invalid { field: "key", .. })), "{refused:?}");
+    assert!(
+        matches!(refused, Err(Refusal::Invalid { field: "key", .. })),
+        "{refused:?}"
+    );
     world.delete("jobs").expect("it is there");
     while is_due(&world) {
         world.tick();
     }
-    for table in [Table::Latest, Table::LatestIn, Table::Chunk, Table::Body, Table::Deadline, Table::Garbage]
-    {
+    for table in [
+        Table::Latest,
+        Table::LatestIn,
+        Table::Chunk,
+        Table::Body,
+        Table::Deadline,
+        Table::Garbage,
+    ] {
         assert_eq!(rows_of(&world, table), 0, "{table:?}");
     }
 }
 
 #[test]
 fn paged_read_makes_progress_through_messages_superseded_by_key_compaction() {
-    let mut world = create(Retain { latest_per_key: true, until_done: true, ..NONE });
+    let mut world = create(Retain {
+        latest_per_key: true,
+        until_done: true,
+        ..NONE
+    });
     world.unchecked = true;
     for _ in 0..4 {
-        publish_keys(&mut world, &vec!["k".to_owned(); PUBLISH_MESSAGES_MAX]).expect("all have keys");
+        publish_keys(&mut world, &vec!["k".to_owned(); PUBLISH_MESSAGES_MAX])
+            .expect("all have keys");
     }
     let mut at = 1;
     let mut pages = 0;
@@ -226,17 +359,31 @@ fn paged_read_makes_progress_through_messages_superseded_by_key_compaction() {
         pages += 1;
         found.extend(page.messages.into_iter().map(|stored| stored.position));
     }
-    assert_eq!((pages, found), (2, vec![4 * PUBLISH_MESSAGES_MAX as u64]), "no page looks at everything");
+    assert_eq!(
+        (pages, found),
+        (2, vec![4 * PUBLISH_MESSAGES_MAX as u64]),
+        "no page looks at everything"
+    );
 }
 
 #[test]
 fn deleting_a_queue_cancels_its_retention_timer() {
-    let mut world = create(Retain { for_ms: 5_000, until_done: true, ..NONE });
+    let mut world = create(Retain {
+        for_ms: 5_000,
+        until_done: true,
+        ..NONE
+    });
     world.publish(&["a"]);
-    assert_eq!(world.last.as_ref().and_then(|last| last.next_deadline_ms), Some(world.clock_ms + 5_000));
+    assert_eq!(
+        world.last.as_ref().and_then(|last| last.next_deadline_ms),
+        Some(world.clock_ms + 5_000)
+    );
     world.delete("jobs").expect("it is there");
     world.tick();
-    assert_eq!(world.last.as_ref().and_then(|last| last.next_deadline_ms), None);
+    assert_eq!(
+        world.last.as_ref().and_then(|last| last.next_deadline_ms),
+        None
+    );
 }
 
 /// A subscription that has a long way to go, beside `default`, which has none.
@@ -244,9 +391,17 @@ fn looking(world: &mut World, rows_max: u64) {
     world.rows_max = Some(rows_max);
     let queue = "jobs".into();
     let name = "late".into();
-    let start = Start { kind: StartKind::Earliest.into(), at: 0 };
+    let start = Start {
+        kind: StartKind::Earliest.into(),
+        at: 0,
+    };
     world
-        .one(Op::CreateSub(CreateSub { queue, name, start, ..CreateSub::default() }))
+        .one(Op::CreateSub(CreateSub {
+            queue,
+            name,
+            start,
+            ..CreateSub::default()
+        }))
         .expect("the name is free");
     assert!(late(world).unseen > 0, "it has not seen everything yet");
     world.rows_max = None;
@@ -258,19 +413,31 @@ fn late(world: &World) -> read::Stat {
 
 #[test]
 fn retention_evicts_messages_that_a_new_subscription_has_not_scanned_yet() {
-    let mut world = create(Retain { for_ms: 1_000_000, ..NONE });
+    let mut world = create(Retain {
+        for_ms: 1_000_000,
+        ..NONE
+    });
     for _ in 0..3 {
         world.publish(&vec!["m"; 3_000]);
     }
     looking(&mut world, 1);
-    update(&mut world, Retain { count: 4_000, ..NONE });
+    update(
+        &mut world,
+        Retain {
+            count: 4_000,
+            ..NONE
+        },
+    );
     assert_eq!(first(&world), 3_001);
     world.publish(&["new"]);
     while is_due(&world) {
         world.tick();
     }
     let stat = late(&world);
-    assert_eq!((stat.length, stat.unseen, stat.first_position), (6_001, 0, 3_001));
+    assert_eq!(
+        (stat.length, stat.unseen, stat.first_position),
+        (6_001, 0, 3_001)
+    );
     update(&mut world, Retain { count: 1, ..NONE });
     let stat = late(&world);
     assert_eq!((stat.length, stat.first_position), (1, 9_001));
@@ -279,7 +446,10 @@ fn retention_evicts_messages_that_a_new_subscription_has_not_scanned_yet() {
 
 #[test]
 fn age_limit_can_evict_all_messages_while_a_new_subscription_is_catching_up() {
-    let mut world = create(Retain { for_ms: 1_000, ..NONE });
+    let mut world = create(Retain {
+        for_ms: 1_000,
+        ..NONE
+    });
     for _ in 0..3 {
         world.publish(&vec!["m"; 500]);
     }
@@ -288,13 +458,20 @@ fn age_limit_can_evict_all_messages_while_a_new_subscription_is_catching_up() {
     world.after(1_000).tick();
     let stat = late(&world);
     assert_eq!((stat.length, stat.unseen, first(&world)), (0, 0, 0));
-    assert_eq!(stat.counts.dropped, 500, "the others were in none of its figures");
+    assert_eq!(
+        stat.counts.dropped, 500,
+        "the others were in none of its figures"
+    );
 }
 
 #[test]
 fn new_subscription_skips_messages_compacted_away_while_it_is_catching_up() {
     for until_done in [false, true] {
-        let mut world = create(Retain { latest_per_key: true, until_done, ..NONE });
+        let mut world = create(Retain {
+            latest_per_key: true,
+            until_done,
+            ..NONE
+        });
         let keys = |from: u64, to: u64| (from..to).map(|key| key.to_string()).collect::<Vec<_>>();
         for from in (0..9_000).step_by(3_000) {
             publish_keys(&mut world, &keys(from, from + 3_000)).expect("all have keys");
@@ -308,7 +485,10 @@ fn new_subscription_skips_messages_compacted_away_while_it_is_catching_up() {
         let stat = late(&world);
         // Ten were superseded after it had looked at them.
         let superseded = if until_done { 10 } else { 20 };
-        assert_eq!((stat.length, stat.counts.dropped), (9_020 - superseded, if until_done { 0 } else { 10 }));
+        assert_eq!(
+            (stat.length, stat.counts.dropped),
+            (9_020 - superseded, if until_done { 0 } else { 10 })
+        );
     }
 }
 
@@ -316,8 +496,20 @@ fn new_subscription_skips_messages_compacted_away_while_it_is_catching_up() {
 fn retention_change_does_not_restore_purged_messages() {
     let mut world = create(NONE);
     world.publish(&["a", "b"]);
-    world.one(Op::Purge(Purge { name: "jobs".into(), ..Purge::default() })).expect("it is there");
-    update(&mut world, Retain { until_done: true, for_ms: 60_000, ..NONE });
+    world
+        .one(Op::Purge(Purge {
+            name: "jobs".into(),
+            ..Purge::default()
+        }))
+        .expect("it is there");
+    update(
+        &mut world,
+        Retain {
+            until_done: true,
+            for_ms: 60_000,
+            ..NONE
+        },
+    );
     while is_due(&world) {
         world.tick();
     }
@@ -327,17 +519,31 @@ fn retention_change_does_not_restore_purged_messages() {
 /// Whoever keeps a copy of the latest of each key must learn that its copy is of a queue that is gone.
 #[test]
 fn recreated_compacted_queue_reports_the_old_queues_positions_as_missing() {
-    let retain = Retain { latest_per_key: true, ..NONE };
+    let retain = Retain {
+        latest_per_key: true,
+        ..NONE
+    };
     let mut world = create(retain);
     publish_keys(&mut world, &["a".into(), "b".into()]).expect("they have keys");
     world.delete("jobs").expect("it is there");
-    let queue = QueueSettings { retain, ..QueueSettings::default() };
-    let again = CreateQueue { name: "jobs".into(), queue, ..CreateQueue::default() };
+    let queue = QueueSettings {
+        retain,
+        ..QueueSettings::default()
+    };
+    let again = CreateQueue {
+        name: "jobs".into(),
+        queue,
+        ..CreateQueue::default()
+    };
     world.one(Op::CreateQueue(again)).expect("the name is free");
     assert_eq!(page(&world, 1).missing, [(1, 3)]);
     for _ in 0..2 {
         publish_keys(&mut world, &["a".into()]).expect("it has a key");
     }
     let read = page(&world, 2);
-    assert_eq!((read.missing, read.messages[0].position), (vec![(2, 3)], 4), "3 is superseded");
+    assert_eq!(
+        (read.missing, read.messages[0].position),
+        (vec![(2, 3)], 4),
+        "3 is superseded"
+    );
 }

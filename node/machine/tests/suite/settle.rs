@@ -7,7 +7,10 @@ use quorate_machine::read::{self, State};
 use quorate_machine::reply::{Refusal, Reply};
 
 fn held_by(got: &[Got], consumer: u64) -> Vec<u64> {
-    got.iter().filter(|got| got.consumer == consumer).map(|got| got.position).collect()
+    got.iter()
+        .filter(|got| got.consumer == consumer)
+        .map(|got| got.position)
+        .collect()
 }
 
 #[test]
@@ -23,10 +26,18 @@ fn stale_lease_token_is_rejected() {
     let current = world.got()[0];
     assert_eq!((current.position, current.attempt), (1, 2));
     assert!(current.token > lost.token);
-    for outcome in [Outcome::Ack, Outcome::Retry, Outcome::Release, Outcome::Extend] {
+    for outcome in [
+        Outcome::Ack,
+        Outcome::Retry,
+        Outcome::Release,
+        Outcome::Extend,
+    ] {
         let refused = world.settle(slow.consumer, vec![range(lost, 1, outcome)]);
         assert_eq!(reasons(&refused), [(1, Refusal::StaleLease)]);
-        let stolen = Got { consumer: fast.consumer, ..lost };
+        let stolen = Got {
+            consumer: fast.consumer,
+            ..lost
+        };
         let refused = world.settle(fast.consumer, vec![range(stolen, 1, outcome)]);
         assert_eq!(reasons(&refused), [(1, Refusal::StaleLease)]);
     }
@@ -44,13 +55,29 @@ fn acking_a_range_validates_the_lease_of_each_message_separately() {
     world.settle_one(got[1], Outcome::Ack);
     let refused = world.settle(session.consumer, vec![range(got[0], 6, Outcome::Ack)]);
     // 5 was leased meanwhile, but as token 5; 6 does not exist.
-    assert_eq!(reasons(&refused), [(2, Refusal::StaleLease), (6, Refusal::NeverLeased)]);
+    assert_eq!(
+        reasons(&refused),
+        [(2, Refusal::StaleLease), (6, Refusal::NeverLeased)]
+    );
     assert_eq!(world.stat().length, 0);
     let odd = vec![
-        SettleRange { count: 0, ..range(got[0], 1, Outcome::Ack) },
-        SettleRange { outcome: 77, ..range(got[0], 1, Outcome::Ack) },
-        SettleRange { first_position: u64::MAX, ..range(got[0], 2, Outcome::Ack) },
-        SettleRange { first_position: 0, first_token: 0, ..range(got[0], 2, Outcome::Ack) },
+        SettleRange {
+            count: 0,
+            ..range(got[0], 1, Outcome::Ack)
+        },
+        SettleRange {
+            outcome: 77,
+            ..range(got[0], 1, Outcome::Ack)
+        },
+        SettleRange {
+            first_position: u64::MAX,
+            ..range(got[0], 2, Outcome::Ack)
+        },
+        SettleRange {
+            first_position: 0,
+            first_token: 0,
+            ..range(got[0], 2, Outcome::Ack)
+        },
     ];
     let refused = world.settle(session.consumer, odd);
     let fields: Vec<_> = refused
@@ -62,7 +89,16 @@ fn acking_a_range_validates_the_lease_of_each_message_separately() {
             other => panic!("{other:?}"),
         })
         .collect();
-    assert_eq!(fields, ["count", "outcome", "first_position", "never leased", "stale"]);
+    assert_eq!(
+        fields,
+        [
+            "count",
+            "outcome",
+            "first_position",
+            "never leased",
+            "stale"
+        ]
+    );
 }
 
 #[test]
@@ -76,13 +112,19 @@ fn retry_backoff_doubles_up_to_its_maximum_unless_a_delay_is_given() {
         let got = world.got()[0];
         assert_eq!(got.attempt, attempt);
         world.settle_one(got, Outcome::Retry);
-        assert_eq!(world.last.as_ref().unwrap().next_deadline_ms, Some(world.clock_ms + wait_ms));
+        assert_eq!(
+            world.last.as_ref().unwrap().next_deadline_ms,
+            Some(world.clock_ms + wait_ms)
+        );
         world.after(wait_ms - 1).tick();
         assert_eq!(world.got(), []);
         world.after(1).tick();
     }
     let got = world.got()[0];
-    let delayed = SettleRange { delay_ms: 7, ..range(got, 1, Outcome::Retry) };
+    let delayed = SettleRange {
+        delay_ms: 7,
+        ..range(got, 1, Outcome::Retry)
+    };
     assert_eq!(world.settle(got.consumer, vec![delayed]), []);
     world.after(7).tick();
     assert_eq!(world.got()[0].attempt, 7);
@@ -94,7 +136,13 @@ fn message_retried_with_a_1_ms_delay_is_redelivered_before_later_messages() {
     world.publish(&["a", "b"]);
     world.attach(1, 1);
     let first = world.got()[0];
-    world.settle(first.consumer, vec![SettleRange { delay_ms: 1, ..range(first, 1, Outcome::Retry) }]);
+    world.settle(
+        first.consumer,
+        vec![SettleRange {
+            delay_ms: 1,
+            ..range(first, 1, Outcome::Retry)
+        }],
+    );
     let again = world.got()[0];
     assert_eq!((again.position, again.attempt), (first.position, 2));
 }
@@ -109,9 +157,18 @@ fn lease_extension_changes_only_the_deadline() {
     world.settle_one(got[1], Outcome::Extend);
     world.after(1).tick();
     assert_eq!(positions(&world.lost()), [1, 3]);
-    let long = SettleRange { delay_ms: 1, ..range(got[1], 1, Outcome::Extend) };
+    let long = SettleRange {
+        delay_ms: 1,
+        ..range(got[1], 1, Outcome::Extend)
+    };
     let refused = world.settle(session.consumer, vec![long]);
-    assert!(matches!(refused[0].refusal, Refusal::Invalid { field: "delay_ms", .. }));
+    assert!(matches!(
+        refused[0].refusal,
+        Refusal::Invalid {
+            field: "delay_ms",
+            ..
+        }
+    ));
     world.after(LEASE_MS - 2).tick();
     assert_eq!(world.lost(), []);
     world.settle_one(got[1], Outcome::Ack);
@@ -166,16 +223,42 @@ fn a_resumed_session_gets_its_leases_again_with_the_same_tokens() {
     assert!(new.resumed && new.consumer == old.consumer && new.generation > old.generation);
     assert_eq!(new.leases.len(), 1);
     assert_eq!(
-        (new.leases[0].first_position, new.leases[0].count, new.leases[0].first_token),
+        (
+            new.leases[0].first_position,
+            new.leases[0].count,
+            new.leases[0].first_token
+        ),
         (1, 2, got[0].token)
     );
-    assert_eq!(positions(&world.got()), [3], "the new lease comes as an effect");
-    let fenced = Refusal::ConsumerFenced { given: old.generation, current: new.generation };
-    assert_eq!(world.detach(&old), Err(fenced.clone()), "a late end of the old stream ends nothing");
+    assert_eq!(
+        positions(&world.got()),
+        [3],
+        "the new lease comes as an effect"
+    );
+    let fenced = Refusal::ConsumerFenced {
+        given: old.generation,
+        current: new.generation,
+    };
+    assert_eq!(
+        world.detach(&old),
+        Err(fenced.clone()),
+        "a late end of the old stream ends nothing"
+    );
     assert_eq!(world.credit(&old, 9), Err(fenced));
-    world.create("other", Order::None).expect("the name is free");
+    world
+        .create("other", Order::None)
+        .expect("the name is free");
     let elsewhere = world.one(attach("other", 1, 1));
-    assert!(matches!(elsewhere, Err(Refusal::Invalid { field: "session", .. })), "{elsewhere:?}");
+    assert!(
+        matches!(
+            elsewhere,
+            Err(Refusal::Invalid {
+                field: "session",
+                ..
+            })
+        ),
+        "{elsewhere:?}"
+    );
 }
 
 #[test]
@@ -197,10 +280,23 @@ fn acked_message_stays_stored_until_its_whole_publish_batch_is_acked() {
     let session = world.attach(1, 3);
     let got = world.got();
     let whole = world.stat().bytes;
-    assert_eq!(world.settle(session.consumer, vec![range(got[0], 2, Outcome::Ack)]), []);
+    assert_eq!(
+        world.settle(session.consumer, vec![range(got[0], 2, Outcome::Ack)]),
+        []
+    );
     assert!(world.stat().bytes < whole && world.stat().bytes > 0);
-    let peek = |world: &World, state| read::peek(&world.store, "default", "jobs", "", 0, 0, state).unwrap().0;
-    assert_eq!(peek(&world, None).iter().map(|row| row.position).collect::<Vec<_>>(), [3]);
+    let peek = |world: &World, state| {
+        read::peek(&world.store, "default", "jobs", "", 0, 0, state)
+            .unwrap()
+            .0
+    };
+    assert_eq!(
+        peek(&world, None)
+            .iter()
+            .map(|row| row.position)
+            .collect::<Vec<_>>(),
+        [3]
+    );
     let done = peek(&world, Some(State::Done));
     assert_eq!(
         done.iter().map(|row| row.position).collect::<Vec<_>>(),
@@ -208,7 +304,14 @@ fn acked_message_stays_stored_until_its_whole_publish_batch_is_acked() {
         "their bytes are still there"
     );
     world.settle_one(got[2], Outcome::Ack);
-    assert_eq!((world.stat().length, world.stat().bytes, world.stat().first_position), (0, 0, 0));
+    assert_eq!(
+        (
+            world.stat().length,
+            world.stat().bytes,
+            world.stat().first_position
+        ),
+        (0, 0, 0)
+    );
     assert_eq!(peek(&world, Some(State::Done)), []);
     world.detach(&session).expect("it is attached");
     // Left is only the counter of consumers' ids, which the queue's own creation had written.
@@ -219,13 +322,52 @@ fn acked_message_stays_stored_until_its_whole_publish_batch_is_acked() {
 fn settle_request_size_is_limited() {
     let mut world = World::with_queue(Order::None);
     let session = world.attach(1, 1);
-    let got = Got { consumer: session.consumer, position: 1, token: 1, attempt: 1 };
-    let settle = |ranges| Op::Settle(Settle { consumer: session.consumer, ranges, ..Settle::default() });
-    let many = world.one(settle(vec![range(got, 1, Outcome::Ack); SETTLE_RANGES_MAX + 1]));
-    assert!(matches!(many, Err(Refusal::Invalid { field: "ranges", .. })), "{many:?}");
+    let got = Got {
+        consumer: session.consumer,
+        position: 1,
+        token: 1,
+        attempt: 1,
+    };
+    let settle = |ranges| {
+        Op::Settle(Settle {
+            consumer: session.consumer,
+            ranges,
+            ..Settle::default()
+        })
+    };
+    let many = world.one(settle(vec![
+        range(got, 1, Outcome::Ack);
+        SETTLE_RANGES_MAX + 1
+    ]));
+    assert!(
+        matches!(
+            many,
+            Err(Refusal::Invalid {
+                field: "ranges",
+                ..
+            })
+        ),
+        "{many:?}"
+    );
     let wide = world.one(settle(vec![range(got, u32::MAX, Outcome::Ack); 2]));
-    assert!(matches!(wide, Err(Refusal::Invalid { field: "ranges", .. })), "{wide:?}");
-    assert_eq!(world.one(settle(vec![])), Ok(Reply::Settled(Default::default())));
-    let nobody = world.one(Op::Settle(Settle { consumer: 99, ranges: vec![], ..Settle::default() }));
+    assert!(
+        matches!(
+            wide,
+            Err(Refusal::Invalid {
+                field: "ranges",
+                ..
+            })
+        ),
+        "{wide:?}"
+    );
+    assert_eq!(
+        world.one(settle(vec![])),
+        Ok(Reply::Settled(Default::default()))
+    );
+    let nobody = world.one(Op::Settle(Settle {
+        consumer: 99,
+        ranges: vec![],
+        ..Settle::default()
+    }));
     assert_eq!(nobody, Err(Refusal::UnknownConsumer));
 }

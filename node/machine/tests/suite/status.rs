@@ -3,8 +3,8 @@
 use std::cell::Cell;
 
 use quorate_machine::command::{
-    Cancel, CreateQueue, CreateSub, DeleteSub, Op, Order, Outcome, Pause, Purge, Report, SettleLease,
-    SettleRange, SubOptions, Transact,
+    Cancel, CreateQueue, CreateSub, DeleteSub, Op, Order, Outcome, Pause, Purge, Report,
+    SettleLease, SettleRange, SubOptions, Transact,
 };
 use quorate_machine::message::Message;
 use quorate_machine::read::{self, State, Status};
@@ -19,13 +19,22 @@ use crate::limits::{of_tenant, publish, set_options};
 const KEEP_MS: u64 = 60_000;
 
 fn with_id(id: impl ToString) -> Message {
-    Message { id: id.to_string(), ..of_tenant('a') }
+    Message {
+        id: id.to_string(),
+        ..of_tenant('a')
+    }
 }
 
 fn keeping() -> World {
     let mut world = World::with_queue(Order::None);
     world
-        .one(set_options("jobs", SubOptions { keep_status_ms: KEEP_MS, ..SubOptions::default() }))
+        .one(set_options(
+            "jobs",
+            SubOptions {
+                keep_status_ms: KEEP_MS,
+                ..SubOptions::default()
+            },
+        ))
         .expect("valid");
     world
 }
@@ -35,14 +44,33 @@ fn status(world: &World, id: &str) -> Option<Status> {
 }
 
 fn settle(queue: &str, range: SettleRange, report: Option<&'static str>) -> Transact {
-    let settle = vec![SettleLease { queue: queue.into(), subscription: String::new(), range }];
-    let reports = Vec::from_iter(report.map(|value| Report { nth: 0, value: value.into() }));
-    Transact { settle, reports, ..Transact::default() }
+    let settle = vec![SettleLease {
+        queue: queue.into(),
+        subscription: String::new(),
+        range,
+    }];
+    let reports = Vec::from_iter(report.map(|value| Report {
+        nth: 0,
+        value: value.into(),
+    }));
+    Transact {
+        settle,
+        reports,
+        ..Transact::default()
+    }
 }
 
 fn cancel(queue: &str, id: &str) -> Op {
-    let cancel = vec![Cancel { queue: queue.into(), id: id.into(), in_any_state: true, ..Cancel::default() }];
-    Op::Transact(Transact { cancel, ..Transact::default() })
+    let cancel = vec![Cancel {
+        queue: queue.into(),
+        id: id.into(),
+        in_any_state: true,
+        ..Cancel::default()
+    }];
+    Op::Transact(Transact {
+        cancel,
+        ..Transact::default()
+    })
 }
 
 /// For the golden files: leaves a row in each table of limits and statuses. Positions and tokens start at
@@ -56,15 +84,31 @@ pub fn everything_new(first: u64) -> Vec<Op> {
         max_concurrency: 2,
         limit_per: "tenant".into(),
     };
-    let first = Got { consumer: 0, position: first, token: first, attempt: 1 };
+    let first = Got {
+        consumer: 0,
+        position: first,
+        token: first,
+        attempt: 1,
+    };
     vec![
-        Op::CreateQueue(CreateQueue { name: "limited".into(), ..CreateQueue::default() }),
+        Op::CreateQueue(CreateQueue {
+            name: "limited".into(),
+            ..CreateQueue::default()
+        }),
         set_options("limited", options),
         publish("limited", (1..=5).map(with_id)),
         cancel("limited", "5"),
         attach("limited", 51, 9),
-        Op::Pause(Pause { queue: "limited".into(), paused: true, ..Pause::default() }),
-        Op::Transact(settle("limited", range(first, 1, Outcome::Ack), Some("paid"))),
+        Op::Pause(Pause {
+            queue: "limited".into(),
+            paused: true,
+            ..Pause::default()
+        }),
+        Op::Transact(settle(
+            "limited",
+            range(first, 1, Outcome::Ack),
+            Some("paid"),
+        )),
     ]
 }
 
@@ -72,25 +116,59 @@ pub fn everything_new(first: u64) -> Vec<Op> {
 fn message_status_tracks_progress_and_result_and_then_expires() {
     let mut world = keeping();
     assert_eq!(status(&world, "1042"), None);
-    world.one(publish("jobs", [with_id(1042)])).expect("it has room");
-    assert_eq!(status(&world, "1042").map(|found| found.message.state), Some(State::Ready));
+    world
+        .one(publish("jobs", [with_id(1042)]))
+        .expect("it has room");
+    assert_eq!(
+        status(&world, "1042").map(|found| found.message.state),
+        Some(State::Ready)
+    );
     world.attach(1, 1);
-    let failed = SettleRange { reason: 1, ..range(world.got()[0], 1, Outcome::Retry) };
+    let failed = SettleRange {
+        reason: 1,
+        ..range(world.got()[0], 1, Outcome::Retry)
+    };
     let reasons = vec![failure::join("Timeout: bank", "at charge")];
-    world.one(Op::Transact(Transact { reasons, ..settle("jobs", failed, None) })).expect("it is held");
+    world
+        .one(Op::Transact(Transact {
+            reasons,
+            ..settle("jobs", failed, None)
+        }))
+        .expect("it is held");
     world.after(BACKOFF_MS).tick();
     let held = world.got()[0];
     world
-        .one(Op::Transact(settle("jobs", range(held, 1, Outcome::Extend), Some("half"))))
+        .one(Op::Transact(settle(
+            "jobs",
+            range(held, 1, Outcome::Extend),
+            Some("half"),
+        )))
         .expect("it is held");
     let running = status(&world, "1042").expect("it is known");
-    assert_eq!((running.message.state, &running.progress[..]), (State::Leased, &b"half"[..]));
-    world.one(Op::Transact(settle("jobs", range(held, 1, Outcome::Ack), Some("paid")))).expect("it is held");
+    assert_eq!(
+        (running.message.state, &running.progress[..]),
+        (State::Leased, &b"half"[..])
+    );
+    world
+        .one(Op::Transact(settle(
+            "jobs",
+            range(held, 1, Outcome::Ack),
+            Some("paid"),
+        )))
+        .expect("it is held");
     world.after(KEEP_MS - 1).tick();
-    let Status { message, finished, .. } = status(&world, "1042").expect("it is kept");
-    assert_eq!((message.attempt, &*message.failures[0].reason), (2, "Timeout: bank"));
+    let Status {
+        message, finished, ..
+    } = status(&world, "1042").expect("it is kept");
+    assert_eq!(
+        (message.attempt, &*message.failures[0].reason),
+        (2, "Timeout: bank")
+    );
     assert_eq!(message.failures[0].stack, "at charge");
-    assert_eq!(finished.map(|it| (it.outcome, it.result)), Some((EventKind::Acknowledged, "paid".into())));
+    assert_eq!(
+        finished.map(|it| (it.outcome, it.result)),
+        Some((EventKind::Acknowledged, "paid".into()))
+    );
     world.after(1).tick();
     assert_eq!(status(&world, "1042"), None);
 }
@@ -98,21 +176,38 @@ fn message_status_tracks_progress_and_result_and_then_expires() {
 #[test]
 fn cancelling_a_leased_message_revokes_its_lease_and_refuses_its_result() {
     let mut world = keeping();
-    world.one(publish("jobs", [with_id(1)])).expect("it has room");
+    world
+        .one(publish("jobs", [with_id(1)]))
+        .expect("it has room");
     world.attach(1, 1);
     let held = world.got()[0];
     world.one(cancel("jobs", "1")).expect("it is unfinished");
     assert_eq!(world.lost(), [held]);
-    assert!(world.one(Op::Transact(settle("jobs", range(held, 1, Outcome::Ack), Some("paid")))).is_err());
-    let finished = status(&world, "1").and_then(|found| found.finished).expect("it is kept");
-    assert_eq!((finished.outcome, finished.result.len()), (EventKind::Cancelled, 0));
+    assert!(
+        world
+            .one(Op::Transact(settle(
+                "jobs",
+                range(held, 1, Outcome::Ack),
+                Some("paid")
+            )))
+            .is_err()
+    );
+    let finished = status(&world, "1")
+        .and_then(|found| found.finished)
+        .expect("it is kept");
+    assert_eq!(
+        (finished.outcome, finished.result.len()),
+        (EventKind::Cancelled, 0)
+    );
     assert!(world.one(cancel("jobs", "1")).is_err(), "it has finished");
 }
 
 /// With the status of the acknowledged message `1`.
 fn finished() -> World {
     let mut world = keeping();
-    world.one(publish("jobs", [with_id(1)])).expect("it has room");
+    world
+        .one(publish("jobs", [with_id(1)]))
+        .expect("it has room");
     let session = world.attach(1, 1);
     world.settle_one(world.got()[0], Outcome::Ack);
     world.detach(&session).expect("it is attached");
@@ -123,15 +218,25 @@ fn finished() -> World {
 #[test]
 fn status_of_a_reused_message_id_never_shows_the_earlier_outcome() {
     let mut world = finished();
-    world.one(publish("jobs", [with_id(1)])).expect("it has room");
-    world.one(Op::Purge(Purge { name: "jobs".into(), ..Purge::default() })).expect("it exists");
+    world
+        .one(publish("jobs", [with_id(1)]))
+        .expect("it has room");
+    world
+        .one(Op::Purge(Purge {
+            name: "jobs".into(),
+            ..Purge::default()
+        }))
+        .expect("it exists");
     assert_eq!(status(&world, "1"), None);
 }
 
 #[test]
 fn message_statuses_are_deleted_when_tracking_is_disabled_or_the_subscription_is_deleted() {
-    let delete =
-        Op::DeleteSub(DeleteSub { queue: "jobs".into(), name: "default".into(), ..DeleteSub::default() });
+    let delete = Op::DeleteSub(DeleteSub {
+        queue: "jobs".into(),
+        name: "default".into(),
+        ..DeleteSub::default()
+    });
     for op in [set_options("jobs", SubOptions::default()), delete] {
         let mut world = finished();
         world
@@ -144,21 +249,38 @@ fn message_statuses_are_deleted_when_tracking_is_disabled_or_the_subscription_is
         world.one(op).expect("it exists");
         world.tick();
         let table = Table::Status as u8;
-        assert_eq!(world.store.first(&[table], &[table + 1]).expect("memory works"), None);
+        assert_eq!(
+            world
+                .store
+                .first(&[table], &[table + 1])
+                .expect("memory works"),
+            None
+        );
     }
 }
 
 /// Rows read for the status of a finished, a leased and a ready message.
 fn rows_of_lookups(messages: u64) -> Vec<u64> {
-    let mut world = World { unchecked: true, ..keeping() };
+    let mut world = World {
+        unchecked: true,
+        ..keeping()
+    };
     for first in (0..messages).step_by(1000) {
-        world.one(publish("jobs", (first..messages.min(first + 1000)).map(with_id))).expect("it has room");
+        world
+            .one(publish(
+                "jobs",
+                (first..messages.min(first + 1000)).map(with_id),
+            ))
+            .expect("it has room");
     }
     world.attach(1, 1);
     world.settle_one(world.got()[0], Outcome::Ack);
     Vec::from_iter([0, 1, messages - 1].map(|id| {
         let counting = Counting(&mut world.store, Cell::new(0));
-        assert!(matches!(read::status(&counting, "default", ("jobs", ""), &id.to_string()), Ok(Some(_))));
+        assert!(matches!(
+            read::status(&counting, "default", ("jobs", ""), &id.to_string()),
+            Ok(Some(_))
+        ));
         counting.1.get()
     }))
 }

@@ -4,8 +4,9 @@
 use crate::common::{Got, World, publish, range};
 use bytes::Bytes;
 use quorate_machine::command::{
-    Attach, Condition, CreateQueue, CreateSub, DeleteQueue, DeleteSub, LeaseRange, Op, Order, Outcome as To,
-    Put, Require, RequireTail, Reschedule, Seek, SettleLease, Start, StartKind, Tick, Transact,
+    Attach, Condition, CreateQueue, CreateSub, DeleteQueue, DeleteSub, LeaseRange, Op, Order,
+    Outcome as To, Put, Require, RequireTail, Reschedule, Seek, SettleLease, Start, StartKind,
+    Tick, Transact,
 };
 use quorate_machine::limits::TOMBSTONES_MAX;
 use quorate_machine::read;
@@ -28,7 +29,11 @@ fn made_again() -> (World, Vec<Got>, Got) {
 }
 
 fn lease(got: Got, subscription: &str) -> SettleLease {
-    SettleLease { queue: "jobs".into(), subscription: subscription.into(), range: range(got, 1, To::Ack) }
+    SettleLease {
+        queue: "jobs".into(),
+        subscription: subscription.into(),
+        range: range(got, 1, To::Ack),
+    }
 }
 
 fn transact(world: &mut World, transact: Transact) -> Outcome {
@@ -36,11 +41,18 @@ fn transact(world: &mut World, transact: Transact) -> Outcome {
 }
 
 fn put() -> Vec<Put> {
-    vec![Put { key: "result".into(), value: "of the old worker".into(), ..Put::default() }]
+    vec![Put {
+        key: "result".into(),
+        value: "of the old worker".into(),
+        ..Put::default()
+    }]
 }
 
 fn start(at: u64) -> Start {
-    Start { kind: StartKind::Position.into(), at }
+    Start {
+        kind: StartKind::Position.into(),
+        at,
+    }
 }
 
 #[test]
@@ -49,7 +61,9 @@ fn recreated_queue_does_not_reuse_message_positions_or_lease_tokens() {
     assert_eq!((new.position, new.token), (4, 4));
     for times in 1..4 {
         world.delete("jobs").expect("it is there");
-        world.create("jobs", Order::Total).expect("the name is free");
+        world
+            .create("jobs", Order::Total)
+            .expect("the name is free");
         assert_eq!(world.stat().last_position, 3 + times);
         assert_eq!(world.publish(&["x"])[0].first_position, 4 + times);
         world.attach(3 + times as u8, 1);
@@ -57,11 +71,17 @@ fn recreated_queue_does_not_reuse_message_positions_or_lease_tokens() {
     }
     assert!(old.iter().all(|got| got.token < new.token));
     // Another name is another matter, and so is one that gave nothing out.
-    world.create("other", Order::None).expect("the name is free");
+    world
+        .create("other", Order::None)
+        .expect("the name is free");
     world.delete("other").expect("it is there");
-    world.create("other", Order::None).expect("the name is free");
+    world
+        .create("other", Order::None)
+        .expect("the name is free");
     let first = world.one(Op::Publish(publish("other", (0, 0), 0, &["x"])));
-    let Ok(Reply::Published { positions }) = first else { panic!("{first:?}") };
+    let Ok(Reply::Published { positions }) = first else {
+        panic!("{first:?}")
+    };
     assert_eq!(positions[0].first_position, 1);
 }
 
@@ -71,9 +91,17 @@ fn transaction_with_a_lease_from_before_the_queue_was_recreated_changes_nothing(
     world.one(Op::Tick(Tick {})).expect("time passes");
     let before = world.store.clone();
     for got in &old {
-        let late = Transact { settle: vec![lease(*got, "")], put: put(), ..Transact::default() };
+        let late = Transact {
+            settle: vec![lease(*got, "")],
+            put: put(),
+            ..Transact::default()
+        };
         let found = Found::NotHeld(got.position);
-        let refusal = Refusal::PreconditionFailed { part: Part::Settle, nth: 0, found };
+        let refusal = Refusal::PreconditionFailed {
+            part: Part::Settle,
+            nth: 0,
+            found,
+        };
         assert_eq!(transact(&mut world, late), Err(refusal));
         let held = LeaseRange {
             queue: "jobs".into(),
@@ -82,19 +110,52 @@ fn transaction_with_a_lease_from_before_the_queue_was_recreated_changes_nothing(
             count: 1,
             first_token: got.token,
         };
-        let require = vec![Require { condition: Some(Condition::Held(held)) }];
-        let refusal = Refusal::PreconditionFailed { part: Part::Require, nth: 0, found };
-        let late = Transact { require, put: put(), ..Transact::default() };
+        let require = vec![Require {
+            condition: Some(Condition::Held(held)),
+        }];
+        let refusal = Refusal::PreconditionFailed {
+            part: Part::Require,
+            nth: 0,
+            found,
+        };
+        let late = Transact {
+            require,
+            put: put(),
+            ..Transact::default()
+        };
         assert_eq!(transact(&mut world, late), Err(refusal));
     }
     // Its tail was at 3 when the old worker looked.
-    let tail = RequireTail { queue: "jobs".into(), position: 3 };
-    let require = vec![Require { condition: Some(Condition::Tail(tail)) }];
-    let refusal = Refusal::PreconditionFailed { part: Part::Require, nth: 0, found: Found::Tail(4) };
-    assert_eq!(transact(&mut world, Transact { require, put: put(), ..Transact::default() }), Err(refusal));
+    let tail = RequireTail {
+        queue: "jobs".into(),
+        position: 3,
+    };
+    let require = vec![Require {
+        condition: Some(Condition::Tail(tail)),
+    }];
+    let refusal = Refusal::PreconditionFailed {
+        part: Part::Require,
+        nth: 0,
+        found: Found::Tail(4),
+    };
+    assert_eq!(
+        transact(
+            &mut world,
+            Transact {
+                require,
+                put: put(),
+                ..Transact::default()
+            }
+        ),
+        Err(refusal)
+    );
     assert_eq!(world.store, before);
     // Whoever holds the new message settles it.
-    let settle = Transact { settle: vec![lease(new, "")], put: put(), ..Transact::default() };
+    let settle = Transact {
+        settle: vec![lease(new, "")],
+        put: put(),
+        ..Transact::default()
+    };
     assert!(transact(&mut world, settle).is_ok());
     assert_eq!(world.stat().length, 0);
 }
@@ -102,31 +163,70 @@ fn transaction_with_a_lease_from_before_the_queue_was_recreated_changes_nothing(
 #[test]
 fn positions_of_a_deleted_queue_match_no_message() {
     let (mut world, old, _) = made_again();
-    let reschedule = Reschedule { queue: "jobs".into(), position: old[0].position, ..Reschedule::default() };
-    assert_eq!(world.one(Op::Reschedule(reschedule)), Err(Refusal::UnknownMessage(1)));
-    let seek = |at| Op::Seek(Seek { queue: "jobs".into(), to: start(at), ..Seek::default() });
-    let below = Refusal::OutOfRange { position: 3, first: 4, next: 5 };
+    let reschedule = Reschedule {
+        queue: "jobs".into(),
+        position: old[0].position,
+        ..Reschedule::default()
+    };
+    assert_eq!(
+        world.one(Op::Reschedule(reschedule)),
+        Err(Refusal::UnknownMessage(1))
+    );
+    let seek = |at| {
+        Op::Seek(Seek {
+            queue: "jobs".into(),
+            to: start(at),
+            ..Seek::default()
+        })
+    };
+    let below = Refusal::OutOfRange {
+        position: 3,
+        first: 4,
+        next: 5,
+    };
     assert_eq!(world.one(seek(3)), Err(below));
     assert_eq!(world.one(seek(4)), Ok(Reply::Sought { position: 4 }));
     let page = read::messages(&world.store, "", "jobs", &start(1), 10).expect("not beyond the end");
-    assert_eq!((page.missing, page.messages[0].position, page.end), (vec![(1, 4)], 4, 5));
+    assert_eq!(
+        (page.missing, page.messages[0].position, page.end),
+        (vec![(1, 4)], 4, 5)
+    );
 }
 
 #[test]
 fn publish_retried_after_its_queue_was_recreated_is_rejected() {
     let mut world = World::with_queue(Order::None);
     let session = world.open("billing");
-    let send = || Op::Publish(publish("jobs", (session.producer, session.epoch), 1, &["a", "b"]));
+    let send = || {
+        Op::Publish(publish(
+            "jobs",
+            (session.producer, session.epoch),
+            1,
+            &["a", "b"],
+        ))
+    };
     world.one(send()).expect("it is published");
     world.delete("jobs").expect("it is there");
     world.create("jobs", Order::None).expect("the name is free");
-    let Err(Refusal::Invalid { field: "queue", problem }) = world.one(send()) else {
+    let Err(Refusal::Invalid {
+        field: "queue",
+        problem,
+    }) = world.one(send())
+    else {
         panic!("the retry was answered")
     };
-    assert!(problem.to_string().contains("a deleted queue of this name"), "{problem}");
+    assert!(
+        problem.to_string().contains("a deleted queue of this name"),
+        "{problem}"
+    );
     let more = publish("jobs", (session.producer, session.epoch), 3, &["c"]);
-    let Ok(Reply::Published { positions }) = world.one(Op::Publish(more)) else { panic!("refused") };
-    assert_eq!((positions[0].first_position, positions[0].duplicate), (3, false));
+    let Ok(Reply::Published { positions }) = world.one(Op::Publish(more)) else {
+        panic!("refused")
+    };
+    assert_eq!(
+        (positions[0].first_position, positions[0].duplicate),
+        (3, false)
+    );
 }
 
 /// Attaches to a subscription, and takes one message.
@@ -148,12 +248,24 @@ fn recreated_subscription_does_not_reuse_lease_tokens() {
     let make = |world: &mut World, name: &str| {
         let queue = "jobs".into();
         let name = name.into();
-        world.one(Op::CreateSub(CreateSub { queue, name, ..CreateSub::default() })).expect("it is free");
+        world
+            .one(Op::CreateSub(CreateSub {
+                queue,
+                name,
+                ..CreateSub::default()
+            }))
+            .expect("it is free");
     };
     let drop = |world: &mut World, name: &str| {
         let queue = "jobs".into();
         let name = name.into();
-        world.one(Op::DeleteSub(DeleteSub { queue, name, ..DeleteSub::default() })).expect("it is there");
+        world
+            .one(Op::DeleteSub(DeleteSub {
+                queue,
+                name,
+                ..DeleteSub::default()
+            }))
+            .expect("it is there");
     };
     make(&mut world, "w");
     world.publish(&["order"]);
@@ -162,12 +274,26 @@ fn recreated_subscription_does_not_reuse_lease_tokens() {
     drop(&mut world, "w");
     make(&mut world, "w");
     let new = take(&mut world, "w", 2);
-    assert_eq!((new.position, new.token), (1, 2), "the same message, and not the same token");
-    let late = Transact { settle: vec![lease(old, "w")], put: put(), ..Transact::default() };
-    let refusal =
-        Refusal::PreconditionFailed { part: Part::Settle, nth: 0, found: Found::NotHeld(old.position) };
+    assert_eq!(
+        (new.position, new.token),
+        (1, 2),
+        "the same message, and not the same token"
+    );
+    let late = Transact {
+        settle: vec![lease(old, "w")],
+        put: put(),
+        ..Transact::default()
+    };
+    let refusal = Refusal::PreconditionFailed {
+        part: Part::Settle,
+        nth: 0,
+        found: Found::NotHeld(old.position),
+    };
     assert_eq!(transact(&mut world, late), Err(refusal));
-    let settle = Transact { settle: vec![lease(new, "w")], ..Transact::default() };
+    let settle = Transact {
+        settle: vec![lease(new, "w")],
+        ..Transact::default()
+    };
     assert!(transact(&mut world, settle).is_ok());
 
     // What a subscription that is gone gave out counts when the queue is made again, too.
@@ -181,7 +307,11 @@ fn recreated_subscription_does_not_reuse_lease_tokens() {
 #[test]
 fn seek_does_not_reuse_lease_tokens() {
     let (mut world, _, new) = made_again();
-    let seek = Seek { queue: "jobs".into(), to: start(new.position), ..Seek::default() };
+    let seek = Seek {
+        queue: "jobs".into(),
+        to: start(new.position),
+        ..Seek::default()
+    };
     world.one(Op::Seek(seek)).expect("it is stored");
     let again = world.got()[0];
     assert_eq!((again.position, again.token), (new.position, new.token + 1));
@@ -189,34 +319,59 @@ fn seek_does_not_reuse_lease_tokens() {
 
 #[test]
 fn positions_are_not_reused_after_a_queue_tombstone_is_evicted() {
-    let mut world = World { unchecked: true, ..World::new() };
+    let mut world = World {
+        unchecked: true,
+        ..World::new()
+    };
     let named = |number: u64| format!("reply-{number}");
     let life = |number: u64, messages: usize| {
         let name = named(number);
         let bodies = vec!["x"; messages];
-        let create = CreateQueue { name: name.clone(), ..CreateQueue::default() };
-        let delete = DeleteQueue { name: name.clone(), ..DeleteQueue::default() };
-        [Op::CreateQueue(create), Op::Publish(publish(&name, (0, 0), 0, &bodies)), Op::DeleteQueue(delete)]
+        let create = CreateQueue {
+            name: name.clone(),
+            ..CreateQueue::default()
+        };
+        let delete = DeleteQueue {
+            name: name.clone(),
+            ..DeleteQueue::default()
+        };
+        [
+            Op::CreateQueue(create),
+            Op::Publish(publish(&name, (0, 0), 0, &bodies)),
+            Op::DeleteQueue(delete),
+        ]
     };
     let begins = |world: &mut World, name: &str| {
-        let create = CreateQueue { name: name.into(), ..CreateQueue::default() };
-        world.one(Op::CreateQueue(create)).expect("the name is free");
+        let create = CreateQueue {
+            name: name.into(),
+            ..CreateQueue::default()
+        };
+        world
+            .one(Op::CreateQueue(create))
+            .expect("the name is free");
         let stat = read::stat(&world.store, "", name, "").expect("it is there");
         stat.last_position + 1
     };
     // The oldest has the most.
     let all: Vec<u64> = (0..TOMBSTONES_MAX).collect();
     for some in all.chunks(1000) {
-        let verbs = some.iter().flat_map(|number| life(*number, if *number == 0 { 7 } else { 1 }));
+        let verbs = some
+            .iter()
+            .flat_map(|number| life(*number, if *number == 0 { 7 } else { 1 }));
         assert!(world.entry(verbs.collect()).iter().all(Result::is_ok));
         world.tick();
     }
-    let tombstones = |world: &World| world.store.rows().filter(|(key, _)| key[0] == 36).count() as u64;
+    let tombstones =
+        |world: &World| world.store.rows().filter(|(key, _)| key[0] == 36).count() as u64;
     assert_eq!(tombstones(&world), TOMBSTONES_MAX);
     assert_eq!(begins(&mut world, "fresh"), 1);
     world.entry(life(TOMBSTONES_MAX, 2).into());
     assert_eq!(tombstones(&world), TOMBSTONES_MAX);
-    assert_eq!(begins(&mut world, "fresher"), 8, "above the oldest, which is no longer known");
+    assert_eq!(
+        begins(&mut world, "fresher"),
+        8,
+        "above the oldest, which is no longer known"
+    );
     assert_eq!(begins(&mut world, &named(0)), 8);
     assert_eq!(begins(&mut world, &named(1)), 2, "this one is known");
     assert_eq!(begins(&mut world, &named(TOMBSTONES_MAX)), 3);

@@ -8,8 +8,22 @@ fn five() -> World {
     let mut world = World::with_queue(Order::Total);
     let first = world.publish(&["a", "b", "c"]);
     let second = world.publish(&["d", "e"]);
-    assert_eq!(first, [PositionRun { first_position: 1, count: 3, duplicate: false }]);
-    assert_eq!(second, [PositionRun { first_position: 4, count: 2, duplicate: false }]);
+    assert_eq!(
+        first,
+        [PositionRun {
+            first_position: 1,
+            count: 3,
+            duplicate: false
+        }]
+    );
+    assert_eq!(
+        second,
+        [PositionRun {
+            first_position: 4,
+            count: 2,
+            duplicate: false
+        }]
+    );
     world
 }
 
@@ -19,11 +33,22 @@ fn only_the_first_attached_consumer_is_active() {
     let first = world.attach(1, 2);
     assert_eq!(positions(&world.got()), [1, 2]);
     let second = world.attach(2, 10);
-    assert_eq!(world.got(), [], "a standby gets nothing, though the active one has no credit left");
+    assert_eq!(
+        world.got(),
+        [],
+        "a standby gets nothing, though the active one has no credit left"
+    );
     world.detach(&first).expect("it is attached");
     let got = world.got();
-    assert_eq!(positions(&got), [1, 2, 3, 4, 5], "the next one begins where the first one was");
-    assert!(got.iter().all(|got| got.consumer == second.consumer && got.attempt == 1));
+    assert_eq!(
+        positions(&got),
+        [1, 2, 3, 4, 5],
+        "the next one begins where the first one was"
+    );
+    assert!(
+        got.iter()
+            .all(|got| got.consumer == second.consumer && got.attempt == 1)
+    );
     assert!(got[0].token > 2, "tokens only grow");
 }
 
@@ -35,7 +60,11 @@ fn retried_message_blocks_later_messages_until_its_backoff_ends() {
     assert_eq!(positions(&got), [1, 2, 3, 4, 5]);
     world.settle_one(got[3], Outcome::Ack);
     world.settle_one(got[1], Outcome::Retry);
-    assert_eq!(positions(&world.lost()), [3, 5], "4 is done already and stays so; 1 lies before");
+    assert_eq!(
+        positions(&world.lost()),
+        [3, 5],
+        "4 is done already and stays so; 1 lies before"
+    );
     assert_eq!(world.got(), []);
     assert_eq!(world.stat().retrying, 1);
     world.publish(&["f"]);
@@ -45,7 +74,10 @@ fn retried_message_blocks_later_messages_until_its_backoff_ends() {
     world.after(1).tick();
     let again = world.got();
     assert_eq!(positions(&again), [2, 3, 5, 6]);
-    assert_eq!(again.iter().map(|got| got.attempt).collect::<Vec<_>>(), [2, 1, 1, 1]);
+    assert_eq!(
+        again.iter().map(|got| got.attempt).collect::<Vec<_>>(),
+        [2, 1, 1, 1]
+    );
     assert!(again[0].token > got[4].token);
 }
 
@@ -65,7 +97,10 @@ fn lease_expiry_revokes_the_leases_of_later_messages() {
     let mut world = five();
     let session = world.attach(1, 2);
     let early = world.got();
-    world.after(LEASE_MS / 2).credit(&session, 5).expect("it is attached");
+    world
+        .after(LEASE_MS / 2)
+        .credit(&session, 5)
+        .expect("it is attached");
     let late = world.got();
     assert_eq!(positions(&late), [3, 4, 5]);
     world.after(LEASE_MS / 2).tick();
@@ -73,9 +108,16 @@ fn lease_expiry_revokes_the_leases_of_later_messages() {
     let again = world.got();
     assert_eq!(positions(&again), [1, 2, 3, 4, 5]);
     let attempts: Vec<u32> = again.iter().map(|got| got.attempt).collect();
-    assert_eq!(attempts, [2, 2, 1, 1, 1], "only what was over counts an attempt");
+    assert_eq!(
+        attempts,
+        [2, 2, 1, 1, 1],
+        "only what was over counts an attempt"
+    );
     let refused = world.settle(session.consumer, vec![range(early[0], 2, Outcome::Ack)]);
-    assert_eq!(crate::common::reasons(&refused), [(1, Refusal::StaleLease), (2, Refusal::StaleLease)]);
+    assert_eq!(
+        crate::common::reasons(&refused),
+        [(1, Refusal::StaleLease), (2, Refusal::StaleLease)]
+    );
 }
 
 #[test]
@@ -83,11 +125,16 @@ fn extended_lease_stays_valid_when_the_lease_of_a_later_message_expires() {
     let mut world = five();
     let session = world.attach(1, 5);
     let got = world.got();
-    world.after(LEASE_MS - 1).settle(session.consumer, vec![range(got[0], 2, Outcome::Extend)]);
+    world
+        .after(LEASE_MS - 1)
+        .settle(session.consumer, vec![range(got[0], 2, Outcome::Extend)]);
     world.after(1).tick();
     assert_eq!(positions(&world.lost()), [3, 4, 5]);
     assert_eq!(positions(&world.got()), [3, 4, 5]);
-    assert_eq!(world.settle(session.consumer, vec![range(got[0], 2, Outcome::Ack)]), []);
+    assert_eq!(
+        world.settle(session.consumer, vec![range(got[0], 2, Outcome::Ack)]),
+        []
+    );
 }
 
 #[test]
@@ -101,8 +148,16 @@ fn acks_are_applied_before_retries_and_releases_in_the_same_request() {
         range(got[2], 1, Outcome::Ack),
     ];
     let refused = world.settle(session.consumer, ranges);
-    assert_eq!(crate::common::reasons(&refused), [(4, Refusal::StaleLease)], "the retry had revoked it");
-    assert_eq!(positions(&world.lost()), [4, 5], "3 was acknowledged before");
+    assert_eq!(
+        crate::common::reasons(&refused),
+        [(4, Refusal::StaleLease)],
+        "the retry had revoked it"
+    );
+    assert_eq!(
+        positions(&world.lost()),
+        [4, 5],
+        "3 was acknowledged before"
+    );
 }
 
 #[test]
@@ -110,8 +165,15 @@ fn retrying_several_messages_at_once_counts_an_attempt_for_each() {
     let mut world = five();
     let session = world.attach(1, 5);
     let got = world.got();
-    let singly = got[1..4].iter().map(|got| range(*got, 1, Outcome::Retry)).collect();
-    assert_eq!(world.settle(session.consumer, singly), [], "ranges that continue each other count as one");
+    let singly = got[1..4]
+        .iter()
+        .map(|got| range(*got, 1, Outcome::Retry))
+        .collect();
+    assert_eq!(
+        world.settle(session.consumer, singly),
+        [],
+        "ranges that continue each other count as one"
+    );
     assert_eq!(positions(&world.lost()), [5]);
     world.after(BACKOFF_MS).tick();
     let attempts: Vec<u32> = world.got().iter().map(|got| got.attempt).collect();

@@ -2,8 +2,8 @@
 
 use crate::common::{LEASE_MS, World, attach, publish};
 use quorate_machine::command::{
-    Attach, Batch, Caller, Command, CreateQueue, DeleteQueue, Grant, OnExhausted, Op, Outcome, Permission,
-    PutUser, QueueSettings, Settings, UpdateQueue, User,
+    Attach, Batch, Caller, Command, CreateQueue, DeleteQueue, Grant, OnExhausted, Op, Outcome,
+    Permission, PutUser, QueueSettings, Settings, UpdateQueue, User,
 };
 use quorate_machine::limits::TRACE_BYTES_MIN;
 use quorate_machine::read::{self, Trace};
@@ -14,7 +14,10 @@ use quorate_machine::{apply, check};
 fn queue(trace_bytes: u64) -> Op {
     Op::CreateQueue(CreateQueue {
         name: "jobs".into(),
-        queue: QueueSettings { trace_bytes, ..QueueSettings::default() },
+        queue: QueueSettings {
+            trace_bytes,
+            ..QueueSettings::default()
+        },
         settings: Settings {
             lease_ms: LEASE_MS,
             max_attempts: 2,
@@ -44,19 +47,45 @@ fn kinds(trace: &Trace) -> Vec<EventKind> {
 
 /// A consumer that is shown to people under a name.
 fn consumer(name: &str) -> Op {
-    let Op::Attach(attach) = attach("jobs", 1, 1000) else { panic!("it attaches") };
-    Op::Attach(Attach { name: name.into(), ..attach })
+    let Op::Attach(attach) = attach("jobs", 1, 1000) else {
+        panic!("it attaches")
+    };
+    Op::Attach(Attach {
+        name: name.into(),
+        ..attach
+    })
 }
 
 #[test]
 fn trace_records_publisher_consumers_and_outcome() {
     let mut world = World::new();
     let permissions = vec![Permission::Admin.into()];
-    let grants = vec![Grant { namespace: "*".into(), pattern: "*".into(), permissions, ..Grant::default() }];
-    let ada = User { password: "$argon2id$secret".into(), grants, ..User::default() };
-    world.one(Op::PutUser(PutUser { name: "ada".into(), revision: 0, user: Some(ada) })).expect("lawful");
+    let grants = vec![Grant {
+        namespace: "*".into(),
+        pattern: "*".into(),
+        permissions,
+        ..Grant::default()
+    }];
+    let ada = User {
+        password: "$argon2id$secret".into(),
+        grants,
+        ..User::default()
+    };
+    world
+        .one(Op::PutUser(PutUser {
+            name: "ada".into(),
+            revision: 0,
+            user: Some(ada),
+        }))
+        .expect("lawful");
     world.one(queue(TRACE_BYTES_MIN)).expect("lawful");
-    let by_ada = |op: Op| Command { caller: Some(Caller { user: 1, revision: 1 }), ..Command::from(op) };
+    let by_ada = |op: Op| Command {
+        caller: Some(Caller {
+            user: 1,
+            revision: 1,
+        }),
+        ..Command::from(op)
+    };
     let publish = by_ada(Op::Publish(publish("jobs", (0, 0), 0, &["a", "b", "c"])));
     let batch = Batch::new(world.clock_ms, vec![publish, by_ada(consumer("worker-7"))]);
     world.last = Some(apply(&mut world.store, &batch.encode()).expect("memory works"));
@@ -66,32 +95,56 @@ fn trace_records_publisher_consumers_and_outcome() {
     world.after(2 * LEASE_MS).tick();
     let second = trace(&world, 2);
     assert_eq!(kinds(&second), [Published, Leased, Failed, Leased]);
-    let [published, leased, failed, again] = &second.events[..] else { panic!("{second:?}") };
-    assert_eq!((published.user.as_str(), published.subscription.as_str()), ("ada", ""));
-    assert_eq!((leased.name.as_str(), leased.subscription.as_str()), ("worker-7", "default"));
-    assert_eq!((leased.consumer, leased.token, leased.attempt), (got[1].consumer, got[1].token, 1));
+    let [published, leased, failed, again] = &second.events[..] else {
+        panic!("{second:?}")
+    };
+    assert_eq!(
+        (published.user.as_str(), published.subscription.as_str()),
+        ("ada", "")
+    );
+    assert_eq!(
+        (leased.name.as_str(), leased.subscription.as_str()),
+        ("worker-7", "default")
+    );
+    assert_eq!(
+        (leased.consumer, leased.token, leased.attempt),
+        (got[1].consumer, got[1].token, 1)
+    );
     assert_eq!((failed.token, again.attempt), (got[1].token, 2));
     assert!(again.token > leased.token && again.time_ms > leased.time_ms);
     // The others were never settled: their leases ended by time, twice.
     world.after(2 * LEASE_MS).tick();
     let first = kinds(&trace(&world, 1));
-    assert_eq!(first, [Published, Leased, LeaseExpired, Leased, LeaseExpired, Parked]);
+    assert_eq!(
+        first,
+        [
+            Published,
+            Leased,
+            LeaseExpired,
+            Leased,
+            LeaseExpired,
+            Parked
+        ]
+    );
 }
 
 #[test]
 fn trace_evicts_oldest_events_at_its_byte_limit() {
     let mut world = World::new();
     world.one(queue(TRACE_BYTES_MIN)).expect("lawful");
-    let name =
-        "a name for people that is as long as it may be, so that there is more to write of each of them";
+    let name = "a name for people that is as long as it may be, so that there is more to write of each of them";
     world.one(consumer(name)).expect("lawful");
     for _ in 0..600 {
-        world.one(Op::Publish(publish("jobs", (0, 0), 0, &["a"]))).expect("lawful");
+        world
+            .one(Op::Publish(publish("jobs", (0, 0), 0, &["a"])))
+            .expect("lawful");
     }
     check::check(&world.store).expect("sound");
     assert_eq!(kinds(&trace(&world, 1)), [], "the oldest went");
     assert_eq!(kinds(&trace(&world, 600)), [Published, Leased]);
-    let kept = (1..=600).filter(|position| !trace(&world, *position).events.is_empty()).count();
+    let kept = (1..=600)
+        .filter(|position| !trace(&world, *position).events.is_empty())
+        .count();
     assert!((200..590).contains(&kept), "{kept} are known");
 }
 
@@ -101,22 +154,41 @@ fn message_traces_are_removed_after_disabling_tracing_or_deleting_the_queue() {
         let mut world = World::new();
         world.one(queue(TRACE_BYTES_MIN)).expect("lawful");
         for _ in 0..300 {
-            world.one(Op::Publish(publish("jobs", (0, 0), 0, &["a"]))).expect("lawful");
+            world
+                .one(Op::Publish(publish("jobs", (0, 0), 0, &["a"])))
+                .expect("lawful");
         }
-        let refused = |world: &World| read::trace(&world.store, "", "jobs", 1, 0).expect_err("refused");
+        let refused =
+            |world: &World| read::trace(&world.store, "", "jobs", 1, 0).expect_err("refused");
         world
             .one(match deleted {
-                true => Op::DeleteQueue(DeleteQueue { name: "jobs".into(), ..DeleteQueue::default() }),
-                false => Op::UpdateQueue(UpdateQueue { name: "jobs".into(), ..UpdateQueue::default() }),
+                true => Op::DeleteQueue(DeleteQueue {
+                    name: "jobs".into(),
+                    ..DeleteQueue::default()
+                }),
+                false => Op::UpdateQueue(UpdateQueue {
+                    name: "jobs".into(),
+                    ..UpdateQueue::default()
+                }),
             })
             .expect("lawful");
         let refusal = refused(&world).to_string();
         assert!(
-            refusal.contains(if deleted { "does not exist" } else { "tracing is not enabled" }),
+            refusal.contains(if deleted {
+                "does not exist"
+            } else {
+                "tracing is not enabled"
+            }),
             "{refusal}"
         );
         let table = [quorate_machine::tables::Table::Trace as u8];
-        let rows = |world: &World| world.store.rows().filter(|(key, _)| key[..1] == table).count();
+        let rows = |world: &World| {
+            world
+                .store
+                .rows()
+                .filter(|(key, _)| key[..1] == table)
+                .count()
+        };
         assert!(rows(&world) > 0, "an entry does not go through all of it");
         while world.is_due() {
             world.tick();
@@ -129,15 +201,29 @@ fn message_traces_are_removed_after_disabling_tracing_or_deleting_the_queue() {
 /// An entry that writes much, and may do little, removes a part of what is too much by then.
 #[test]
 fn evicting_many_trace_events_is_spread_over_several_log_entries() {
-    let mut world = World { unchecked: true, rows_max: Some(1), ..World::new() };
+    let mut world = World {
+        unchecked: true,
+        rows_max: Some(1),
+        ..World::new()
+    };
     world.one(queue(TRACE_BYTES_MIN)).expect("lawful");
     for _ in 0..4000 {
-        world.one(Op::Publish(publish("jobs", (0, 0), 0, &["a"]))).expect("lawful");
+        world
+            .one(Op::Publish(publish("jobs", (0, 0), 0, &["a"])))
+            .expect("lawful");
     }
     assert!(!world.is_due(), "one goes for each that comes");
     let sessions = ["x", "y"].map(|name| world.open(&name.repeat(100)));
-    let singles = (1..=100).flat_map(|seq| sessions.iter().map(move |one| ((one.producer, one.epoch), seq)));
-    world.entry(singles.map(|(session, seq)| Op::Publish(publish("jobs", session, seq, &["b"]))).collect());
+    let singles = (1..=100).flat_map(|seq| {
+        sessions
+            .iter()
+            .map(move |one| ((one.producer, one.epoch), seq))
+    });
+    world.entry(
+        singles
+            .map(|(session, seq)| Op::Publish(publish("jobs", session, seq, &["b"])))
+            .collect(),
+    );
     assert!(world.is_due(), "more has to go than an entry removes");
     while world.is_due() {
         world.tick();
@@ -146,7 +232,10 @@ fn evicting_many_trace_events_is_spread_over_several_log_entries() {
     let table = [quorate_machine::tables::Table::Trace as u8];
     let rows = world.store.rows().filter(|(key, _)| key[..1] == table);
     let bytes: u64 = rows.map(|(_, value)| value.len() as u64).sum();
-    assert!((TRACE_BYTES_MIN / 2..=TRACE_BYTES_MIN).contains(&bytes), "{bytes}");
+    assert!(
+        (TRACE_BYTES_MIN / 2..=TRACE_BYTES_MIN).contains(&bytes),
+        "{bytes}"
+    );
 }
 
 #[test]

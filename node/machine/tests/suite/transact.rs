@@ -6,8 +6,9 @@ use proptest::prelude::*;
 use prost::Message as _;
 use quorate_machine::check;
 use quorate_machine::command::{
-    Batch, Command, Condition, CreateQueue, LeaseRange, Op, Order, Outcome as To, Publish, PublishTo, Put,
-    QueueSettings, Require, RequireLengthBelow, RequireTail, RequireVersion, SettleLease, Transact,
+    Batch, Command, Condition, CreateQueue, LeaseRange, Op, Order, Outcome as To, Publish,
+    PublishTo, Put, QueueSettings, Require, RequireLengthBelow, RequireTail, RequireVersion,
+    SettleLease, Transact,
 };
 use quorate_machine::limits::{
     KV_KEY_BYTES_MAX, KV_VALUE_BYTES_MAX, PUBLISH_MESSAGES_MAX, TRANSACTION_PARTS_MAX,
@@ -25,10 +26,19 @@ const BIG: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abc
 /// A queue with messages of which three are leased, one that is full, and a session.
 fn world() -> (World, Vec<Got>) {
     let mut world = World::with_queue(Order::None);
-    let queue = QueueSettings { max_length: 1, ..QueueSettings::default() };
-    let full = CreateQueue { name: "full".into(), queue, ..CreateQueue::default() };
+    let queue = QueueSettings {
+        max_length: 1,
+        ..QueueSettings::default()
+    };
+    let full = CreateQueue {
+        name: "full".into(),
+        queue,
+        ..CreateQueue::default()
+    };
     world.one(Op::CreateQueue(full)).expect("the name is free");
-    world.one(Op::Publish(publish("full", (0, 0), 0, &["x"]))).expect("there is room for one");
+    world
+        .one(Op::Publish(publish("full", (0, 0), 0, &["x"])))
+        .expect("there is room for one");
     world.open("steps");
     world.publish(&["a", BIG, "c"]);
     world.attach(1, 3);
@@ -37,20 +47,40 @@ fn world() -> (World, Vec<Got>) {
 }
 
 fn ack(got: Got) -> SettleLease {
-    SettleLease { queue: "jobs".into(), subscription: String::new(), range: range(got, 1, To::Ack) }
+    SettleLease {
+        queue: "jobs".into(),
+        subscription: String::new(),
+        range: range(got, 1, To::Ack),
+    }
 }
 
 fn to(queue: &str, bodies: &[&str]) -> PublishTo {
-    let Publish { lengths, messages, attributes, .. } = publish(queue, (0, 0), 0, bodies);
-    PublishTo { queue: queue.into(), lengths, messages, attributes }
+    let Publish {
+        lengths,
+        messages,
+        attributes,
+        ..
+    } = publish(queue, (0, 0), 0, bodies);
+    PublishTo {
+        queue: queue.into(),
+        lengths,
+        messages,
+        attributes,
+    }
 }
 
 fn put(key: &str, value: &'static str) -> Put {
-    Put { key: key.into(), value: value.into(), ..Put::default() }
+    Put {
+        key: key.into(),
+        value: value.into(),
+        ..Put::default()
+    }
 }
 
 fn require(condition: Condition) -> Vec<Require> {
-    vec![Require { condition: Some(condition) }]
+    vec![Require {
+        condition: Some(condition),
+    }]
 }
 
 /// A step: the first message done, the next one published, a key written.
@@ -77,19 +107,48 @@ fn done(outcome: Outcome) -> Transacted {
 fn resent_transaction_is_applied_once() {
     let (mut world, got) = world();
     let first = done(world.one(Op::Transact(step(&got))));
-    assert_eq!((first.published[0].positions[0].first_position, &first.versions[..]), (4, &[1][..]));
+    assert_eq!(
+        (
+            first.published[0].positions[0].first_position,
+            &first.versions[..]
+        ),
+        (4, &[1][..])
+    );
     for _ in 0..2 {
         let again = done(world.one(Op::Transact(step(&got))));
-        assert_eq!(again, Transacted { duplicate: true, ..first.clone() });
+        assert_eq!(
+            again,
+            Transacted {
+                duplicate: true,
+                ..first.clone()
+            }
+        );
     }
     assert_eq!(world.stat().length, 2);
     // Under another number it is another one, and the leases are gone.
-    let stale = world.one(Op::Transact(Transact { seq: 2, ..step(&got) }));
+    let stale = world.one(Op::Transact(Transact {
+        seq: 2,
+        ..step(&got)
+    }));
     let found = Found::NotHeld(1);
-    assert_eq!(stale, Err(Refusal::PreconditionFailed { part: Part::Settle, nth: 0, found }));
+    assert_eq!(
+        stale,
+        Err(Refusal::PreconditionFailed {
+            part: Part::Settle,
+            nth: 0,
+            found
+        })
+    );
     // What the producer has the receipts of is forgotten.
     let put = vec![put("order/1", "charged")];
-    let later = Transact { producer: 1, epoch: 1, seq: 3, acked_seq: 2, put, ..Transact::default() };
+    let later = Transact {
+        producer: 1,
+        epoch: 1,
+        seq: 3,
+        acked_seq: 2,
+        put,
+        ..Transact::default()
+    };
     assert_eq!(done(world.one(Op::Transact(later))).versions, [2]);
     let forgotten = Err(Refusal::ReceiptForgotten { given: 1, acked: 2 });
     assert_eq!(world.one(Op::Transact(step(&got))), forgotten);
@@ -98,7 +157,10 @@ fn resent_transaction_is_applied_once() {
 /// What is wrong with each, and the step with that in it.
 fn refused(got: &[Got]) -> Vec<(&'static str, Transact)> {
     let good = || step(got);
-    let with = |condition| Transact { require: require(condition), ..good() };
+    let with = |condition| Transact {
+        require: require(condition),
+        ..good()
+    };
     let queue = "jobs".to_owned();
     let subscription = String::new();
     let stale = LeaseRange {
@@ -108,32 +170,147 @@ fn refused(got: &[Got]) -> Vec<(&'static str, Transact)> {
         count: 1,
         first_token: 99,
     };
-    let below = RequireLengthBelow { queue: queue.clone(), subscription, length: 3 };
+    let below = RequireLengthBelow {
+        queue: queue.clone(),
+        subscription,
+        length: 3,
+    };
     let many = vec![put("k", ""); TRANSACTION_PARTS_MAX + 1];
     let bodies = vec!["m"; PUBLISH_MESSAGES_MAX];
-    let long = Put { value: Bytes::from(vec![0; KV_VALUE_BYTES_MAX + 1]), ..put("k", "") };
+    let long = Put {
+        value: Bytes::from(vec![0; KV_VALUE_BYTES_MAX + 1]),
+        ..put("k", "")
+    };
     vec![
-        ("version", with(Condition::Version(RequireVersion { key: "k".into(), version: 7 }))),
-        ("tail", with(Condition::Tail(RequireTail { queue, position: 2 }))),
+        (
+            "version",
+            with(Condition::Version(RequireVersion {
+                key: "k".into(),
+                version: 7,
+            })),
+        ),
+        (
+            "tail",
+            with(Condition::Tail(RequireTail { queue, position: 2 })),
+        ),
         ("length", with(Condition::LengthBelow(below))),
         ("lease", with(Condition::Held(stale))),
-        ("no condition", Transact { require: vec![Require::default()], ..good() }),
-        ("stale", Transact { settle: vec![ack(got[0]), ack(Got { token: 99, ..got[1] })], ..good() }),
-        ("twice", Transact { settle: vec![ack(got[0]), ack(got[0])], ..good() }),
-        ("full queue", Transact { publish: vec![to("jobs", &["b"]), to("full", &["b"])], ..good() }),
-        ("unknown queue", Transact { publish: vec![to("jobs", &["b"]), to("nowhere", &["b"])], ..good() }),
-        ("no route", Transact { publish: vec![to("jobs", &["b"]), to("", &["b"])], ..good() }),
-        ("too many messages", Transact { publish: vec![to("jobs", &bodies), to("jobs", &["b"])], ..good() }),
-        ("too many keys", Transact { put: many, ..good() }),
-        ("long value", Transact { put: vec![put("a", "b"), long], ..good() }),
-        ("long key", Transact { put: vec![put(&"k".repeat(KV_KEY_BYTES_MAX + 1), "")], ..good() }),
-        ("no key", Transact { put: vec![put("", "")], ..good() }),
-        ("deleted with a value", Transact { put: vec![Put { delete: true, ..put("k", "v") }], ..good() }),
+        (
+            "no condition",
+            Transact {
+                require: vec![Require::default()],
+                ..good()
+            },
+        ),
+        (
+            "stale",
+            Transact {
+                settle: vec![
+                    ack(got[0]),
+                    ack(Got {
+                        token: 99,
+                        ..got[1]
+                    }),
+                ],
+                ..good()
+            },
+        ),
+        (
+            "twice",
+            Transact {
+                settle: vec![ack(got[0]), ack(got[0])],
+                ..good()
+            },
+        ),
+        (
+            "full queue",
+            Transact {
+                publish: vec![to("jobs", &["b"]), to("full", &["b"])],
+                ..good()
+            },
+        ),
+        (
+            "unknown queue",
+            Transact {
+                publish: vec![to("jobs", &["b"]), to("nowhere", &["b"])],
+                ..good()
+            },
+        ),
+        (
+            "no route",
+            Transact {
+                publish: vec![to("jobs", &["b"]), to("", &["b"])],
+                ..good()
+            },
+        ),
+        (
+            "too many messages",
+            Transact {
+                publish: vec![to("jobs", &bodies), to("jobs", &["b"])],
+                ..good()
+            },
+        ),
+        (
+            "too many keys",
+            Transact {
+                put: many,
+                ..good()
+            },
+        ),
+        (
+            "long value",
+            Transact {
+                put: vec![put("a", "b"), long],
+                ..good()
+            },
+        ),
+        (
+            "long key",
+            Transact {
+                put: vec![put(&"k".repeat(KV_KEY_BYTES_MAX + 1), "")],
+                ..good()
+            },
+        ),
+        (
+            "no key",
+            Transact {
+                put: vec![put("", "")],
+                ..good()
+            },
+        ),
+        (
+            "deleted with a value",
+            Transact {
+                put: vec![Put {
+                    delete: true,
+                    ..put("k", "v")
+                }],
+                ..good()
+            },
+        ),
         ("unknown epoch", Transact { epoch: 2, ..good() }),
-        ("unknown session", Transact { producer: 9, ..good() }),
+        (
+            "unknown session",
+            Transact {
+                producer: 9,
+                ..good()
+            },
+        ),
         ("no number", Transact { seq: 0, ..good() }),
-        ("far ahead", Transact { seq: 5000, ..good() }),
-        ("another namespace", Transact { namespace: "elsewhere".into(), ..good() }),
+        (
+            "far ahead",
+            Transact {
+                seq: 5000,
+                ..good()
+            },
+        ),
+        (
+            "another namespace",
+            Transact {
+                namespace: "elsewhere".into(),
+                ..good()
+            },
+        ),
         ("nothing in it", Transact::default()),
     ]
 }
@@ -141,7 +318,9 @@ fn refused(got: &[Got]) -> Vec<(&'static str, Transact)> {
 #[test]
 fn a_refused_transaction_changes_no_row() {
     let (mut world, got) = world();
-    world.one(Op::Tick(quorate_machine::command::Tick {})).expect("time passes");
+    world
+        .one(Op::Tick(quorate_machine::command::Tick {}))
+        .expect("time passes");
     let before = world.store.clone();
     for (what, transact) in refused(&got) {
         let outcome = world.one(Op::Transact(transact));
@@ -160,19 +339,42 @@ fn message_reaches_every_queue_with_a_matching_route() {
     let (mut world, _) = world();
     for (name, route) in [("eu", "orders.eu.*"), ("new", "orders.*.new"), ("all", ">")] {
         let routes = vec![route.to_owned()];
-        let queue = CreateQueue { name: name.into(), routes, ..CreateQueue::default() };
+        let queue = CreateQueue {
+            name: name.into(),
+            routes,
+            ..CreateQueue::default()
+        };
         world.one(Op::CreateQueue(queue)).expect("the name is free");
     }
     let message = |subject: &str| {
         let subject = subject.to_owned();
-        quorate_machine::message::Message { subject, body: BIG.into(), ..Default::default() }.encode_to_vec()
+        quorate_machine::message::Message {
+            subject,
+            body: BIG.into(),
+            ..Default::default()
+        }
+        .encode_to_vec()
     };
     let (lengths, messages) = Publish::pack(&[message("orders.eu.new"), message("bills.eu")]);
-    let publish = vec![PublishTo { queue: String::new(), lengths, messages, attributes: 0 }];
-    let placed = done(world.one(Op::Transact(Transact { publish, ..Transact::default() }))).published;
+    let publish = vec![PublishTo {
+        queue: String::new(),
+        lengths,
+        messages,
+        attributes: 0,
+    }];
+    let placed = done(world.one(Op::Transact(Transact {
+        publish,
+        ..Transact::default()
+    })))
+    .published;
     let counts: Vec<(&str, u32)> = placed
         .iter()
-        .map(|one| (one.queue.as_str(), one.positions.iter().map(|run| run.count).sum()))
+        .map(|one| {
+            (
+                one.queue.as_str(),
+                one.positions.iter().map(|run| run.count).sum(),
+            )
+        })
         .collect();
     assert_eq!(counts, [("all", 2), ("eu", 1), ("new", 1)]);
 }
@@ -180,16 +382,26 @@ fn message_reaches_every_queue_with_a_matching_route() {
 #[test]
 fn kv_key_expires_after_its_ttl() {
     let (mut world, _) = world();
-    let put = vec![Put { ttl_ms: 50, ..put("lock", "mine") }];
-    done(world.one(Op::Transact(Transact { put, ..Transact::default() })));
+    let put = vec![Put {
+        ttl_ms: 50,
+        ..put("lock", "mine")
+    }];
+    done(world.one(Op::Transact(Transact {
+        put,
+        ..Transact::default()
+    })));
     let keys = ["lock".to_owned()];
     let there = |world: &World| read::kv(&world.store, "", &keys).expect("a good key").len();
     assert_eq!(there(&world), 1);
     world.clock_ms += 49;
-    world.one(Op::Tick(quorate_machine::command::Tick {})).expect("time passes");
+    world
+        .one(Op::Tick(quorate_machine::command::Tick {}))
+        .expect("time passes");
     assert_eq!(there(&world), 1);
     world.clock_ms += 1;
-    world.one(Op::Tick(quorate_machine::command::Tick {})).expect("time passes");
+    world
+        .one(Op::Tick(quorate_machine::command::Tick {}))
+        .expect("time passes");
     assert_eq!(there(&world), 0);
     check::check(&world.store).expect("sound");
 }
@@ -218,7 +430,10 @@ struct ColdBodies<'a, S>(&'a mut S);
 impl<S: Read> Read for ColdBodies<'_, S> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
         let found = self.0.get(key)?;
-        assert!(found.is_none() || key[0] != Table::Body as u8, "a body was read");
+        assert!(
+            found.is_none() || key[0] != Table::Body as u8,
+            "a body was read"
+        );
         Ok(found)
     }
 
@@ -247,11 +462,14 @@ fn acking_in_a_transaction_does_not_read_message_bodies() {
     let (mut world, got) = world();
     let settle: Vec<SettleLease> = got.iter().copied().map(ack).collect();
     for (queue, is_kept) in [("full", false), ("jobs", true)] {
-        let all =
-            Transact { settle: settle.clone(), publish: vec![to(queue, &["x"])], ..Transact::default() };
+        let all = Transact {
+            settle: settle.clone(),
+            publish: vec![to(queue, &["x"])],
+            ..Transact::default()
+        };
         let entry = Batch::new(world.clock_ms, vec![Op::Transact(all).into()]).encode();
-        let applied =
-            quorate_machine::apply(&mut ColdBodies(&mut world.store), &entry).expect("memory works");
+        let applied = quorate_machine::apply(&mut ColdBodies(&mut world.store), &entry)
+            .expect("memory works");
         assert_eq!(applied.replies[0].is_ok(), is_kept);
         check::check(&world.store).expect("each chunk has its body, and no other body is left");
     }

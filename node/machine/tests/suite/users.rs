@@ -9,21 +9,40 @@ use quorate_machine::{apply, check, read};
 
 fn admin() -> User {
     let permissions = vec![Permission::Admin.into()];
-    let grant = Grant { namespace: "*".into(), pattern: "*".into(), permissions, ..Grant::default() };
-    User { password: "$argon2id$secret".into(), grants: vec![grant], ..User::default() }
+    let grant = Grant {
+        namespace: "*".into(),
+        pattern: "*".into(),
+        permissions,
+        ..Grant::default()
+    };
+    User {
+        password: "$argon2id$secret".into(),
+        grants: vec![grant],
+        ..User::default()
+    }
 }
 
 fn put(name: &str, revision: u64, user: Option<User>) -> Op {
-    Op::PutUser(PutUser { name: name.into(), revision, user })
+    Op::PutUser(PutUser {
+        name: name.into(),
+        revision,
+        user,
+    })
 }
 
 fn asked(user: u64, revision: u64, op: Op) -> Command {
-    Command { caller: Some(Caller { user, revision }), ..Command::from(op) }
+    Command {
+        caller: Some(Caller { user, revision }),
+        ..Command::from(op)
+    }
 }
 
 fn outcomes(world: &mut World, commands: Vec<Command>) -> Vec<Option<Refusal>> {
-    let applied =
-        apply(&mut world.store, &Batch::new(world.clock_ms, commands).encode()).expect("memory works");
+    let applied = apply(
+        &mut world.store,
+        &Batch::new(world.clock_ms, commands).encode(),
+    )
+    .expect("memory works");
     check::check(&world.store).expect("sound");
     applied.replies.into_iter().map(Result::err).collect()
 }
@@ -31,7 +50,12 @@ fn outcomes(world: &mut World, commands: Vec<Command>) -> Vec<Option<Refusal>> {
 #[test]
 fn command_is_rejected_if_its_user_was_modified_after_the_command_was_authorized() {
     let mut world = World::new();
-    let create = |name: &str| Op::CreateQueue(CreateQueue { name: name.into(), ..CreateQueue::default() });
+    let create = |name: &str| {
+        Op::CreateQueue(CreateQueue {
+            name: name.into(),
+            ..CreateQueue::default()
+        })
+    };
     let gone = Some(Refusal::AccessChanged);
     // Anybody, until there is a user: also within an entry.
     let entry = vec![
@@ -40,7 +64,10 @@ fn command_is_rejected_if_its_user_was_modified_after_the_command_was_authorized
         asked(0, 0, create("b")),
         asked(1, 1, create("c")),
     ];
-    assert_eq!(outcomes(&mut world, entry), [None, None, gone.clone(), None]);
+    assert_eq!(
+        outcomes(&mut world, entry),
+        [None, None, gone.clone(), None]
+    );
     // Each change of a user ends what was permitted before it, and concerns nobody else.
     let entry = vec![
         asked(1, 1, put("ben", 0, Some(User::default()))),
@@ -54,38 +81,77 @@ fn command_is_rejected_if_its_user_was_modified_after_the_command_was_authorized
     ];
     let refused = outcomes(&mut world, entry);
     assert_eq!(refused[..6], [None, None, None, gone.clone(), None, None]);
-    assert_eq!(refused[6..], [gone.clone(), gone.clone()], "who is gone has no revision, not even 0");
+    assert_eq!(
+        refused[6..],
+        [gone.clone(), gone.clone()],
+        "who is gone has no revision, not even 0"
+    );
     // Whoever has the name next is somebody else.
-    let entry =
-        vec![put("ben", 0, Some(User::default())).into(), asked(2, 1, create("d")), asked(3, 1, create("d"))];
+    let entry = vec![
+        put("ben", 0, Some(User::default())).into(),
+        asked(2, 1, create("d")),
+        asked(3, 1, create("d")),
+    ];
     assert_eq!(outcomes(&mut world, entry), [None, gone, None]);
 }
 
 #[test]
 fn last_administrator_cannot_be_locked_out() {
     let mut world = World::new();
-    let token = |expires_ms| ApiToken { name: "t".into(), hash: vec![0; 32].into(), expires_ms };
-    let without = User { password: String::new(), ..admin() };
-    let late = User { tokens: vec![token(9)], ..without.clone() };
+    let token = |expires_ms| ApiToken {
+        name: "t".into(),
+        hash: vec![0; 32].into(),
+        expires_ms,
+    };
+    let without = User {
+        password: String::new(),
+        ..admin()
+    };
+    let late = User {
+        tokens: vec![token(9)],
+        ..without.clone()
+    };
     for user in [User::default(), without.clone(), late.clone()] {
-        assert_eq!(world.one(put("ada", 0, Some(user))), Err(Refusal::LastAdmin));
+        assert_eq!(
+            world.one(put("ada", 0, Some(user))),
+            Err(Refusal::LastAdmin)
+        );
     }
-    let always = User { tokens: vec![token(0)], ..without.clone() };
-    assert_eq!(world.one(put("ada", 0, Some(always))), Ok(Reply::Updated { revision: 1 }));
+    let always = User {
+        tokens: vec![token(0)],
+        ..without.clone()
+    };
+    assert_eq!(
+        world.one(put("ada", 0, Some(always))),
+        Ok(Reply::Updated { revision: 1 })
+    );
     for user in [None, Some(without), Some(late)] {
         assert_eq!(world.one(put("ada", 1, user)), Err(Refusal::LastAdmin));
     }
     world.one(put("ben", 0, Some(admin()))).expect("another");
     world.one(put("ada", 1, None)).expect("ben is left");
-    assert_eq!(read::users(&world.store, "", 0).expect("memory works").0.len(), 1);
+    assert_eq!(
+        read::users(&world.store, "", 0)
+            .expect("memory works")
+            .0
+            .len(),
+        1
+    );
 }
 
 #[test]
 fn debug_output_omits_credential_hashes() {
     let user = User {
-        tokens: vec![ApiToken { name: "t".into(), hash: vec![77; 32].into(), expires_ms: 0 }],
+        tokens: vec![ApiToken {
+            name: "t".into(),
+            hash: vec![77; 32].into(),
+            expires_ms: 0,
+        }],
         ..admin()
     };
     let told = format!("{:?}", put("ada", 0, Some(user)));
-    assert!(told.contains("ada") && !told.contains("secret") && !told.contains("77"), "{told}");
+    assert!(
+        told.contains("ada") && !told.contains("secret") && !told.contains("77"),
+        "{told}"
+    );
 }

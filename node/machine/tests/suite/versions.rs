@@ -10,12 +10,25 @@ use quorate_machine::{
 };
 
 /// A program of before the next version, and one that knows it.
-const OLD: Versions = Versions { reads_from: 1, reads_to: 1, writes: 1 };
-const NEXT: Versions = Versions { reads_from: 1, reads_to: 2, writes: 2 };
+const OLD: Versions = Versions {
+    reads_from: 1,
+    reads_to: 1,
+    writes: 1,
+};
+const NEXT: Versions = Versions {
+    reads_from: 1,
+    reads_to: 2,
+    writes: 2,
+};
 
 fn of_version(format_version: u32, verbs: Vec<Op>) -> Bytes {
     let commands = verbs.into_iter().map(Command::from).collect();
-    Batch { format_version, time_ms: 2_000_000, commands }.encode()
+    Batch {
+        format_version,
+        time_ms: 2_000_000,
+        commands,
+    }
+    .encode()
 }
 
 fn tick() -> Op {
@@ -34,7 +47,9 @@ fn with(more: &[u8]) -> Bytes {
 fn unreadable(by: Versions, entry: &Bytes) -> Unreadable {
     let mut store = World::with_queue(Order::None).store;
     let before = store.clone();
-    let Err(ApplyError::Unreadable(why)) = apply_as(by, &mut store, entry) else { panic!("it was read") };
+    let Err(ApplyError::Unreadable(why)) = apply_as(by, &mut store, entry) else {
+        panic!("it was read")
+    };
     assert!(store == before, "not even time moves");
     why
 }
@@ -48,25 +63,68 @@ fn applied(store: &mut MemoryStore, by: Versions, entry: &Bytes) -> Applied {
 #[test]
 fn entry_with_an_unsupported_version_is_unreadable() {
     let entry = of_version(2, vec![tick()]);
-    assert_eq!(unreadable(OLD, &entry), Unreadable::Version { found: 2, reads: OLD });
-    let later = Versions { reads_from: 2, ..NEXT };
-    assert_eq!(unreadable(later, &of_version(1, vec![])), Unreadable::Version { found: 1, reads: later });
-    assert_eq!(unreadable(NEXT, &of_version(0, vec![])), Unreadable::Version { found: 0, reads: NEXT });
+    assert_eq!(
+        unreadable(OLD, &entry),
+        Unreadable::Version {
+            found: 2,
+            reads: OLD
+        }
+    );
+    let later = Versions {
+        reads_from: 2,
+        ..NEXT
+    };
+    assert_eq!(
+        unreadable(later, &of_version(1, vec![])),
+        Unreadable::Version {
+            found: 1,
+            reads: later
+        }
+    );
+    assert_eq!(
+        unreadable(NEXT, &of_version(0, vec![])),
+        Unreadable::Version {
+            found: 0,
+            reads: NEXT
+        }
+    );
     // Whatever is behind the version, it is the version that is said.
     let garbage = [&entry[..2], &[0xff, 0xff]].concat().into();
-    assert_eq!(unreadable(OLD, &garbage), Unreadable::Version { found: 2, reads: OLD });
+    assert_eq!(
+        unreadable(OLD, &garbage),
+        Unreadable::Version {
+            found: 2,
+            reads: OLD
+        }
+    );
     applied(&mut MemoryStore::new(), NEXT, &entry);
 }
 
 #[test]
 fn unknown_operation_or_field_makes_an_entry_unreadable() {
     // Field 3 of the batch is a command; verb 99 of it, and a field 15 of a tick.
-    assert_eq!(unreadable(OLD, &with(b"\x1a\x03\x9a\x06\x00")), Unreadable::UnknownOp { nth: 1 });
+    assert_eq!(
+        unreadable(OLD, &with(b"\x1a\x03\x9a\x06\x00")),
+        Unreadable::UnknownOp { nth: 1 }
+    );
     let tick_with_more = b"\x1a\x04\x52\x02\x78\x07";
-    assert_eq!(unreadable(OLD, &with(tick_with_more)), Unreadable::UnknownFields { bytes: 2 });
-    assert_eq!(unreadable(OLD, &with(b"\x78\x07")), Unreadable::UnknownFields { bytes: 2 }, "of the batch");
-    assert!(matches!(unreadable(OLD, &with(b"\x1a\x7f")), Unreadable::Undecodable(_)));
-    assert!(matches!(unreadable(OLD, &Bytes::from_static(b"\xff")), Unreadable::Undecodable(_)));
+    assert_eq!(
+        unreadable(OLD, &with(tick_with_more)),
+        Unreadable::UnknownFields { bytes: 2 }
+    );
+    assert_eq!(
+        unreadable(OLD, &with(b"\x78\x07")),
+        Unreadable::UnknownFields { bytes: 2 },
+        "of the batch"
+    );
+    assert!(matches!(
+        unreadable(OLD, &with(b"\x1a\x7f")),
+        Unreadable::Undecodable(_)
+    ));
+    assert!(matches!(
+        unreadable(OLD, &Bytes::from_static(b"\xff")),
+        Unreadable::Undecodable(_)
+    ));
 }
 
 #[test]
@@ -74,7 +132,10 @@ fn format_version_is_raised_once_and_never_lowered() {
     let mut store = MemoryStore::new();
     let mut raised = |to| {
         let applied = applied(&mut store, NEXT, &of_version(1, vec![raise(to), tick()]));
-        assert_eq!(applied.replies[0], Ok(Reply::VersionActive(applied.version.expect("it was named"))));
+        assert_eq!(
+            applied.replies[0],
+            Ok(Reply::VersionActive(applied.version.expect("it was named")))
+        );
         (applied.version, read::active_version(&store).ok())
     };
     assert_eq!(raised(0), (Some(FIRST), Some(FIRST)));
@@ -86,7 +147,10 @@ fn format_version_is_raised_once_and_never_lowered() {
 
 #[test]
 fn replica_stops_when_the_cluster_upgrades_to_a_format_it_cannot_read() {
-    assert_eq!(unreadable(OLD, &of_version(1, vec![raise(2)])), Unreadable::Raised { to: 2, reads: OLD });
+    assert_eq!(
+        unreadable(OLD, &of_version(1, vec![raise(2)])),
+        Unreadable::Raised { to: 2, reads: OLD }
+    );
     applied(&mut MemoryStore::new(), OLD, &of_version(1, vec![raise(1)]));
 }
 
@@ -94,7 +158,10 @@ fn replica_stops_when_the_cluster_upgrades_to_a_format_it_cannot_read() {
 fn entry_starts_with_its_format_version() {
     assert_eq!(of_entry(&of_version(7, vec![tick()])), Some(7));
     assert_eq!(of_entry(&of_version(300, vec![])), Some(300));
-    assert_eq!((of_entry(b""), of_entry(b"\xff"), of_entry(b"\x10\x01")), (None, None, None));
+    assert_eq!(
+        (of_entry(b""), of_entry(b"\xff"), of_entry(b"\x10\x01")),
+        (None, None, None)
+    );
 }
 
 #[test]
@@ -102,5 +169,8 @@ fn node_writes_the_active_format_version_capped_at_the_highest_it_supports() {
     assert_eq!((NEXT.write(1), NEXT.write(2), NEXT.write(9)), (1, 2, 2));
     assert!(NEXT.read(2) && !NEXT.read(3) && !OLD.read(2) && !OLD.read(0));
     assert_eq!(Versions::OWN.highest(), FORMAT_VERSION);
-    assert_eq!((OLD.to_string(), NEXT.to_string()), ("version 1".into(), "versions 1 to 2".into()));
+    assert_eq!(
+        (OLD.to_string(), NEXT.to_string()),
+        ("version 1".into(), "versions 1 to 2".into())
+    );
 }

@@ -27,13 +27,19 @@ struct Shared<S> {
 
 /// Puts requests on a leash.
 pub(super) fn abortable<S>(requests: S) -> (Abortable<S>, AbortOnDrop<S>) {
-    let shared = Arc::new(Shared { requests: Mutex::new(Some(requests)), reader: AtomicWaker::new() });
+    let shared = Arc::new(Shared {
+        requests: Mutex::new(Some(requests)),
+        reader: AtomicWaker::new(),
+    });
     (Abortable(Arc::clone(&shared)), AbortOnDrop(shared))
 }
 
 impl<S> AbortOnDrop<S> {
     /// The answers, which hold the leash.
-    pub(super) fn held_by<A: Stream + Unpin>(self, mut answers: A) -> impl Stream<Item = A::Item> + Unpin {
+    pub(super) fn held_by<A: Stream + Unpin>(
+        self,
+        mut answers: A,
+    ) -> impl Stream<Item = A::Item> + Unpin {
         futures::stream::poll_fn(move |cx| {
             let _guard = &self;
             answers.poll_next_unpin(cx)
@@ -80,7 +86,14 @@ mod tests {
         assert!(requests.next().now_or_never().is_none());
         assert!(state.try_lock().is_err(), "the stream waits with it");
         drop(answers);
-        assert!(state.try_lock().is_ok(), "and has let go of it, though somebody has the stream");
-        assert_eq!(requests.next().now_or_never(), Some(None), "who reads it is told that it is over");
+        assert!(
+            state.try_lock().is_ok(),
+            "and has let go of it, though somebody has the stream"
+        );
+        assert_eq!(
+            requests.next().now_or_never(),
+            Some(None),
+            "who reads it is told that it is over"
+        );
     }
 }

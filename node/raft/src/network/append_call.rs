@@ -28,10 +28,21 @@ pub(super) async fn append(
         .header(CONTENT_TYPE, GRPC_CONTENT_TYPE)
         .body(Body::new(StreamBody::new(frames)))
         .map_err(|e| Status::internal(e.to_string()))?;
-    let (head, body) = channel.oneshot(request).await.map_err(|e| Status::from_error(e.into()))?.into_parts();
-    if let Some(refusal) = Status::from_header_map(&head.headers).filter(|it| it.code() != Code::Ok) {
+    let (head, body) = channel
+        .oneshot(request)
+        .await
+        .map_err(|e| Status::from_error(e.into()))?
+        .into_parts();
+    if let Some(refusal) = Status::from_header_map(&head.headers).filter(|it| it.code() != Code::Ok)
+    {
         return Err(refusal);
     }
     let decoder = Counting::<wire::AppendRequest, wire::AppendResponse>::default().decoder();
-    Ok(Streaming::new_response(decoder, body, head.status, None, None))
+    Ok(Streaming::new_response(
+        decoder,
+        body,
+        head.status,
+        None,
+        None,
+    ))
 }

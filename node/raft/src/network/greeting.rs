@@ -37,13 +37,17 @@ impl Greeting {
 
     /// Whether a stream needs no hello of its own.
     pub fn is_fresh(&self) -> bool {
-        self.is_of_this_connection() && self.answered.is_some_and(|(_, at)| at.elapsed() < FRESH_FOR)
+        self.is_of_this_connection()
+            && self
+                .answered
+                .is_some_and(|(_, at)| at.elapsed() < FRESH_FOR)
     }
 
     /// The channel connects again by itself, also for the call that opens a stream. The answers on such a
     /// stream may be those of another process, and must not count.
     pub fn is_of_this_connection(&self) -> bool {
-        self.answered.is_some_and(|(on, _)| on == self.connects.load(Ordering::SeqCst))
+        self.answered
+            .is_some_and(|(on, _)| on == self.connects.load(Ordering::SeqCst))
     }
 }
 

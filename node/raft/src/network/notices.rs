@@ -48,8 +48,15 @@ pub(super) fn with_next_entries<S: Stream<Item = AppendEntriesRequest<Types>> + 
                 None => return Poll::Ready(waiting.take()),
             }
         }
-        let is_over = waiting.is_some() && over.as_mut().is_some_and(|over| over.poll_unpin(cx).is_ready());
-        if is_over { Poll::Ready(waiting.take()) } else { Poll::Pending }
+        let is_over = waiting.is_some()
+            && over
+                .as_mut()
+                .is_some_and(|over| over.poll_unpin(cx).is_ready());
+        if is_over {
+            Poll::Ready(waiting.take())
+        } else {
+            Poll::Pending
+        }
     })
 }
 
@@ -62,13 +69,22 @@ mod tests {
     use crate::types::{Entry, LeaderId, LogId, Vote};
 
     fn request(entry: bool, committed: u64) -> AppendEntriesRequest<Types> {
-        let id = |index| LogId { leader_id: LeaderId { term: 1, node_id: 1 }, index };
+        let id = |index| LogId {
+            leader_id: LeaderId {
+                term: 1,
+                node_id: 1,
+            },
+            index,
+        };
         AppendEntriesRequest {
             vote: Vote::new_committed(1, 1),
             prev_log_id: Some(id(9)),
             leader_commit: Some(id(committed)),
             entries: if entry {
-                vec![Entry { log_id: id(10), payload: EntryPayload::Blank }]
+                vec![Entry {
+                    log_id: id(10),
+                    payload: EntryPayload::Blank,
+                }]
             } else {
                 vec![]
             },
@@ -81,7 +97,11 @@ mod tests {
         requests: &mut (impl Stream<Item = AppendEntriesRequest<Types>> + Unpin),
     ) -> (bool, u64, u128) {
         let request = requests.next().await.unwrap();
-        (!request.entries.is_empty(), request.leader_commit.unwrap().index, from.elapsed().as_millis())
+        (
+            !request.entries.is_empty(),
+            request.leader_commit.unwrap().index,
+            from.elapsed().as_millis(),
+        )
     }
 
     #[tokio::test(start_paused = true)]
@@ -92,15 +112,31 @@ mod tests {
         let ask = |entry, committed| ask.unbounded_send(request(entry, committed)).unwrap();
 
         ask(false, 1);
-        assert_eq!(sent(from, &mut requests).await, (false, 1, 0), "the first asks for the end of the log");
+        assert_eq!(
+            sent(from, &mut requests).await,
+            (false, 1, 0),
+            "the first asks for the end of the log"
+        );
         ask(false, 2);
         ask(true, 3);
-        assert_eq!(sent(from, &mut requests).await, (true, 3, 0), "entries wait for nothing");
+        assert_eq!(
+            sent(from, &mut requests).await,
+            (true, 3, 0),
+            "entries wait for nothing"
+        );
         ask(false, 4);
         ask(false, 5);
-        assert_eq!(sent(from, &mut requests).await, (false, 5, 2), "the last notice says it all");
+        assert_eq!(
+            sent(from, &mut requests).await,
+            (false, 5, 2),
+            "the last notice says it all"
+        );
         ask(false, 6);
-        assert_eq!(sent(from, &mut requests).await, (false, 6, 4), "each waits as long");
+        assert_eq!(
+            sent(from, &mut requests).await,
+            (false, 6, 4),
+            "each waits as long"
+        );
     }
 
     #[tokio::test(start_paused = true)]

@@ -7,7 +7,9 @@ pub(super) struct Problem(Option<String>);
 impl Problem {
     /// Whether this is another problem than the one before.
     pub fn is_news(&mut self, problem: &str) -> bool {
-        self.0.replace(problem.to_owned()).is_none_or(|before| before != problem)
+        self.0
+            .replace(problem.to_owned())
+            .is_none_or(|before| before != problem)
     }
 
     /// The peer was served.

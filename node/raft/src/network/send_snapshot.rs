@@ -32,12 +32,21 @@ impl Connection {
         let log = shared.log.clone();
         let state = shared.state.clone();
         let stall = shared.snapshot_stall;
-        let progress = Progress::with(move || match log.room().is_short() || state.room().is_short() {
-            true => stall.min(LOW_SPACE_STALL),
-            false => stall,
-        });
-        let send =
-            snapshot::send(&shared.state, &mut self.client, route, vote, &progress, shared.snapshot_rate);
+        let progress =
+            Progress::with(
+                move || match log.room().is_short() || state.room().is_short() {
+                    true => stall.min(LOW_SPACE_STALL),
+                    false => stall,
+                },
+            );
+        let send = snapshot::send(
+            &shared.state,
+            &mut self.client,
+            route,
+            vote,
+            &progress,
+            shared.snapshot_rate,
+        );
         match progress.watch(send).await {
             Ok(Ok(vote)) => {
                 self.problem.clear();
@@ -57,7 +66,10 @@ impl Connection {
                 Err(StreamingError::Network(NetworkError::new(&e)))
             }
             Err(Stalled(timeout)) => {
-                tracing::warn!("a snapshot for {} made no progress for {timeout:?}", self.peer.name);
+                tracing::warn!(
+                    "a snapshot for {} made no progress for {timeout:?}",
+                    self.peer.name
+                );
                 Err(StreamingError::Timeout(Timeout {
                     action: RPCTypes::InstallSnapshot,
                     id: shared.me.node_id,

@@ -20,7 +20,11 @@ pub(super) fn message_bytes(request: &AppendEntriesRequest<Types>) -> usize {
         EntryPayload::Normal(commands) => commands.0.len(),
         EntryPayload::Blank | EntryPayload::Membership(_) => 0,
     };
-    request.entries.iter().map(|entry| payload(entry) + ENTRY_HEAD_BYTES).sum()
+    request
+        .entries
+        .iter()
+        .map(|entry| payload(entry) + ENTRY_HEAD_BYTES)
+        .sum()
 }
 
 /// Ends with an error when the stream is to be reset: openraft then forgets what was on its way.
@@ -31,8 +35,9 @@ pub(super) fn until_reset<S: Stream<Item = StreamItem> + Send + Unpin>(
     let mut asked = Box::pin(asked.fuse());
     futures::stream::poll_fn(move |cx| match asked.poll_unpin(cx) {
         Poll::Ready(()) => {
-            let why =
-                AnyError::error("replication stream reset: the log is no longer retained for this follower");
+            let why = AnyError::error(
+                "replication stream reset: the log is no longer retained for this follower",
+            );
             Poll::Ready(Some(Err(RPCError::Unreachable(Unreachable::new(&why)))))
         }
         Poll::Pending => answers.poll_next_unpin(cx),

@@ -6,7 +6,9 @@ use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 use quorate_proto::peer::v1 as wire;
 use tonic::{Code, Status};
 
-use crate::types::{Types, entry_to_wire, log_id_from_wire, log_id_to_wire, vote_from_wire, vote_to_wire};
+use crate::types::{
+    Types, entry_to_wire, log_id_from_wire, log_id_to_wire, vote_from_wire, vote_to_wire,
+};
 
 pub(super) fn append_to_wire(
     request: AppendEntriesRequest<Types>,
@@ -22,13 +24,23 @@ pub(super) fn append_to_wire(
     }
 }
 
-pub(super) fn answer_from_wire(answer: wire::AppendResponse) -> Result<AppendResult<Types>, RPCError<Types>> {
+pub(super) fn answer_from_wire(
+    answer: wire::AppendResponse,
+) -> Result<AppendResult<Types>, RPCError<Types>> {
     use wire::append_response::Result as Answer;
-    Ok(match answer.result.ok_or_else(|| incomplete("the append response has no result"))? {
-        Answer::Matched(matched) => Ok(matched.last.map(log_id_from_wire)),
-        Answer::Conflict(id) => Err(AppendError::Conflict { log_id: log_id_from_wire(id), hint: None }),
-        Answer::HigherVote(vote) => Err(AppendError::HigherVote(vote_from_wire(vote))),
-    })
+    Ok(
+        match answer
+            .result
+            .ok_or_else(|| incomplete("the append response has no result"))?
+        {
+            Answer::Matched(matched) => Ok(matched.last.map(log_id_from_wire)),
+            Answer::Conflict(id) => Err(AppendError::Conflict {
+                log_id: log_id_from_wire(id),
+                hint: None,
+            }),
+            Answer::HigherVote(vote) => Err(AppendError::HigherVote(vote_from_wire(vote))),
+        },
+    )
 }
 
 pub(super) fn incomplete(what: &str) -> RPCError<Types> {
@@ -38,7 +50,9 @@ pub(super) fn incomplete(what: &str) -> RPCError<Types> {
 /// An unreachable peer is backed off from at once; other failures are tried again sooner.
 pub(super) fn rpc_error(status: &Status) -> RPCError<Types> {
     match status.code() {
-        Code::Unavailable | Code::FailedPrecondition => RPCError::Unreachable(Unreachable::new(status)),
+        Code::Unavailable | Code::FailedPrecondition => {
+            RPCError::Unreachable(Unreachable::new(status))
+        }
         _ => RPCError::Network(NetworkError::new(status)),
     }
 }

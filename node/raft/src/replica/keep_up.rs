@@ -43,7 +43,13 @@ impl Replica {
             begins
         });
         let mut last = self.0.upkeep.subscribe();
-        drop(tokio::time::timeout(WAIT_TIMEOUT, last.wait_for(|last| running(last) != Some(asked))).await);
+        drop(
+            tokio::time::timeout(
+                WAIT_TIMEOUT,
+                last.wait_for(|last| running(last) != Some(asked)),
+            )
+            .await,
+        );
         let outcome = last.borrow().clone().filter(|(upkeep, _)| *upkeep == asked);
         outcome.ok_or("is busy with another compaction or scrub")?.1
     }
@@ -53,9 +59,14 @@ impl Replica {
         let mut last = self.0.upkeep.subscribe();
         while last.wait_for(|last| running(last).is_some()).await.is_ok() {
             let now = last.borrow().clone();
-            let Some(upkeep) = running(&now) else { continue };
+            let Some(upkeep) = running(&now) else {
+                continue;
+            };
             let outcome = match upkeep.work {
-                Work::Compact => self.compact().await.map_err(|e| format!("was not compacted: {e}")),
+                Work::Compact => self
+                    .compact()
+                    .await
+                    .map_err(|e| format!("was not compacted: {e}")),
                 Work::Scrub { bytes_per_second } => tokio::select! {
                     biased;
                     _ = last.wait_for(|last| running(last) != Some(upkeep)) => continue,
@@ -95,10 +106,19 @@ impl Replica {
         while !scrub.is_done() {
             let before = scrub.bytes;
             scrub = self.0.state.scrub(scrub).await?;
-            self.report(upkeep, Ok(SoFar { done: false, bytes: scrub.bytes }));
+            self.report(
+                upkeep,
+                Ok(SoFar {
+                    done: false,
+                    bytes: scrub.bytes,
+                }),
+            );
             throttle.pass(scrub.bytes - before).await;
         }
-        tracing::info!(checked_bytes = scrub.bytes, "scrub finished: no corruption found");
+        tracing::info!(
+            checked_bytes = scrub.bytes,
+            "scrub finished: no corruption found"
+        );
         Ok(scrub.bytes)
     }
 }

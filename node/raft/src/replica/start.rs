@@ -33,7 +33,16 @@ impl Replica {
     }
 
     async fn begin(parts: Parts) -> Result<Self, Error> {
-        let Parts { me, settings, log, state, transport, applied, gate, wall_ms } = parts;
+        let Parts {
+            me,
+            settings,
+            log,
+            state,
+            transport,
+            applied,
+            gate,
+            wall_ms,
+        } = parts;
         check_version(&state, &gate)?;
         let machine = StateMachine::new(state.clone(), applied, gate.clone());
         let checkpoints = machine.checkpoints();
@@ -75,7 +84,8 @@ impl Replica {
         let heard = Arc::<Heard>::default();
         let end = gate.end().clone();
         let meters = network.meters.clone();
-        let watcher = leadership::watch(raft.clone(), me.node_id, heard.leader(), told, end, meters);
+        let watcher =
+            leadership::watch(raft.clone(), me.node_id, heard.leader(), told, end, meters);
         let health = Health::new(log.clone(), state.clone(), settings.silent_after());
         let replica = Self(Arc::new(Inner {
             shard: me.shard,
@@ -120,7 +130,10 @@ fn check_version(state: &State, gate: &Gate) -> Result<(), Error> {
     let active = quorate_machine::read::active_version(&state.read());
     let active = active.map_err(|e| Error::Stopped(e.to_string()))?;
     if !gate.versions().read(active) {
-        return Err(Error::NewerState { active, reads_to: gate.versions().reads_to });
+        return Err(Error::NewerState {
+            active,
+            reads_to: gate.versions().reads_to,
+        });
     }
     gate.is_active(active);
     Ok(())

@@ -31,7 +31,13 @@ pub struct Follower {
 impl Replica {
     /// The members, as this replica knows them.
     pub fn members(&self) -> Vec<wire::Member> {
-        let metrics = self.0.raft.metrics().borrow_watched().membership_config.clone();
+        let metrics = self
+            .0
+            .raft
+            .metrics()
+            .borrow_watched()
+            .membership_config
+            .clone();
         let member = |(id, peer): (&u64, &Peer)| {
             let mut peer = peer.clone();
             self.addresses().correct(*id, &mut peer);
@@ -49,7 +55,12 @@ impl Replica {
             let digest = quorate_machine::read::digest(&reader).map_err(failed)?;
             let losses = quorate_machine::read::data_loss_epoch(&reader).map_err(failed)?;
             let numbers_from = quorate_machine::read::numbers_from(&reader).map_err(failed)?;
-            (reader.applied().last.map_or(0, |id| id.index), digest, losses, numbers_from)
+            (
+                reader.applied().last.map_or(0, |id| id.index),
+                digest,
+                losses,
+                numbers_from,
+            )
         };
         let report = self.0.health.report();
         let state_bytes = self.0.state.file_bytes();
@@ -63,7 +74,10 @@ impl Replica {
         Ok(wire::PeerReplica {
             shard: self.0.shard,
             id: self.0.me.node_id,
-            voter: metrics.membership_config.voter_ids().any(|id| id == self.0.me.node_id),
+            voter: metrics
+                .membership_config
+                .voter_ids()
+                .any(|id| id == self.0.me.node_id),
             voters: metrics.membership_config.voter_ids().count() as u32,
             role: role.into(),
             term: metrics.current_term,
@@ -92,13 +106,27 @@ impl Replica {
 
     /// What the clocks of the voters show, as far as this node has heard as a candidate or a leader.
     pub fn agreed_time(&self) -> AgreedTime {
-        let voters = self.0.raft.server_metrics().borrow_watched().membership_config.voter_ids().collect();
-        self.0.network.clocks.agreed((self.0.me.node_id, self.wall_ms()), &voters)
+        let voters = self
+            .0
+            .raft
+            .server_metrics()
+            .borrow_watched()
+            .membership_config
+            .voter_ids()
+            .collect();
+        self.0
+            .network
+            .clocks
+            .agreed((self.0.me.node_id, self.wall_ms()), &voters)
     }
 
     /// Whether its disk is healthy and it is not drained.
     pub fn may_lead(&self) -> bool {
-        !self.0.health.report().is_in_need(self.0.settings.log_stall_after)
+        !self
+            .0
+            .health
+            .report()
+            .is_in_need(self.0.settings.log_stall_after)
     }
 
     /// Whether others are to lead.
@@ -112,13 +140,20 @@ impl Replica {
         let last = metrics.last_log_index.unwrap_or(0);
         let matched = metrics.replication.unwrap_or_default();
         let reports = self.0.reports.within(self.0.settings.silent_after());
-        let others =
-            metrics.membership_config.membership().nodes().filter(|(id, _)| **id != self.0.me.node_id);
+        let others = metrics
+            .membership_config
+            .membership()
+            .nodes()
+            .filter(|(id, _)| **id != self.0.me.node_id);
         let follower = |(id, peer): (&u64, &Peer)| Follower {
             id: *id,
             name: peer.name.clone(),
-            lag_entries: last
-                .saturating_sub(matched.get(id).and_then(|id| id.as_ref()).map_or(0, |id| id.index)),
+            lag_entries: last.saturating_sub(
+                matched
+                    .get(id)
+                    .and_then(|id| id.as_ref())
+                    .map_or(0, |id| id.index),
+            ),
             report: reports.get(id).copied(),
         };
         others.map(follower).collect()
@@ -133,7 +168,8 @@ impl Replica {
         }
         let mut there: BTreeSet<u64> = self.0.reports.within(lately).into_keys().collect();
         there.insert(self.0.me.node_id);
-        let is_majority = |voters: &BTreeSet<u64>| voters.intersection(&there).count() > voters.len() / 2;
+        let is_majority =
+            |voters: &BTreeSet<u64>| voters.intersection(&there).count() > voters.len() / 2;
         self.0.leadership.borrow().mine && self.membership().voters.iter().all(is_majority)
     }
 
@@ -155,8 +191,10 @@ impl Replica {
             let was = before.is_some();
             let is = why.is_some();
             if was != is {
-                let why =
-                    why.as_ref().map_or_else(|| "disk space is available again".into(), ToString::to_string);
+                let why = why.as_ref().map_or_else(
+                    || "disk space is available again".into(),
+                    ToString::to_string,
+                );
                 tracing::warn!(refused = is, "write admission changed: {why}");
             }
             std::mem::replace(before, why.clone()) != why
@@ -165,7 +203,13 @@ impl Replica {
 
     /// Where a member serves its peers.
     pub(crate) fn peer_addr_of(&self, id: Option<u64>) -> Option<String> {
-        let membership = self.0.raft.metrics().borrow_watched().membership_config.clone();
+        let membership = self
+            .0
+            .raft
+            .metrics()
+            .borrow_watched()
+            .membership_config
+            .clone();
         let id = id?;
         let mut peer = membership.membership().get_node(&id)?.clone();
         self.addresses().correct(id, &mut peer);
@@ -174,8 +218,17 @@ impl Replica {
 
     /// This node's place among the voters without the leader, in the order of ids; none if it has no vote.
     pub(crate) fn rank_among_followers(&self, leader: Option<u64>) -> Option<u32> {
-        let membership = self.0.raft.metrics().borrow_watched().membership_config.clone();
-        let mut voters: Vec<u64> = membership.voter_ids().filter(|id| Some(*id) != leader).collect();
+        let membership = self
+            .0
+            .raft
+            .metrics()
+            .borrow_watched()
+            .membership_config
+            .clone();
+        let mut voters: Vec<u64> = membership
+            .voter_ids()
+            .filter(|id| Some(*id) != leader)
+            .collect();
         voters.sort_unstable();
         let rank = voters.iter().position(|id| *id == self.0.me.node_id)?;
         u32::try_from(rank).ok()
@@ -183,8 +236,17 @@ impl Replica {
 
     /// Incarnation of a member, if it is one.
     pub(crate) fn incarnation_of(&self, id: u64) -> Option<[u8; 16]> {
-        let membership = self.0.raft.metrics().borrow_watched().membership_config.clone();
-        membership.membership().get_node(&id).map(|peer| peer.incarnation)
+        let membership = self
+            .0
+            .raft
+            .metrics()
+            .borrow_watched()
+            .membership_config
+            .clone();
+        membership
+            .membership()
+            .get_node(&id)
+            .map(|peer| peer.incarnation)
     }
 
     /// The last entry that is on this node's disk.

@@ -7,8 +7,8 @@ use tonic::Status;
 
 use crate::gate::Gate;
 use crate::types::{
-    Peer as NewNode, Types, Vote, log_id_from_wire, log_id_to_wire, versions_from_wire, vote_from_wire,
-    vote_to_wire,
+    Peer as NewNode, Types, Vote, log_id_from_wire, log_id_to_wire, versions_from_wire,
+    vote_from_wire, vote_to_wire,
 };
 
 pub(super) fn incomplete(what: &str) -> Status {
@@ -33,7 +33,10 @@ pub(super) fn vote_request(
     request: wire::VoteRequest,
     own: Option<Vote>,
 ) -> Result<VoteRequest<Types>, Status> {
-    let vote = request.vote.map(vote_from_wire).ok_or_else(|| incomplete("vote"))?;
+    let vote = request
+        .vote
+        .map(vote_from_wire)
+        .ok_or_else(|| incomplete("vote"))?;
     let mut vote_request = VoteRequest::new(vote, request.last.map(log_id_from_wire));
     let from = request.transfer_from.map(vote_from_wire).or(own);
     vote_request.leadership_transfer_from = from.filter(|_| request.leadership_transfer);
@@ -56,9 +59,16 @@ pub(super) fn append_request(
     request: wire::AppendRequest,
     gate: &Gate,
 ) -> Result<AppendEntriesRequest<Types>, Status> {
-    let entries = request.entries.into_iter().map(|entry| gate.entry(entry)).collect::<Result<_, _>>();
+    let entries = request
+        .entries
+        .into_iter()
+        .map(|entry| gate.entry(entry))
+        .collect::<Result<_, _>>();
     Ok(AppendEntriesRequest {
-        vote: request.vote.map(vote_from_wire).ok_or_else(|| incomplete("vote"))?,
+        vote: request
+            .vote
+            .map(vote_from_wire)
+            .ok_or_else(|| incomplete("vote"))?,
         prev_log_id: request.prev.map(log_id_from_wire),
         entries: entries.map_err(Status::failed_precondition)?,
         leader_commit: request.committed.map(log_id_from_wire),
@@ -67,9 +77,15 @@ pub(super) fn append_request(
 
 pub(super) fn append_answer(answer: AppendResult<Types>) -> wire::AppendResponse {
     let result = match answer {
-        Ok(last) => Answer::Matched(wire::Matched { last: last.as_ref().map(log_id_to_wire) }),
+        Ok(last) => Answer::Matched(wire::Matched {
+            last: last.as_ref().map(log_id_to_wire),
+        }),
         Err(AppendError::Conflict { log_id, .. }) => Answer::Conflict(log_id_to_wire(&log_id)),
         Err(AppendError::HigherVote(vote)) => Answer::HigherVote(vote_to_wire(&vote)),
     };
-    wire::AppendResponse { result: Some(result), checkpoint: None, report: None }
+    wire::AppendResponse {
+        result: Some(result),
+        checkpoint: None,
+        report: None,
+    }
 }

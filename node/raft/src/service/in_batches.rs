@@ -23,10 +23,15 @@ pub(super) struct InBatches {
 
 impl InBatches {
     /// The same request, without its commit if that can wait.
-    pub(super) fn pass(&mut self, mut request: AppendEntriesRequest<Types>) -> AppendEntriesRequest<Types> {
+    pub(super) fn pass(
+        &mut self,
+        mut request: AppendEntriesRequest<Types>,
+    ) -> AppendEntriesRequest<Types> {
         // Without an entry beyond the commit, no further notice would follow.
-        let mut can_wait =
-            request.entries.last().is_some_and(|last| Some(last.log_id) > request.leader_commit);
+        let mut can_wait = request
+            .entries
+            .last()
+            .is_some_and(|last| Some(last.log_id) > request.leader_commit);
         for entry in &request.entries {
             self.entries += 1;
             match &entry.payload {
@@ -50,18 +55,32 @@ mod tests {
     use crate::types::{Commands, Entry, LeaderId, LogId, Vote};
 
     fn id(index: u64) -> LogId {
-        LogId { leader_id: LeaderId { term: 1, node_id: 1 }, index }
+        LogId {
+            leader_id: LeaderId {
+                term: 1,
+                node_id: 1,
+            },
+            index,
+        }
     }
 
     fn entry(index: u64, bytes: usize) -> Vec<Entry> {
-        vec![Entry { log_id: id(index), payload: EntryPayload::Normal(Commands(vec![0; bytes].into())) }]
+        vec![Entry {
+            log_id: id(index),
+            payload: EntryPayload::Normal(Commands(vec![0; bytes].into())),
+        }]
     }
 
     /// Whether Raft hears of the commit that comes with these entries.
     fn hears(batches: &mut InBatches, entries: Vec<Entry>, committed: u64) -> bool {
         let vote = Vote::new_committed(1, 1);
         let leader_commit = Some(id(committed));
-        let request = AppendEntriesRequest { vote, prev_log_id: None, leader_commit, entries };
+        let request = AppendEntriesRequest {
+            vote,
+            prev_log_id: None,
+            leader_commit,
+            entries,
+        };
         batches.pass(request).leader_commit.is_some()
     }
 
@@ -69,7 +88,9 @@ mod tests {
     fn batch_is_limited_by_entry_count_and_bytes() {
         let heard_at = |bytes| {
             let mut batches = InBatches::default();
-            Vec::from_iter((1..=33).filter(|index| hears(&mut batches, entry(*index, bytes), index - 1)))
+            Vec::from_iter(
+                (1..=33).filter(|index| hears(&mut batches, entry(*index, bytes), index - 1)),
+            )
         };
         assert_eq!(heard_at(100), [16, 32]);
         assert_eq!(heard_at(3 << 10), [11, 22, 33]);
@@ -81,7 +102,17 @@ mod tests {
         let batches = &mut InBatches::default();
         assert!(!hears(batches, entry(5, 100), 4));
         assert!(hears(batches, Vec::new(), 5), "a notice");
-        assert!(hears(batches, entry(6, 100), 6), "the others were faster, and no notice follows");
-        assert!(hears(batches, vec![Entry { log_id: id(7), payload: EntryPayload::Blank }], 6));
+        assert!(
+            hears(batches, entry(6, 100), 6),
+            "the others were faster, and no notice follows"
+        );
+        assert!(hears(
+            batches,
+            vec![Entry {
+                log_id: id(7),
+                payload: EntryPayload::Blank
+            }],
+            6
+        ));
     }
 }

@@ -33,7 +33,11 @@ pub(super) struct LowDiskPause {
 
 impl LowDiskPause {
     pub(super) fn new(replica: Replica) -> Self {
-        Self { replica, was_nearly_full: Arc::default(), passed: Arc::default() }
+        Self {
+            replica,
+            was_nearly_full: Arc::default(),
+            passed: Arc::default(),
+        }
     }
 
     /// Returns when the request may be taken.
@@ -57,7 +61,11 @@ impl LowDiskPause {
     /// Notes a request. Returns the bytes of those that the log does not have yet, including this one.
     fn add(&self, request: &wire::AppendRequest, bytes: u64) -> u64 {
         let appended = self.replica.log().last().map(|id| id.index);
-        let last = request.entries.last().and_then(|entry| entry.id).map_or(0, |id| id.index);
+        let last = request
+            .entries
+            .last()
+            .and_then(|entry| entry.id)
+            .map_or(0, |id| id.index);
         let mut passed = self.passed.lock();
         passed.retain(|(index, _)| Some(*index) > appended);
         passed.push_back((last, bytes));

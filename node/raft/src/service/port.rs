@@ -28,7 +28,9 @@ use tower::ServiceExt as _;
 
 use super::PeerApi;
 use crate::append_codec;
-use crate::peers::{CONNECTION_WINDOW_BYTES, FRAME_BYTES_MAX, PEER_MESSAGE_BYTES_MAX, STREAM_WINDOW_BYTES};
+use crate::peers::{
+    CONNECTION_WINDOW_BYTES, FRAME_BYTES_MAX, PEER_MESSAGE_BYTES_MAX, STREAM_WINDOW_BYTES,
+};
 use crate::runtime::Executor;
 use crate::transport::BoxedIo;
 
@@ -48,7 +50,10 @@ impl Port {
         let service = PeerServer::new(api.clone())
             .max_decoding_message_size(PEER_MESSAGE_BYTES_MAX)
             .max_encoding_message_size(PEER_MESSAGE_BYTES_MAX);
-        Self { api, routes: others.add_service(service).prepare() }
+        Self {
+            api,
+            routes: others.add_service(service).prepare(),
+        }
     }
 
     /// Serves until `stop` is cancelled and the open calls have ended.
@@ -78,7 +83,10 @@ impl Port {
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
             .max_frame_size(FRAME_BYTES_MAX)
             .max_concurrent_streams(STREAMS_PER_CONNECTION_MAX)
-            .serve_connection(TokioIo::new(io), service_fn(move |request| self.clone().call(request)));
+            .serve_connection(
+                TokioIo::new(io),
+                service_fn(move |request| self.clone().call(request)),
+            );
         let mut connection = pin!(connection);
         if stop.run_until_cancelled(&mut connection).await.is_none() {
             connection.as_mut().graceful_shutdown();
@@ -88,20 +96,29 @@ impl Port {
 
     async fn call(self, request: Request<Incoming>) -> Result<Response<Body>, Infallible> {
         if request.uri().path() == append_codec::PATH {
-            return Ok(self.append(request.into_body()).await.unwrap_or_else(Status::into_http));
+            return Ok(self
+                .append(request.into_body())
+                .await
+                .unwrap_or_else(Status::into_http));
         }
         // An ordinary task, because these calls may take long.
         let handler = AbortOnDropHandle::new(tokio::spawn(self.routes.oneshot(request)));
-        handler.await.unwrap_or_else(|e| Ok(Status::internal(e.to_string()).into_http()))
+        handler
+            .await
+            .unwrap_or_else(|e| Ok(Status::internal(e.to_string()).into_http()))
     }
 
     async fn append(self, body: Incoming) -> Result<Response<Body>, Status> {
-        let frames = body.into_data_stream().map_err(|e| Status::cancelled(e.to_string()));
+        let frames = body
+            .into_data_stream()
+            .map_err(|e| Status::cancelled(e.to_string()));
         let answers = self.api.replicate(append_codec::decode(frames)).await?;
         let encoder = Counting::<wire::AppendResponse, wire::AppendRequest>::default().encoder();
         let body = EncodeBody::new_server(encoder, answers, None, Default::default(), None);
         let mut response = Response::new(Body::new(body));
-        response.headers_mut().insert(CONTENT_TYPE, GRPC_CONTENT_TYPE);
+        response
+            .headers_mut()
+            .insert(CONTENT_TYPE, GRPC_CONTENT_TYPE);
         Ok(response)
     }
 }

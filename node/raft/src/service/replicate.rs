@@ -57,17 +57,23 @@ impl PeerApi {
                 }
             })
             .inspect(|request| {
-                let broken = |status: &Status| matches!(status.code(), Code::Cancelled | Code::Unknown);
+                let broken =
+                    |status: &Status| matches!(status.code(), Code::Cancelled | Code::Unknown);
                 if let Err(status) = request.as_ref().map_err(|status| status.clone())
                     && !broken(&status)
                 {
-                    tracing::warn!("replication stream from the leader ended: {}", status.message());
+                    tracing::warn!(
+                        "replication stream from the leader ended: {}",
+                        status.message()
+                    );
                 }
             })
             .take_while(|request| futures::future::ready(request.is_ok()))
             .filter_map(|request| futures::future::ready(request.ok()));
         let mut batches = InBatches::default();
-        let rest = rest.map(move |request| batches.pass(request)).take_until(replica.shut_down());
+        let rest = rest
+            .map(move |request| batches.pass(request))
+            .take_until(replica.shut_down());
         let input = futures::stream::once(futures::future::ready(first)).chain(rest);
         let answers = replica.raft().stream_append(input).map(move |answer| {
             answers.answered();

@@ -42,14 +42,37 @@ impl PeerApi {
         adoptions: mpsc::Sender<wire::AdoptRequest>,
         joins: mpsc::Sender<Join>,
     ) -> Self {
-        let seats =
-            RwLock::new([(0, Seat { incarnation: node.incarnation, me, replica: None, joins })].into());
-        Self(Arc::new(Shared { node, adoptions, seats, is_drained: AtomicBool::new(false) }))
+        let seats = RwLock::new(
+            [(
+                0,
+                Seat {
+                    incarnation: node.incarnation,
+                    me,
+                    replica: None,
+                    joins,
+                },
+            )]
+            .into(),
+        );
+        Self(Arc::new(Shared {
+            node,
+            adoptions,
+            seats,
+            is_drained: AtomicBool::new(false),
+        }))
     }
 
     /// From now on the node answers for a data shard, in which its directory has this incarnation.
     pub fn open_shard(&self, shard: u32, incarnation: [u8; 16], joins: mpsc::Sender<Join>) {
-        self.0.seats.write().insert(shard, Seat { incarnation, me: None, replica: None, joins });
+        self.0.seats.write().insert(
+            shard,
+            Seat {
+                incarnation,
+                me: None,
+                replica: None,
+                joins,
+            },
+        );
     }
 
     /// Lets go of a shard's replica, so that it can be shut down.
@@ -89,11 +112,21 @@ impl PeerApi {
     }
 
     pub(super) fn replicas(&self) -> Vec<Replica> {
-        self.0.seats.read().values().filter_map(|seat| seat.replica.clone()).collect()
+        self.0
+            .seats
+            .read()
+            .values()
+            .filter_map(|seat| seat.replica.clone())
+            .collect()
     }
 
     pub(super) fn seat(&self, shard: u32) -> Result<Seat, Status> {
-        self.0.seats.read().get(&shard).cloned().ok_or_else(no_replica)
+        self.0
+            .seats
+            .read()
+            .get(&shard)
+            .cloned()
+            .ok_or_else(no_replica)
     }
 
     /// Checks a request that concerns the whole node.
@@ -110,13 +143,16 @@ impl PeerApi {
         let replica = {
             let seats = self.0.seats.read();
             let Seat { me, replica, .. } = seats.get(&route.shard).ok_or_else(no_replica)?;
-            let me =
-                me.as_ref().ok_or_else(|| Status::failed_precondition("this node has no cluster yet"))?;
+            let me = me
+                .as_ref()
+                .ok_or_else(|| Status::failed_precondition("this node has no cluster yet"))?;
             check_recipient(me, &route)?;
             replica.clone().ok_or_else(not_available)?
         };
         match replica.incarnation_of(route.from) {
-            Some(known) if known != route.from_incarnation.as_ref() && !planted(Bug::AmnesiaAccepted) => {
+            Some(known)
+                if known != route.from_incarnation.as_ref() && !planted(Bug::AmnesiaAccepted) =>
+            {
                 Err(Status::failed_precondition(
                     "the sender lost its data: its data directory is not the member's",
                 ))
@@ -130,7 +166,9 @@ impl PeerApi {
         let sender = route.as_ref().map_or(0, |route| route.from);
         let replica = self.replica(route)?;
         if replica.incarnation_of(sender).is_none() && has_left_out(&replica, sender) {
-            return Err(Status::failed_precondition("the sender is no longer a member"));
+            return Err(Status::failed_precondition(
+                "the sender is no longer a member",
+            ));
         }
         Ok(replica)
     }
@@ -140,7 +178,8 @@ impl PeerApi {
 /// the known ones, and cannot lead without a sole voter knowing.
 fn has_left_out(replica: &Replica, sender: u64) -> bool {
     let membership = replica.membership();
-    let is_sole_voter = !membership.is_joint() && membership.target().iter().eq([&replica.me().node_id]);
+    let is_sole_voter =
+        !membership.is_joint() && membership.target().iter().eq([&replica.me().node_id]);
     let (_, applied) = replica.applied_membership();
     let was_recovered =
         quorate_machine::read::data_loss_epoch(&replica.state().read()).is_ok_and(|it| it > 0);

@@ -14,8 +14,8 @@ use crate::progress::Progress;
 use crate::replica::Replica;
 use crate::state_machine::SnapshotData;
 use crate::types::{
-    LogId, Vote, log_id_from_wire, log_id_to_store, members_from_bytes, vote_from_wire, vote_to_store,
-    vote_to_wire,
+    LogId, Vote, log_id_from_wire, log_id_to_store, members_from_bytes, vote_from_wire,
+    vote_to_store, vote_to_wire,
 };
 
 /// Receives what [`super::send`] sends, and installs it once all of it has arrived and been checked.
@@ -24,34 +24,70 @@ pub async fn receive(
     head: wire::SnapshotHead,
     parts: Streaming<wire::SnapshotRequest>,
 ) -> Result<wire::SnapshotResponse, Status> {
-    replica.gate().check(head.version, "the leader's snapshot").map_err(Status::failed_precondition)?;
-    let vote = head.vote.map(vote_from_wire).ok_or_else(|| missing("vote"))?;
-    let last = head.last.map(log_id_from_wire).ok_or_else(|| missing("log id"))?;
+    replica
+        .gate()
+        .check(head.version, "the leader's snapshot")
+        .map_err(Status::failed_precondition)?;
+    let vote = head
+        .vote
+        .map(vote_from_wire)
+        .ok_or_else(|| missing("vote"))?;
+    let last = head
+        .last
+        .map(log_id_from_wire)
+        .ok_or_else(|| missing("log id"))?;
     if last.leader_id > vote.leader_id {
-        return Err(Status::failed_precondition("the snapshot is from a later Raft term than its sender"));
+        return Err(Status::failed_precondition(
+            "the snapshot is from a later Raft term than its sender",
+        ));
     }
-    let last_membership =
-        members_from_bytes(&head.membership).map_err(|e| Status::invalid_argument(e.to_string()))?;
+    let last_membership = members_from_bytes(&head.membership)
+        .map_err(|e| Status::invalid_argument(e.to_string()))?;
     if head.asks {
-        let arrived = replica.arriving().interrupt().await.map(Digest::to_wire).unwrap_or_default();
-        return Ok(wire::SnapshotResponse { vote: None, arrived });
+        let arrived = replica
+            .arriving()
+            .interrupt()
+            .await
+            .map(Digest::to_wire)
+            .unwrap_or_default();
+        return Ok(wire::SnapshotResponse {
+            vote: None,
+            arrived,
+        });
     }
     // What waits for room would wait in front of it.
     if replica.state().room().waiting {
-        return Err(Status::resource_exhausted("the receiver's state store is waiting for disk space"));
+        return Err(Status::resource_exhausted(
+            "the receiver's state store is waiting for disk space",
+        ));
     }
     let progress = Progress::new(replica.settings().snapshot_stall);
     let rows = rows(replica, &head, parts, &progress);
-    let arrived = progress.watch(rows).await.map_err(|e| Status::deadline_exceeded(e.to_string()))??;
+    let arrived = progress
+        .watch(rows)
+        .await
+        .map_err(|e| Status::deadline_exceeded(e.to_string()))??;
     let log = replica.log();
     if holds(log, &vote, &last).map_err(|e| Status::internal(e.to_string()))? {
-        return Ok(wire::SnapshotResponse { vote: Some(vote_to_wire(&vote)), ..Default::default() });
+        return Ok(wire::SnapshotResponse {
+            vote: Some(vote_to_wire(&vote)),
+            ..Default::default()
+        });
     }
-    let meta = SnapshotMeta { last_log_id: Some(last), last_membership };
+    let meta = SnapshotMeta {
+        last_log_id: Some(last),
+        last_membership,
+    };
     let snapshot = SnapshotData::Received(Box::new(arrived));
-    let answer = replica.raft().install_full_snapshot(vote, Snapshot { meta, snapshot }).await;
+    let answer = replica
+        .raft()
+        .install_full_snapshot(vote, Snapshot { meta, snapshot })
+        .await;
     let answer = answer.map_err(|e| Status::unavailable(e.to_string()))?;
-    Ok(wire::SnapshotResponse { vote: Some(vote_to_wire(&answer.vote)), ..Default::default() })
+    Ok(wire::SnapshotResponse {
+        vote: Some(vote_to_wire(&answer.vote)),
+        ..Default::default()
+    })
 }
 
 /// Takes the rows in, up to the end and its digest.
@@ -63,7 +99,11 @@ async fn rows(
 ) -> Result<Arrived, Status> {
     let arriving = replica.arriving();
     let ticket = if head.resumes.is_empty() {
-        let installer = replica.state().install(head.bytes).await.map_err(NotTaken::Store);
+        let installer = replica
+            .state()
+            .install(head.bytes)
+            .await
+            .map_err(NotTaken::Store);
         arriving.begin(installer.map_err(not_taken)?).await
     } else {
         arriving.resume(&head.resumes).await.map_err(not_taken)?
@@ -77,11 +117,16 @@ async fn rows(
             Some(Part::End(end)) => {
                 let (installer, digest) = arriving.end(&ticket).await.map_err(not_taken)?;
                 return match digest.to_wire() == end.digest {
-                    true => installer.end(end.rows).await.map_err(|e| not_taken(NotTaken::Store(e))),
+                    true => installer
+                        .end(end.rows)
+                        .await
+                        .map_err(|e| not_taken(NotTaken::Store(e))),
                     false => Err(Status::data_loss("the snapshot was corrupted in transit")),
                 };
             }
-            Some(Part::Head(_)) => return Err(Status::invalid_argument("duplicate snapshot header")),
+            Some(Part::Head(_)) => {
+                return Err(Status::invalid_argument("duplicate snapshot header"));
+            }
             None => return Err(Status::cancelled("the snapshot stream ended early")),
         }
     }
@@ -94,7 +139,9 @@ fn not_taken(e: NotTaken) -> Status {
     let what = e.to_string();
     match e {
         Error::BadChunk { .. } => Status::data_loss(what),
-        Error::NoSpaceForSnapshot { .. } | Error::SnapshotWaits { .. } => Status::resource_exhausted(what),
+        Error::NoSpaceForSnapshot { .. } | Error::SnapshotWaits { .. } => {
+            Status::resource_exhausted(what)
+        }
         Error::SnapshotReplaced { .. } => Status::aborted(what),
         _ => Status::internal(what),
     }
@@ -109,11 +156,16 @@ fn not_taken(e: NotTaken) -> Status {
 fn holds(log: &ShardLog, vote: &Vote, last: &LogId) -> Result<bool, Error> {
     let last = log_id_to_store(last);
     if log.vote() != Some(vote_to_store(vote))
-        || log.durable().is_none_or(|durable| durable.index < last.index)
+        || log
+            .durable()
+            .is_none_or(|durable| durable.index < last.index)
     {
         return Ok(false);
     }
-    if log.purged().is_some_and(|purged| purged.index >= last.index) {
+    if log
+        .purged()
+        .is_some_and(|purged| purged.index >= last.index)
+    {
         return Ok(true);
     }
     Ok(log.id_at(last.index) == Some(last))
@@ -137,11 +189,19 @@ mod tests {
     use crate::types::log_id_from_store;
 
     fn vote(term: u64, node: u64) -> Vote {
-        vote_from_wire(wire::Vote { term, node, committed: true })
+        vote_from_wire(wire::Vote {
+            term,
+            node,
+            committed: true,
+        })
     }
 
     fn id(term: u64, index: u64) -> Id {
-        Id { term, node: term % 3, index }
+        Id {
+            term,
+            node: term % 3,
+            index,
+        }
     }
 
     /// A log that has voted, with entries of these terms from index 0 on.
@@ -166,10 +226,19 @@ mod tests {
             payload: Bytes::new(),
         });
         shard
-            .append(records.collect(), Box::new(|result| result.expect("it is written")))
+            .append(
+                records.collect(),
+                Box::new(|result| result.expect("it is written")),
+            )
             .expect("it is taken");
-        shard.save_vote(vote_to_store(voted)).await.expect("it is written");
-        shard.wait_durable(terms.len() as u64 - 1).await.expect("it is written");
+        shard
+            .save_vote(vote_to_store(voted))
+            .await
+            .expect("it is written");
+        shard
+            .wait_durable(terms.len() as u64 - 1)
+            .await
+            .expect("it is written");
         (log, shard)
     }
 
@@ -192,7 +261,10 @@ mod tests {
         }
         assert!(!held(&log, &vote(5, 2), id(2, 3)), "another leader");
         log.purge(id(2, 2)).expect("it is purged");
-        assert!(held(&log, &vote(4, 1), id(2, 2)) && held(&log, &vote(4, 1), id(1, 1)), "it was committed");
+        assert!(
+            held(&log, &vote(4, 1), id(2, 2)) && held(&log, &vote(4, 1), id(1, 1)),
+            "it was committed"
+        );
         assert!(held(&log, &vote(4, 1), id(2, 3)));
     }
 
@@ -206,8 +278,14 @@ mod tests {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let (_log, s5) = log(dir.path(), &vote(4, 1), &[1, 1, 1, 1, 1, 1, 1, y.term]).await;
         assert_eq!(s5.durable(), Some(y));
-        assert!(y >= x && y.index >= x.index, "which was enough to be mistaken");
+        assert!(
+            y >= x && y.index >= x.index,
+            "which was enough to be mistaken"
+        );
         assert!(!held(&s5, &vote(4, 1), x));
-        assert!(held(&s5, &vote(4, 1), id(1, 6)), "what is before it is the same");
+        assert!(
+            held(&s5, &vote(4, 1), id(1, 6)),
+            "what is before it is the same"
+        );
     }
 }

@@ -21,7 +21,10 @@ pub struct Reserved {
 impl Reserved {
     /// None yet.
     pub fn new(transport: Arc<dyn Transport>) -> Self {
-        Self { transport, listeners: Mutex::default() }
+        Self {
+            transport,
+            listeners: Mutex::default(),
+        }
     }
 
     /// Reserves a free port of this machine, which only this machine reaches. Returns its address.
@@ -60,6 +63,9 @@ mod tests {
             let listener = reserved.listen(addr.to_string()).await.expect("the same");
             assert_eq!(listener.local_addr().expect("an address"), addr);
         }
-        assert!(reserved.listen("127.0.0.1:0".into()).await.is_ok(), "others are bound as ever");
+        assert!(
+            reserved.listen("127.0.0.1:0".into()).await.is_ok(),
+            "others are bound as ever"
+        );
     }
 }

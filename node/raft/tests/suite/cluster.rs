@@ -91,7 +91,11 @@ impl DiskRunner for Runner {
 
     fn volume(&self, _path: &Path) -> Volume {
         let free_bytes = self.0.free_bytes.load(Ordering::SeqCst);
-        Volume { free_bytes, total_bytes: 2 * ROOMY, ..Volume::default() }
+        Volume {
+            free_bytes,
+            total_bytes: 2 * ROOMY,
+            ..Volume::default()
+        }
     }
 }
 
@@ -108,11 +112,20 @@ fn on_fatal() -> OnFatal {
 fn log_options() -> LogOptions {
     let reserve_bytes = RESERVE;
     let queue_bytes = QUEUE;
-    LogOptions { reserve_bytes, queue_bytes, on_fatal: on_fatal(), ..LogOptions::default() }
+    LogOptions {
+        reserve_bytes,
+        queue_bytes,
+        on_fatal: on_fatal(),
+        ..LogOptions::default()
+    }
 }
 
 fn state_options() -> StateOptions {
-    StateOptions { reserve_bytes: RESERVE, on_fatal: on_fatal(), ..StateOptions::default() }
+    StateOptions {
+        reserve_bytes: RESERVE,
+        on_fatal: on_fatal(),
+        ..StateOptions::default()
+    }
 }
 
 /// A replica and what it runs on; the directory is removed last.
@@ -157,7 +170,10 @@ impl Node {
         let versions = Versions::OWN;
         let listener = Tcp.listen("127.0.0.1:0".into()).await.expect("a port");
         let addr = listener.local_addr().expect("an address").to_string();
-        let place = Place { peer_addr: addr.clone(), client_addr: addr.clone() };
+        let place = Place {
+            peer_addr: addr.clone(),
+            client_addr: addr.clone(),
+        };
         let me = Me {
             shard: 0,
             cluster_id: [9; 16],
@@ -168,7 +184,10 @@ impl Node {
             versions,
             place: place.clone(),
         };
-        #[expect(clippy::disallowed_methods, reason = "a test proposes a bounded number of entries")]
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "a test proposes a bounded number of entries"
+        )]
         let (applied, mut told) = mpsc::unbounded_channel();
         tokio::spawn(async move { while told.recv().await.is_some() {} });
         let transport: Arc<dyn Transport> = Arc::new(Tcp);
@@ -183,16 +202,39 @@ impl Node {
             wall_ms: Arc::new(|| 0),
         });
         let replica = replica.await.expect("a replica");
-        let local = LocalNode { name: name.clone(), incarnation, place, versions };
+        let local = LocalNode {
+            name: name.clone(),
+            incarnation,
+            place,
+            versions,
+        };
         let api = PeerApi::new(local, Some(me), mpsc::channel(1).0, mpsc::channel(1).0);
         api.add_replica(replica.clone());
         let incoming = futures::stream::unfold(listener, |mut listener| async move {
             Some((listener.accept().await.expect("a connection"), listener))
         });
-        let server =
-            tokio::spawn(Port::new(api, Default::default()).serve(Box::pin(incoming), Default::default()));
-        let peer = Peer { name, peer_addr: addr.clone(), client_addr: addr, incarnation, versions };
-        (Self { id, replica, disk, server, looking, _log: log, _dir: dir }, peer)
+        let server = tokio::spawn(
+            Port::new(api, Default::default()).serve(Box::pin(incoming), Default::default()),
+        );
+        let peer = Peer {
+            name,
+            peer_addr: addr.clone(),
+            client_addr: addr,
+            incarnation,
+            versions,
+        };
+        (
+            Self {
+                id,
+                replica,
+                disk,
+                server,
+                looking,
+                _log: log,
+                _dir: dir,
+            },
+            peer,
+        )
     }
 
     pub fn leads(&self) -> bool {
@@ -205,11 +247,16 @@ impl Node {
 
     /// Proposes an entry of so many bytes, which the machine refuses and the log keeps.
     pub async fn propose(&self, bytes: usize) -> oneshot::Receiver<Result<(), NotDone>> {
-        let publish =
-            Publish { queue: "nowhere".into(), messages: vec![7; bytes].into(), ..Publish::default() };
+        let publish = Publish {
+            queue: "nowhere".into(),
+            messages: vec![7; bytes].into(),
+            ..Publish::default()
+        };
         let entry: Bytes = Batch::new(1, vec![Op::Publish(publish).into()]).encode();
         let (tell, told) = oneshot::channel();
-        self.replica.propose(entry, 1, |done| drop(tell.send(done.map(drop)))).await;
+        self.replica
+            .propose(entry, 1, |done| drop(tell.send(done.map(drop))))
+            .await;
         told
     }
 
@@ -217,7 +264,9 @@ impl Node {
     pub async fn commit(&self, bytes: usize) -> Result<(), NotDone> {
         let told = self.propose(bytes).await;
         let answer = tokio::time::timeout(Duration::from_secs(5), told).await;
-        answer.map_err(|_| NotDone::Unknown)?.unwrap_or(Err(NotDone::Unknown))
+        answer
+            .map_err(|_| NotDone::Unknown)?
+            .unwrap_or(Err(NotDone::Unknown))
     }
 
     /// The same, again and again while a new leader has not heard from a majority yet.
@@ -257,10 +306,11 @@ pub async fn cluster(settings: Settings) -> Vec<Node> {
 pub async fn leader(nodes: &[Node]) -> usize {
     let mut found = None;
     until("there is a leader", || {
-        found = nodes
-            .iter()
-            .position(Node::leads)
-            .filter(|at| nodes.iter().all(|node| node.leadership().leader == Some(nodes[*at].id)));
+        found = nodes.iter().position(Node::leads).filter(|at| {
+            nodes
+                .iter()
+                .all(|node| node.leadership().leader == Some(nodes[*at].id))
+        });
         found.is_some()
     })
     .await;

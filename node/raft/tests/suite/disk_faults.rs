@@ -8,11 +8,20 @@ use tokio::time::Instant;
 
 /// The two that are not at `at`.
 fn others(nodes: &[Node], at: usize) -> Vec<&Node> {
-    nodes.iter().enumerate().filter(|(other, _)| *other != at).map(|(_, node)| node).collect()
+    nodes
+        .iter()
+        .enumerate()
+        .filter(|(other, _)| *other != at)
+        .map(|(_, node)| node)
+        .collect()
 }
 
 fn refusal(node: &Node) -> Option<String> {
-    node.replica.refusal().borrow().as_ref().map(ToString::to_string)
+    node.replica
+        .refusal()
+        .borrow()
+        .as_ref()
+        .map(ToString::to_string)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -22,39 +31,73 @@ async fn leader_with_a_stalled_log_transfers_leadership() {
     nodes[old].serves().await;
     nodes[old].disk.hang(true);
     let hung = Instant::now();
-    while !others(&nodes, old).into_iter().any(Node::leads) && hung.elapsed() < Duration::from_secs(15) {
+    while !others(&nodes, old).into_iter().any(Node::leads)
+        && hung.elapsed() < Duration::from_secs(15)
+    {
         drop(nodes[old].propose(100).await); // the others are a majority, until one of them leads
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    assert!(hung.elapsed() < Duration::from_secs(6), "after {:?}", hung.elapsed());
-    let new = nodes.iter().enumerate().position(|(at, node)| at != old && node.leads()).expect("it leads");
+    assert!(
+        hung.elapsed() < Duration::from_secs(6),
+        "after {:?}",
+        hung.elapsed()
+    );
+    let new = nodes
+        .iter()
+        .enumerate()
+        .position(|(at, node)| at != old && node.leads())
+        .expect("it leads");
     for _ in 0..10 {
         nodes[new].serves().await;
     }
     // Its vote for the new one cannot get to its disk, and yet it sends clients there.
-    let elsewhere = NotDone::NotLeader { leader: Some(nodes[new].id) };
-    until("the old one knows", || nodes[old].leadership().leader == Some(nodes[new].id)).await;
+    let elsewhere = NotDone::NotLeader {
+        leader: Some(nodes[new].id),
+    };
+    until("the old one knows", || {
+        nodes[old].leadership().leader == Some(nodes[new].id)
+    })
+    .await;
     assert_eq!(nodes[old].commit(100).await, Err(elsewhere));
-    assert_eq!(nodes[old].replica.status().expect("a status").role, "follower");
+    assert_eq!(
+        nodes[old].replica.status().expect("a status").role,
+        "follower"
+    );
     let term = nodes[new].leadership().term;
     tokio::time::sleep(Duration::from_secs(2)).await;
-    assert_eq!(nodes[new].leadership().term, term, "it does not take it back");
+    assert_eq!(
+        nodes[new].leadership().term,
+        term,
+        "it does not take it back"
+    );
     nodes[old].disk.hang(false);
-    until("it has caught up", || nodes[old].replica.log().durable() == nodes[new].replica.log().durable())
-        .await;
-    assert_eq!((nodes[new].leadership().term, nodes[new].leads()), (term, true));
+    until("it has caught up", || {
+        nodes[old].replica.log().durable() == nodes[new].replica.log().durable()
+    })
+    .await;
+    assert_eq!(
+        (nodes[new].leadership().term, nodes[new].leads()),
+        (term, true)
+    );
 }
 
 /// P8: writes wait for a log that takes no more, so they do not wait until it counts as stalled.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_with_a_full_log_write_queue_transfers_leadership_before_the_stall_timeout() {
     let log_stall_after = Duration::from_secs(4);
-    let nodes = cluster(quorate_raft::Settings { log_stall_after, ..settings() }).await;
+    let nodes = cluster(quorate_raft::Settings {
+        log_stall_after,
+        ..settings()
+    })
+    .await;
     let old = leader(&nodes).await;
     let fill = async || {
-        while nodes[old].replica.log().queued_bytes() <= nodes[old].replica.log().queue_bytes_max() {
+        while nodes[old].replica.log().queued_bytes() <= nodes[old].replica.log().queue_bytes_max()
+        {
             // It waits once the log takes no more.
-            drop(tokio::time::timeout(Duration::from_millis(50), nodes[old].propose(1 << 20)).await);
+            drop(
+                tokio::time::timeout(Duration::from_millis(50), nodes[old].propose(1 << 20)).await,
+            );
         }
     };
     let stays = async |hangs_for: Duration| {
@@ -66,11 +109,19 @@ async fn leader_with_a_full_log_write_queue_transfers_leadership_before_the_stal
         stays
     };
     let began = Instant::now();
-    assert!(stays(Duration::from_secs(2)).await, "it has not led for long: {:?}", began.elapsed());
+    assert!(
+        stays(Duration::from_secs(2)).await,
+        "it has not led for long: {:?}",
+        began.elapsed()
+    );
     tokio::time::sleep(log_stall_after).await;
     nodes[old].serves().await;
     let led = Instant::now();
-    assert!(!stays(Duration::from_secs(2)).await, "after {:?}", led.elapsed());
+    assert!(
+        !stays(Duration::from_secs(2)).await,
+        "after {:?}",
+        led.elapsed()
+    );
     let new = leader(&nodes).await;
     nodes[new].serves().await;
 }
@@ -79,7 +130,11 @@ async fn leader_with_a_full_log_write_queue_transfers_leadership_before_the_stal
 async fn follower_with_a_hung_disk_does_not_block_log_purging() {
     const BOUND: u64 = 512 << 10;
     const ENTRY: usize = 16 << 10;
-    let nodes = cluster(quorate_raft::Settings { log_bytes_max: BOUND, ..settings() }).await;
+    let nodes = cluster(quorate_raft::Settings {
+        log_bytes_max: BOUND,
+        ..settings()
+    })
+    .await;
     let lead = leader(&nodes).await;
     let slow = (lead + 1) % 3;
     nodes[slow].disk.hang(true);
@@ -87,7 +142,10 @@ async fn follower_with_a_hung_disk_does_not_block_log_purging() {
     let mut most = 0;
     let mut written = 0;
     while written < 24 * BOUND || began.elapsed() < Duration::from_secs(4) {
-        assert!(began.elapsed() < Duration::from_secs(60), "too slow to tell: {written}");
+        assert!(
+            began.elapsed() < Duration::from_secs(60),
+            "too slow to tell: {written}"
+        );
         // The others are a majority; on a machine that is busy a heartbeat may be late.
         written += nodes[lead].commit(ENTRY).await.map_or(0, |()| ENTRY as u64);
         most = most.max(nodes[lead].replica.log().bytes());
@@ -114,7 +172,11 @@ async fn new_data_is_rejected_before_a_majority_of_disks_is_full() {
     let followers = others(&nodes, lead);
     followers[0].disk.has(RESERVE / 4 + (1 << 19));
     tokio::time::sleep(Duration::from_secs(1)).await;
-    assert_eq!(refusal(&nodes[lead]), None, "a minority that is full stops nobody");
+    assert_eq!(
+        refusal(&nodes[lead]),
+        None,
+        "a minority that is full stops nobody"
+    );
     followers[1].disk.has(RESERVE / 2 + (1 << 19));
     until("it is refused", || refusal(&nodes[lead]).is_some()).await;
     let why = refusal(&nodes[lead]).expect("just seen");
@@ -133,24 +195,40 @@ async fn leader_low_on_disk_space_transfers_leadership_and_stays_follower() {
     let nodes = cluster(settings()).await;
     let old = leader(&nodes).await;
     nodes[old].disk.has(RESERVE + RESERVE / 8);
-    until("another one leads", || others(&nodes, old).into_iter().any(Node::leads)).await;
+    until("another one leads", || {
+        others(&nodes, old).into_iter().any(Node::leads)
+    })
+    .await;
     let new = leader(&nodes).await;
-    assert_eq!((refusal(&nodes[old]), refusal(&nodes[new])), (None, None), "there was room all the time");
+    assert_eq!(
+        (refusal(&nodes[old]), refusal(&nodes[new])),
+        (None, None),
+        "there was room all the time"
+    );
     nodes[new].serves().await;
     let term = nodes[new].leadership().term;
     // The new one is no better off now, and neither is the third: it stays where it is.
-    others(&nodes, new).into_iter().for_each(|node| node.disk.has(RESERVE + RESERVE / 8));
+    others(&nodes, new)
+        .into_iter()
+        .for_each(|node| node.disk.has(RESERVE + RESERVE / 8));
     tokio::time::sleep(Duration::from_secs(1)).await;
     nodes[new].disk.has(RESERVE + RESERVE / 8);
     tokio::time::sleep(Duration::from_secs(2)).await;
-    assert_eq!((nodes[new].leadership().term, nodes[new].leads()), (term, true));
+    assert_eq!(
+        (nodes[new].leadership().term, nodes[new].leads()),
+        (term, true)
+    );
 }
 
 /// What would make room lies behind more entries than it can hold.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nearly_full_follower_skips_entries_and_catches_up_by_snapshot() {
     let every = Duration::from_secs(3);
-    let nodes = cluster(quorate_raft::Settings { retention_interval: every, ..settings() }).await;
+    let nodes = cluster(quorate_raft::Settings {
+        retention_interval: every,
+        ..settings()
+    })
+    .await;
     let lead = leader(&nodes).await;
     let full = (lead + 1) % 3;
     let full = &nodes[full];
@@ -163,9 +241,18 @@ async fn nearly_full_follower_skips_entries_and_catches_up_by_snapshot() {
         assert!(began.elapsed() < every, "it gets entries");
         lead.serves().await;
     }
-    assert_eq!((refusal(lead), full.leadership().leader), (None, Some(lead.id)));
+    assert_eq!(
+        (refusal(lead), full.leadership().leader),
+        (None, Some(lead.id))
+    );
     let mark = last(lead);
-    until("it has a snapshot", || full.replica.log().purged().is_some_and(|id| id.index >= mark)).await;
+    until("it has a snapshot", || {
+        full.replica
+            .log()
+            .purged()
+            .is_some_and(|id| id.index >= mark)
+    })
+    .await;
     lead.serves().await;
     full.disk.has(ROOMY);
     until("it has caught up", || last(full) == last(lead)).await;
@@ -184,12 +271,17 @@ async fn nearly_full_follower_also_gets_a_snapshot_from_a_new_leader() {
     let purged = || full.replica.log().purged().map_or(0, |id| id.index);
     let began = Instant::now();
     while purged() == 0 {
-        assert!(began.elapsed() < Duration::from_secs(30), "the first leader sends no snapshot");
+        assert!(
+            began.elapsed() < Duration::from_secs(30),
+            "the first leader sends no snapshot"
+        );
         old.serves().await;
     }
     // So it answers no search that the new leader begins before it has the follower's report.
     full.disk.hang(true);
-    old.replica.hand_over_to(new.id, Duration::from_secs(5)).await;
+    old.replica
+        .hand_over_to(new.id, Duration::from_secs(5))
+        .await;
     new.serves().await;
     let mark = new.replica.last_index();
     tokio::time::sleep(Duration::from_millis(700)).await;
@@ -202,16 +294,26 @@ async fn cluster_keeps_a_leader_when_all_disks_are_full() {
     let mut nodes = cluster(settings()).await;
     let old = leader(&nodes).await;
     // The leader comes last: it would hand over while the others have room.
-    others(&nodes, old).into_iter().for_each(|node| node.disk.has(RESERVE / 4));
+    others(&nodes, old)
+        .into_iter()
+        .for_each(|node| node.disk.has(RESERVE / 4));
     until("it is refused", || refusal(&nodes[old]).is_some()).await;
     nodes[old].disk.has(RESERVE / 4);
     let term = nodes[old].leadership().term;
     tokio::time::sleep(Duration::from_secs(2)).await;
-    assert_eq!((nodes[old].leadership().term, nodes[old].leads()), (term, true), "nobody is better off");
+    assert_eq!(
+        (nodes[old].leadership().term, nodes[old].leads()),
+        (term, true),
+        "nobody is better off"
+    );
     nodes.remove(old).kill().await;
     let killed = Instant::now();
     let new = leader(&nodes).await;
-    assert!(killed.elapsed() < Duration::from_secs(8), "after {:?}", killed.elapsed());
+    assert!(
+        killed.elapsed() < Duration::from_secs(8),
+        "after {:?}",
+        killed.elapsed()
+    );
     nodes[new].serves().await; // what makes room goes on
     nodes.iter().for_each(|node| node.disk.has(ROOMY));
     until("it is taken again", || refusal(&nodes[new]).is_none()).await;
@@ -233,7 +335,11 @@ async fn requests_wait_while_a_majority_of_disks_hangs_and_then_complete() {
         answered += usize::from(matches!(told.try_recv(), Ok(Ok(()))));
     }
     assert_eq!(answered, 0, "nobody else has it on disk");
-    assert_eq!(refusal(&nodes[lead]), None, "it is not room that is missing");
+    assert_eq!(
+        refusal(&nodes[lead]),
+        None,
+        "it is not room that is missing"
+    );
     followers.iter().for_each(|node| node.disk.hang(false));
     until_some_leader_commits(&nodes).await;
 }
@@ -253,7 +359,11 @@ async fn until_some_leader_commits(nodes: &[Node]) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn followers_with_slow_disks_count_for_quorum_until_they_stall() {
     let log_stall_after = Duration::from_secs(4);
-    let nodes = cluster(quorate_raft::Settings { log_stall_after, ..settings() }).await;
+    let nodes = cluster(quorate_raft::Settings {
+        log_stall_after,
+        ..settings()
+    })
+    .await;
     let lead = leader(&nodes).await;
     nodes[lead].serves().await;
     let followers = others(&nodes, lead);

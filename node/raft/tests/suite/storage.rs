@@ -52,12 +52,19 @@ impl StoreBuilder<Types, LogStore, Witnessed, Guard> for OnDisk {
         let log = Log::open(&data, LogOptions::default(), &runner).expect("a log");
         let shard = log.shard(0).expect("a shard");
         let witness = log.shard(1).expect("a second shard");
-        let state = State::open(&data, &witness, StateOptions::default(), &runner).expect("a state");
+        let state =
+            State::open(&data, &witness, StateOptions::default(), &runner).expect("a state");
         #[expect(clippy::disallowed_methods, reason = "nobody reads it")]
         let (applied, _) = mpsc::unbounded_channel();
         let gate = Gate::new(Versions::OWN);
-        let guard = Guard { _log: log, _dir: dir };
-        let machine = Witnessed { machine: StateMachine::new(state, applied, gate.clone()), log: witness };
+        let guard = Guard {
+            _log: log,
+            _dir: dir,
+        };
+        let machine = Witnessed {
+            machine: StateMachine::new(state, applied, gate.clone()),
+            log: witness,
+        };
         Ok((guard, LogStore::new(shard, gate), machine))
     }
 }
@@ -78,10 +85,17 @@ impl RaftStateMachine<Types> for Witnessed {
         let witnessed = entries.inspect(move |item| {
             let Ok((entry, _)) = item else { return };
             let id = log_id_to_store(&entry.log_id);
-            let gap = log.last().map_or(id.index..id.index, |last| last.index + 1..id.index);
+            let gap = log
+                .last()
+                .map_or(id.index..id.index, |last| last.index + 1..id.index);
             let filled = gap.map(|index| LogIdInStore { index, ..id }).chain([id]);
-            let records = filled.map(|id| Record { id, kind: Kind::Blank, payload: Default::default() });
-            log.append(records.collect(), Box::new(|_| {})).expect("the witness takes it");
+            let records = filled.map(|id| Record {
+                id,
+                kind: Kind::Blank,
+                payload: Default::default(),
+            });
+            log.append(records.collect(), Box::new(|_| {}))
+                .expect("the witness takes it");
         });
         self.machine.apply(witnessed).await
     }
@@ -90,42 +104,76 @@ impl RaftStateMachine<Types> for Witnessed {
         self.machine.get_snapshot_builder().await
     }
 
-    async fn install_snapshot(&mut self, meta: &SnapshotMetaOf<Types>, data: SnapshotData) -> io::Result<()> {
+    async fn install_snapshot(
+        &mut self,
+        meta: &SnapshotMetaOf<Types>,
+        data: SnapshotData,
+    ) -> io::Result<()> {
         // What the network does on the way: rows out of one state, into another.
-        let SnapshotData::Local(from) = data else { return self.machine.install_snapshot(meta, data).await };
+        let SnapshotData::Local(from) = data else {
+            return self.machine.install_snapshot(meta, data).await;
+        };
         let mut snapshot = from.snapshot().await.map_err(io::Error::other)?;
-        let mut installer = self.machine.state().install(0).await.map_err(io::Error::other)?;
+        let mut installer = self
+            .machine
+            .state()
+            .install(0)
+            .await
+            .map_err(io::Error::other)?;
         let mut rows = 0;
         while let Some(chunk) = snapshot.next_chunk().map_err(io::Error::other)? {
             rows += chunk.rows;
-            installer.chunk(chunk.bytes).await.map_err(io::Error::other)?;
+            installer
+                .chunk(chunk.bytes)
+                .await
+                .map_err(io::Error::other)?;
         }
-        let received = SnapshotData::Received(Box::new(installer.end(rows).await.map_err(io::Error::other)?));
+        let received = SnapshotData::Received(Box::new(
+            installer.end(rows).await.map_err(io::Error::other)?,
+        ));
         self.machine.install_snapshot(meta, received).await
     }
 
-    async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf<Types, SnapshotData>>> {
+    async fn get_current_snapshot(
+        &mut self,
+    ) -> io::Result<Option<SnapshotOf<Types, SnapshotData>>> {
         self.machine.get_current_snapshot().await
     }
 }
 
 #[test]
 fn storage_passes_the_openraft_test_suite() {
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().expect("a runtime");
-    runtime.block_on(Suite::test_all(OnDisk)).expect("openraft's suite");
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .build()
+        .expect("a runtime");
+    runtime
+        .block_on(Suite::test_all(OnDisk))
+        .expect("openraft's suite");
 }
 
 fn id(index: u64) -> LogIdInStore {
-    LogIdInStore { term: 1, node: 1, index }
+    LogIdInStore {
+        term: 1,
+        node: 1,
+        index,
+    }
 }
 
 /// A log whose entries have so many bytes each.
 async fn with_ten_entries(bytes: usize) -> (Guard, LogStore) {
     let (guard, store, _) = OnDisk.build().await.expect("a store");
-    let record = |index| Record { id: id(index), kind: Kind::Commands, payload: vec![0; bytes].into() };
+    let record = |index| Record {
+        id: id(index),
+        kind: Kind::Commands,
+        payload: vec![0; bytes].into(),
+    };
     let (done, durable) = tokio::sync::oneshot::channel();
     let done = Box::new(|result| drop(done.send(result)));
-    store.shard_log().append((0..10).map(record).collect(), done).expect("it is taken");
+    store
+        .shard_log()
+        .append((0..10).map(record).collect(), done)
+        .expect("it is taken");
     durable.await.expect("an answer").expect("it is durable");
     (guard, store)
 }
@@ -133,8 +181,15 @@ async fn with_ten_entries(bytes: usize) -> (Guard, LogStore) {
 #[tokio::test]
 async fn probing_a_followers_log_end_reads_little_data() {
     let (_guard, mut store) = with_ten_entries(100_000).await;
-    for (start, found, what) in [(4, 1, "a probe"), (2, 1, "another probe"), (3, 7, "what follows it")] {
-        let entries = store.limited_get_log_entries(start, 10).await.expect("no error");
+    for (start, found, what) in [
+        (4, 1, "a probe"),
+        (2, 1, "another probe"),
+        (3, 7, "what follows it"),
+    ] {
+        let entries = store
+            .limited_get_log_entries(start, 10)
+            .await
+            .expect("no error");
         assert_eq!(entries.len(), found, "{what}");
     }
 }
@@ -146,7 +201,10 @@ async fn reading_purged_entries_for_replication_returns_none() {
     let (_guard, mut store) = with_ten_entries(1).await;
     store.shard_log().purge(id(5)).expect("it is purged");
     for (start, found) in [(0, 0), (5, 0), (6, 4)] {
-        let entries = store.limited_get_log_entries(start, 10).await.expect("no error");
+        let entries = store
+            .limited_get_log_entries(start, 10)
+            .await
+            .expect("no error");
         assert_eq!(entries.len(), found, "from {start}");
     }
 }
@@ -155,17 +213,47 @@ async fn reading_purged_entries_for_replication_returns_none() {
 #[tokio::test]
 async fn last_log_id_of_each_leader_is_found_without_reading_entries() {
     let (_guard, mut store, _) = OnDisk.build().await.expect("a store");
-    let leaders = [(1, 1), (1, 1), (1, 1), (2, 1), (2, 3), (2, 3), (5, 2), (5, 2), (5, 2), (6, 2)];
-    let ids: Vec<_> =
-        (0..).zip(leaders).map(|(index, (term, node))| LogIdInStore { term, node, index }).collect();
-    let record =
-        |id: &LogIdInStore| Record { id: *id, kind: Kind::Membership, payload: vec![0xff; 9].into() };
-    store.shard_log().append(ids.iter().map(record).collect(), Box::new(drop)).expect("it is taken");
+    let leaders = [
+        (1, 1),
+        (1, 1),
+        (1, 1),
+        (2, 1),
+        (2, 3),
+        (2, 3),
+        (5, 2),
+        (5, 2),
+        (5, 2),
+        (6, 2),
+    ];
+    let ids: Vec<_> = (0..)
+        .zip(leaders)
+        .map(|(index, (term, node))| LogIdInStore { term, node, index })
+        .collect();
+    let record = |id: &LogIdInStore| Record {
+        id: *id,
+        kind: Kind::Membership,
+        payload: vec![0xff; 9].into(),
+    };
+    store
+        .shard_log()
+        .append(ids.iter().map(record).collect(), Box::new(drop))
+        .expect("it is taken");
     assert!(store.try_get_log_entries(4..5).await.is_err());
     let at = |index: usize| log_id_from_store(ids[index]);
-    for (from, to, lasts) in [(0, 9, &[2, 3, 5, 8, 9][..]), (1, 7, &[2, 3, 5, 7]), (6, 8, &[8]), (3, 3, &[3])]
-    {
-        let found = store.get_key_log_ids(at(from)..=at(to)).await.expect("no error");
-        assert_eq!(found, lasts.iter().copied().map(at).collect::<Vec<_>>(), "{from} to {to}");
+    for (from, to, lasts) in [
+        (0, 9, &[2, 3, 5, 8, 9][..]),
+        (1, 7, &[2, 3, 5, 7]),
+        (6, 8, &[8]),
+        (3, 3, &[3]),
+    ] {
+        let found = store
+            .get_key_log_ids(at(from)..=at(to))
+            .await
+            .expect("no error");
+        assert_eq!(
+            found,
+            lasts.iter().copied().map(at).collect::<Vec<_>>(),
+            "{from} to {to}"
+        );
     }
 }

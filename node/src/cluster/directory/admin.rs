@@ -16,16 +16,27 @@ const RECOVERY_WAIT: Duration = Duration::from_secs(3);
 
 impl Directory {
     /// Starts moving a replica. If `from` is the target of a move under way, that move is redirected.
-    pub async fn move_shard(&self, id: ShardId, from: &str, to: &str) -> Result<(), CatalogueError> {
+    pub async fn move_shard(
+        &self,
+        id: ShardId,
+        from: &str,
+        to: &str,
+    ) -> Result<(), CatalogueError> {
         let change = |layout: &mut Layout| {
             let view = View::reported(self, layout, None);
-            let entry = layout.shard(id).filter(|it| it.is_active).ok_or(CatalogueError::UnknownShard(id))?;
+            let entry = layout
+                .shard(id)
+                .filter(|it| it.is_active)
+                .ok_or(CatalogueError::UnknownShard(id))?;
             if entry.from == from && entry.to == to && entry.is_moving() {
                 return Ok(()); // a repeated request
             }
             if !entry.wants(from) {
                 node(layout, from)?;
-                return Err(CatalogueError::unfit(from, format!("has no replica of shard {id}")));
+                return Err(CatalogueError::unfit(
+                    from,
+                    format!("has no replica of shard {id}"),
+                ));
             }
             if entry.is_moving() && entry.to != from {
                 return Err(CatalogueError::unfit(
@@ -35,12 +46,21 @@ impl Directory {
             }
             check_target(layout, &view, to)?;
             if entry.wants(to) {
-                return Err(CatalogueError::unfit(to, format!("already has a replica of shard {id}")));
+                return Err(CatalogueError::unfit(
+                    to,
+                    format!("already has a replica of shard {id}"),
+                ));
             }
             if !view.has_space(to, id) {
-                return Err(CatalogueError::unfit(to, format!("has too little disk space for shard {id}")));
+                return Err(CatalogueError::unfit(
+                    to,
+                    format!("has too little disk space for shard {id}"),
+                ));
             }
-            layout.shard_mut(id).into_iter().for_each(|entry| replace(entry, from, to));
+            layout
+                .shard_mut(id)
+                .into_iter()
+                .for_each(|entry| replace(entry, from, to));
             Ok(())
         };
         self.edit(change).await
@@ -58,10 +78,20 @@ impl Directory {
     /// Starts or stops moving all replicas off a node. Returns how many shards may still need it.
     pub async fn set_leaving(&self, name: &str, is_leaving: bool) -> Result<usize, CatalogueError> {
         let change = |layout: &mut Layout| {
-            let entry = NodeEntry { is_leaving, ..node(layout, name)?.clone() };
+            let entry = NodeEntry {
+                is_leaving,
+                ..node(layout, name)?.clone()
+            };
             layout.put_node(entry);
-            if layout.nodes.iter().all(|node| node.is_leaving || node.is_data_node) {
-                return Err(CatalogueError::unfit(name, "cannot leave: it is the last voting member"));
+            if layout
+                .nodes
+                .iter()
+                .all(|node| node.is_leaving || node.is_data_node)
+            {
+                return Err(CatalogueError::unfit(
+                    name,
+                    "cannot leave: it is the last voting member",
+                ));
             }
             // The layout names one source of a move, but a repair during it can replace more voters.
             let view = View::reported(self, layout, None);
@@ -89,7 +119,9 @@ impl Directory {
                 return Err(CatalogueError::Busy(format!("{name} still has replicas")));
             }
             let is_data_node = node(layout, name)?.is_data_node;
-            layout.nodes.retain(|node| node.name != name || !is_data_node);
+            layout
+                .nodes
+                .retain(|node| node.name != name || !is_data_node);
             Ok(is_data_node)
         };
         self.edit(change).await
@@ -106,22 +138,34 @@ impl Directory {
         let change = |layout: &mut Layout| {
             check_target(layout, &View::reported(self, layout, None), name)?;
             let names: Vec<String> = layout.nodes.iter().map(|node| node.name.clone()).collect();
-            let entry =
-                layout.shard_mut(id).filter(|it| it.has_served()).ok_or(CatalogueError::UnknownShard(id))?;
+            let entry = layout
+                .shard_mut(id)
+                .filter(|it| it.has_served())
+                .ok_or(CatalogueError::UnknownShard(id))?;
             if let Some(alive) = alive {
-                let problem =
-                    format!("still has a replica of shard {id}; use `quorate cluster recover --shard {id}`");
+                let problem = format!(
+                    "still has a replica of shard {id}; use `quorate cluster recover --shard {id}`"
+                );
                 return Err(CatalogueError::unfit(&alive, problem));
             }
-            let is_restored =
-                |node: &&String| self.groups_of(node, id).iter().any(|group| *group != entry.cluster_id);
-            if let Some(other) = names.iter().find(is_restored).filter(|_| !is_restored(&&name.to_owned())) {
-                let problem =
-                    format!("has a restored copy of shard {id}, and on {name} the shard would be empty");
+            let is_restored = |node: &&String| {
+                self.groups_of(node, id)
+                    .iter()
+                    .any(|group| *group != entry.cluster_id)
+            };
+            if let Some(other) = names
+                .iter()
+                .find(is_restored)
+                .filter(|_| !is_restored(&&name.to_owned()))
+            {
+                let problem = format!(
+                    "has a restored copy of shard {id}, and on {name} the shard would be empty"
+                );
                 return Err(CatalogueError::unfit(other, problem));
             }
-            let was_replaced =
-                |node: &&String| !entry.wants(node) && self.groups_of(node, id).contains(&entry.cluster_id);
+            let was_replaced = |node: &&String| {
+                !entry.wants(node) && self.groups_of(node, id).contains(&entry.cluster_id)
+            };
             let is_usable = !is_unrecovered && !self.groups_of(name, id).is_empty();
             if let Some(other) = names.iter().find(was_replaced).filter(|_| !is_usable) {
                 let problem = format!(
@@ -129,7 +173,12 @@ impl Directory {
                 );
                 return Err(CatalogueError::unfit(other, problem));
             }
-            *entry = ShardEntry { id, nodes: vec![name.into()], was_lost: true, ..ShardEntry::default() };
+            *entry = ShardEntry {
+                id,
+                nodes: vec![name.into()],
+                was_lost: true,
+                ..ShardEntry::default()
+            };
             Ok(())
         };
         self.edit(change).await
@@ -137,25 +186,42 @@ impl Directory {
 
     /// Whether a node has a replica of the lost group that does not lead, and so would wait for that group.
     async fn has_unrecovered_replica(&self, name: &str, id: ShardId) -> bool {
-        let group = self.catalogue().layout.shard(id).map(|entry| entry.cluster_id.clone());
-        let waits =
-            |it: &ReplicaReport| it.shard == id && group.as_ref() == Some(&it.cluster_id) && it.leads_in == 0;
+        let group = self
+            .catalogue()
+            .layout
+            .shard(id)
+            .map(|entry| entry.cluster_id.clone());
+        let waits = |it: &ReplicaReport| {
+            it.shard == id && group.as_ref() == Some(&it.cluster_id) && it.leads_in == 0
+        };
         let mut heard = self.heard();
-        let recovered =
-            heard.wait_for(|all| all.get(name).is_none_or(|one| !one.report.replicas.iter().any(waits)));
+        let recovered = heard.wait_for(|all| {
+            all.get(name)
+                .is_none_or(|one| !one.report.replicas.iter().any(waits))
+        });
         timeout(RECOVERY_WAIT, recovered).await.is_err()
     }
 
     /// The Raft group of the replica that a node, which is up, reports for a shard.
     fn groups_of(&self, name: &str, id: ShardId) -> Vec<bytes::Bytes> {
-        let heard = self.heard().borrow().get(name).filter(|one| one.is_up()).cloned();
+        let heard = self
+            .heard()
+            .borrow()
+            .get(name)
+            .filter(|one| one.is_up())
+            .cloned();
         let replicas = heard.into_iter().flat_map(|one| one.report.replicas);
-        replicas.filter(|replica| replica.shard == id).map(|replica| replica.cluster_id).collect()
+        replicas
+            .filter(|replica| replica.shard == id)
+            .map(|replica| replica.cluster_id)
+            .collect()
     }
 }
 
 fn node<'a>(layout: &'a Layout, name: &str) -> Result<&'a NodeEntry, CatalogueError> {
-    layout.node(name).ok_or_else(|| CatalogueError::UnknownNode(name.into()))
+    layout
+        .node(name)
+        .ok_or_else(|| CatalogueError::UnknownNode(name.into()))
 }
 
 fn check_target(layout: &Layout, view: &View, name: &str) -> Result<(), CatalogueError> {
@@ -163,7 +229,13 @@ fn check_target(layout: &Layout, view: &View, name: &str) -> Result<(), Catalogu
         "is leaving the cluster"
     } else if !view.nodes.get(name).is_some_and(|node| node.is_up) {
         "is unreachable"
-    } else if layout.shards.iter().filter(|entry| entry.uses(name)).count() >= REPLICAS_PER_NODE_MAX {
+    } else if layout
+        .shards
+        .iter()
+        .filter(|entry| entry.uses(name))
+        .count()
+        >= REPLICAS_PER_NODE_MAX
+    {
         "has reached the limit of replicas"
     } else {
         return Ok(());

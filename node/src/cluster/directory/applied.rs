@@ -22,7 +22,8 @@ impl Directory {
         let revision = self.catalogue_with(first).revision;
         let mut heard = self.heard();
         let has_spread = |all: &BTreeMap<String, Heard>| {
-            all.values().all(|one| one.report.revision >= revision || !one.is_up())
+            all.values()
+                .all(|one| one.report.revision >= revision || !one.is_up())
         };
         drop(timeout(SPREAD_TIMEOUT, heard.wait_for(has_spread)).await);
     }
@@ -33,7 +34,13 @@ impl Directory {
         let mut heard = self.heard();
         if self.edit(|_| Ok(())).await.is_ok() {
             let catalogue = self.catalogue_with(first);
-            drop(timeout(VERSION_TIMEOUT, heard.wait_for(|all| lagging(&catalogue, all).is_empty())).await);
+            drop(
+                timeout(
+                    VERSION_TIMEOUT,
+                    heard.wait_for(|all| lagging(&catalogue, all).is_empty()),
+                )
+                .await,
+            );
         }
     }
 
@@ -43,11 +50,21 @@ impl Directory {
         if catalogue.revision == 0 || planted(Bug::RevokeReturnsEarly) {
             return Ok(());
         }
-        let since = *self.0.revoking_since.lock().get_or_insert_with(Instant::now);
+        let since = *self
+            .0
+            .revoking_since
+            .lock()
+            .get_or_insert_with(Instant::now);
         let deadline = (since + REVOKE_TIMEOUT).max(Instant::now() + SPREAD_TIMEOUT);
         let mut heard = self.heard();
         let applied = async {
-            drop(timeout_at(deadline, heard.wait_for(|all| lagging(&catalogue, all).is_empty())).await)
+            drop(
+                timeout_at(
+                    deadline,
+                    heard.wait_for(|all| lagging(&catalogue, all).is_empty()),
+                )
+                .await,
+            )
         };
         futures::join!(applied, self.await_spread(first));
         let all = heard.borrow().clone();
@@ -77,9 +94,19 @@ impl Directory {
 
 /// What one replica has applied is committed, so every later command of its shard sees it.
 fn lagging(catalogue: &Catalogue, heard: &BTreeMap<String, Heard>) -> Vec<ShardId> {
-    let current =
-        heard.values().flat_map(|one| &one.report.replicas).filter(|it| it.revision >= catalogue.revision);
-    let current: std::collections::BTreeSet<_> = current.map(|it| (it.shard, &it.cluster_id)).collect();
-    let active = catalogue.layout.shards.iter().filter(|entry| entry.is_active);
-    active.filter(|entry| !current.contains(&(entry.id, &entry.cluster_id))).map(|entry| entry.id).collect()
+    let current = heard
+        .values()
+        .flat_map(|one| &one.report.replicas)
+        .filter(|it| it.revision >= catalogue.revision);
+    let current: std::collections::BTreeSet<_> =
+        current.map(|it| (it.shard, &it.cluster_id)).collect();
+    let active = catalogue
+        .layout
+        .shards
+        .iter()
+        .filter(|entry| entry.is_active);
+    active
+        .filter(|entry| !current.contains(&(entry.id, &entry.cluster_id)))
+        .map(|entry| entry.id)
+        .collect()
 }

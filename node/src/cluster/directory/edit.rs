@@ -27,10 +27,13 @@ impl Directory {
     ) -> Result<T, CatalogueError> {
         let first = self.first().await?;
         let _editing = self.0.editing.lock().await;
-        let ((progress, before), _) =
-            first.read(|state| (read::catalogue_progress(state), read::layout(state))).await?;
+        let ((progress, before), _) = first
+            .read(|state| (read::catalogue_progress(state), read::layout(state)))
+            .await?;
         if progress?.is_recovering {
-            return Err(CatalogueError::Busy("shard 0 is recovering the catalogue".into()));
+            return Err(CatalogueError::Busy(
+                "shard 0 is recovering the catalogue".into(),
+            ));
         }
         if first.replica.written_version() < OUTBOXES {
             return Err(CatalogueError::NeedsUpgrade);
@@ -51,31 +54,53 @@ impl Directory {
         let catalogue = self.catalogue();
         let ask = |node: &NodeEntry| {
             let addr = node.peer_addr.clone();
-            timeout(COLLECT_TIMEOUT, async move { self.catch_up(&addr, u64::MAX).await })
+            timeout(COLLECT_TIMEOUT, async move {
+                self.catch_up(&addr, u64::MAX).await
+            })
         };
         join_all(catalogue.layout.nodes.iter().map(ask)).await;
     }
 
     /// Ends the recovery of shard 0, after taking over the newest catalogue that a node has reported.
-    pub(in crate::cluster) async fn finish_recovery(&self, first: &Shard) -> Result<(), CatalogueError> {
+    pub(in crate::cluster) async fn finish_recovery(
+        &self,
+        first: &Shard,
+    ) -> Result<(), CatalogueError> {
         let _editing = self.0.editing.lock().await;
         let heard = self.heard().borrow().clone();
-        let newest = heard.into_values().filter(|one| one.is_up()).max_by_key(|one| one.report.revision);
+        let newest = heard
+            .into_values()
+            .filter(|one| one.is_up())
+            .max_by_key(|one| one.report.revision);
         if let Some(report) = newest.map(|one| one.report)
-            && !self.catch_up(&report.node.unwrap_or_default().peer_addr, report.revision).await
+            && !self
+                .catch_up(&report.node.unwrap_or_default().peer_addr, report.revision)
+                .await
         {
-            return Err(CatalogueError::Busy("the newest catalogue could not be fetched".into()));
+            return Err(CatalogueError::Busy(
+                "the newest catalogue could not be fetched".into(),
+            ));
         }
         let catalogue = self.refresh();
-        let progress = first.read(|state| read::catalogue_progress(state)).await?.0?;
+        let progress = first
+            .read(|state| read::catalogue_progress(state))
+            .await?
+            .0?;
         if !progress.is_recovering {
             return Ok(());
         }
         if catalogue.revision > progress.complete {
-            tracing::warn!("shard 0 takes over revision {} of the catalogue from a copy", catalogue.revision);
+            tracing::warn!(
+                "shard 0 takes over revision {} of the catalogue from a copy",
+                catalogue.revision
+            );
             copy_into(first, &catalogue).await?;
             let kept = read::catalogue(&first.state().read())?;
-            for hidden in catalogue.placements.iter().filter(|it| kept.shard_of(&it.name) == first.id()) {
+            for hidden in catalogue
+                .placements
+                .iter()
+                .filter(|it| kept.shard_of(&it.name) == first.id())
+            {
                 tracing::error!(
                     "namespace {:?} is back in shard 0. Its newer messages stay in shard {:?}, from which \
                      `quorate inspect --shard` can extract them",
@@ -87,7 +112,9 @@ impl Directory {
         let stored = read::layout(&first.state().read())?;
         let mut layout = self.described(first, stored);
         layout.last_shard = layout.last_shard.saturating_add(SHARD_IDS_LOST_MAX);
-        propose(first, Op::PutLayout(PutLayout { layout })).await.map(drop)
+        propose(first, Op::PutLayout(PutLayout { layout }))
+            .await
+            .map(drop)
     }
 
     /// The layout with the members of shard 0 as they are now, and with what nodes have reported.
@@ -95,13 +122,19 @@ impl Directory {
         layout.cluster_id = self.cluster_id();
         layout.version = first.replica.active_version();
         if layout.version >= JOINS {
-            layout.numbers_from = read::numbers_from(&first.state().read()).unwrap_or(layout.numbers_from);
+            layout.numbers_from =
+                read::numbers_from(&first.state().read()).unwrap_or(layout.numbers_from);
         }
         let membership = first.replica.membership();
-        layout.nodes.retain(|node| node.is_data_node || membership.named(&node.name).next().is_some());
+        layout
+            .nodes
+            .retain(|node| node.is_data_node || membership.named(&node.name).next().is_some());
         for member in &membership.members {
             // Of two members with one name, the later one replaces the earlier.
-            if membership.named(&member.peer.name).all(|other| other.id <= member.id) {
+            if membership
+                .named(&member.peer.name)
+                .all(|other| other.id <= member.id)
+            {
                 let known = layout.node(&member.peer.name).cloned().unwrap_or_default();
                 let is_leaving = known.is_leaving && known.id == member.id;
                 layout.put_node(NodeEntry {
@@ -113,11 +146,18 @@ impl Directory {
         }
         let heard = self.heard().borrow().clone();
         for node in &mut layout.nodes {
-            let Some(report) = heard.get(&node.name).map(|heard| &heard.report) else { continue };
-            let Some(member) = report.node.as_ref().filter(|member| member.id == node.id) else { continue };
+            let Some(report) = heard.get(&node.name).map(|heard| &heard.report) else {
+                continue;
+            };
+            let Some(member) = report.node.as_ref().filter(|member| member.id == node.id) else {
+                continue;
+            };
             if let (true, Ok(peer)) = (node.is_data_node, peer_from_wire(member)) {
-                *node =
-                    NodeEntry { is_data_node: true, is_leaving: node.is_leaving, ..entry_of(node.id, &peer) };
+                *node = NodeEntry {
+                    is_data_node: true,
+                    is_leaving: node.is_leaving,
+                    ..entry_of(node.id, &peer)
+                };
             }
             node.zone.clone_from(&report.zone);
         }
@@ -150,14 +190,36 @@ pub(in crate::cluster) fn entry_of(id: u64, peer: &Peer) -> NodeEntry {
 
 /// The node of a record.
 pub fn peer_of(node: &NodeEntry) -> Peer {
-    let NodeEntry { name, peer_addr, client_addr, reads_from, reads_to, writes, .. } = node.clone();
+    let NodeEntry {
+        name,
+        peer_addr,
+        client_addr,
+        reads_from,
+        reads_to,
+        writes,
+        ..
+    } = node.clone();
     let incarnation = node.incarnation.as_ref().try_into().unwrap_or_default();
-    let versions = quorate_machine::Versions { reads_from, reads_to, writes };
-    Peer { name, incarnation, peer_addr, client_addr, versions }
+    let versions = quorate_machine::Versions {
+        reads_from,
+        reads_to,
+        writes,
+    };
+    Peer {
+        name,
+        incarnation,
+        peer_addr,
+        client_addr,
+        versions,
+    }
 }
 
 /// Proposes a command of the node itself. A refusal means that the state has changed meanwhile.
 pub(super) async fn propose(shard: &Shard, op: Op) -> Result<Reply, CatalogueError> {
-    let answer = shard.proposer.propose(op).await.map_err(|e| shard.not_done(e))?;
+    let answer = shard
+        .proposer
+        .propose(op)
+        .await
+        .map_err(|e| shard.not_done(e))?;
     answer.map_err(|refusal| CatalogueError::Busy(refusal.to_string()))
 }

@@ -29,7 +29,10 @@ pub enum CatalogueError {
 
 impl CatalogueError {
     pub(super) fn unfit(name: &str, problem: impl Into<String>) -> Self {
-        Self::Unfit { name: name.into(), problem: problem.into() }
+        Self::Unfit {
+            name: name.into(),
+            problem: problem.into(),
+        }
     }
 }
 

@@ -42,7 +42,9 @@ pub struct Host {
 impl Directory {
     /// The shard's leader if it is another node. A node without a replica falls back to one that has one.
     pub async fn find_host(&self, id: ShardId) -> Option<Host> {
-        let Some(shard) = self.replica(id) else { return self.ask_hosts(id).await };
+        let Some(shard) = self.replica(id) else {
+            return self.ask_hosts(id).await;
+        };
         shard.await_leader().await.err()?;
         match self.followed(&shard) {
             // A replica that was moved away no longer hears from the leader.
@@ -57,7 +59,10 @@ impl Directory {
         if let Some(shard) = self.replica(id) {
             let mut leadership = shard.leadership.clone();
             leadership.mark_unchanged();
-            while self.followed(&shard).is_some_and(|leader| leader.id == host.id) {
+            while self
+                .followed(&shard)
+                .is_some_and(|leader| leader.id == host.id)
+            {
                 if leadership.changed().await.is_err() {
                     return std::future::pending().await; // the replica has stopped
                 }
@@ -66,7 +71,11 @@ impl Directory {
                 return;
             }
         }
-        while self.ask_hosts(id).await.is_some_and(|found| found.id == host.id) {
+        while self
+            .ask_hosts(id)
+            .await
+            .is_some_and(|found| found.id == host.id)
+        {
             tokio::time::sleep(GOOD_FOR).await;
         }
     }
@@ -74,7 +83,9 @@ impl Directory {
     /// The error that sends a client to where the shard is.
     pub async fn redirect(&self, id: ShardId) -> Unavailable {
         match self.find_host(id).await {
-            Some(Host { name, client_addr, .. }) => Unavailable::NotLeader { name, client_addr },
+            Some(Host {
+                name, client_addr, ..
+            }) => Unavailable::NotLeader { name, client_addr },
             None => Unavailable::NoQuorum,
         }
     }
@@ -82,7 +93,9 @@ impl Directory {
     /// [`Shard::await_leader`], but a replica that is still catching up asks the others for the leader.
     pub(crate) async fn await_leader(&self, shard: &Shard) -> Result<(), Unavailable> {
         match shard.await_leader().await {
-            Err(Unavailable::NoQuorum) if is_joining(shard) => Err(Box::pin(self.redirect(shard.id())).await),
+            Err(Unavailable::NoQuorum) if is_joining(shard) => {
+                Err(Box::pin(self.redirect(shard.id())).await)
+            }
             known => known,
         }
     }
@@ -91,8 +104,9 @@ impl Directory {
     pub async fn ask_hosts(&self, id: ShardId) -> Option<Host> {
         let catalogue = self.catalogue();
         let me = self.me().ok()?;
-        let others: Vec<&NodeEntry> =
-            hosts(&catalogue.layout, id).filter(|node| node.name != me.name).collect();
+        let others: Vec<&NodeEntry> = hosts(&catalogue.layout, id)
+            .filter(|node| node.name != me.name)
+            .collect();
         others.first()?;
         let slot = self.0.leaders.0.lock().entry(id).or_default().clone();
         let mut last = slot.lock().await;
@@ -105,9 +119,15 @@ impl Directory {
         while !found.as_ref().is_some_and(|host: &Host| host.leads)
             && let Some(answer) = asked.next().await
         {
-            found = answer.filter(|host| host.leads || found.is_none()).or(found);
+            found = answer
+                .filter(|host| host.leads || found.is_none())
+                .or(found);
         }
-        let good_for = if found.as_ref().is_some_and(|host| host.leads) { GOOD_FOR } else { GOOD_FOR / 4 };
+        let good_for = if found.as_ref().is_some_and(|host| host.leads) {
+            GOOD_FOR
+        } else {
+            GOOD_FOR / 4
+        };
         *last = Some((Instant::now() + good_for, found.clone()));
         found
     }
@@ -115,8 +135,9 @@ impl Directory {
     /// Whether most nodes of a shard are up with their replicas.
     pub async fn has_majority(&self, id: ShardId) -> bool {
         let catalogue = self.catalogue();
-        let mut asked: FuturesUnordered<_> =
-            hosts(&catalogue.layout, id).map(|node| self.ask_host(id, node)).collect();
+        let mut asked: FuturesUnordered<_> = hosts(&catalogue.layout, id)
+            .map(|node| self.ask_host(id, node))
+            .collect();
         let mut needed = asked.len() / 2 + 1;
         while needed > 0
             && let Some(answer) = asked.next().await
@@ -127,27 +148,56 @@ impl Directory {
     }
 
     async fn ask_host(&self, id: ShardId, node: &NodeEntry) -> Option<Host> {
-        let leads = self.0.links.leads(&node.peer_addr, self.request(id, Vec::new())).await.ok()?;
-        let NodeEntry { id, name, peer_addr, client_addr, .. } = node.clone();
-        Some(Host { id, name, peer_addr, client_addr, leads })
+        let leads = self
+            .0
+            .links
+            .leads(&node.peer_addr, self.request(id, Vec::new()))
+            .await
+            .ok()?;
+        let NodeEntry {
+            id,
+            name,
+            peer_addr,
+            client_addr,
+            ..
+        } = node.clone();
+        Some(Host {
+            id,
+            name,
+            peer_addr,
+            client_addr,
+            leads,
+        })
     }
 
     /// Peer addresses at which members of a shard may be found.
     pub fn seeds(&self, id: ShardId) -> Vec<String> {
         let catalogue = self.catalogue();
         let me = self.me().map(|me| me.name.as_str()).unwrap_or_default();
-        let listed = hosts(&catalogue.layout, id).filter(|node| node.name != me).map(|node| &node.peer_addr);
-        listed.chain(self.0.setup.seeds.iter().filter(|_| id == FIRST)).cloned().collect()
+        let listed = hosts(&catalogue.layout, id)
+            .filter(|node| node.name != me)
+            .map(|node| &node.peer_addr);
+        listed
+            .chain(self.0.setup.seeds.iter().filter(|_| id == FIRST))
+            .cloned()
+            .collect()
     }
 
     /// Whether the catalogue wants a replica of this data shard here.
     pub fn is_wanted(&self, id: ShardId) -> bool {
-        self.me().is_ok_and(|me| self.catalogue().layout.shard(id).is_some_and(|entry| entry.wants(&me.name)))
+        self.me().is_ok_and(|me| {
+            self.catalogue()
+                .layout
+                .shard(id)
+                .is_some_and(|entry| entry.wants(&me.name))
+        })
     }
 
     /// Hands a shard that this node leads over to the named one, if that has caught up.
     pub async fn hand_over(&self, id: ShardId, to: &str) {
-        let Some(shard) = self.replica(id) else { return };
+        let Some(shard) = self.replica(id) else {
+            return;
+        };
         let membership = shard.replica.membership();
         let is_fit = |follower: &quorate_raft::Follower| {
             follower.name == to
@@ -156,7 +206,10 @@ impl Directory {
                 && follower.lag_entries <= quorate_raft::LAG_ENTRIES_MAX
         };
         if let Some(follower) = shard.replica.followers().into_iter().find(is_fit) {
-            shard.replica.hand_over_to(follower.id, HAND_OVER_TIMEOUT).await;
+            shard
+                .replica
+                .hand_over_to(follower.id, HAND_OVER_TIMEOUT)
+                .await;
         }
     }
 
@@ -166,9 +219,16 @@ impl Directory {
             return self.hand_over(id, to).await;
         }
         if let Some(node) = self.catalogue().layout.node(from)
-            && let Err(why) = self.0.links.hand_over(&node.peer_addr, self.request(id, vec![to.into()])).await
+            && let Err(why) = self
+                .0
+                .links
+                .hand_over(&node.peer_addr, self.request(id, vec![to.into()]))
+                .await
         {
-            tracing::info!(shard = id, "failed to move the leadership from {from} to {to}: {why}");
+            tracing::info!(
+                shard = id,
+                "failed to move the leadership from {from} to {to}: {why}"
+            );
         }
     }
 
@@ -179,13 +239,20 @@ impl Directory {
         call: bytes::Bytes,
         timeout: Duration,
     ) -> Result<bytes::Bytes, String> {
-        self.0.gateway_links.gateway(addr, self.cluster_id(), call, timeout).await
+        self.0
+            .gateway_links
+            .gateway(addr, self.cluster_id(), call, timeout)
+            .await
     }
 
     /// The leader that a local replica follows.
     fn followed(&self, shard: &Shard) -> Option<Host> {
         let quorate_raft::Member { id, peer } = shard.other_leader()?;
-        let id = if shard.id() == FIRST { id } else { self.catalogue().layout.node(&peer.name)?.id };
+        let id = if shard.id() == FIRST {
+            id
+        } else {
+            self.catalogue().layout.node(&peer.name)?.id
+        };
         Some(Host {
             id,
             name: peer.name,

@@ -217,7 +217,9 @@ impl Directory {
 
     /// Whether data shards have to refuse requests, because revocations may not have arrived.
     pub fn is_outdated(&self) -> bool {
-        self.settings().catalogue_max_age.is_some_and(|limit| !self.is_confirmed_within(limit))
+        self.settings()
+            .catalogue_max_age
+            .is_some_and(|limit| !self.is_confirmed_within(limit))
     }
 
     /// Whether the catalogue was known to be current within this time.
@@ -239,7 +241,13 @@ impl Directory {
 
     /// The replicated time of some local replica, or else the wall clock.
     pub fn now_ms(&self) -> u64 {
-        let time = self.0.replicas.read().values().next().map(|shard| shard.time.clone());
+        let time = self
+            .0
+            .replicas
+            .read()
+            .values()
+            .next()
+            .map(|shard| shard.time.clone());
         time.map_or_else(&self.0.setup.wall_ms, |time| time.likely_ms())
     }
 
@@ -251,13 +259,17 @@ impl Directory {
     /// Whether a replica holds another cluster's data, which a reused data directory can contain.
     pub fn is_foreign(&self, shard: &Shard) -> bool {
         !is_listed(&self.catalogue(), shard)
-            && read::layout(&shard.state().read())
-                .is_ok_and(|layout| !layout.cluster_id.is_empty() && !self.is_cluster(&layout.cluster_id))
+            && read::layout(&shard.state().read()).is_ok_and(|layout| {
+                !layout.cluster_id.is_empty() && !self.is_cluster(&layout.cluster_id)
+            })
     }
 
     /// Where a data shard's numbers continued after its last recovery, or 0.
     pub fn last_recovery(&self, id: ShardId) -> u64 {
-        self.catalogue().layout.shard(id).map_or(0, |entry| entry.numbers_from)
+        self.catalogue()
+            .layout
+            .shard(id)
+            .map_or(0, |entry| entry.numbers_from)
     }
 
     /// Whether a replica's state lacks that recovery. What its group confirmed would be lost when the
@@ -273,16 +285,24 @@ impl Directory {
     }
 
     fn cluster_id(&self) -> Bytes {
-        self.me().map(|me| Bytes::copy_from_slice(&me.cluster_id)).unwrap_or_default()
+        self.me()
+            .map(|me| Bytes::copy_from_slice(&me.cluster_id))
+            .unwrap_or_default()
     }
 
     fn request(&self, shard: ShardId, names: Vec<String>) -> ShardRequest {
-        ShardRequest { cluster_id: self.cluster_id(), shard, names }
+        ShardRequest {
+            cluster_id: self.cluster_id(),
+            shard,
+            names,
+        }
     }
 
     /// Takes the newest catalogue among the local replicas.
     fn refresh(&self) -> Arc<Catalogue> {
-        self.replicas().iter().for_each(|shard| drop(self.catalogue_with(shard)));
+        self.replicas()
+            .iter()
+            .for_each(|shard| drop(self.catalogue_with(shard)));
         self.catalogue()
     }
 
@@ -290,7 +310,8 @@ impl Directory {
     fn adopt_from(&self, shard: &Shard) {
         let revision = self.catalogue().revision;
         let state = shard.state().read();
-        if read::catalogue_progress(&state).is_ok_and(|copy| copy.is_whole() && copy.complete > revision)
+        if read::catalogue_progress(&state)
+            .is_ok_and(|copy| copy.is_whole() && copy.complete > revision)
             && read::layout(&state).is_ok_and(|layout| self.is_cluster(&layout.cluster_id))
             && let Ok(catalogue) = read::catalogue(&state)
         {
@@ -316,5 +337,9 @@ impl Directory {
 /// Whether a replica belongs to the Raft group that the catalogue names for its shard.
 pub fn is_listed(catalogue: &Catalogue, shard: &Shard) -> bool {
     let me = shard.replica.me();
-    me.shard == FIRST || catalogue.layout.shard(me.shard).is_some_and(|it| it.cluster_id == me.cluster_id[..])
+    me.shard == FIRST
+        || catalogue
+            .layout
+            .shard(me.shard)
+            .is_some_and(|it| it.cluster_id == me.cluster_id[..])
 }

@@ -23,7 +23,9 @@ const REPORTS_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Directory {
     /// An active data shard for a new namespace. No other is chosen until the guard is dropped.
-    pub async fn choose_shard(&self) -> Result<(ShardId, tokio::sync::MutexGuard<'_, ()>), CatalogueError> {
+    pub async fn choose_shard(
+        &self,
+    ) -> Result<(ShardId, tokio::sync::MutexGuard<'_, ()>), CatalogueError> {
         let chosen = async {
             let placing = self.0.placing.lock().await;
             let nodes = self.edit(|layout| Ok(layout.nodes.clone())).await?;
@@ -36,11 +38,18 @@ impl Directory {
                 .await,
             );
             let id = self.edit(|layout| self.find_or_add_shard(layout)).await?;
-            let is_forming = |layout: &Layout| layout.shard(id).is_some_and(|entry| !entry.is_active);
-            drop(self.subscribe().wait_for(|known| !is_forming(&known.layout)).await);
+            let is_forming =
+                |layout: &Layout| layout.shard(id).is_some_and(|entry| !entry.is_active);
+            drop(
+                self.subscribe()
+                    .wait_for(|known| !is_forming(&known.layout))
+                    .await,
+            );
             match self.catalogue().layout.shard(id) {
                 Some(_) => Ok((id, placing)),
-                None => Err(CatalogueError::Busy("a new data shard failed to form".into())),
+                None => Err(CatalogueError::Busy(
+                    "a new data shard failed to form".into(),
+                )),
             }
         };
         let late = |_| CatalogueError::Busy("a new data shard is still forming".into());
@@ -50,10 +59,17 @@ impl Directory {
     fn find_or_add_shard(&self, layout: &mut Layout) -> Result<ShardId, CatalogueError> {
         let catalogue = self.refresh();
         let view = View::reported(self, layout, None);
-        let namespaces =
-            |id: ShardId| catalogue.placements.iter().filter(|it| it.shards.contains(&id)).count();
-        let usable =
-            layout.shards.iter().filter(|entry| !entry.has_served() || view.leader(entry.id).is_some());
+        let namespaces = |id: ShardId| {
+            catalogue
+                .placements
+                .iter()
+                .filter(|it| it.shards.contains(&id))
+                .count()
+        };
+        let usable = layout
+            .shards
+            .iter()
+            .filter(|entry| !entry.has_served() || view.leader(entry.id).is_some());
         let emptiest = usable.map(|entry| (namespaces(entry.id), entry.id)).min();
         let nodes = layout.nodes.iter().filter(|node| !node.is_leaving).count();
         let may_add = layout.shards.len() < nodes * self.settings().shards_per_node;
@@ -61,13 +77,21 @@ impl Directory {
             (Some((0, id)), _) | (Some((_, id)), None) => Ok(id),
             (_, Some(nodes)) => {
                 layout.last_shard += 1;
-                tracing::info!(shard = layout.last_shard, "creating a data shard on {}", nodes.join(", "));
-                layout.shards.push(ShardEntry { id: layout.last_shard, nodes, ..ShardEntry::default() });
+                tracing::info!(
+                    shard = layout.last_shard,
+                    "creating a data shard on {}",
+                    nodes.join(", ")
+                );
+                layout.shards.push(ShardEntry {
+                    id: layout.last_shard,
+                    nodes,
+                    ..ShardEntry::default()
+                });
                 Ok(layout.last_shard)
             }
-            (None, None) => {
-                Err(CatalogueError::Busy("too few nodes are up and have space for a data shard".into()))
-            }
+            (None, None) => Err(CatalogueError::Busy(
+                "too few nodes are up and have space for a data shard".into(),
+            )),
         }
     }
 
@@ -77,24 +101,50 @@ impl Directory {
             return self.local_usage(id, &names).await;
         }
         let leader = self.find_host(id).await?;
-        self.0.links.usage(&leader.peer_addr, self.request(id, names)).await.ok()
+        self.0
+            .links
+            .usage(&leader.peer_addr, self.request(id, names))
+            .await
+            .ok()
     }
 
     /// The same of a shard that this node leads.
     pub async fn local_usage(&self, id: ShardId, names: &[String]) -> Option<Vec<NamespaceUsage>> {
         let shard = self.replica(id)?;
-        let found = shard.read(|state| names.iter().map(|name| usage_of(state, name).ok()).collect()).await;
+        let found = shard
+            .read(|state| {
+                names
+                    .iter()
+                    .map(|name| usage_of(state, name).ok())
+                    .collect()
+            })
+            .await;
         found.ok()?.0
     }
 
     /// Records whether its shard has deleted a closing namespace. Does nothing before the shard has tried.
     pub async fn close_placement(&self, first: &Shard, placement: &Placement) -> Option<()> {
-        let Placement { name, revision, shards, .. } = placement.clone();
-        let usage = self.usage(*shards.first()?, vec![name.clone()]).await?.pop();
+        let Placement {
+            name,
+            revision,
+            shards,
+            ..
+        } = placement.clone();
+        let usage = self
+            .usage(*shards.first()?, vec![name.clone()])
+            .await?
+            .pop();
         let usage = usage.filter(|usage| usage.revision == revision)?;
-        let floor =
-            Floor { position: usage.last_position, token: usage.last_token, version: usage.last_version };
-        let command = ClosePlacement { name, revision, ended_at: (!usage.exists).then_some(floor) };
+        let floor = Floor {
+            position: usage.last_position,
+            token: usage.last_token,
+            version: usage.last_version,
+        };
+        let command = ClosePlacement {
+            name,
+            revision,
+            ended_at: (!usage.exists).then_some(floor),
+        };
         propose(first, Op::ClosePlacement(command)).await.ok()?;
         self.catalogue_with(first);
         Some(())
@@ -106,26 +156,46 @@ impl Directory {
         id: ShardId,
         steps: BoxStream<'static, bool>,
     ) -> Result<BoxStream<'static, Result<Bytes, String>>, String> {
-        let leader = self.find_host(id).await.filter(|host| host.leads).ok_or("it has no leader")?;
+        let leader = self
+            .find_host(id)
+            .await
+            .filter(|host| host.leads)
+            .ok_or("it has no leader")?;
         let step = self.request(id, Vec::new());
         let keepalive = self.request(id, vec![String::new()]);
-        let request = move |is_step| if is_step { step.clone() } else { keepalive.clone() };
+        let request = move |is_step| {
+            if is_step {
+                step.clone()
+            } else {
+                keepalive.clone()
+            }
+        };
         let requests = futures::stream::iter([true]).chain(steps).map(request);
-        self.0.links.backup(&leader.peer_addr, requests.boxed()).await
+        self.0
+            .links
+            .backup(&leader.peer_addr, requests.boxed())
+            .await
     }
 
     /// Hands an encoded relay command to a shard's leader, which is another node.
     pub async fn relay(&self, id: ShardId, request: RelayRequest) -> Result<RelayResponse, String> {
         let leader = self.find_host(id).await.filter(|host| host.leads);
         let leader = leader.ok_or_else(|| format!("shard {id} has no leader"))?;
-        let request = RelayRequest { cluster_id: self.cluster_id(), ..request };
+        let request = RelayRequest {
+            cluster_id: self.cluster_id(),
+            ..request
+        };
         self.0.relay_links.relay(&leader.peer_addr, request).await
     }
 }
 
 fn usage_of(state: &impl Read, name: &str) -> Result<NamespaceUsage, ReadError> {
     let revision = read::placement(state, name)?.map_or(0, |placement| placement.revision);
-    let known = NamespaceUsage { name: name.into(), revision, ..NamespaceUsage::default() };
+    let known = NamespaceUsage {
+        name: name.into(),
+        revision,
+        ..NamespaceUsage::default()
+    };
     match read::namespace(state, name) {
         Ok(info) => Ok(NamespaceUsage {
             exists: true,
@@ -137,13 +207,25 @@ fn usage_of(state: &impl Read, name: &str) -> Result<NamespaceUsage, ReadError> 
             kv_bytes: info.kv_bytes,
             idempotency_keys: info.idempotency_keys,
             bytes: info.bytes,
-            in_transit: read::outboxes(state, Some(name))?.iter().map(|outbox| outbox.messages).sum(),
+            in_transit: read::outboxes(state, Some(name))?
+                .iter()
+                .map(|outbox| outbox.messages)
+                .sum(),
             awaited_queue: read::awaited_queue(state, name)?.unwrap_or_default(),
             ..known
         }),
         Err(ReadError::Refused(_)) => {
-            let Floor { position, token, version } = read::namespace_floor(state, name)?;
-            Ok(NamespaceUsage { last_position: position, last_token: token, last_version: version, ..known })
+            let Floor {
+                position,
+                token,
+                version,
+            } = read::namespace_floor(state, name)?;
+            Ok(NamespaceUsage {
+                last_position: position,
+                last_token: token,
+                last_version: version,
+                ..known
+            })
         }
         Err(e) => Err(e),
     }

@@ -65,7 +65,11 @@ impl Directory {
             turn += 1;
             let hinted = hint.take();
             let is_hinted = hinted.is_some();
-            let Some(addr) = self.local_leader_addr().or(hinted).or_else(|| self.candidate(turn)) else {
+            let Some(addr) = self
+                .local_leader_addr()
+                .or(hinted)
+                .or_else(|| self.candidate(turn))
+            else {
                 sleep(PAUSE).await;
                 continue;
             };
@@ -81,12 +85,23 @@ impl Directory {
                 if answer.revision.saturating_sub(revision) >= RECOVERY_JUMP_MIN {
                     self.mark_left_out(root, addr);
                 }
-                return Fatal::Removed { name: me.name.clone(), id: me.node_id };
+                return Fatal::Removed {
+                    name: me.name.clone(),
+                    id: me.node_id,
+                };
             }
             if answer.revision > 0 && self.catch_up(&addr, answer.revision).await {
                 *self.0.sizes.lock() = Sizes {
-                    free_bytes: answer.nodes.into_iter().map(|it| (it.name, it.free_bytes)).collect(),
-                    shard_bytes: answer.shards.into_iter().map(|it| (it.shard, it.bytes)).collect(),
+                    free_bytes: answer
+                        .nodes
+                        .into_iter()
+                        .map(|it| (it.name, it.free_bytes))
+                        .collect(),
+                    shard_bytes: answer
+                        .shards
+                        .into_iter()
+                        .map(|it| (it.shard, it.bytes))
+                        .collect(),
                 };
                 self.0.confirmed.send_replace(Some(Instant::now()));
                 hint = Some(addr);
@@ -102,7 +117,13 @@ impl Directory {
     /// Has a data node rejoin with its replicas, after a recovery from a member that did not know it.
     fn mark_left_out(&self, root: &Path, leader_addr: String) {
         let seeds = [vec![leader_addr], self.seeds(FIRST)].concat();
-        let mark = |ids: Vec<u32>| if ids.is_empty() { Ok(()) } else { left_out::mark(root, &seeds) };
+        let mark = |ids: Vec<u32>| {
+            if ids.is_empty() {
+                Ok(())
+            } else {
+                left_out::mark(root, &seeds)
+            }
+        };
         if let Err(e) = shard_dirs::list(root).and_then(mark) {
             tracing::warn!("failed to prepare for rejoining; restart the node to retry: {e}");
         }
@@ -122,29 +143,49 @@ impl Directory {
             leader_addr: self.local_leader_addr().unwrap_or_default(),
             ..Default::default()
         };
-        let Some(first) = self.leading() else { return elsewhere() };
+        let Some(first) = self.leading() else {
+            return elsewhere();
+        };
         let node = report.node.clone().unwrap_or_default();
         let revision = report.revision;
         let catalogue = self.catalogue_with(&first);
-        if catalogue.layout.node(&node.name).is_none_or(|known| known.id != node.id) {
+        if catalogue
+            .layout
+            .node(&node.name)
+            .is_none_or(|known| known.id != node.id)
+        {
             // Only a linearizable read can tell that a node is gone.
             let is_gone = |state: &quorate_storage::state::StateReader<'_>| {
                 read::catalogue_progress(state).is_ok_and(|it| it.begun > 0 && !it.is_recovering)
-                    && read::layout(state).is_ok_and(|it| it.nodes.iter().all(|known| known.id != node.id))
+                    && read::layout(state)
+                        .is_ok_and(|it| it.nodes.iter().all(|known| known.id != node.id))
             };
             let removed = first.read(is_gone).await.is_ok_and(|(is_gone, _)| is_gone);
             if removed {
                 let revision = self.catalogue_with(&first).revision;
-                return ReportResponse { removed, revision, ..Default::default() };
+                return ReportResponse {
+                    removed,
+                    revision,
+                    ..Default::default()
+                };
             }
         }
         if self.record(report) {
             let mut known = self.subscribe();
-            drop(timeout(REPORT_INTERVAL, known.wait_for(|known| known.revision > revision)).await);
+            drop(
+                timeout(
+                    REPORT_INTERVAL,
+                    known.wait_for(|known| known.revision > revision),
+                )
+                .await,
+            );
         }
         match self.leading() {
             Some(first) => {
-                let Sizes { free_bytes, shard_bytes } = self.sizes();
+                let Sizes {
+                    free_bytes,
+                    shard_bytes,
+                } = self.sizes();
                 ReportResponse {
                     revision: self.catalogue_with(&first).revision,
                     nodes: free_bytes
@@ -173,7 +214,8 @@ impl Directory {
 
     /// Shard 0, if this node leads it and hears from a majority.
     pub(in crate::cluster) fn leading(&self) -> Option<Shard> {
-        self.replica(FIRST).filter(|first| first.leads() && first.replica.is_in_touch())
+        self.replica(FIRST)
+            .filter(|first| first.leads() && first.replica.is_in_touch())
     }
 
     /// The last report of each node, on the leader of shard 0.
@@ -198,12 +240,24 @@ impl Directory {
 
     /// Returns whether the node was up before.
     fn record(&self, report: NodeReport) -> bool {
-        let name = report.node.as_ref().map(|node| node.name.clone()).unwrap_or_default();
+        let name = report
+            .node
+            .as_ref()
+            .map(|node| node.name.clone())
+            .unwrap_or_default();
         let catalogue = self.catalogue();
         let mut was_up = false;
         self.0.heard.send_modify(|all| {
             all.retain(|name, heard| heard.is_up() || catalogue.layout.node(name).is_some());
-            was_up = all.insert(name, Heard { report, at: Instant::now() }).is_some_and(|last| last.is_up());
+            was_up = all
+                .insert(
+                    name,
+                    Heard {
+                        report,
+                        at: Instant::now(),
+                    },
+                )
+                .is_some_and(|last| last.is_up());
         });
         was_up
     }
@@ -217,7 +271,9 @@ impl Directory {
             client_addr: me.place.client_addr.clone(),
             versions: me.versions,
         };
-        let data_shards = replicas.iter().filter(|shard| shard.id() != FIRST && !self.is_foreign(shard));
+        let data_shards = replicas
+            .iter()
+            .filter(|shard| shard.id() != FIRST && !self.is_foreign(shard));
         NodeReport {
             cluster_id: self.cluster_id(),
             node: Some(peer_to_wire(me.node_id, &peer)),
@@ -233,13 +289,17 @@ impl Directory {
 
     /// The peer address of shard 0's leader, if the local replica knows of another one.
     fn local_leader_addr(&self) -> Option<String> {
-        self.replica(FIRST)?.other_leader().map(|leader| leader.peer.peer_addr)
+        self.replica(FIRST)?
+            .other_leader()
+            .map(|leader| leader.peer.peer_addr)
     }
 
     /// A data node asks the members of shard 0 in turn.
     fn candidate(&self, turn: usize) -> Option<String> {
         let all = self.seeds(FIRST);
-        all.get(turn % all.len().max(1)).cloned().filter(|_| self.is_data_node())
+        all.get(turn % all.len().max(1))
+            .cloned()
+            .filter(|_| self.is_data_node())
     }
 }
 

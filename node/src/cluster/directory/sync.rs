@@ -31,7 +31,10 @@ impl Directory {
         let mut reported = ReplicaReport::default();
         let mut has_warned = false;
         if self.has_unrecorded_recovery(&shard) {
-            tracing::warn!(shard = shard.id(), "not serving until shard 0 has recorded the recovery");
+            tracing::warn!(
+                shard = shard.id(),
+                "not serving until shard 0 has recorded the recovery"
+            );
         }
         loop {
             known.mark_unchanged();
@@ -50,10 +53,14 @@ impl Directory {
                 }
             } else if leads && is_listed(&catalogue, &shard) {
                 let synced = self.sync(&shard, &catalogue).await;
-                is_busy =
-                    synced.inspect_err(|e| tracing::debug!("failed to copy the catalogue: {e:?}")).is_err();
+                is_busy = synced
+                    .inspect_err(|e| tracing::debug!("failed to copy the catalogue: {e:?}"))
+                    .is_err();
             }
-            let report = ReplicaReport { bytes: 0, ..replica_report(&shard) };
+            let report = ReplicaReport {
+                bytes: 0,
+                ..replica_report(&shard)
+            };
             is_busy |= leads && report.settled_at == 0;
             if std::mem::replace(&mut reported, report) != reported {
                 self.0.news.send_replace(());
@@ -73,10 +80,16 @@ impl Directory {
         let deadline = Instant::now() + COPY_TIMEOUT;
         loop {
             shard.await_leader().await?;
-            let copy = read::catalogue_progress(&shard.state().read()).map_or(0, |copy| copy.complete);
+            let copy =
+                read::catalogue_progress(&shard.state().read()).map_or(0, |copy| copy.complete);
             // A new leader may still have to apply its recovery.
             let term = shard.leadership.borrow().term;
-            let has_applied = shard.state().read().applied().last.is_some_and(|last| last.term >= term);
+            let has_applied = shard
+                .state()
+                .read()
+                .applied()
+                .last
+                .is_some_and(|last| last.term >= term);
             if copy >= revision && has_applied && !self.has_unrecorded_recovery(shard)
                 || planted(Bug::ServesBeforeSync)
             {
@@ -98,7 +111,10 @@ impl Directory {
     /// The same for any replica, by where its numbers continue.
     pub fn is_unrecorded(&self, id: ShardId, numbers_from: u64) -> bool {
         let layout = &self.catalogue().layout;
-        layout.version >= JOINS && layout.shard(id).is_some_and(|entry| numbers_from > entry.numbers_from)
+        layout.version >= JOINS
+            && layout
+                .shard(id)
+                .is_some_and(|entry| numbers_from > entry.numbers_from)
     }
 
     /// Whether a replica has another history than the catalogue names, and so must not act for its shard.
@@ -113,9 +129,15 @@ impl Directory {
             if buggify("node/sync/late") {
                 sleep(LOOK_INTERVAL).await;
             }
-            if seen.begun == 0 && catalogue.layout.shard(shard.id()).is_some_and(|entry| entry.was_lost) {
+            if seen.begun == 0
+                && catalogue
+                    .layout
+                    .shard(shard.id())
+                    .is_some_and(|entry| entry.was_lost)
+            {
                 // Clients may still hold positions and tokens of the lost group.
-                let numbers_from = read::numbers_after_loss(&shard.state().read(), shard.replica.wall_ms())?;
+                let numbers_from =
+                    read::numbers_after_loss(&shard.state().read(), shard.replica.wall_ms())?;
                 propose(shard, Op::BeginEpoch(BeginEpoch { numbers_from })).await?;
             }
             copy_into(shard, catalogue).await?;
@@ -130,8 +152,9 @@ impl Directory {
 
 /// Proposes the difference between a shard's copy and `catalogue`.
 pub(super) async fn copy_into(shard: &Shard, catalogue: &Catalogue) -> Result<(), CatalogueError> {
-    let ((progress, copy), _) =
-        shard.read(|state| (read::catalogue_progress(state), read::catalogue(state))).await?;
+    let ((progress, copy), _) = shard
+        .read(|state| (read::catalogue_progress(state), read::catalogue(state)))
+        .await?;
     for step in catalogue.sync(&copy?, shard.id(), progress?.steps) {
         propose(shard, Op::SyncCatalogue(step)).await?;
     }

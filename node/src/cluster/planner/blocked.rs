@@ -35,7 +35,12 @@ pub enum Cause {
 
 impl Cause {
     /// Every cause.
-    pub const ALL: [Self; 4] = [Self::NoLeader, Self::NoSpace, Self::ReplicaLimit, Self::Unreachable];
+    pub const ALL: [Self; 4] = [
+        Self::NoLeader,
+        Self::NoSpace,
+        Self::ReplicaLimit,
+        Self::Unreachable,
+    ];
 
     /// Its label in metrics.
     pub fn name(self) -> &'static str {
@@ -50,7 +55,10 @@ impl Cause {
 
 impl Blocked {
     fn after(self, subject: &str) -> Self {
-        Self { reason: format!("{subject}: {}", self.reason), ..self }
+        Self {
+            reason: format!("{subject}: {}", self.reason),
+            ..self
+        }
     }
 }
 
@@ -58,9 +66,13 @@ impl View {
     /// The shards whose removal, repair, move or balancing cannot go on.
     pub fn blocked(&self, layout: &Layout) -> BTreeMap<ShardId, Blocked> {
         let active = layout.shards.iter().filter(|entry| entry.is_active);
-        let mut all: BTreeMap<_, _> =
-            active.filter_map(|entry| Some((entry.id, self.obstacle(layout, entry)?))).collect();
-        let is_busy = layout.shards.iter().any(|entry| entry.is_moving() && !all.contains_key(&entry.id));
+        let mut all: BTreeMap<_, _> = active
+            .filter_map(|entry| Some((entry.id, self.obstacle(layout, entry)?)))
+            .collect();
+        let is_busy = layout
+            .shards
+            .iter()
+            .any(|entry| entry.is_moving() && !all.contains_key(&entry.id));
         if !is_busy && self.start_moves(&mut layout.clone()).is_empty() {
             for step in self.ideal().start_moves(&mut layout.clone()) {
                 if let Some(blocked) = self.obstacle_to(layout, &step) {
@@ -77,36 +89,61 @@ impl View {
         let leaving = entry.nodes.iter().find(is_leaving);
         if self.leader(entry.id).is_none() {
             let reason = "it has no leader, so its replicas cannot move".to_owned();
-            return (leaving.is_some() || entry.is_moving())
-                .then_some(Blocked { cause: Cause::NoLeader, reason });
+            return (leaving.is_some() || entry.is_moving()).then_some(Blocked {
+                cause: Cause::NoLeader,
+                reason,
+            });
         }
         if entry.is_moving() {
             // The target's free space falls as the replica arrives, so only its reserve counts.
-            let is_stuck = |name: &&String| !self.node(name).is_up || self.node(name).free_bytes == 0;
-            let target = Some(&entry.to).filter(|name| !name.is_empty()).filter(is_stuck)?;
-            return Some(self.unfit(layout, target, entry.id)?.after("its move cannot finish"));
+            let is_stuck =
+                |name: &&String| !self.node(name).is_up || self.node(name).free_bytes == 0;
+            let target = Some(&entry.to)
+                .filter(|name| !name.is_empty())
+                .filter(is_stuck)?;
+            return Some(
+                self.unfit(layout, target, entry.id)?
+                    .after("its move cannot finish"),
+            );
         }
         let from = leaving.or_else(|| entry.nodes.iter().find(|name| !self.node(name).is_up))?;
-        let others = layout.nodes.iter().filter(|node| !node.is_leaving && !entry.wants(&node.name));
+        let others = layout
+            .nodes
+            .iter()
+            .filter(|node| !node.is_leaving && !entry.wants(&node.name));
         let unfit = |node: &NodeEntry| self.unfit(layout, &node.name, entry.id);
         let mut problems: Vec<Blocked> = others.map(unfit).collect::<Option<_>>()?;
         problems.sort_by_key(|problem| problem.cause);
         // Nodes that are merely down have alerts of their own.
-        let cause =
-            Some(problems.first()?.cause).filter(|it| leaving.is_some() || *it != Cause::Unreachable)?;
-        let named: Vec<String> = problems.into_iter().take(NAMED_MAX).map(|it| it.reason).collect();
+        let cause = Some(problems.first()?.cause)
+            .filter(|it| leaving.is_some() || *it != Cause::Unreachable)?;
+        let named: Vec<String> = problems
+            .into_iter()
+            .take(NAMED_MAX)
+            .map(|it| it.reason)
+            .collect();
         Some(Blocked {
             cause,
-            reason: format!("no node can take the replica of {from}: {}", named.join("; ")),
+            reason: format!(
+                "no node can take the replica of {from}: {}",
+                named.join("; ")
+            ),
         })
     }
 
     /// What keeps the planner from a move that it would make among healthy nodes.
     fn obstacle_to(&self, layout: &Layout, step: &Move) -> Option<Blocked> {
-        let down = || layout.shard(step.shard)?.nodes.iter().find(|name| !self.node(name).is_up);
+        let down = || {
+            layout
+                .shard(step.shard)?
+                .nodes
+                .iter()
+                .find(|name| !self.node(name).is_up)
+        };
         let to = Some(&step.to).filter(|name| !name.is_empty())?;
-        let problem =
-            self.unfit(layout, to, step.shard).or_else(|| self.unfit(layout, down()?, step.shard))?;
+        let problem = self
+            .unfit(layout, to, step.shard)
+            .or_else(|| self.unfit(layout, down()?, step.shard))?;
         Some(problem.after(&format!("{to} should get a replica")))
     }
 
@@ -122,11 +159,17 @@ impl View {
                 format!("has {free} MiB of disk space above its reserve, and needs {needed} MiB"),
             )
         } else if replicas_of(layout, name) >= REPLICAS_PER_NODE_MAX {
-            (Cause::ReplicaLimit, format!("has the limit of {REPLICAS_PER_NODE_MAX} replicas"))
+            (
+                Cause::ReplicaLimit,
+                format!("has the limit of {REPLICAS_PER_NODE_MAX} replicas"),
+            )
         } else {
             return None;
         };
-        Some(Blocked { cause, reason: format!("{name} {problem}") })
+        Some(Blocked {
+            cause,
+            reason: format!("{name} {problem}"),
+        })
     }
 
     /// The same cluster with every node up, and with unlimited disk space.
@@ -142,5 +185,10 @@ impl View {
 
 fn replicas_of(layout: &Layout, name: &str) -> usize {
     let of_first = layout.node(name).is_some_and(|node| !node.is_data_node);
-    usize::from(of_first) + layout.shards.iter().filter(|entry| entry.wants(name)).count()
+    usize::from(of_first)
+        + layout
+            .shards
+            .iter()
+            .filter(|entry| entry.wants(name))
+            .count()
 }

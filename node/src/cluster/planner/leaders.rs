@@ -19,15 +19,23 @@ impl View {
         loop {
             let mut busiest: Vec<&str> = loads.keys().copied().collect();
             busiest.sort_by_key(|name| std::cmp::Reverse(loads[name]));
-            let Some(mut chain) = busiest.into_iter().find_map(|from| self.chain(layout, &loads, from, &all))
+            let Some(mut chain) = busiest
+                .into_iter()
+                .find_map(|from| self.chain(layout, &loads, from, &all))
             else {
                 break;
             };
             for step in &chain {
-                loads.get_mut(step.to.as_str()).into_iter().for_each(|load| *load += WEIGHT);
+                loads
+                    .get_mut(step.to.as_str())
+                    .into_iter()
+                    .for_each(|load| *load += WEIGHT);
             }
             for step in &chain {
-                loads.get_mut(step.from.as_str()).into_iter().for_each(|load| *load -= WEIGHT);
+                loads
+                    .get_mut(step.from.as_str())
+                    .into_iter()
+                    .for_each(|load| *load -= WEIGHT);
             }
             all.append(&mut chain);
         }
@@ -35,8 +43,11 @@ impl View {
     }
 
     pub(super) fn leader_loads<'a>(&self, layout: &'a Layout) -> BTreeMap<&'a str, usize> {
-        let mut loads: BTreeMap<&str, usize> =
-            layout.nodes.iter().map(|node| (node.name.as_str(), 0)).collect();
+        let mut loads: BTreeMap<&str, usize> = layout
+            .nodes
+            .iter()
+            .map(|node| (node.name.as_str(), 0))
+            .collect();
         for (id, shard) in &self.shards {
             loads
                 .get_mut(shard.leader.as_str())
@@ -54,22 +65,30 @@ impl View {
         start: &str,
         taken: &[Move],
     ) -> Option<Vec<Move>> {
-        let may_lead =
-            |name: &&String| self.node(name).can_lead && layout.node(name).is_some_and(|it| !it.is_leaving);
+        let may_lead = |name: &&String| {
+            self.node(name).can_lead && layout.node(name).is_some_and(|it| !it.is_leaving)
+        };
         let mut seen = vec![start];
         let mut open = VecDeque::from([(start, Vec::new())]);
         while let Some((from, chain)) = open.pop_front() {
             if loads.get(from)? + WEIGHT < loads[start] {
                 return Some(chain);
             }
-            let led = layout.shards.iter().filter(|entry| self.leader(entry.id) == Some(from));
-            for entry in led
-                .filter(|it| it.is_active && !it.is_moving() && taken.iter().all(|step| step.shard != it.id))
-            {
+            let led = layout
+                .shards
+                .iter()
+                .filter(|entry| self.leader(entry.id) == Some(from));
+            for entry in led.filter(|it| {
+                it.is_active && !it.is_moving() && taken.iter().all(|step| step.shard != it.id)
+            }) {
                 for to in entry.nodes.iter().filter(may_lead) {
                     if !seen.contains(&to.as_str()) {
-                        let step =
-                            Move { shard: entry.id, from: from.into(), to: to.clone(), is_leadership: true };
+                        let step = Move {
+                            shard: entry.id,
+                            from: from.into(),
+                            to: to.clone(),
+                            is_leadership: true,
+                        };
                         seen.push(to);
                         open.push_back((to, [chain.clone(), vec![step]].concat()));
                     }

@@ -93,8 +93,14 @@ impl View {
     pub fn sizes(&self) -> Sizes {
         let up = self.nodes.iter().filter(|(_, node)| node.is_up);
         Sizes {
-            free_bytes: up.map(|(name, node)| (name.clone(), node.free_bytes)).collect(),
-            shard_bytes: self.shards.iter().map(|(id, shard)| (*id, shard.bytes)).collect(),
+            free_bytes: up
+                .map(|(name, node)| (name.clone(), node.free_bytes))
+                .collect(),
+            shard_bytes: self
+                .shards
+                .iter()
+                .map(|(id, shard)| (*id, shard.bytes))
+                .collect(),
         }
     }
 
@@ -103,12 +109,19 @@ impl View {
         let mut all = Vec::new();
         layout.is_paused = false;
         loop {
-            layout.shards.iter_mut().for_each(|entry| self.complete(entry));
+            layout
+                .shards
+                .iter_mut()
+                .for_each(|entry| self.complete(entry));
             let mut next = self.start_moves(&mut layout);
             if next.is_empty() {
                 next = self.hand_overs(&layout);
                 for step in &next {
-                    self.shards.entry(step.shard).or_default().leader.clone_from(&step.to);
+                    self.shards
+                        .entry(step.shard)
+                        .or_default()
+                        .leader
+                        .clone_from(&step.to);
                 }
             }
             if next.is_empty() || all.len() >= PLANNED_MAX {
@@ -121,13 +134,20 @@ impl View {
     /// Pretends that a shard's move has ended.
     fn complete(&mut self, entry: &mut ShardEntry) {
         (entry.from, entry.to) = Default::default();
-        if let Some(shard) = self.shards.get_mut(&entry.id).filter(|shard| !entry.wants(&shard.leader)) {
+        if let Some(shard) = self
+            .shards
+            .get_mut(&entry.id)
+            .filter(|shard| !entry.wants(&shard.leader))
+        {
             shard.leader = entry.nodes.first().cloned().unwrap_or_default();
         }
     }
 
     fn node(&self, name: &str) -> NodeView {
-        self.nodes.get(name).copied().unwrap_or_else(|| NodeView { is_lost: true, ..NodeView::default() })
+        self.nodes.get(name).copied().unwrap_or_else(|| NodeView {
+            is_lost: true,
+            ..NodeView::default()
+        })
     }
 }
 

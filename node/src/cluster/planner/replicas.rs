@@ -38,7 +38,12 @@ impl View {
             entry.nodes.push(next);
         }
         let leaders = self.leader_loads(layout);
-        entry.nodes.sort_by_key(|name| (!self.node(name).can_lead, leaders.get(name.as_str()).copied()));
+        entry.nodes.sort_by_key(|name| {
+            (
+                !self.node(name).can_lead,
+                leaders.get(name.as_str()).copied(),
+            )
+        });
         (entry.nodes.len() > size / 2).then_some(entry.nodes)
     }
 
@@ -48,8 +53,11 @@ impl View {
         let is_paused = layout.is_paused;
         let nodes = layout.nodes.clone();
         // Without a leader, nobody could change a shard's members.
-        let mut led: Vec<_> =
-            layout.shards.iter_mut().filter(|it| it.is_active && self.leader(it.id).is_some()).collect();
+        let mut led: Vec<_> = layout
+            .shards
+            .iter_mut()
+            .filter(|it| it.is_active && self.leader(it.id).is_some())
+            .collect();
         led.iter_mut().for_each(|entry| round.take_back(entry));
         led.iter_mut().for_each(|entry| round.repair(entry, &nodes));
         led.iter_mut().for_each(|entry| round.grow(entry));
@@ -66,23 +74,42 @@ impl View {
     }
 
     pub(super) fn needed_bytes(&self, id: ShardId) -> u64 {
-        let bytes = self.shards.get(&id).filter(|_| id != 0).map_or(0, |shard| shard.bytes);
+        let bytes = self
+            .shards
+            .get(&id)
+            .filter(|_| id != 0)
+            .map_or(0, |shard| shard.bytes);
         bytes + bytes / 2
     }
 }
 
 impl<'a> Round<'a> {
     fn new(view: &'a View, layout: &Layout) -> Self {
-        let staying = layout.nodes.iter().filter(|node| !node.is_leaving && !view.node(&node.name).is_lost);
-        let staying: BTreeMap<_, _> = staying.map(|node| (node.name.clone(), node.clone())).collect();
-        let zones: BTreeSet<_> =
-            staying.values().map(|node| &node.zone).filter(|zone| !zone.is_empty()).collect();
+        let staying = layout
+            .nodes
+            .iter()
+            .filter(|node| !node.is_leaving && !view.node(&node.name).is_lost);
+        let staying: BTreeMap<_, _> = staying
+            .map(|node| (node.name.clone(), node.clone()))
+            .collect();
+        let zones: BTreeSet<_> = staying
+            .values()
+            .map(|node| &node.zone)
+            .filter(|zone| !zone.is_empty())
+            .collect();
         let has_zones = zones.len() >= ZONES_MIN && !planted(Bug::ZoneIgnored);
-        let in_zones =
-            layout.nodes.iter().filter(|it| has_zones && !it.zone.is_empty() && !view.node(&it.name).is_lost);
-        let zones = in_zones.map(|node| (node.name.clone(), node.zone.clone())).collect();
-        let mut loads: BTreeMap<_, _> =
-            layout.nodes.iter().map(|node| (node.name.clone(), usize::from(!node.is_data_node))).collect();
+        let in_zones = layout
+            .nodes
+            .iter()
+            .filter(|it| has_zones && !it.zone.is_empty() && !view.node(&it.name).is_lost);
+        let zones = in_zones
+            .map(|node| (node.name.clone(), node.zone.clone()))
+            .collect();
+        let mut loads: BTreeMap<_, _> = layout
+            .nodes
+            .iter()
+            .map(|node| (node.name.clone(), usize::from(!node.is_data_node)))
+            .collect();
         for name in layout.shards.iter().flat_map(|entry| &entry.nodes) {
             *loads.entry(name.clone()).or_default() += WEIGHT;
         }
@@ -90,8 +117,17 @@ impl<'a> Round<'a> {
         let advancing = layout.shards.iter().filter(|entry| {
             view.leader(entry.id).is_some() && (entry.to.is_empty() || view.node(&entry.to).is_up)
         });
-        let busy = advancing.flat_map(|entry| [&entry.from, &entry.to]).filter(|name| view.node(name).is_up);
-        Self { view, staying, zones, loads, busy: busy.cloned().collect(), started: Vec::new() }
+        let busy = advancing
+            .flat_map(|entry| [&entry.from, &entry.to])
+            .filter(|name| view.node(name).is_up);
+        Self {
+            view,
+            staying,
+            zones,
+            loads,
+            busy: busy.cloned().collect(),
+            started: Vec::new(),
+        }
     }
 
     /// Stops shrinking a shard once the removal of its node is cancelled. Without a quorum of the rest, that
@@ -111,18 +147,31 @@ impl<'a> Round<'a> {
     /// Replaces a node that is lost or leaving. One that is down is replaced even during another move, which
     /// might wait for it.
     fn repair(&mut self, entry: &mut ShardEntry, nodes: &[NodeEntry]) {
-        let going = entry.nodes.iter().filter(|name| !self.staying.contains_key(*name));
-        let can_go =
-            |name: &&String| !self.view.node(name).is_up || !entry.is_moving() && !self.busy.contains(*name);
-        let Some(from) = going.filter(can_go).min_by_key(|name| self.view.node(name).is_up).cloned() else {
+        let going = entry
+            .nodes
+            .iter()
+            .filter(|name| !self.staying.contains_key(*name));
+        let can_go = |name: &&String| {
+            !self.view.node(name).is_up || !entry.is_moving() && !self.busy.contains(*name)
+        };
+        let Some(from) = going
+            .filter(can_go)
+            .min_by_key(|name| self.view.node(name).is_up)
+            .cloned()
+        else {
             return;
         };
-        let is_leaving = nodes.iter().any(|node| node.name == from && node.is_leaving);
+        let is_leaving = nodes
+            .iter()
+            .any(|node| node.name == from && node.is_leaving);
         if let Some(to) = self.best_target(entry, &from) {
             self.start(entry, &from, &to);
         } else if (is_leaving || entry.to == from && entry.from.is_empty())
             && self.staying.keys().all(|name| entry.wants(name))
-            && entry.nodes.iter().any(|name| self.staying.contains_key(name))
+            && entry
+                .nodes
+                .iter()
+                .any(|name| self.staying.contains_key(name))
         {
             self.start(entry, &from, "");
         }
@@ -152,12 +201,18 @@ impl<'a> Round<'a> {
 
     /// Starts the move that narrows the widest gap between two nodes. Returns whether there was one.
     fn even_out(&mut self, shards: &mut [&mut ShardEntry]) -> bool {
-        let loads =
-            || self.staying.keys().filter(|name| self.view.node(name).is_up).map(|name| self.load(name));
+        let loads = || {
+            self.staying
+                .keys()
+                .filter(|name| self.view.node(name).is_up)
+                .map(|name| self.load(name))
+        };
         let least = loads().min().unwrap_or(0);
         let most = loads().max().unwrap_or(0);
-        let steady =
-            shards.iter().enumerate().filter(|(_, entry)| most > least + WEIGHT && self.is_steady(entry));
+        let steady = shards
+            .iter()
+            .enumerate()
+            .filter(|(_, entry)| most > least + WEIGHT && self.is_steady(entry));
         let sources = steady.flat_map(|(at, entry)| entry.nodes.iter().map(move |from| (at, from)));
         // Moving a follower interrupts no client.
         let rank = |(at, from): (usize, &String)| {
@@ -169,29 +224,49 @@ impl<'a> Round<'a> {
                 from.clone(),
             )
         };
-        let mut sources: Vec<_> = sources.map(rank).filter(|(load, ..)| *load > least + WEIGHT).collect();
+        let mut sources: Vec<_> = sources
+            .map(rank)
+            .filter(|(load, ..)| *load > least + WEIGHT)
+            .collect();
         sources.sort_unstable();
         let mut best: Option<(usize, bool, bool, usize, String, String)> = None;
         for (load, is_idle, is_follower, at, from) in sources.into_iter().rev() {
-            if best.as_ref().is_some_and(|(gap, was_idle, ..)| (*gap, *was_idle) >= (load - least, is_idle)) {
+            if best
+                .as_ref()
+                .is_some_and(|(gap, was_idle, ..)| (*gap, *was_idle) >= (load - least, is_idle))
+            {
                 break;
             }
             let entry = &*shards[at];
-            let Some(to) = self.targets(entry, &from).into_iter().next() else { continue };
+            let Some(to) = self.targets(entry, &from).into_iter().next() else {
+                continue;
+            };
             let gap = load.saturating_sub(self.load(&to));
             if gap > WEIGHT && self.excess(entry, &from, &to) <= self.excess(entry, "", "") {
-                best = best.max(Some((gap, is_idle && !self.busy.contains(&to), is_follower, at, from, to)));
+                best = best.max(Some((
+                    gap,
+                    is_idle && !self.busy.contains(&to),
+                    is_follower,
+                    at,
+                    from,
+                    to,
+                )));
             }
         }
         // Waiting for the best move avoids moving a replica twice.
-        let Some((_, true, _, at, from, to)) = best else { return false };
+        let Some((_, true, _, at, from, to)) = best else {
+            return false;
+        };
         self.start(shards[at], &from, &to);
         true
     }
 
     /// The best node to take the place of `from`, unless it is busy.
     fn best_target(&self, entry: &ShardEntry, from: &str) -> Option<String> {
-        self.targets(entry, from).into_iter().next().filter(|to| !self.busy.contains(to))
+        self.targets(entry, from)
+            .into_iter()
+            .next()
+            .filter(|to| !self.busy.contains(to))
     }
 
     /// The nodes that could take the place of `from`, best first.
@@ -203,7 +278,13 @@ impl<'a> Round<'a> {
                 && self.view.has_space(name, entry.id)
         };
         let mut found: Vec<String> = self.staying.keys().filter(fits).cloned().collect();
-        found.sort_by_cached_key(|to| (self.excess(entry, from, to), self.load(to), self.busy.contains(to)));
+        found.sort_by_cached_key(|to| {
+            (
+                self.excess(entry, from, to),
+                self.load(to),
+                self.busy.contains(to),
+            )
+        });
         found
     }
 
@@ -212,13 +293,21 @@ impl<'a> Round<'a> {
         if self.zones.is_empty() {
             return 0;
         }
-        let names = entry.nodes.iter().map(String::as_str).filter(|name| *name != from).chain([to]);
+        let names = entry
+            .nodes
+            .iter()
+            .map(String::as_str)
+            .filter(|name| *name != from)
+            .chain([to]);
         let mut zones = BTreeMap::<&str, usize>::new();
         for zone in names.filter_map(|name| self.zones.get(name)) {
             *zones.entry(zone).or_default() += 1;
         }
         let minority = (self.view.replicas.min(self.staying.len()) - 1) / 2;
-        zones.values().map(|count| count.saturating_sub(minority)).sum()
+        zones
+            .values()
+            .map(|count| count.saturating_sub(minority))
+            .sum()
     }
 
     /// Whether a shard may be moved for the sake of balance. A restart therefore moves nothing, and a shard
@@ -235,9 +324,23 @@ impl<'a> Round<'a> {
 
     fn start(&mut self, entry: &mut ShardEntry, from: &str, to: &str) {
         replace(entry, from, to);
-        self.loads.entry(from.into()).and_modify(|load| *load -= WEIGHT);
-        self.loads.entry(to.into()).and_modify(|load| *load += WEIGHT);
-        self.busy.extend([from, to].into_iter().filter(|name| self.view.node(name).is_up).map(String::from));
-        self.started.push(Move { shard: entry.id, from: from.into(), to: to.into(), is_leadership: false });
+        self.loads
+            .entry(from.into())
+            .and_modify(|load| *load -= WEIGHT);
+        self.loads
+            .entry(to.into())
+            .and_modify(|load| *load += WEIGHT);
+        self.busy.extend(
+            [from, to]
+                .into_iter()
+                .filter(|name| self.view.node(name).is_up)
+                .map(String::from),
+        );
+        self.started.push(Move {
+            shard: entry.id,
+            from: from.into(),
+            to: to.into(),
+            is_leadership: false,
+        });
     }
 }

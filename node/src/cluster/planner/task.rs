@@ -37,7 +37,12 @@ struct Planner {
 
 /// Plans whenever this node leads shard 0.
 pub async fn keep_planning(directory: Directory, first: Shard) {
-    drop(directory.subscribe().wait_for(|known| known.revision > 0).await);
+    drop(
+        directory
+            .subscribe()
+            .wait_for(|known| known.revision > 0)
+            .await,
+    );
     let mut leadership = first.leadership.clone();
     while leadership.wait_for(|now| now.mine).await.is_ok() {
         let directory = directory.clone();
@@ -74,26 +79,42 @@ impl Planner {
         let first = self.first.clone();
         if read::catalogue_progress(&first.state().read())?.is_recovering {
             directory.collect_catalogues().await;
-            return if self.is_warm() { directory.finish_recovery(&first).await } else { Ok(()) };
+            return if self.is_warm() {
+                directory.finish_recovery(&first).await
+            } else {
+                Ok(())
+            };
         }
         // Most rounds change nothing, and need no barrier.
         let catalogue = directory.catalogue_with(&first);
         let mut layout = directory.described(&first, catalogue.layout.clone());
         self.advance(&mut layout);
         if layout != catalogue.layout {
-            for Move { shard, from, to, .. } in directory.edit(|layout| Ok(self.advance(layout))).await? {
+            for Move {
+                shard, from, to, ..
+            } in directory.edit(|layout| Ok(self.advance(layout))).await?
+            {
                 tracing::info!(shard, from, to, "moving a replica");
             }
             for entry in &layout.shards {
-                if catalogue.layout.shard(entry.id).is_some_and(|old| old.numbers_from < entry.numbers_from) {
+                if catalogue
+                    .layout
+                    .shard(entry.id)
+                    .is_some_and(|old| old.numbers_from < entry.numbers_from)
+                {
                     tracing::info!(shard = entry.id, "recorded a recovery in the catalogue");
                 }
             }
             self.changed_at = Instant::now();
         } else if self.is_warm() && self.changed_at.elapsed() >= SETTLE {
-            let steps = View::reported(&directory, &layout, Some(self.leads_since)).hand_overs(&layout);
-            join_all(steps.iter().map(|step| directory.ask_to_hand_over(step.shard, &step.from, &step.to)))
-                .await;
+            let steps =
+                View::reported(&directory, &layout, Some(self.leads_since)).hand_overs(&layout);
+            join_all(
+                steps
+                    .iter()
+                    .map(|step| directory.ask_to_hand_over(step.shard, &step.from, &step.to)),
+            )
+            .await;
             if !steps.is_empty() {
                 self.changed_at = Instant::now();
             }
@@ -117,11 +138,16 @@ impl Planner {
         let revision = layout.revision;
         for entry in &mut layout.shards {
             if entry.cluster_id.is_empty() || planted(Bug::ShardFoundedTwice) {
-                let founded =
-                    founded_replica(entry, &heard, self.directory.catalogue_with(&self.first).revision);
+                let founded = founded_replica(
+                    entry,
+                    &heard,
+                    self.directory.catalogue_with(&self.first).revision,
+                );
                 founded.inspect(|replica| entry.cluster_id.clone_from(&replica.cluster_id));
             }
-            let Some((_, report)) = leader_of(entry, &heard) else { continue };
+            let Some((_, report)) = leader_of(entry, &heard) else {
+                continue;
+            };
             if layout.version >= JOINS {
                 entry.numbers_from = report.numbers_from;
             }
@@ -131,12 +157,18 @@ impl Planner {
                 entry.to = String::new();
             }
         }
-        self.forming.retain(|id, _| layout.shard(*id).is_some_and(|entry| !entry.has_served()));
+        self.forming
+            .retain(|id, _| layout.shard(*id).is_some_and(|entry| !entry.has_served()));
         let is_warm = self.is_warm();
         let is_down = |name: &String| is_warm && !heard.get(name).is_some_and(Heard::is_up);
         layout.shards.retain(|entry| {
-            let mut is_in_time =
-                || self.forming.entry(entry.id).or_insert_with(Instant::now).elapsed() < FORM_WITHIN;
+            let mut is_in_time = || {
+                self.forming
+                    .entry(entry.id)
+                    .or_insert_with(Instant::now)
+                    .elapsed()
+                    < FORM_WITHIN
+            };
             entry.has_served() || is_in_time() && !entry.nodes.iter().any(is_down)
         });
         if !self.is_warm() {
@@ -149,7 +181,9 @@ impl Planner {
 impl View {
     /// What the nodes have reported, if this node leads shard 0.
     pub fn of_leader(directory: &Directory, layout: &Layout) -> Option<Self> {
-        directory.leading().map(|_| Self::reported(directory, layout, None))
+        directory
+            .leading()
+            .map(|_| Self::reported(directory, layout, None))
     }
 
     /// What the nodes have reported. Silence counts from `since`; without it no node is lost.
@@ -166,19 +200,43 @@ impl View {
             let silent_since = since.map(|since| last.map_or(since, |one| one.at.max(since)));
             NodeView {
                 is_up: up.is_some(),
-                is_lost: silent_since.is_some_and(|since| since.elapsed() >= settings.replace_after),
+                is_lost: silent_since
+                    .is_some_and(|since| since.elapsed() >= settings.replace_after),
                 can_lead: up.is_some_and(|report| report.can_lead),
                 free_bytes: up.map_or(0, |report| report.free_bytes),
             }
         };
         let shard = |entry: &ShardEntry| {
             let (leader, report) = leader_of(entry, &heard)?;
-            Some((entry.id, ShardView { leader: leader.clone(), bytes: report.bytes }))
+            Some((
+                entry.id,
+                ShardView {
+                    leader: leader.clone(),
+                    bytes: report.bytes,
+                },
+            ))
         };
-        let first = directory.me().ok().map(|me| (FIRST, ShardView { leader: me.name.clone(), bytes: 0 }));
+        let first = directory.me().ok().map(|me| {
+            (
+                FIRST,
+                ShardView {
+                    leader: me.name.clone(),
+                    bytes: 0,
+                },
+            )
+        });
         Self {
-            nodes: layout.nodes.iter().map(|entry| (entry.name.clone(), node(&entry.name))).collect(),
-            shards: layout.shards.iter().filter_map(shard).chain(first).collect(),
+            nodes: layout
+                .nodes
+                .iter()
+                .map(|entry| (entry.name.clone(), node(&entry.name)))
+                .collect(),
+            shards: layout
+                .shards
+                .iter()
+                .filter_map(shard)
+                .chain(first)
+                .collect(),
             replicas: settings.replicas,
         }
     }
@@ -191,12 +249,24 @@ fn leader_of<'a>(
     heard: &'a BTreeMap<String, Heard>,
 ) -> Option<(&'a String, &'a ReplicaReport)> {
     let up = heard.iter().filter(|(_, one)| one.is_up());
-    let replicas = up.flat_map(|(name, one)| one.report.replicas.iter().map(move |replica| (name, replica)));
-    let leading = replicas
-        .filter(|(_, it)| it.shard == entry.id && it.leads_in > 0 && it.cluster_id == entry.cluster_id);
+    let replicas = up.flat_map(|(name, one)| {
+        one.report
+            .replicas
+            .iter()
+            .map(move |replica| (name, replica))
+    });
+    let leading = replicas.filter(|(_, it)| {
+        it.shard == entry.id && it.leads_in > 0 && it.cluster_id == entry.cluster_id
+    });
     leading
         .filter(|(_, it)| it.numbers_from >= entry.numbers_from)
-        .max_by_key(|(_, it)| (it.numbers_from == entry.numbers_from, it.numbers_from, it.leads_in))
+        .max_by_key(|(_, it)| {
+            (
+                it.numbers_from == entry.numbers_from,
+                it.numbers_from,
+                it.leads_in,
+            )
+        })
 }
 
 /// The replica that a shard's founder reports. `revision` is the catalogue's.
@@ -205,7 +275,10 @@ fn founded_replica<'a>(
     heard: &'a BTreeMap<String, Heard>,
     revision: u64,
 ) -> Option<&'a ReplicaReport> {
-    let report = &heard.get(entry.nodes.first()?).filter(|one| one.is_up())?.report;
+    let report = &heard
+        .get(entry.nodes.first()?)
+        .filter(|one| one.is_up())?
+        .report;
     // An older report may be from before the node's restart, and name the group that was lost.
     if entry.was_lost && report.revision < revision {
         return None;
@@ -221,10 +294,28 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn report_from_before_a_refound_does_not_name_the_new_group() {
-        let entry = ShardEntry { id: 1, nodes: vec!["n1".into()], was_lost: true, ..ShardEntry::default() };
-        let replicas = vec![ReplicaReport { shard: 1, ..ReplicaReport::default() }];
-        let report = NodeReport { revision: 7, replicas, ..NodeReport::default() };
-        let heard = BTreeMap::from([("n1".to_owned(), Heard { report, at: Instant::now() })]);
+        let entry = ShardEntry {
+            id: 1,
+            nodes: vec!["n1".into()],
+            was_lost: true,
+            ..ShardEntry::default()
+        };
+        let replicas = vec![ReplicaReport {
+            shard: 1,
+            ..ReplicaReport::default()
+        }];
+        let report = NodeReport {
+            revision: 7,
+            replicas,
+            ..NodeReport::default()
+        };
+        let heard = BTreeMap::from([(
+            "n1".to_owned(),
+            Heard {
+                report,
+                at: Instant::now(),
+            },
+        )]);
         assert!(founded_replica(&entry, &heard, 8).is_none());
         assert!(founded_replica(&entry, &heard, 7).is_some());
     }

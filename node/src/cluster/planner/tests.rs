@@ -7,7 +7,12 @@ use quorate_machine::command::{Layout, NodeEntry, ShardEntry};
 
 use super::{Cause, Move, NodeView, ShardView, View};
 
-const WELL: NodeView = NodeView { is_up: true, is_lost: false, can_lead: true, free_bytes: 1 << 30 };
+const WELL: NodeView = NodeView {
+    is_up: true,
+    is_lost: false,
+    can_lead: true,
+    free_bytes: 1 << 30,
+};
 
 struct Cluster {
     layout: Layout,
@@ -16,12 +21,31 @@ struct Cluster {
 
 impl Cluster {
     fn new(nodes: usize, zones: usize, replicas: usize, shards: u32) -> Self {
-        let mut cluster = Self { layout: Layout::default(), view: View { replicas, ..View::default() } };
+        let mut cluster = Self {
+            layout: Layout::default(),
+            view: View {
+                replicas,
+                ..View::default()
+            },
+        };
         cluster.add_nodes(nodes, zones);
         for id in 1..=shards {
-            let Some(nodes) = cluster.view.place(&cluster.layout) else { break };
-            cluster.view.shards.insert(id, ShardView { leader: nodes[0].clone(), bytes: 1 << 20 });
-            cluster.layout.shards.push(ShardEntry { id, is_active: true, nodes, ..ShardEntry::default() });
+            let Some(nodes) = cluster.view.place(&cluster.layout) else {
+                break;
+            };
+            cluster.view.shards.insert(
+                id,
+                ShardView {
+                    leader: nodes[0].clone(),
+                    bytes: 1 << 20,
+                },
+            );
+            cluster.layout.shards.push(ShardEntry {
+                id,
+                is_active: true,
+                nodes,
+                ..ShardEntry::default()
+            });
         }
         cluster
     }
@@ -29,9 +53,18 @@ impl Cluster {
     fn add_nodes(&mut self, count: usize, zones: usize) {
         for nth in (self.layout.nodes.len()..).take(count) {
             let name = format!("n{nth:02}");
-            let zone = if zones == 0 { String::new() } else { format!("z{}", nth % zones) };
+            let zone = if zones == 0 {
+                String::new()
+            } else {
+                format!("z{}", nth % zones)
+            };
             self.view.nodes.insert(name.clone(), WELL);
-            self.layout.put_node(NodeEntry { name, zone, is_data_node: nth >= 3, ..NodeEntry::default() });
+            self.layout.put_node(NodeEntry {
+                name,
+                zone,
+                is_data_node: nth >= 3,
+                ..NodeEntry::default()
+            });
         }
     }
 
@@ -44,17 +77,30 @@ impl Cluster {
         let mut all = Vec::new();
         for _ in 0..2000 {
             let moves = self.view.start_moves(&mut self.layout);
-            let mut involved: Vec<_> = moves.iter().flat_map(|step| [&step.from, &step.to]).collect();
+            let mut involved: Vec<_> = moves
+                .iter()
+                .flat_map(|step| [&step.from, &step.to])
+                .collect();
             involved.retain(|name| self.view.node(name).is_up);
             assert!(
-                involved.iter().all(|name| involved.iter().filter(|it| *it == name).count() == 1),
+                involved
+                    .iter()
+                    .all(|name| involved.iter().filter(|it| *it == name).count() == 1),
                 "{moves:?}"
             );
-            self.layout.shards.iter_mut().for_each(|entry| self.view.complete(entry));
+            self.layout
+                .shards
+                .iter_mut()
+                .for_each(|entry| self.view.complete(entry));
             let steps = self.view.hand_overs(&self.layout);
             for step in &steps {
                 assert!(self.layout.shard(step.shard).unwrap().wants(&step.to));
-                self.view.shards.get_mut(&step.shard).unwrap().leader.clone_from(&step.to);
+                self.view
+                    .shards
+                    .get_mut(&step.shard)
+                    .unwrap()
+                    .leader
+                    .clone_from(&step.to);
             }
             if moves.is_empty() && steps.is_empty() {
                 return all;
@@ -65,16 +111,27 @@ impl Cluster {
     }
 
     fn replicas_of(&self, name: &str) -> usize {
-        self.layout.shards.iter().filter(|entry| entry.wants(name)).count()
+        self.layout
+            .shards
+            .iter()
+            .filter(|entry| entry.wants(name))
+            .count()
     }
 
     fn leaders_of(&self, name: &str) -> usize {
-        self.view.shards.values().filter(|shard| shard.leader == name).count()
+        self.view
+            .shards
+            .values()
+            .filter(|shard| shard.leader == name)
+            .count()
     }
 
     fn spread(&self, count: impl Fn(&Self, &str) -> usize) -> usize {
-        let staying =
-            self.layout.nodes.iter().filter(|node| !node.is_leaving && self.view.node(&node.name).is_up);
+        let staying = self
+            .layout
+            .nodes
+            .iter()
+            .filter(|node| !node.is_leaving && self.view.node(&node.name).is_up);
         let counts: Vec<_> = staying.map(|node| count(self, &node.name)).collect();
         counts.iter().max().unwrap() - counts.iter().min().unwrap()
     }
@@ -86,22 +143,41 @@ fn growing_from_three_to_six_nodes_and_back_moves_each_replica_once() {
     assert_eq!(cluster.settle(), []);
     cluster.add_nodes(3, 0);
     let planned = cluster.view.clone().plan(cluster.layout.clone());
-    assert_eq!(planned.iter().filter(|step| !step.is_leadership).count(), 18);
+    assert_eq!(
+        planned.iter().filter(|step| !step.is_leadership).count(),
+        18
+    );
     assert_eq!(cluster.settle().len(), 18);
-    assert_eq!((cluster.spread(Cluster::replicas_of), cluster.spread(Cluster::leaders_of)), (0, 0));
-    cluster.layout.nodes[3..].iter_mut().for_each(|node| node.is_leaving = true);
+    assert_eq!(
+        (
+            cluster.spread(Cluster::replicas_of),
+            cluster.spread(Cluster::leaders_of)
+        ),
+        (0, 0)
+    );
+    cluster.layout.nodes[3..]
+        .iter_mut()
+        .for_each(|node| node.is_leaving = true);
     assert_eq!(cluster.settle().len(), 18);
-    assert_eq!(["n00", "n03"].map(|name| cluster.replicas_of(name)), [12, 0]);
+    assert_eq!(
+        ["n00", "n03"].map(|name| cluster.replicas_of(name)),
+        [12, 0]
+    );
 }
 
 #[test]
 fn no_zone_gets_a_majority_while_half_of_the_nodes_leave() {
     let mut cluster = Cluster::new(6, 3, 3, 12);
-    cluster.layout.nodes[3..].iter_mut().for_each(|node| node.is_leaving = true);
+    cluster.layout.nodes[3..]
+        .iter_mut()
+        .for_each(|node| node.is_leaving = true);
     let zone = |name: &String| cluster.layout.node(name).unwrap().zone.clone();
     let planned = cluster.view.clone().plan(cluster.layout.clone());
     let moves: Vec<_> = planned.iter().filter(|step| !step.is_leadership).collect();
-    assert!(moves.len() == 18 && moves.iter().all(|step| zone(&step.from) == zone(&step.to)), "{moves:?}");
+    assert!(
+        moves.len() == 18 && moves.iter().all(|step| zone(&step.from) == zone(&step.to)),
+        "{moves:?}"
+    );
 }
 
 #[test]
@@ -110,20 +186,42 @@ fn unresponsive_node_keeps_its_replicas_until_it_is_declared_lost() {
     cluster.settle();
     cluster.set("n04", NodeView::default());
     assert_eq!(cluster.settle(), []);
-    cluster.set("n04", NodeView { is_lost: true, ..NodeView::default() });
+    cluster.set(
+        "n04",
+        NodeView {
+            is_lost: true,
+            ..NodeView::default()
+        },
+    );
     cluster.layout.is_paused = true;
-    assert_eq!(cluster.settle().len(), 6, "repair goes on while balancing is paused");
+    assert_eq!(
+        cluster.settle().len(),
+        6,
+        "repair goes on while balancing is paused"
+    );
     assert_eq!(cluster.replicas_of("n04"), 0);
 }
 
 #[test]
 fn replica_count_shrinks_for_a_leaving_node_but_not_a_lost_one_if_there_is_no_spare() {
     let mut cluster = Cluster::new(3, 0, 3, 2);
-    cluster.set("n02", NodeView { is_lost: true, ..NodeView::default() });
+    cluster.set(
+        "n02",
+        NodeView {
+            is_lost: true,
+            ..NodeView::default()
+        },
+    );
     assert_eq!(cluster.settle(), []);
     cluster.layout.nodes[2].is_leaving = true;
     cluster.settle();
-    assert!(cluster.layout.shards.iter().all(|entry| entry.nodes.len() == 2));
+    assert!(
+        cluster
+            .layout
+            .shards
+            .iter()
+            .all(|entry| entry.nodes.len() == 2)
+    );
     cluster.add_nodes(1, 0);
     cluster.settle();
     assert_eq!(cluster.replicas_of("n03"), 2);
@@ -133,8 +231,16 @@ fn replica_count_shrinks_for_a_leaving_node_but_not_a_lost_one_if_there_is_no_sp
 fn replica_move_is_reversed_if_its_target_node_is_lost() {
     let mut cluster = Cluster::new(3, 0, 3, 3);
     cluster.add_nodes(1, 0);
-    let [first] = &cluster.view.start_moves(&mut cluster.layout)[..] else { panic!("one move per node") };
-    cluster.set("n03", NodeView { is_lost: true, ..NodeView::default() });
+    let [first] = &cluster.view.start_moves(&mut cluster.layout)[..] else {
+        panic!("one move per node")
+    };
+    cluster.set(
+        "n03",
+        NodeView {
+            is_lost: true,
+            ..NodeView::default()
+        },
+    );
     cluster.view.start_moves(&mut cluster.layout);
     let entry = cluster.layout.shard(first.shard).unwrap();
     assert_eq!((entry.from.as_str(), &entry.to), ("n03", &first.from));
@@ -144,10 +250,25 @@ fn replica_move_is_reversed_if_its_target_node_is_lost() {
 fn full_node_gets_no_replicas_and_drained_node_leads_no_shards() {
     let mut cluster = Cluster::new(3, 0, 3, 9);
     cluster.add_nodes(2, 0);
-    cluster.set("n03", NodeView { free_bytes: 1 << 20, ..WELL });
-    cluster.set("n04", NodeView { can_lead: false, ..WELL });
+    cluster.set(
+        "n03",
+        NodeView {
+            free_bytes: 1 << 20,
+            ..WELL
+        },
+    );
+    cluster.set(
+        "n04",
+        NodeView {
+            can_lead: false,
+            ..WELL
+        },
+    );
     cluster.settle();
-    assert_eq!((cluster.replicas_of("n03"), cluster.leaders_of("n04")), (0, 0));
+    assert_eq!(
+        (cluster.replicas_of("n03"), cluster.leaders_of("n04")),
+        (0, 0)
+    );
     assert!(cluster.replicas_of("n04") >= 6);
 }
 
@@ -192,7 +313,10 @@ fn under_replicated_shard_gains_replicas_before_any_is_moved_for_balance() {
         let mut sizes = vec![1; shards as usize + 1];
         for step in cluster.settle() {
             let size = &mut sizes[step.shard as usize];
-            assert!(step.from.is_empty() || *size == 3, "{step:?} with {size} replicas");
+            assert!(
+                step.from.is_empty() || *size == 3,
+                "{step:?} with {size} replicas"
+            );
             *size += usize::from(step.from.is_empty());
         }
     }
@@ -201,14 +325,26 @@ fn under_replicated_shard_gains_replicas_before_any_is_moved_for_balance() {
 #[test]
 fn a_replica_that_cannot_move_has_a_cause() {
     let causes = |cluster: &Cluster| {
-        Vec::from_iter(cluster.view.blocked(&cluster.layout).into_values().map(|it| it.cause))
+        Vec::from_iter(
+            cluster
+                .view
+                .blocked(&cluster.layout)
+                .into_values()
+                .map(|it| it.cause),
+        )
     };
     let mut cluster = Cluster::new(3, 0, 3, 1);
     cluster.add_nodes(1, 0);
     cluster.layout.is_paused = true;
     cluster.layout.nodes[2].is_leaving = true;
     assert_eq!(causes(&cluster), []);
-    cluster.set("n03", NodeView { free_bytes: 1, ..WELL });
+    cluster.set(
+        "n03",
+        NodeView {
+            free_bytes: 1,
+            ..WELL
+        },
+    );
     assert_eq!(causes(&cluster), [Cause::NoSpace]);
     cluster.set("n03", NodeView::default());
     assert_eq!(causes(&cluster), [Cause::Unreachable]);
@@ -217,7 +353,11 @@ fn a_replica_that_cannot_move_has_a_cause() {
     cluster.view.start_moves(&mut cluster.layout);
     assert_eq!(causes(&cluster), []);
     cluster.set("n03", NodeView::default());
-    assert_eq!(causes(&cluster), [Cause::Unreachable], "the target has failed");
+    assert_eq!(
+        causes(&cluster),
+        [Cause::Unreachable],
+        "the target has failed"
+    );
     cluster.view.shards.clear();
     assert_eq!(causes(&cluster), [Cause::NoLeader]);
 }

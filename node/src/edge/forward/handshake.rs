@@ -50,7 +50,9 @@ pub(super) async fn request(
     io.flush().await?;
     match io.read_u8().await? {
         CONFIRMED => Ok(()),
-        _ => Err(io::Error::other("its release does not accept forwarded requests")),
+        _ => Err(io::Error::other(
+            "its release does not accept forwarded requests",
+        )),
     }
 }
 
@@ -72,7 +74,10 @@ pub fn split(
             if io.peek().await.ok()? != MAGIC[0][0] {
                 return Some(io);
             }
-            match tokio::time::timeout(TIMEOUT, accept(io, me, &clients)).await.ok()? {
+            match tokio::time::timeout(TIMEOUT, accept(io, me, &clients))
+                .await
+                .ok()?
+            {
                 Ok((protocol, io)) => drop(to_clients[protocol].send(io).await),
                 Err(error) => tracing::debug!("rejected a forwarded connection: {error}"),
             }
@@ -80,27 +85,40 @@ pub fn split(
         }
     };
     // The slots bound them. A lower bound here could keep a new connection from evicting a silent one.
-    let of_raft = incoming.map(sort).buffer_unordered(usize::MAX).filter_map(std::future::ready);
+    let of_raft = incoming
+        .map(sort)
+        .buffer_unordered(usize::MAX)
+        .filter_map(std::future::ready);
     (of_raft, [grpc, http].map(ReceiverStream::new))
 }
 
-async fn accept(mut io: Guarded, me: Option<MemberId>, clients: &Slots) -> io::Result<(usize, Guarded)> {
+async fn accept(
+    mut io: Guarded,
+    me: Option<MemberId>,
+    clients: &Slots,
+) -> io::Result<(usize, Guarded)> {
     let (protocol, leader, user) = read(&mut io).await?;
     if Some(leader) != me {
         return Err(io::Error::other("it is meant for another node or cluster"));
     }
     // Only TLS proves that the sender is a member, and without TLS no client has a certificate.
     if user.is_some() && !io.is_encrypted() {
-        return Err(io::Error::other("it names a user, but the peer port has no TLS"));
+        return Err(io::Error::other(
+            "it names a user, but the peer port has no TLS",
+        ));
     }
-    let slot = clients.take().ok_or_else(|| io::Error::other("connection limit reached"))?;
+    let slot = clients
+        .take()
+        .ok_or_else(|| io::Error::other("connection limit reached"))?;
     let mut io = io.into_forwarded(slot, user, HTTP2_PREFACE_BYTES);
     io.write_all(&[CONFIRMED]).await?;
     io.flush().await?;
     Ok((protocol, io))
 }
 
-async fn read(io: &mut (impl AsyncRead + Unpin)) -> io::Result<(usize, MemberId, Option<Arc<str>>)> {
+async fn read(
+    io: &mut (impl AsyncRead + Unpin),
+) -> io::Result<(usize, MemberId, Option<Arc<str>>)> {
     let mut magic = [0; 4];
     let mut cluster_id = [0; 16];
     io.read_exact(&mut magic).await?;
@@ -111,14 +129,24 @@ async fn read(io: &mut (impl AsyncRead + Unpin)) -> io::Result<(usize, MemberId,
     let mut user = vec![0; io.read_u16().await?.into()];
     io.read_exact(&mut user).await?;
     let user = String::from_utf8(user).map_err(io::Error::other)?;
-    Ok((protocol, MemberId { cluster_id, node_id }, (!user.is_empty()).then(|| user.into())))
+    Ok((
+        protocol,
+        MemberId {
+            cluster_id,
+            node_id,
+        },
+        (!user.is_empty()).then(|| user.into()),
+    ))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const ME: MemberId = MemberId { cluster_id: [7; 16], node_id: 2 };
+    const ME: MemberId = MemberId {
+        cluster_id: [7; 16],
+        node_id: 2,
+    };
 
     /// Whether both sides agree on a connection.
     async fn is_accepted(leader: MemberId, user: Option<&str>, clients: &Slots) -> bool {
@@ -139,7 +167,17 @@ mod tests {
         let clients = Slots::new("clients", 1);
         assert!(is_accepted(ME, None, &clients).await);
         assert!(!is_accepted(MemberId { node_id: 3, ..ME }, None, &clients).await);
-        assert!(!is_accepted(MemberId { cluster_id: [8; 16], ..ME }, None, &clients).await);
+        assert!(
+            !is_accepted(
+                MemberId {
+                    cluster_id: [8; 16],
+                    ..ME
+                },
+                None,
+                &clients
+            )
+            .await
+        );
     }
 
     #[tokio::test]

@@ -49,7 +49,9 @@ pub(super) struct Link {
 
 /// A forwarded request lost its connection to the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the outcome is unknown: this node forwarded the request and lost the connection to the leader")]
+#[error(
+    "the outcome is unknown: this node forwarded the request and lost the connection to the leader"
+)]
 pub struct Lost;
 
 impl Describe for Lost {
@@ -68,7 +70,9 @@ impl Upstream {
     ) -> io::Result<Link> {
         let of_shard = self.0.lock().entry(shard).or_default().clone();
         let mut current = of_shard.lock().await;
-        *current = current.take().filter(|link| link.leader == leader && !link.sender.is_closed());
+        *current = current
+            .take()
+            .filter(|link| link.leader == leader && !link.sender.is_closed());
         match &*current {
             Some(link) => Ok(link.clone()),
             None => Ok(current.insert(Box::pin(connect).await?).clone()),
@@ -90,15 +94,31 @@ impl Link {
             .map_err(io::Error::other)?;
         // It ends when the sender and all calls are gone. Its errors reach the calls.
         tokio::spawn(connection);
-        Ok(Self { leader, sender, slot })
+        Ok(Self {
+            leader,
+            sender,
+            slot,
+        })
     }
 
     /// Sends a request. `stopping` holds back the rest of its body, and ends the response a little later.
-    pub(super) async fn send(mut self, mut request: Request<Body>, stopping: CancellationToken) -> Forwarded {
+    pub(super) async fn send(
+        mut self,
+        mut request: Request<Body>,
+        stopping: CancellationToken,
+    ) -> Forwarded {
         let call = self.slot.call();
         // HTTP/2 requires a scheme and an authority, which the client's request may lack.
-        let path = request.uri().path_and_query().map_or("/", |path| path.as_str());
-        match Uri::builder().scheme("http").authority("leader").path_and_query(path).build() {
+        let path = request
+            .uri()
+            .path_and_query()
+            .map_or("/", |path| path.as_str());
+        match Uri::builder()
+            .scheme("http")
+            .authority("leader")
+            .path_and_query(path)
+            .build()
+        {
             Ok(uri) => *request.uri_mut() = uri,
             Err(_) => return Forwarded::Kept(request),
         }
@@ -113,7 +133,9 @@ impl Link {
                 stopping: Box::pin(stopping),
                 _call: call,
             })),
-            Err(mut error) => error.take_message().map_or(Forwarded::Lost(Lost), Forwarded::Kept),
+            Err(mut error) => error
+                .take_message()
+                .map_or(Forwarded::Lost(Lost), Forwarded::Kept),
         }
     }
 }
@@ -129,7 +151,11 @@ impl http_body::Body for UntilStopping {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
-        if self.1.is_cancelled() { Poll::Pending } else { Pin::new(&mut self.0).poll_frame(cx) }
+        if self.1.is_cancelled() {
+            Poll::Pending
+        } else {
+            Pin::new(&mut self.0).poll_frame(cx)
+        }
     }
 
     fn is_end_stream(&self) -> bool {

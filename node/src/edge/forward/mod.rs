@@ -67,7 +67,15 @@ impl Forwarder {
     /// `peers` reaches other members. Each connection to the leader takes one of the clients' `slots`.
     pub fn new(service: Service, peers: Arc<dyn Transport>, slots: Slots) -> Self {
         let handshakes = Semaphore::new(HANDSHAKES_MAX);
-        Self(Arc::new(Shared { service, peers, slots, handshakes }), Protocol::Grpc)
+        Self(
+            Arc::new(Shared {
+                service,
+                peers,
+                slots,
+                handshakes,
+            }),
+            Protocol::Grpc,
+        )
     }
 
     /// A forwarder for the HTTP API that shares this one's limits.
@@ -100,28 +108,54 @@ impl Forwarder {
         // Two nodes that take each other for the leader must not form a loop. So there is one hop, and a
         // second only after a guess by a node without a replica.
         let was_guessed = request.headers_mut().remove(GUESSED_HEADER).is_some();
-        let connection =
-            request.extensions().get::<Connection>().filter(|it| !it.is_forwarded || was_guessed);
-        let Some(connection) = connection.cloned() else { return Forwarded::Kept(request) };
-        let link = tokio::time::timeout(CONNECT_TIMEOUT, self.link(&connection, shard, only_to)).await;
-        let Ok(Some(link)) = link else { return Forwarded::Kept(request) };
+        let connection = request
+            .extensions()
+            .get::<Connection>()
+            .filter(|it| !it.is_forwarded || was_guessed);
+        let Some(connection) = connection.cloned() else {
+            return Forwarded::Kept(request);
+        };
+        let link =
+            tokio::time::timeout(CONNECT_TIMEOUT, self.link(&connection, shard, only_to)).await;
+        let Ok(Some(link)) = link else {
+            return Forwarded::Kept(request);
+        };
         if !connection.is_forwarded && !self.has_replica(shard) {
-            request.headers_mut().insert(GUESSED_HEADER, HeaderValue::from_static("true"));
+            request
+                .headers_mut()
+                .insert(GUESSED_HEADER, HeaderValue::from_static("true"));
         }
         self.0.service.meters().forwarded_call();
         link.send(request, self.0.service.until_stopping()).await
     }
 
-    async fn link(&self, connection: &Connection, shard: u32, only_to: Option<String>) -> Option<Link> {
-        let is_wanted = |leader: &Host| only_to.as_ref().is_none_or(|addr| *addr == leader.client_addr);
+    async fn link(
+        &self,
+        connection: &Connection,
+        shard: u32,
+        only_to: Option<String>,
+    ) -> Option<Link> {
+        let is_wanted = |leader: &Host| {
+            only_to
+                .as_ref()
+                .is_none_or(|addr| *addr == leader.client_addr)
+        };
         loop {
             let leader = self.0.service.other_leader(shard).await.filter(is_wanted)?;
-            let id = MemberId { node_id: leader.id, ..self.0.service.member_id()? };
+            let id = MemberId {
+                node_id: leader.id,
+                ..self.0.service.member_id()?
+            };
             let connected = async {
-                let link =
-                    connection.upstream.link_to(shard, id, self.connect(connection, &leader, id)).await;
+                let link = connection
+                    .upstream
+                    .link_to(shard, id, self.connect(connection, &leader, id))
+                    .await;
                 if let Err(error) = &link {
-                    tracing::debug!("cannot forward to the leader at {}: {error}", leader.peer_addr);
+                    tracing::debug!(
+                        "cannot forward to the leader at {}: {error}",
+                        leader.peer_addr
+                    );
                     tokio::time::sleep(SUCCESSOR_WAIT).await;
                 }
                 link.ok()
@@ -134,9 +168,23 @@ impl Forwarder {
         }
     }
 
-    async fn connect(&self, connection: &Connection, leader: &Host, id: MemberId) -> std::io::Result<Link> {
-        let _permit = self.0.handshakes.acquire().await.map_err(std::io::Error::other)?;
-        let slot = self.0.slots.take().ok_or_else(|| std::io::Error::other("connection limit reached"))?;
+    async fn connect(
+        &self,
+        connection: &Connection,
+        leader: &Host,
+        id: MemberId,
+    ) -> std::io::Result<Link> {
+        let _permit = self
+            .0
+            .handshakes
+            .acquire()
+            .await
+            .map_err(std::io::Error::other)?;
+        let slot = self
+            .0
+            .slots
+            .take()
+            .ok_or_else(|| std::io::Error::other("connection limit reached"))?;
         // A slot without a call counts as idle, and could be evicted during the handshake.
         let _call = slot.call();
         let mut io = self.0.peers.connect(leader.peer_addr.clone()).await?;

@@ -30,8 +30,16 @@ impl Cluster for Api {
         request: Request<v1::MembersRequest>,
     ) -> Result<Response<v1::MembersResponse>, Status> {
         let who = credentials(&request);
-        let context = self.0.admit_poll(&who.credentials, Target::Node).await.map_err(Failure::from)?;
-        let found = self.0.members(&context, who.shard.unwrap_or(FIRST)).await.map_err(Failure::from)?;
+        let context = self
+            .0
+            .admit_poll(&who.credentials, Target::Node)
+            .await
+            .map_err(Failure::from)?;
+        let found = self
+            .0
+            .members(&context, who.shard.unwrap_or(FIRST))
+            .await
+            .map_err(Failure::from)?;
         let members = found.membership.members.iter().map(|member| v1::Member {
             id: member.id,
             name: member.peer.name.clone(),
@@ -57,13 +65,17 @@ impl Cluster for Api {
         let context = self.admit_to_node(&who).await?;
         let accounts = self.0.accounts(&context).await.map_err(Failure::from)?;
         let layout = self.0.directory().layout();
-        let mut replicas: Vec<_> =
-            accounts.iter().flat_map(|node| replicas_out(node, &accounts, &layout)).collect();
+        let mut replicas: Vec<_> = accounts
+            .iter()
+            .flat_map(|node| replicas_out(node, &accounts, &layout))
+            .collect();
         // A client that does not know of shards would take their replicas for more members.
         replicas.retain(|replica| replica.shard == FIRST || who.shard.is_some());
         // A replica that has moved away is deleted a moment later.
         replicas.retain(|it| {
-            layout.shard(it.shard).is_none_or(|entry| entry.uses(&it.name) || entry.is_moving())
+            layout
+                .shard(it.shard)
+                .is_none_or(|entry| entry.uses(&it.name) || entry.is_moving())
         });
         replicas.sort_by_key(|replica| replica.shard);
         self.long(&context, v1::StatusResponse { replicas })
@@ -75,16 +87,29 @@ impl Cluster for Api {
     ) -> Result<Response<v1::TransferLeaderResponse>, Status> {
         let who = credentials(&request);
         let context = self.admit_to_shard(&who).await?;
-        let v1::TransferLeaderRequest { name: to, instead_of } = request.into_inner();
-        let name = self.0.transfer_leader(&context, &to, &instead_of).await.map_err(Failure::from)?;
+        let v1::TransferLeaderRequest {
+            name: to,
+            instead_of,
+        } = request.into_inner();
+        let name = self
+            .0
+            .transfer_leader(&context, &to, &instead_of)
+            .await
+            .map_err(Failure::from)?;
         Ok(Response::new(v1::TransferLeaderResponse { name }))
     }
 
-    async fn drain(&self, request: Request<v1::DrainRequest>) -> Result<Response<v1::DrainResponse>, Status> {
+    async fn drain(
+        &self,
+        request: Request<v1::DrainRequest>,
+    ) -> Result<Response<v1::DrainResponse>, Status> {
         let who = credentials(&request);
         let context = self.admit_to_node(&who).await?;
         let v1::DrainRequest { name, drained } = request.into_inner();
-        self.0.drain(&context, &name, drained).await.map_err(Failure::from)?;
+        self.0
+            .drain(&context, &name, drained)
+            .await
+            .map_err(Failure::from)?;
         Ok(Response::new(v1::DrainResponse {}))
     }
 
@@ -95,7 +120,10 @@ impl Cluster for Api {
         let who = credentials(&request);
         let context = self.admit(&who, String::new()).await?;
         let v1::RemoveMemberRequest { name } = request.into_inner();
-        self.0.remove_member(&context, name).await.map_err(Failure::from)?;
+        self.0
+            .remove_member(&context, name)
+            .await
+            .map_err(Failure::from)?;
         Ok(Response::new(v1::RemoveMemberResponse {}))
     }
 
@@ -109,7 +137,10 @@ impl Cluster for Api {
         let member_id = self.0.replica_id(&context).map_err(Failure::from)?;
         let v1::RecoverRequest { name } = request.into_inner();
         if !name.is_empty() {
-            self.0.recover(&context, &name).await.map_err(Failure::from)?;
+            self.0
+                .recover(&context, &name)
+                .await
+                .map_err(Failure::from)?;
         }
         let members = survivors.into_iter().map(survivor_out).collect();
         self.long(&context, v1::RecoverResponse { members, member_id })
@@ -125,8 +156,16 @@ impl Cluster for Api {
             return Err(Failure::from(Unavailable::ClientTooOld(FIRST)).into());
         }
         let v1::BackupRequest { bytes_per_second } = request.into_inner();
-        let pieces = self.0.backup(&context, bytes_per_second).await.map_err(Failure::from)?;
-        let answers = pieces.map(|data| Ok(v1::BackupResponse { data: data.map_err(Failure::from)? }));
+        let pieces = self
+            .0
+            .backup(&context, bytes_per_second)
+            .await
+            .map_err(Failure::from)?;
+        let answers = pieces.map(|data| {
+            Ok(v1::BackupResponse {
+                data: data.map_err(Failure::from)?,
+            })
+        });
         Ok(Response::new(Box::pin(answers)))
     }
 
@@ -136,17 +175,44 @@ impl Cluster for Api {
     ) -> Result<Response<v1::CompactResponse>, Status> {
         let context = self.admit_to_shard(&credentials(&request)).await?;
         let v1::CompactRequest { name, id } = request.into_inner();
-        let upkeep = Upkeep { id, work: Work::Compact };
-        let so_far = self.0.upkeep(&context, &name, upkeep).await.map_err(Failure::from)?;
-        Ok(Response::new(v1::CompactResponse { done: so_far.done, freed_bytes: so_far.bytes }))
+        let upkeep = Upkeep {
+            id,
+            work: Work::Compact,
+        };
+        let so_far = self
+            .0
+            .upkeep(&context, &name, upkeep)
+            .await
+            .map_err(Failure::from)?;
+        Ok(Response::new(v1::CompactResponse {
+            done: so_far.done,
+            freed_bytes: so_far.bytes,
+        }))
     }
 
-    async fn scrub(&self, request: Request<v1::ScrubRequest>) -> Result<Response<v1::ScrubResponse>, Status> {
+    async fn scrub(
+        &self,
+        request: Request<v1::ScrubRequest>,
+    ) -> Result<Response<v1::ScrubResponse>, Status> {
         let context = self.admit_to_shard(&credentials(&request)).await?;
-        let v1::ScrubRequest { name, id, bytes_per_second } = request.into_inner();
-        let upkeep = Upkeep { id, work: Work::Scrub { bytes_per_second } };
-        let so_far = self.0.upkeep(&context, &name, upkeep).await.map_err(Failure::from)?;
-        Ok(Response::new(v1::ScrubResponse { done: so_far.done, checked_bytes: so_far.bytes }))
+        let v1::ScrubRequest {
+            name,
+            id,
+            bytes_per_second,
+        } = request.into_inner();
+        let upkeep = Upkeep {
+            id,
+            work: Work::Scrub { bytes_per_second },
+        };
+        let so_far = self
+            .0
+            .upkeep(&context, &name, upkeep)
+            .await
+            .map_err(Failure::from)?;
+        Ok(Response::new(v1::ScrubResponse {
+            done: so_far.done,
+            checked_bytes: so_far.bytes,
+        }))
     }
 
     async fn diagnose(
@@ -155,20 +221,56 @@ impl Cluster for Api {
     ) -> Result<Response<v1::DiagnoseResponse>, Status> {
         let who = credentials(&request);
         let context = self.admit_to_node(&who).await?;
-        let Diagnosis { name, program, settings, log, samples } =
-            self.0.diagnose(&context, &who.credentials).await.map_err(Failure::from)?;
+        let Diagnosis {
+            name,
+            program,
+            settings,
+            log,
+            samples,
+        } = self
+            .0
+            .diagnose(&context, &who.credentials)
+            .await
+            .map_err(Failure::from)?;
         // The rest is of use without them.
         let metrics = openmetrics::page(samples).unwrap_or_default();
-        self.long(&context, v1::DiagnoseResponse { name, program: program.into(), settings, log, metrics })
+        self.long(
+            &context,
+            v1::DiagnoseResponse {
+                name,
+                program: program.into(),
+                settings,
+                log,
+                metrics,
+            },
+        )
     }
 
-    async fn audit(&self, request: Request<v1::AuditRequest>) -> Result<Response<v1::AuditResponse>, Status> {
+    async fn audit(
+        &self,
+        request: Request<v1::AuditRequest>,
+    ) -> Result<Response<v1::AuditResponse>, Status> {
         let who = credentials(&request);
         let context = self.admit_to_shard(&who).await?;
-        let v1::AuditRequest { since_ms, user, from, limit } = request.into_inner();
-        let found = self.0.acts(&context, since_ms, &user, from, limit).await.map_err(Failure::from)?;
+        let v1::AuditRequest {
+            since_ms,
+            user,
+            from,
+            limit,
+        } = request.into_inner();
+        let found = self
+            .0
+            .acts(&context, since_ms, &user, from, limit)
+            .await
+            .map_err(Failure::from)?;
         let acts = found.acts.into_iter().map(act_out).collect();
-        self.long(&context, v1::AuditResponse { acts, next: found.next })
+        self.long(
+            &context,
+            v1::AuditResponse {
+                acts,
+                next: found.next,
+            },
+        )
     }
 
     async fn version(
@@ -178,12 +280,32 @@ impl Cluster for Api {
         let who = credentials(&request);
         let context = self.admit_to_node(&who).await?;
         let active = self.0.active_version(&context).map_err(Failure::from)?;
-        let found = self.0.members(&context, FIRST).await.map_err(Failure::from)?;
+        let found = self
+            .0
+            .members(&context, FIRST)
+            .await
+            .map_err(Failure::from)?;
         let members = found.membership.members.iter().map(|member| {
-            let Versions { reads_from, reads_to, writes } = member.peer.versions;
-            v1::MemberVersions { id: member.id, name: member.peer.name.clone(), reads_from, reads_to, writes }
+            let Versions {
+                reads_from,
+                reads_to,
+                writes,
+            } = member.peer.versions;
+            v1::MemberVersions {
+                id: member.id,
+                name: member.peer.name.clone(),
+                reads_from,
+                reads_to,
+                writes,
+            }
         });
-        self.long(&context, v1::VersionResponse { active, members: members.collect() })
+        self.long(
+            &context,
+            v1::VersionResponse {
+                active,
+                members: members.collect(),
+            },
+        )
     }
 
     async fn raise_version(
@@ -193,7 +315,11 @@ impl Cluster for Api {
         let who = credentials(&request);
         let context = self.admit(&who, String::new()).await?;
         let v1::RaiseVersionRequest { to } = request.into_inner();
-        let active = self.0.raise_version(&context, to).await.map_err(Failure::from)?;
+        let active = self
+            .0
+            .raise_version(&context, to)
+            .await
+            .map_err(Failure::from)?;
         Ok(Response::new(v1::RaiseVersionResponse { active }))
     }
 
@@ -205,7 +331,10 @@ impl Cluster for Api {
         let v1::LocateRequest { namespace } = request.into_inner();
         let ((shard, leader), leaderless) =
             futures::join!(self.0.locate(&namespace), self.0.leaderless(&namespace));
-        let shards = vec![v1::Location { shard, leader_addr: leader.unwrap_or_default() }];
+        let shards = vec![v1::Location {
+            shard,
+            leader_addr: leader.unwrap_or_default(),
+        }];
         Ok(Response::new(v1::LocateResponse { shards, leaderless }))
     }
 
@@ -214,7 +343,10 @@ impl Cluster for Api {
         request: Request<v1::ShardsRequest>,
     ) -> Result<Response<v1::ShardsResponse>, Status> {
         let context = self.admit_to_node(&credentials(&request)).await?;
-        self.long(&context, overview_out(self.0.overview(&context).await.map_err(Failure::from)?))
+        self.long(
+            &context,
+            overview_out(self.0.overview(&context).await.map_err(Failure::from)?),
+        )
     }
 
     async fn move_shard(
@@ -223,7 +355,10 @@ impl Cluster for Api {
     ) -> Result<Response<v1::MoveShardResponse>, Status> {
         let context = self.admit(&credentials(&request), String::new()).await?;
         let v1::MoveShardRequest { shard, from, to } = request.into_inner();
-        self.0.move_shard(&context, shard, &from, &to).await.map_err(Failure::from)?;
+        self.0
+            .move_shard(&context, shard, &from, &to)
+            .await
+            .map_err(Failure::from)?;
         Ok(Response::new(v1::MoveShardResponse {}))
     }
 
@@ -232,7 +367,10 @@ impl Cluster for Api {
         request: Request<v1::SetBalancingRequest>,
     ) -> Result<Response<v1::SetBalancingResponse>, Status> {
         let context = self.admit(&credentials(&request), String::new()).await?;
-        self.0.set_balancing(&context, request.into_inner().paused).await.map_err(Failure::from)?;
+        self.0
+            .set_balancing(&context, request.into_inner().paused)
+            .await
+            .map_err(Failure::from)?;
         Ok(Response::new(v1::SetBalancingResponse {}))
     }
 
@@ -242,7 +380,10 @@ impl Cluster for Api {
     ) -> Result<Response<v1::SetLeavingResponse>, Status> {
         let context = self.admit(&credentials(&request), String::new()).await?;
         let v1::SetLeavingRequest { name, leaving } = request.into_inner();
-        self.0.set_leaving(&context, &name, leaving).await.map_err(Failure::from)?;
+        self.0
+            .set_leaving(&context, &name, leaving)
+            .await
+            .map_err(Failure::from)?;
         Ok(Response::new(v1::SetLeavingResponse {}))
     }
 
@@ -252,25 +393,38 @@ impl Cluster for Api {
     ) -> Result<Response<v1::RefoundShardResponse>, Status> {
         let context = self.admit(&credentials(&request), String::new()).await?;
         let v1::RefoundShardRequest { shard, name } = request.into_inner();
-        self.0.refound_shard(&context, shard, &name).await.map_err(Failure::from)?;
+        self.0
+            .refound_shard(&context, shard, &name)
+            .await
+            .map_err(Failure::from)?;
         Ok(Response::new(v1::RefoundShardResponse {}))
     }
 }
 
 /// A node's own account of its replicas. Those that it should have and does not report are unreachable.
-fn replicas_out(account: &NodeStatus, all: &[NodeStatus], layout: &Layout) -> Vec<v1::ReplicaStatus> {
+fn replicas_out(
+    account: &NodeStatus,
+    all: &[NodeStatus],
+    layout: &Layout,
+) -> Vec<v1::ReplicaStatus> {
     let name = &account.name;
     let is_down = account.replicas.is_none();
     let mut replicas = account.replicas.clone().unwrap_or_default();
     for replica in &mut replicas {
         // One that lacks the last recovery serves nothing.
-        replica.voter &= layout.shard(replica.shard).is_none_or(|it| replica.numbers_from >= it.numbers_from);
+        replica.voter &= layout
+            .shard(replica.shard)
+            .is_none_or(|it| replica.numbers_from >= it.numbers_from);
     }
     let votes = |entry: &&ShardEntry| {
         entry.is_active && entry.to != *name && (entry.wants(name) || is_down && entry.uses(name))
     };
     let data_shards = layout.shards.iter().filter(votes).map(|entry| entry.id);
-    for shard in (is_down && !account.is_data_node).then_some(FIRST).into_iter().chain(data_shards) {
+    for shard in (is_down && !account.is_data_node)
+        .then_some(FIRST)
+        .into_iter()
+        .chain(data_shards)
+    {
         if replicas.iter().all(|replica| replica.shard != shard) {
             replicas.push(ReplicaStatus {
                 shard,
@@ -280,7 +434,10 @@ fn replicas_out(account: &NodeStatus, all: &[NodeStatus], layout: &Layout) -> Ve
             });
         }
     }
-    replicas.into_iter().map(|replica| replica_out(account, replica)).collect()
+    replicas
+        .into_iter()
+        .map(|replica| replica_out(account, replica))
+        .collect()
 }
 
 /// The catalogue still lists the nodes that a recovery has lost, but they do not vote.
@@ -329,7 +486,11 @@ fn replica_out(account: &NodeStatus, replica: ReplicaStatus) -> v1::ReplicaStatu
         reserve: replica.reserve,
         disk: disk.into(),
         log_stalled_ms: replica.log_stalled_ms,
-        voter: if replica.shard == FIRST { account.voter } else { replica.voter },
+        voter: if replica.shard == FIRST {
+            account.voter
+        } else {
+            replica.voter
+        },
         drained: replica.drained,
         clock_ahead_ms: account.clock_ahead_ms,
         data_loss_epoch: replica.data_loss_epoch,
@@ -339,13 +500,42 @@ fn replica_out(account: &NodeStatus, replica: ReplicaStatus) -> v1::ReplicaStatu
 }
 
 fn survivor_out(one: Survivor) -> v1::Survivor {
-    let Survivor { id, name, peer_addr: _, voter, tail } = one;
+    let Survivor {
+        id,
+        name,
+        peer_addr: _,
+        voter,
+        tail,
+    } = one;
     let (last_term, last_index) = tail.unwrap_or_default();
-    v1::Survivor { id, name, voter, answers: tail.is_some(), last_term, last_index }
+    v1::Survivor {
+        id,
+        name,
+        voter,
+        answers: tail.is_some(),
+        last_term,
+        last_index,
+    }
 }
 
 fn act_out((number, recorded): (u64, Recorded)) -> v1::Act {
     let act = convert::name_of(recorded.act());
-    let Recorded { time_ms, by: Actor { user, token }, namespace, subject, done, .. } = recorded;
-    v1::Act { number, time_ms, user, token, act, namespace, subject, done }
+    let Recorded {
+        time_ms,
+        by: Actor { user, token },
+        namespace,
+        subject,
+        done,
+        ..
+    } = recorded;
+    v1::Act {
+        number,
+        time_ms,
+        user,
+        token,
+        act,
+        namespace,
+        subject,
+        done,
+    }
 }

@@ -28,11 +28,18 @@ pub(super) fn responses(
     requests: Requests<v1::CommitRequest>,
 ) -> impl Stream<Item = Result<v1::CommitResponse, Status>> + Send {
     let ended = api.0.until_stopping();
-    let requests = stream::unfold((requests, ended.clone()), |(mut requests, ended)| async move {
-        let next = ended.run_until_cancelled(tokio::time::timeout(IDLE, requests.next())).await?.ok()?;
-        let next = next?.map_err(|status| Failure::unreadable(&status).map_or(status, Status::from));
-        Some((next, (requests, ended)))
-    });
+    let requests = stream::unfold(
+        (requests, ended.clone()),
+        |(mut requests, ended)| async move {
+            let next = ended
+                .run_until_cancelled(tokio::time::timeout(IDLE, requests.next()))
+                .await?
+                .ok()?;
+            let next =
+                next?.map_err(|status| Failure::unreadable(&status).map_or(status, Status::from));
+            Some((next, (requests, ended)))
+        },
+    );
     let answer = move |request: Result<v1::CommitRequest, Status>| {
         let api = api.clone();
         let who = who.clone();
@@ -53,27 +60,40 @@ impl Api {
         ended: &CancellationToken,
     ) -> Result<v1::CommitResponse, Status> {
         let transactions = request.transactions;
-        let Some(first) = transactions.first().filter(|_| transactions.len() <= COMMIT_TRANSACTIONS_MAX)
+        let Some(first) = transactions
+            .first()
+            .filter(|_| transactions.len() <= COMMIT_TRANSACTIONS_MAX)
         else {
             let count = transactions.len();
-            let problem = format!("transactions: must be 1 to {COMMIT_TRANSACTIONS_MAX}, not {count}");
+            let problem =
+                format!("transactions: must be 1 to {COMMIT_TRANSACTIONS_MAX}, not {count}");
             return Err(Failure::invalid(problem).into());
         };
         let admitted = self.admit(who, first.namespace.clone()).await;
-        if admitted.as_ref().is_err_and(|failure| failure.told.reason == Reason::Unauthenticated) {
+        if admitted
+            .as_ref()
+            .is_err_and(|failure| failure.told.reason == Reason::Unauthenticated)
+        {
             ended.cancel();
         }
-        let each = transactions.into_iter().enumerate().map(async |(nth, request)| {
-            let outcome = match self.commit_one(&admitted, nth == 0, request).await {
-                Ok(response) => Outcome::Committed(response),
-                Err(failure) => {
-                    self.0.meters().refused_call(failure.told.reason.name());
-                    Outcome::Refused(failure.into_refusal())
+        let each = transactions
+            .into_iter()
+            .enumerate()
+            .map(async |(nth, request)| {
+                let outcome = match self.commit_one(&admitted, nth == 0, request).await {
+                    Ok(response) => Outcome::Committed(response),
+                    Err(failure) => {
+                        self.0.meters().refused_call(failure.told.reason.name());
+                        Outcome::Refused(failure.into_refusal())
+                    }
+                };
+                v1::CommitResult {
+                    result: Some(outcome),
                 }
-            };
-            v1::CommitResult { result: Some(outcome) }
-        });
-        Ok(v1::CommitResponse { results: join_all(each).await })
+            });
+        Ok(v1::CommitResponse {
+            results: join_all(each).await,
+        })
     }
 
     /// The request was admitted for its first transaction. The others count against the rate limit too.
@@ -86,8 +106,13 @@ impl Api {
         let context = admitted.as_ref().map_err(Failure::clone)?;
         let own = match is_first {
             true => None,
-            false => Some(self.0.admit_another(context, request.namespace.clone()).await?),
+            false => Some(
+                self.0
+                    .admit_another(context, request.namespace.clone())
+                    .await?,
+            ),
         };
-        self.transact_as(own.as_ref().unwrap_or(context), request).await
+        self.transact_as(own.as_ref().unwrap_or(context), request)
+            .await
     }
 }

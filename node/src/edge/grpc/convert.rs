@@ -15,7 +15,10 @@ use crate::service::settle::Range;
 pub fn message_out(stored: Bytes) -> Result<v1::Message, Failure> {
     let message = Message::decode(stored)
         .map_err(|e| Failure::internal(format!("failed to decode a stored message: {e}")))?;
-    let headers = message.headers.into_iter().map(|h| v1::Header { name: h.name, value: h.value });
+    let headers = message.headers.into_iter().map(|h| v1::Header {
+        name: h.name,
+        value: h.value,
+    });
     Ok(v1::Message {
         id: message.id,
         key: message.key,
@@ -33,9 +36,25 @@ pub fn message_out(stored: Bytes) -> Result<v1::Message, Failure> {
 
 /// A range of leases.
 pub fn range_in(range: v1::SettleRange) -> Range {
-    let v1::SettleRange { first_position, count, first_token, outcome, delay_ms, reason, stack } = range;
+    let v1::SettleRange {
+        first_position,
+        count,
+        first_token,
+        outcome,
+        delay_ms,
+        reason,
+        stack,
+    } = range;
     let reason = quorate_terms::failure::join(&reason, &stack);
-    Range { first_position, count, first_token, outcome: outcome_in(outcome), delay_ms, reason, report: None }
+    Range {
+        first_position,
+        count,
+        first_token,
+        outcome: outcome_in(outcome),
+        delay_ms,
+        reason,
+        report: None,
+    }
 }
 
 /// An outcome that is not known is refused by the machine, range by range.
@@ -64,13 +83,28 @@ pub fn settled_out(id: u64, settled: Settled, now_ms: u64) -> v1::Settled {
         },
     });
     let revoked = settled.revoked.iter().map(revoked_out);
-    v1::Settled { id, refused, left: left.collect(), revoked: revoked.collect(), now_ms }
+    v1::Settled {
+        id,
+        refused,
+        left: left.collect(),
+        revoked: revoked.collect(),
+        now_ms,
+    }
 }
 
 /// A lease that is no more.
 pub fn revoked_out(lease: &Lease) -> v1::Revoked {
-    let Lease { first_position, count, first_token, .. } = *lease;
-    v1::Revoked { first_position, count, first_token }
+    let Lease {
+        first_position,
+        count,
+        first_token,
+        ..
+    } = *lease;
+    v1::Revoked {
+        first_position,
+        count,
+        first_token,
+    }
 }
 
 fn not_settled_out(not_settled: NotSettled) -> v1::SettleRefused {
@@ -84,22 +118,43 @@ fn not_settled_out(not_settled: NotSettled) -> v1::SettleRefused {
 
 /// An open producer session.
 pub fn opened_out(opened: ProducerOpened, partitions: u32) -> v1::ProducerOpened {
-    let ProducerOpened { producer, epoch, last_seq } = opened;
-    v1::ProducerOpened { epoch, last_seq, producer, partitions }
+    let ProducerOpened {
+        producer,
+        epoch,
+        last_seq,
+    } = opened;
+    v1::ProducerOpened {
+        epoch,
+        last_seq,
+        producer,
+        partitions,
+    }
 }
 
 /// Positions of published messages.
 pub fn positions_out(runs: Vec<PositionRun>) -> Vec<v1::PositionRun> {
     let out = |run: PositionRun| {
-        let PositionRun { first_position, count, duplicate } = run;
-        v1::PositionRun { first_position, count, duplicate }
+        let PositionRun {
+            first_position,
+            count,
+            duplicate,
+        } = run;
+        v1::PositionRun {
+            first_position,
+            count,
+            duplicate,
+        }
     };
     if runs.iter().any(|run| run.first_position == 0) {
         // Clients count up from a run's first position.
         let relayed = |run: &PositionRun| run.first_position == 0;
         let mut all = Vec::new();
         for run in runs {
-            let (times, count) = if relayed(&run) { (run.count, 1) } else { (1, run.count) };
+            let (times, count) = if relayed(&run) {
+                (run.count, 1)
+            } else {
+                (1, run.count)
+            };
             all.extend((0..times).map(|_| out(PositionRun { count, ..run })));
         }
         return all;
@@ -110,7 +165,17 @@ pub fn positions_out(runs: Vec<PositionRun>) -> Vec<v1::PositionRun> {
 /// A variant's name as users read it: `CreateQueue` as `create-queue`.
 pub fn name_of(variant: impl std::fmt::Debug) -> String {
     let variant = format!("{variant:?}");
-    let word =
-        |at: usize, c: char| if at > 0 && c.is_ascii_uppercase() { format!("-{c}") } else { c.to_string() };
-    variant.chars().enumerate().map(|(at, c)| word(at, c)).collect::<String>().to_lowercase()
+    let word = |at: usize, c: char| {
+        if at > 0 && c.is_ascii_uppercase() {
+            format!("-{c}")
+        } else {
+            c.to_string()
+        }
+    };
+    variant
+        .chars()
+        .enumerate()
+        .map(|(at, c)| word(at, c))
+        .collect::<String>()
+        .to_lowercase()
 }

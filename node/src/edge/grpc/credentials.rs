@@ -18,24 +18,39 @@ pub(super) struct Who {
 
 /// The id in a `quorate-shard` header. One that is no number names no existing shard.
 pub(super) fn shard_in(header: &[u8]) -> u32 {
-    str::from_utf8(header).ok().and_then(|id| id.trim().parse().ok()).unwrap_or(u32::MAX)
+    str::from_utf8(header)
+        .ok()
+        .and_then(|id| id.trim().parse().ok())
+        .unwrap_or(u32::MAX)
 }
 
 /// The credentials of a call; those of its connection if it has none.
 pub(super) fn credentials<T>(request: &Request<T>) -> Who {
-    let shard = request.metadata().get(SHARD_HEADER).map(|value| shard_in(value.as_encoded_bytes()));
+    let shard = request
+        .metadata()
+        .get(SHARD_HEADER)
+        .map(|value| shard_in(value.as_encoded_bytes()));
     let credentials = match request.metadata().get(AUTHORIZATION.as_str()) {
         None => {
             let connection = request.extensions().get::<Connection>();
             let user = connection.and_then(|connection| connection.user.as_deref());
-            user.map_or(Credentials::None, |user| Credentials::Certificate(user.to_owned()))
+            user.map_or(Credentials::None, |user| {
+                Credentials::Certificate(user.to_owned())
+            })
         }
-        Some(value) => value.to_str().ok().and_then(read).unwrap_or(Credentials::Unreadable),
+        Some(value) => value
+            .to_str()
+            .ok()
+            .and_then(read)
+            .unwrap_or(Credentials::Unreadable),
     };
     Who { credentials, shard }
 }
 
 /// Which connection a call came on.
 pub(super) fn connection<T>(request: &Request<T>) -> Option<ConnectionId> {
-    request.extensions().get::<Connection>().map(|connection| connection.slot.id())
+    request
+        .extensions()
+        .get::<Connection>()
+        .map(|connection| connection.slot.id())
 }

@@ -30,7 +30,9 @@ impl Api {
     fn directory(&self, cluster_id: &[u8]) -> Result<&Directory, Status> {
         match self.0.is_member() && self.0.directory().is_cluster(cluster_id) {
             true => Ok(self.0.directory()),
-            false => Err(Status::failed_precondition("this node is not in the caller's cluster")),
+            false => Err(Status::failed_precondition(
+                "this node is not in the caller's cluster",
+            )),
         }
     }
 }
@@ -45,7 +47,9 @@ impl Rpc for Api {
     ) -> Result<Response<wire::ReportResponse>, Status> {
         let report = request.into_inner();
         let stopping = self.0.until_stopping();
-        let answer = stopping.run_until_cancelled(self.directory(&report.cluster_id)?.hear(report)).await;
+        let answer = stopping
+            .run_until_cancelled(self.directory(&report.cluster_id)?.hear(report))
+            .await;
         Ok(Response::new(answer.unwrap_or_default()))
     }
 
@@ -57,16 +61,26 @@ impl Rpc for Api {
         let (revision, all) = self.directory(&cluster_id)?.encoded();
         let from = all.len().min(usize::try_from(offset).unwrap_or(usize::MAX));
         let data = all.slice(from..all.len().min(from + PART_BYTES));
-        Ok(Response::new(wire::FetchResponse { revision, length: all.len() as u64, data }))
+        Ok(Response::new(wire::FetchResponse {
+            revision,
+            length: all.len() as u64,
+            data,
+        }))
     }
 
     async fn find_leader(
         &self,
         request: Request<wire::ShardRequest>,
     ) -> Result<Response<wire::FindLeaderResponse>, Status> {
-        let wire::ShardRequest { cluster_id, shard, .. } = request.into_inner();
-        let replica = self.directory(&cluster_id)?.replica(shard).filter(|_| !self.0.is_stopping());
-        let replica = replica.ok_or_else(|| Status::not_found("this node has no replica of the shard"))?;
+        let wire::ShardRequest {
+            cluster_id, shard, ..
+        } = request.into_inner();
+        let replica = self
+            .directory(&cluster_id)?
+            .replica(shard)
+            .filter(|_| !self.0.is_stopping());
+        let replica =
+            replica.ok_or_else(|| Status::not_found("this node has no replica of the shard"))?;
         Ok(Response::new(wire::FindLeaderResponse {
             leads: replica.leads()
                 && replica.replica.is_in_touch()
@@ -78,8 +92,14 @@ impl Rpc for Api {
         &self,
         request: Request<wire::ShardRequest>,
     ) -> Result<Response<wire::HandOverResponse>, Status> {
-        let wire::ShardRequest { cluster_id, shard, names } = request.into_inner();
-        self.directory(&cluster_id)?.hand_over(shard, names.first().map_or("", String::as_str)).await;
+        let wire::ShardRequest {
+            cluster_id,
+            shard,
+            names,
+        } = request.into_inner();
+        self.directory(&cluster_id)?
+            .hand_over(shard, names.first().map_or("", String::as_str))
+            .await;
         Ok(Response::new(wire::HandOverResponse {}))
     }
 
@@ -87,8 +107,15 @@ impl Rpc for Api {
         &self,
         request: Request<wire::ShardRequest>,
     ) -> Result<Response<wire::UsageResponse>, Status> {
-        let wire::ShardRequest { cluster_id, shard, names } = request.into_inner();
-        let namespaces = self.directory(&cluster_id)?.local_usage(shard, &names).await;
+        let wire::ShardRequest {
+            cluster_id,
+            shard,
+            names,
+        } = request.into_inner();
+        let namespaces = self
+            .directory(&cluster_id)?
+            .local_usage(shard, &names)
+            .await;
         let namespaces =
             namespaces.ok_or_else(|| Status::unavailable("this node does not lead the shard"))?;
         Ok(Response::new(wire::UsageResponse { namespaces }))
@@ -98,14 +125,23 @@ impl Rpc for Api {
         &self,
         request: Request<wire::RelayRequest>,
     ) -> Result<Response<wire::RelayResponse>, Status> {
-        let wire::RelayRequest { cluster_id, command, is_probe, taken } = request.into_inner();
+        let wire::RelayRequest {
+            cluster_id,
+            command,
+            is_probe,
+            taken,
+        } = request.into_inner();
         self.directory(&cluster_id)?;
-        let command = Relay::decode(command).map_err(|e| Status::invalid_argument(e.to_string()))?;
+        let command =
+            Relay::decode(command).map_err(|e| Status::invalid_argument(e.to_string()))?;
         let stopping = self.0.until_stopping();
-        let answer =
-            stopping.run_until_cancelled(self.0.answer_relay(command, Purpose::of(is_probe, taken))).await;
+        let answer = stopping
+            .run_until_cancelled(self.0.answer_relay(command, Purpose::of(is_probe, taken)))
+            .await;
         let answer = answer.ok_or_else(|| Status::unavailable("this node is stopping"))?;
-        answer.map(Response::new).map_err(|e| Status::failed_precondition(e.describe().message))
+        answer
+            .map(Response::new)
+            .map_err(|e| Status::failed_precondition(e.describe().message))
     }
 
     async fn gateway(
@@ -115,8 +151,12 @@ impl Rpc for Api {
         let wire::GatewayCall { cluster_id, data } = request.into_inner();
         self.directory(&cluster_id)?;
         let data = self.0.answer_gateway(data).await;
-        let data = data.ok_or_else(|| Status::unavailable("this node does not serve Kafka clients"))?;
-        Ok(Response::new(wire::GatewayCall { data, ..Default::default() }))
+        let data =
+            data.ok_or_else(|| Status::unavailable("this node does not serve Kafka clients"))?;
+        Ok(Response::new(wire::GatewayCall {
+            data,
+            ..Default::default()
+        }))
     }
 
     async fn backup(
@@ -124,14 +164,26 @@ impl Rpc for Api {
         request: Request<Streaming<wire::ShardRequest>>,
     ) -> Result<Response<Self::BackupStream>, Status> {
         let mut requests = request.into_inner();
-        let first = tokio::time::timeout(FIRST_WITHIN, requests.message()).await.unwrap_or(Ok(None));
-        let wire::ShardRequest { cluster_id, shard, .. } = first?.unwrap_or_default();
+        let first = tokio::time::timeout(FIRST_WITHIN, requests.message())
+            .await
+            .unwrap_or(Ok(None));
+        let wire::ShardRequest {
+            cluster_id, shard, ..
+        } = first?.unwrap_or_default();
         self.directory(&cluster_id)?;
-        let steps = tokio_stream::StreamExt::map_while(requests, |next| Some(next.ok()?.names.is_empty()));
-        let failed = |e: crate::service::error::QueryError| Status::unavailable(e.describe().message);
+        let steps =
+            tokio_stream::StreamExt::map_while(requests, |next| Some(next.ok()?.names.is_empty()));
+        let failed =
+            |e: crate::service::error::QueryError| Status::unavailable(e.describe().message);
         let pieces = self.0.backup_part(shard, steps).map_err(failed)?;
         Ok(Response::new(
-            pieces.map(move |data| Ok(wire::BackupPart { data: data.map_err(failed)? })).boxed(),
+            pieces
+                .map(move |data| {
+                    Ok(wire::BackupPart {
+                        data: data.map_err(failed)?,
+                    })
+                })
+                .boxed(),
         ))
     }
 }

@@ -18,19 +18,25 @@ use crate::edge::forward::{Forwarded, Forwarder, Relayed};
 use crate::service::FIRST;
 
 /// The methods of `Cluster` that every node serves itself.
-const OF_NODE: [&str; 7] = ["Members", "Status", "Version", "Diagnose", "Drain", "Locate", "Shards"];
+const OF_NODE: [&str; 7] = [
+    "Members", "Status", "Version", "Diagnose", "Drain", "Locate", "Shards",
+];
 /// Those that every node with a replica of the shard serves.
 const OF_REPLICA: [&str; 3] = ["Compact", "Scrub", "Recover"];
 
 fn is_one_of(methods: &[&str], path: &str) -> bool {
-    path.strip_prefix("/quorate.v1.Cluster/").is_some_and(|method| methods.contains(&method))
+    path.strip_prefix("/quorate.v1.Cluster/")
+        .is_some_and(|method| methods.contains(&method))
 }
 
 impl<S> tower::Layer<S> for Forwarder {
     type Service = Forwarding<S>;
 
     fn layer(&self, local: S) -> Forwarding<S> {
-        Forwarding { local, forwarder: self.clone() }
+        Forwarding {
+            local,
+            forwarder: self.clone(),
+        }
     }
 }
 
@@ -55,7 +61,10 @@ where
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        let shard = request.headers().get(SHARD_HEADER).map_or(FIRST, |value| shard_in(value.as_bytes()));
+        let shard = request
+            .headers()
+            .get(SHARD_HEADER)
+            .map_or(FIRST, |value| shard_in(value.as_bytes()));
         let path = request.uri().path();
         let needs_replica = is_one_of(&OF_REPLICA, path);
         // Health checks and reflection are local, too.
@@ -67,7 +76,12 @@ where
         {
             return Either::Left(self.local.call(request));
         }
-        let header = |name| request.headers().get(name).and_then(|value| value.to_str().ok());
+        let header = |name| {
+            request
+                .headers()
+                .get(name)
+                .and_then(|value| value.to_str().ok())
+        };
         let only_to = match (header(REDIRECT_HEADER), header(UNREACHABLE_HEADER)) {
             _ if needs_replica => None,
             (Some("true"), None) => return Either::Left(self.local.call(request)),
@@ -77,7 +91,9 @@ where
         let Self { local, forwarder } = self.clone();
         Either::Right(Box::pin(async move {
             match forwarder.forward(request, shard, only_to).await {
-                Forwarded::Answered(response) => Ok(response.map(|body| Body::new(WithStatus(Some(body))))),
+                Forwarded::Answered(response) => {
+                    Ok(response.map(|body| Body::new(WithStatus(Some(body)))))
+                }
                 Forwarded::Kept(request) => local.oneshot(request).await,
                 Forwarded::Lost(lost) => Ok(Status::from(Failure::from(lost)).into_http()),
             }
@@ -96,7 +112,9 @@ impl http_body::Body for WithStatus {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        let Some(body) = &mut self.0 else { return Poll::Ready(None) };
+        let Some(body) = &mut self.0 else {
+            return Poll::Ready(None);
+        };
         let frame = ready!(Pin::new(body).poll_frame(cx));
         Poll::Ready(frame.map(|frame| {
             frame.or_else(|lost| {

@@ -18,8 +18,19 @@ impl Kafka for Api {
         let who = credentials(&request);
         let v1::ListKafkaOffsetsRequest { namespace, group } = request.into_inner();
         let context = self.admit(&who, namespace).await?;
-        let (found, more) = self.0.group_offsets(&context, &group).await.map_err(Failure::from)?;
-        let out = |GroupOffset { group, topic, partition, offset, end, lag }| v1::KafkaOffset {
+        let (found, more) = self
+            .0
+            .group_offsets(&context, &group)
+            .await
+            .map_err(Failure::from)?;
+        let out = |GroupOffset {
+                       group,
+                       topic,
+                       partition,
+                       offset,
+                       end,
+                       lag,
+                   }| v1::KafkaOffset {
             group,
             topic,
             partition,
@@ -29,7 +40,10 @@ impl Kafka for Api {
         };
         self.long(
             &context,
-            v1::ListKafkaOffsetsResponse { offsets: found.into_iter().map(out).collect(), more },
+            v1::ListKafkaOffsetsResponse {
+                offsets: found.into_iter().map(out).collect(),
+                more,
+            },
         )
     }
 
@@ -37,9 +51,21 @@ impl Kafka for Api {
         &self,
         request: Request<v1::ListKafkaTransactionsRequest>,
     ) -> Result<Response<v1::ListKafkaTransactionsResponse>, Status> {
-        let context = self.admit(&credentials(&request), request.into_inner().namespace).await?;
-        let (found, more) = self.0.kafka_transactions(&context).await.map_err(Failure::from)?;
-        let out = |OpenTransaction { id, state, age_ms, timeout_ms, topics }| v1::KafkaTransaction {
+        let context = self
+            .admit(&credentials(&request), request.into_inner().namespace)
+            .await?;
+        let (found, more) = self
+            .0
+            .kafka_transactions(&context)
+            .await
+            .map_err(Failure::from)?;
+        let out = |OpenTransaction {
+                       id,
+                       state,
+                       age_ms,
+                       timeout_ms,
+                       topics,
+                   }| v1::KafkaTransaction {
             id,
             state,
             age_ms,
@@ -47,7 +73,10 @@ impl Kafka for Api {
             topics,
         };
         let transactions = found.into_iter().map(out).collect();
-        self.long(&context, v1::ListKafkaTransactionsResponse { transactions, more })
+        self.long(
+            &context,
+            v1::ListKafkaTransactionsResponse { transactions, more },
+        )
     }
 
     async fn abort_transaction(
@@ -57,7 +86,11 @@ impl Kafka for Api {
         let who = credentials(&request);
         let v1::AbortKafkaTransactionRequest { namespace, id } = request.into_inner();
         let context = self.admit(&who, namespace).await?;
-        let aborted = self.0.abort_kafka_transaction(&context, id).await.map_err(Failure::from)?;
+        let aborted = self
+            .0
+            .abort_kafka_transaction(&context, id)
+            .await
+            .map_err(Failure::from)?;
         Ok(Response::new(v1::AbortKafkaTransactionResponse { aborted }))
     }
 }

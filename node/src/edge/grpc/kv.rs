@@ -11,13 +11,22 @@ use super::status::Failure;
 
 #[tonic::async_trait]
 impl Kv for Api {
-    async fn get(&self, request: Request<v1::GetKvRequest>) -> Result<Response<v1::GetKvResponse>, Status> {
+    async fn get(
+        &self,
+        request: Request<v1::GetKvRequest>,
+    ) -> Result<Response<v1::GetKvResponse>, Status> {
         let who = credentials(&request);
         let v1::GetKvRequest { namespace, keys } = request.into_inner();
         let context = self.admit(&who, namespace).await?;
         let (entries, applied_index) = self.0.keys(&context, &keys).await.map_err(Failure::from)?;
         let entries = entries.into_iter().map(entry_out).collect();
-        self.long(&context, v1::GetKvResponse { entries, applied_index })
+        self.long(
+            &context,
+            v1::GetKvResponse {
+                entries,
+                applied_index,
+            },
+        )
     }
 
     async fn list(
@@ -25,12 +34,28 @@ impl Kv for Api {
         request: Request<v1::ListKvRequest>,
     ) -> Result<Response<v1::ListKvResponse>, Status> {
         let who = credentials(&request);
-        let v1::ListKvRequest { namespace, prefix, after, limit } = request.into_inner();
+        let v1::ListKvRequest {
+            namespace,
+            prefix,
+            after,
+            limit,
+        } = request.into_inner();
         let context = self.admit(&who, namespace).await?;
-        let found = self.0.list_keys(&context, &prefix, &after, limit).await.map_err(Failure::from)?;
+        let found = self
+            .0
+            .list_keys(&context, &prefix, &after, limit)
+            .await
+            .map_err(Failure::from)?;
         let ((entries, more), applied_index) = found;
         let entries = entries.into_iter().map(entry_out).collect();
-        self.long(&context, v1::ListKvResponse { entries, more, applied_index })
+        self.long(
+            &context,
+            v1::ListKvResponse {
+                entries,
+                more,
+                applied_index,
+            },
+        )
     }
 
     async fn r#await(
@@ -39,24 +64,52 @@ impl Kv for Api {
     ) -> Result<Response<v1::AwaitKvResponse>, Status> {
         let who = credentials(&request);
         let connection = connection(&request);
-        let v1::AwaitKvRequest { namespace, key, version, wait_ms } = request.into_inner();
+        let v1::AwaitKvRequest {
+            namespace,
+            key,
+            version,
+            wait_ms,
+        } = request.into_inner();
         let context = self.admit(&who, namespace).await?;
         let _share = self.share(&context, connection.filter(|_| wait_ms > 0))?;
-        let found = self.0.await_key(&context, key, version, wait_ms).await.map_err(Failure::from)?;
+        let found = self
+            .0
+            .await_key(&context, key, version, wait_ms)
+            .await
+            .map_err(Failure::from)?;
         let (entry, applied_index) = found;
-        self.long(&context, v1::AwaitKvResponse { entry: entry.map(entry_out), applied_index })
+        self.long(
+            &context,
+            v1::AwaitKvResponse {
+                entry: entry.map(entry_out),
+                applied_index,
+            },
+        )
     }
 }
 
 fn entry_out(entry: KvEntry) -> v1::KvEntry {
-    let KvEntry { key, version, value, expires_ms } = entry;
-    v1::KvEntry { key, version, value, expires_ms }
+    let KvEntry {
+        key,
+        version,
+        value,
+        expires_ms,
+    } = entry;
+    v1::KvEntry {
+        key,
+        version,
+        value,
+        expires_ms,
+    }
 }
 
 /// The service's former name.
 #[tonic::async_trait]
 impl v1::state_server::State for Api {
-    async fn get(&self, request: Request<v1::GetKvRequest>) -> Result<Response<v1::GetKvResponse>, Status> {
+    async fn get(
+        &self,
+        request: Request<v1::GetKvRequest>,
+    ) -> Result<Response<v1::GetKvResponse>, Status> {
         Kv::get(self, request).await
     }
 

@@ -35,14 +35,22 @@ struct Encoded<T> {
 pub(super) fn response<T: Message + 'static>(
     messages: impl Stream<Item = Result<T, Status>> + Send + 'static,
 ) -> Response<BoxStream<'static, Result<T, Status>>> {
-    let body = Body::new(Encoded { messages: Some(messages.boxed()), status: None });
+    let body = Body::new(Encoded {
+        messages: Some(messages.boxed()),
+        status: None,
+    });
     let mut response = Response::new(futures::stream::empty().boxed());
-    response.extensions_mut().insert(Replacement(Arc::new(Mutex::new(Some(body)))));
+    response
+        .extensions_mut()
+        .insert(Replacement(Arc::new(Mutex::new(Some(body)))));
     response
 }
 
 pub(super) fn replace_body(mut response: http::Response<Body>) -> http::Response<Body> {
-    let replacement = response.extensions_mut().remove::<Replacement>().and_then(|it| it.0.lock().take());
+    let replacement = response
+        .extensions_mut()
+        .remove::<Replacement>()
+        .and_then(|it| it.0.lock().take());
     response.map(|body| replacement.unwrap_or(body))
 }
 
@@ -55,7 +63,11 @@ impl<T: Message> http_body::Body for Encoded<T> {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         let mut data = BytesMut::new();
-        while let Some(messages) = self.messages.as_mut().filter(|_| data.len() < GATHERED_BYTES) {
+        while let Some(messages) = self
+            .messages
+            .as_mut()
+            .filter(|_| data.len() < GATHERED_BYTES)
+        {
             match messages.poll_next_unpin(cx) {
                 Poll::Ready(Some(Ok(message))) => {
                     let length = message.encoded_len();
@@ -77,7 +89,9 @@ impl<T: Message> http_body::Body for Encoded<T> {
         }
         Poll::Ready(self.status.take().map(|status| {
             let mut trailers = HeaderMap::new();
-            status.add_header(&mut trailers).map(|()| Frame::trailers(trailers))
+            status
+                .add_header(&mut trailers)
+                .map(|()| Frame::trailers(trailers))
         }))
     }
 }

@@ -5,31 +5,76 @@ use quorate_proto::v1;
 
 use crate::service::layout::{Move, Overview, ShardInfo};
 
-pub(super) fn overview_out(Overview { nodes, shards, is_paused, planned }: Overview) -> v1::ShardsResponse {
+pub(super) fn overview_out(
+    Overview {
+        nodes,
+        shards,
+        is_paused,
+        planned,
+    }: Overview,
+) -> v1::ShardsResponse {
     let node = |(entry, reachable): (NodeEntry, bool)| {
-        let NodeEntry { name, client_addr, zone, is_data_node: data_node, is_leaving: leaving, .. } = entry;
-        v1::NodeInfo { name, client_addr, zone, data_node, leaving, reachable }
+        let NodeEntry {
+            name,
+            client_addr,
+            zone,
+            is_data_node: data_node,
+            is_leaving: leaving,
+            ..
+        } = entry;
+        v1::NodeInfo {
+            name,
+            client_addr,
+            zone,
+            data_node,
+            leaving,
+            reachable,
+        }
     };
-    let shard =
-        |ShardInfo { entry, leader, namespaces, lag_entries, state_bytes, tolerance, blocked, replicas }| {
-            let ShardEntry { id, is_active: active, nodes, from, to, .. } = entry;
-            v1::ShardInfo {
-                id,
-                active,
-                nodes,
-                leader,
-                namespaces,
-                from,
-                to,
-                lag_entries,
-                state_bytes,
-                tolerance,
-                blocked,
-                replicas,
-            }
-        };
-    let step =
-        |Move { shard, from, to, is_leadership: leadership }| v1::PlannedMove { shard, from, to, leadership };
+    let shard = |ShardInfo {
+                     entry,
+                     leader,
+                     namespaces,
+                     lag_entries,
+                     state_bytes,
+                     tolerance,
+                     blocked,
+                     replicas,
+                 }| {
+        let ShardEntry {
+            id,
+            is_active: active,
+            nodes,
+            from,
+            to,
+            ..
+        } = entry;
+        v1::ShardInfo {
+            id,
+            active,
+            nodes,
+            leader,
+            namespaces,
+            from,
+            to,
+            lag_entries,
+            state_bytes,
+            tolerance,
+            blocked,
+            replicas,
+        }
+    };
+    let step = |Move {
+                    shard,
+                    from,
+                    to,
+                    is_leadership: leadership,
+                }| v1::PlannedMove {
+        shard,
+        from,
+        to,
+        leadership,
+    };
     v1::ShardsResponse {
         nodes: nodes.into_iter().map(node).collect(),
         shards: shards.into_iter().map(shard).collect(),

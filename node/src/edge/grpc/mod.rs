@@ -106,12 +106,18 @@ impl Api {
     }
 
     async fn admit(&self, who: &Who, namespace: String) -> Result<Context, Failure> {
-        Ok(self.0.admit_for(&who.credentials, Target::NamespaceIn(namespace, who.shard)).await?)
+        Ok(self
+            .0
+            .admit_for(&who.credentials, Target::NamespaceIn(namespace, who.shard))
+            .await?)
     }
 
     /// Admits a call that concerns the shard in its header.
     async fn admit_to_shard(&self, who: &Who) -> Result<Context, Failure> {
-        Ok(self.0.admit_for(&who.credentials, Target::Shard(who.shard.unwrap_or(FIRST))).await?)
+        Ok(self
+            .0
+            .admit_for(&who.credentials, Target::Shard(who.shard.unwrap_or(FIRST)))
+            .await?)
     }
 
     /// Admits a call that every node serves.
@@ -121,27 +127,41 @@ impl Api {
 
     /// An answer that may be long, with the room that it takes until the client has taken it.
     fn long<T: prost::Message>(&self, context: &Context, answer: T) -> Result<Response<T>, Status> {
-        let room =
-            self.0.send_budget().try_acquire(context.owner(), answer.encoded_len()).map_err(Failure::from)?;
+        let room = self
+            .0
+            .send_budget()
+            .try_acquire(context.owner(), answer.encoded_len())
+            .map_err(Failure::from)?;
         let mut response = Response::new(answer);
         response.extensions_mut().insert(Whole::new(room));
         Ok(response)
     }
 
     /// Counts a stream's connection against its limits, as long as the result is held.
-    fn share(&self, context: &Context, connection: Option<ConnectionId>) -> Result<Vec<Share>, Failure> {
-        Ok(connection.map_or(Ok(Vec::new()), |connection| self.0.count_connection(context, connection))?)
+    fn share(
+        &self,
+        context: &Context,
+        connection: Option<ConnectionId>,
+    ) -> Result<Vec<Share>, Failure> {
+        Ok(connection.map_or(Ok(Vec::new()), |connection| {
+            self.0.count_connection(context, connection)
+        })?)
     }
 
     /// The node's budget for partially received requests, which hold at most so many bytes.
     pub fn half_read(&self, half_read_bytes_max: usize) -> HalfRead {
         let send_budget = self.0.send_budget().clone();
         let meters = self.0.meters();
-        HalfRead::new(half_read_bytes_max, REQUEST_BYTES_MAX, send_budget, move |answer| {
-            if let Some(reason) = status::reason(answer) {
-                meters.refused_call(&reason);
-            }
-        })
+        HalfRead::new(
+            half_read_bytes_max,
+            REQUEST_BYTES_MAX,
+            send_budget,
+            move |answer| {
+                if let Some(reason) = status::reason(answer) {
+                    meters.refused_call(&reason);
+                }
+            },
+        )
     }
 
     /// All services on one router, with health and reflection.
@@ -151,7 +171,9 @@ impl Api {
         forwarder: Forwarder,
     ) -> Result<Router<Layers>, tonic_reflection::server::Error> {
         let (health, health_service) = tonic_health::server::health_reporter();
-        health.set_service_status("", tonic_health::ServingStatus::Serving).await;
+        health
+            .set_service_status("", tonic_health::ServingStatus::Serving)
+            .await;
         let reflection = tonic_reflection::server::Builder::configure()
             .register_encoded_file_descriptor_set(quorate_proto::FILE_DESCRIPTOR_SET)
             .build_v1()?;
@@ -166,10 +188,14 @@ impl Api {
             .layer(half_read)
             .layer(forwarder)
             .layer(MapResponseLayer::new(finish as fn(Answer) -> Answer))
-            .layer(MapRequestLayer::new(request_stream::divert_body as fn(Call) -> Call))
+            .layer(MapRequestLayer::new(
+                request_stream::divert_body as fn(Call) -> Call,
+            ))
             .add_service(health_service)
             .add_service(reflection.max_decoding_message_size(REFLECTION_BYTES_MAX))
-            .add_service(ProducerServer::new(self.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))
+            .add_service(
+                ProducerServer::new(self.clone()).max_decoding_message_size(REQUEST_BYTES_MAX),
+            )
             .add_service(
                 ConsumerServer::new(self.clone())
                     .max_decoding_message_size(REQUEST_BYTES_MAX)
@@ -180,8 +206,13 @@ impl Api {
                     .max_decoding_message_size(SETTINGS_BYTES_MAX)
                     .max_encoding_message_size(usize::MAX),
             )
-            .add_service(SubscriptionsServer::new(self.clone()).max_decoding_message_size(SETTINGS_BYTES_MAX))
-            .add_service(TransactionsServer::new(self.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))
+            .add_service(
+                SubscriptionsServer::new(self.clone())
+                    .max_decoding_message_size(SETTINGS_BYTES_MAX),
+            )
+            .add_service(
+                TransactionsServer::new(self.clone()).max_decoding_message_size(REQUEST_BYTES_MAX),
+            )
             .add_service(
                 KvServer::new(self.clone())
                     .max_decoding_message_size(SETTINGS_BYTES_MAX)
@@ -192,7 +223,9 @@ impl Api {
                     .max_decoding_message_size(SETTINGS_BYTES_MAX)
                     .max_encoding_message_size(usize::MAX),
             )
-            .add_service(UsersServer::new(self.clone()).max_decoding_message_size(SETTINGS_BYTES_MAX))
+            .add_service(
+                UsersServer::new(self.clone()).max_decoding_message_size(SETTINGS_BYTES_MAX),
+            )
             .add_service(
                 NamespacesServer::new(self.clone())
                     .max_decoding_message_size(SETTINGS_BYTES_MAX)
@@ -208,8 +241,12 @@ impl Api {
                     .max_decoding_message_size(SETTINGS_BYTES_MAX)
                     .max_encoding_message_size(usize::MAX),
             )
-            .add_service(TopologyServer::new(self.clone()).max_decoding_message_size(SETTINGS_BYTES_MAX))
-            .add_service(ClusterServer::new(self.clone()).max_decoding_message_size(SETTINGS_BYTES_MAX));
+            .add_service(
+                TopologyServer::new(self.clone()).max_decoding_message_size(SETTINGS_BYTES_MAX),
+            )
+            .add_service(
+                ClusterServer::new(self.clone()).max_decoding_message_size(SETTINGS_BYTES_MAX),
+            );
         Ok(router)
     }
 }

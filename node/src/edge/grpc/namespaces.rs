@@ -20,10 +20,19 @@ impl Namespaces for Api {
         request: Request<v1::CreateNamespaceRequest>,
     ) -> Result<Response<v1::CreateNamespaceResponse>, Status> {
         let who = credentials(&request);
-        let v1::CreateNamespaceRequest { name, quotas, partitions } = request.into_inner();
+        let v1::CreateNamespaceRequest {
+            name,
+            quotas,
+            partitions,
+        } = request.into_inner();
         let context = self.admit(&who, String::new()).await?;
-        let created = self.0.create_namespace(&context, name, quotas_in(quotas), partitions).await;
-        Ok(Response::new(v1::CreateNamespaceResponse { shard: created.map_err(Failure::from)? }))
+        let created = self
+            .0
+            .create_namespace(&context, name, quotas_in(quotas), partitions)
+            .await;
+        Ok(Response::new(v1::CreateNamespaceResponse {
+            shard: created.map_err(Failure::from)?,
+        }))
     }
 
     async fn update(
@@ -31,10 +40,19 @@ impl Namespaces for Api {
         request: Request<v1::UpdateNamespaceRequest>,
     ) -> Result<Response<v1::UpdateNamespaceResponse>, Status> {
         let who = credentials(&request);
-        let v1::UpdateNamespaceRequest { name, quotas, revision } = request.into_inner();
+        let v1::UpdateNamespaceRequest {
+            name,
+            quotas,
+            revision,
+        } = request.into_inner();
         let context = self.admit(&who, String::new()).await?;
-        let updated = self.0.update_namespace(&context, &name, quotas_in(quotas), revision).await;
-        Ok(Response::new(v1::UpdateNamespaceResponse { revision: updated.map_err(Failure::from)? }))
+        let updated = self
+            .0
+            .update_namespace(&context, &name, quotas_in(quotas), revision)
+            .await;
+        Ok(Response::new(v1::UpdateNamespaceResponse {
+            revision: updated.map_err(Failure::from)?,
+        }))
     }
 
     async fn add_partitions(
@@ -42,10 +60,19 @@ impl Namespaces for Api {
         request: Request<v1::AddPartitionsRequest>,
     ) -> Result<Response<v1::AddPartitionsResponse>, Status> {
         let who = credentials(&request);
-        let v1::AddPartitionsRequest { name, partitions, shards } = request.into_inner();
+        let v1::AddPartitionsRequest {
+            name,
+            partitions,
+            shards,
+        } = request.into_inner();
         let context = self.admit(&who, String::new()).await?;
-        let added = self.0.add_partitions(&context, &name, partitions, shards).await;
-        Ok(Response::new(v1::AddPartitionsResponse { partitions: added.map_err(Failure::from)? }))
+        let added = self
+            .0
+            .add_partitions(&context, &name, partitions, shards)
+            .await;
+        Ok(Response::new(v1::AddPartitionsResponse {
+            partitions: added.map_err(Failure::from)?,
+        }))
     }
 
     async fn delete(
@@ -55,7 +82,10 @@ impl Namespaces for Api {
         let who = credentials(&request);
         let v1::DeleteNamespaceRequest { name } = request.into_inner();
         let context = self.admit(&who, String::new()).await?;
-        self.0.delete_namespace(&context, &name).await.map_err(Failure::from)?;
+        self.0
+            .delete_namespace(&context, &name)
+            .await
+            .map_err(Failure::from)?;
         Ok(Response::new(v1::DeleteNamespaceResponse {}))
     }
 
@@ -66,7 +96,11 @@ impl Namespaces for Api {
         let who = credentials(&request);
         let v1::ListNamespacesRequest { after, limit } = request.into_inner();
         let context = self.admit(&who, String::new()).await?;
-        let (found, more) = self.0.namespaces(&context, &after, limit).await.map_err(Failure::from)?;
+        let (found, more) = self
+            .0
+            .namespaces(&context, &after, limit)
+            .await
+            .map_err(Failure::from)?;
         let namespaces = found.into_iter().map(namespace_out).collect();
         self.long(&context, v1::ListNamespacesResponse { namespaces, more })
     }
@@ -78,7 +112,12 @@ impl Namespaces for Api {
         let who = credentials(&request);
         let v1::ShowNamespaceRequest { name } = request.into_inner();
         let context = self.admit(&who, name).await?;
-        let namespace = Some(namespace_out(self.0.listed_namespace(&context).await.map_err(Failure::from)?));
+        let namespace = Some(namespace_out(
+            self.0
+                .listed_namespace(&context)
+                .await
+                .map_err(Failure::from)?,
+        ));
         Ok(Response::new(v1::ShowNamespaceResponse { namespace }))
     }
 
@@ -91,20 +130,35 @@ impl Namespaces for Api {
         let who = credentials(&request);
         let connection = connection(&request);
         let context = self.admit(&who, request.into_inner().namespace).await?;
-        let ended = self.0.occupy(context.clone()).await.map_err(Failure::from)?;
+        let ended = self
+            .0
+            .occupy(context.clone())
+            .await
+            .map_err(Failure::from)?;
         let share = self.share(&context, connection)?;
         let last = stream::once(async move {
             let _held = share;
             Err(Failure::from(QueryError::from(ended.await)).into())
         });
-        Ok(Response::new(stream::iter([Ok(v1::Occupied {})]).chain(last).boxed()))
+        Ok(Response::new(
+            stream::iter([Ok(v1::Occupied {})]).chain(last).boxed(),
+        ))
     }
 }
 
 fn quotas_in(quotas: Option<v1::Quotas>) -> NewQuotas {
-    let v1::Quotas { queues, subscriptions, consumers, bytes, messages_per_second, connections, .. } =
-        quotas.unwrap_or_default();
-    let (keys, idempotency_keys) = quotas.map(|it| (it.keys, it.idempotency_keys)).unwrap_or_default();
+    let v1::Quotas {
+        queues,
+        subscriptions,
+        consumers,
+        bytes,
+        messages_per_second,
+        connections,
+        ..
+    } = quotas.unwrap_or_default();
+    let (keys, idempotency_keys) = quotas
+        .map(|it| (it.keys, it.idempotency_keys))
+        .unwrap_or_default();
     let others = Quotas {
         queues,
         subscriptions,
@@ -114,10 +168,22 @@ fn quotas_in(quotas: Option<v1::Quotas>) -> NewQuotas {
         connections,
         ..Quotas::default()
     };
-    NewQuotas { others, keys, idempotency_keys }
+    NewQuotas {
+        others,
+        keys,
+        idempotency_keys,
+    }
 }
 
-fn namespace_out(Listed { info, shard, is_available, partition_shards, .. }: Listed) -> v1::Namespace {
+fn namespace_out(
+    Listed {
+        info,
+        shard,
+        is_available,
+        partition_shards,
+        ..
+    }: Listed,
+) -> v1::Namespace {
     let NamespaceInfo {
         name,
         revision,

@@ -29,27 +29,40 @@ impl Producer for Api {
         let connection = connection(&request);
         let mut stream = request_stream::messages(request);
         let Some(Req::Open(open)) = stream.next().await.transpose()?.and_then(|r| r.request) else {
-            return Err(Failure::invalid("the first request of a publish stream must be `open`").into());
+            return Err(
+                Failure::invalid("the first request of a publish stream must be `open`").into(),
+            );
         };
         let context = self.admit(&who, open.namespace.clone()).await?;
         let queue = open.queue.clone();
         let share = self.share(&context, connection)?;
-        let batches = requests(stream, |request: v1::PublishRequest| match request.request {
-            Some(Req::Batch(batch)) => Ok(batch_in(batch)),
-            Some(Req::Open(_)) | None => Err(Failure::invalid("only `batch` requests may follow `open`")),
+        let batches = requests(stream, |request: v1::PublishRequest| {
+            match request.request {
+                Some(Req::Batch(batch)) => Ok(batch_in(batch)),
+                Some(Req::Open(_)) | None => {
+                    Err(Failure::invalid("only `batch` requests may follow `open`"))
+                }
+            }
         });
         let produced = self.0.produce(&context, open_in(open), batches).await;
         let (opened, answers) = produced.map_err(Failure::from)?;
-        let opened = Ok(Res::Opened(convert::opened_out(opened, self.0.partitions_hint(&context, &queue))));
+        let opened = Ok(Res::Opened(convert::opened_out(
+            opened,
+            self.0.partitions_hint(&context, &queue),
+        )));
         let service = self.0.clone();
         let answers = answers.map(move |answer| match answer {
-            Ok(answer) => Ok(answer_out(answer, || service.partitions_hint(&context, &queue))),
+            Ok(answer) => Ok(answer_out(answer, || {
+                service.partitions_hint(&context, &queue)
+            })),
             Err(e) => Err(Failure::from(e).into()),
         });
         let responses = futures::stream::once(std::future::ready(opened)).chain(answers);
         let wrapped = responses.map(move |response| {
             let _held = &share;
-            response.map(|response| v1::PublishResponse { response: Some(response) })
+            response.map(|response| v1::PublishResponse {
+                response: Some(response),
+            })
         });
         Ok(Response::new(Box::pin(wrapped)))
     }
@@ -59,44 +72,109 @@ impl Producer for Api {
         request: Request<v1::ListProducersRequest>,
     ) -> Result<Response<v1::ListProducersResponse>, Status> {
         let who = credentials(&request);
-        let v1::ListProducersRequest { namespace, after, limit } = request.into_inner();
+        let v1::ListProducersRequest {
+            namespace,
+            after,
+            limit,
+        } = request.into_inner();
         let context = self.admit(&who, namespace).await?;
-        let found = self.0.producers(&context, &after, limit).await.map_err(Failure::from)?;
+        let found = self
+            .0
+            .producers(&context, &after, limit)
+            .await
+            .map_err(Failure::from)?;
         let ((sessions, more), applied_index) = found;
         let sessions = sessions.into_iter().map(session_out).collect();
-        self.long(&context, v1::ListProducersResponse { sessions, more, applied_index })
+        self.long(
+            &context,
+            v1::ListProducersResponse {
+                sessions,
+                more,
+                applied_index,
+            },
+        )
     }
 }
 
 /// A session that is to be opened; its namespace is the context's.
 pub(super) fn open_in(open: v1::OpenProducer) -> OpenProducer {
-    let v1::OpenProducer { session, ttl_ms, holder, resume, .. } = open;
+    let v1::OpenProducer {
+        session,
+        ttl_ms,
+        holder,
+        resume,
+        ..
+    } = open;
     // A slice would keep the whole request in memory for as long as the stream is open.
     let holder = Bytes::copy_from_slice(&holder);
-    OpenProducer { session, ttl_ms, holder, resume, ..OpenProducer::default() }
+    OpenProducer {
+        session,
+        ttl_ms,
+        holder,
+        resume,
+        ..OpenProducer::default()
+    }
 }
 
 fn batch_in(batch: v1::PublishBatch) -> Batch {
-    let v1::PublishBatch { queue, first_seq, acked_seq, messages, close } = batch;
-    Batch { queue, first_seq, acked_seq, messages, close }
+    let v1::PublishBatch {
+        queue,
+        first_seq,
+        acked_seq,
+        messages,
+        close,
+    } = batch;
+    Batch {
+        queue,
+        first_seq,
+        acked_seq,
+        messages,
+        close,
+    }
 }
 
 fn answer_out(answer: Answer, partitions: impl FnOnce() -> u32) -> Res {
-    let Answer { first_seq, count, outcome } = answer;
+    let Answer {
+        first_seq,
+        count,
+        outcome,
+    } = answer;
     match outcome {
         Ok(positions) => {
             let is_relayed = positions.iter().any(|run| run.first_position == 0);
             let partitions = if is_relayed { partitions() } else { 0 };
-            Res::Receipt(v1::Receipt { first_seq, positions: convert::positions_out(positions), partitions })
+            Res::Receipt(v1::Receipt {
+                first_seq,
+                positions: convert::positions_out(positions),
+                partitions,
+            })
         }
         Err(e) => {
             let refusal = Some(Failure::from(e).into_refusal());
-            Res::Refused(v1::PublishRefused { first_seq, count, refusal })
+            Res::Refused(v1::PublishRefused {
+                first_seq,
+                count,
+                refusal,
+            })
         }
     }
 }
 
 fn session_out(session: ProducerInfo) -> v1::ProducerSession {
-    let ProducerInfo { name, epoch, last_seq, acked_seq, used_at_ms, ttl_ms } = session;
-    v1::ProducerSession { name, epoch, last_seq, acked_seq, used_at_ms, ttl_ms }
+    let ProducerInfo {
+        name,
+        epoch,
+        last_seq,
+        acked_seq,
+        used_at_ms,
+        ttl_ms,
+    } = session;
+    v1::ProducerSession {
+        name,
+        epoch,
+        last_seq,
+        acked_seq,
+        used_at_ms,
+        ttl_ms,
+    }
 }

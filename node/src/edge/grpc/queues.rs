@@ -21,13 +21,27 @@ use crate::service::read::Wanted;
 impl Queues for Api {
     type ReadStream = Pin<Box<dyn Stream<Item = Result<v1::ReadResponse, Status>> + Send>>;
 
-    async fn read(&self, request: Request<v1::ReadRequest>) -> Result<Response<Self::ReadStream>, Status> {
+    async fn read(
+        &self,
+        request: Request<v1::ReadRequest>,
+    ) -> Result<Response<Self::ReadStream>, Status> {
         let who = credentials(&request);
         let connection = connection(&request);
-        let v1::ReadRequest { namespace, queue, start, count, follow } = request.into_inner();
+        let v1::ReadRequest {
+            namespace,
+            queue,
+            start,
+            count,
+            follow,
+        } = request.into_inner();
         let context = self.admit(&who, namespace).await?;
         let share = self.share(&context, connection.filter(|_| follow))?;
-        let wanted = Wanted { queue, start: settings::start_in(start), count, follow };
+        let wanted = Wanted {
+            queue,
+            start: settings::start_in(start),
+            count,
+            follow,
+        };
         let pages = self.0.read(&context, wanted).await.map_err(Failure::from)?;
         let parts = pages.map(move |page| {
             let _held = &share;
@@ -45,9 +59,15 @@ impl Queues for Api {
         let context = self.admit(&who, request.namespace.clone()).await?;
         let partitions = request.partitions;
         let command = create_in(request)?;
-        let created = self.0.create_partitioned_queue(&context, command, partitions).await;
+        let created = self
+            .0
+            .create_partitioned_queue(&context, command, partitions)
+            .await;
         let (queue, created) = created.map_err(Failure::from)?;
-        Ok(Response::new(v1::CreateQueueResponse { queue: Some(queue_out(queue)), created }))
+        Ok(Response::new(v1::CreateQueueResponse {
+            queue: Some(queue_out(queue)),
+            created,
+        }))
     }
 
     async fn list(
@@ -55,12 +75,27 @@ impl Queues for Api {
         request: Request<v1::ListQueuesRequest>,
     ) -> Result<Response<v1::ListQueuesResponse>, Status> {
         let who = credentials(&request);
-        let v1::ListQueuesRequest { namespace, after, limit } = request.into_inner();
+        let v1::ListQueuesRequest {
+            namespace,
+            after,
+            limit,
+        } = request.into_inner();
         let context = self.admit(&who, namespace).await?;
-        let found = self.0.queues(&context, &after, limit).await.map_err(Failure::from)?;
+        let found = self
+            .0
+            .queues(&context, &after, limit)
+            .await
+            .map_err(Failure::from)?;
         let ((queues, more), applied_index) = found;
         let queues = queues.into_iter().map(queue_out).collect();
-        self.long(&context, v1::ListQueuesResponse { queues, more, applied_index })
+        self.long(
+            &context,
+            v1::ListQueuesResponse {
+                queues,
+                more,
+                applied_index,
+            },
+        )
     }
 
     async fn show(
@@ -68,25 +103,52 @@ impl Queues for Api {
         request: Request<v1::ShowQueueRequest>,
     ) -> Result<Response<v1::ShowQueueResponse>, Status> {
         let who = credentials(&request);
-        let v1::ShowQueueRequest { namespace, name, check, partitions_only } = request.into_inner();
+        let v1::ShowQueueRequest {
+            namespace,
+            name,
+            check,
+            partitions_only,
+        } = request.into_inner();
         if partitions_only {
             let target = Target::NamespaceIn(namespace, who.shard);
-            let context = self.0.admit_poll(&who.credentials, target).await.map_err(Failure::from)?;
-            let (found, applied_index) = self.0.queue(&context, &name).await.map_err(Failure::from)?;
-            let queue = v1::Queue { name, partitions: queue_out(found).partitions, ..Default::default() };
-            let shown = v1::ShowQueueResponse { queue: Some(queue), applied_index, ..Default::default() };
+            let context = self
+                .0
+                .admit_poll(&who.credentials, target)
+                .await
+                .map_err(Failure::from)?;
+            let (found, applied_index) =
+                self.0.queue(&context, &name).await.map_err(Failure::from)?;
+            let queue = v1::Queue {
+                name,
+                partitions: queue_out(found).partitions,
+                ..Default::default()
+            };
+            let shown = v1::ShowQueueResponse {
+                queue: Some(queue),
+                applied_index,
+                ..Default::default()
+            };
             return Ok(Response::new(shown));
         }
         let context = self.admit(&who, namespace).await?;
         let found = self.0.queue(&context, &name).await.map_err(Failure::from)?;
         let (queue, applied_index) = found;
         let (warnings, forwarded_from) = match check {
-            true => self.0.check_queue(&context, &name).await.map_err(Failure::from)?,
+            true => self
+                .0
+                .check_queue(&context, &name)
+                .await
+                .map_err(Failure::from)?,
             false => Default::default(),
         };
         self.long(
             &context,
-            v1::ShowQueueResponse { queue: Some(queue_out(queue)), applied_index, warnings, forwarded_from },
+            v1::ShowQueueResponse {
+                queue: Some(queue_out(queue)),
+                applied_index,
+                warnings,
+                forwarded_from,
+            },
         )
     }
 
@@ -97,7 +159,10 @@ impl Queues for Api {
         let who = credentials(&request);
         let v1::DeleteQueueRequest { namespace, name } = request.into_inner();
         let context = self.admit(&who, namespace).await?;
-        self.0.delete_queue(&context, name).await.map_err(Failure::from)?;
+        self.0
+            .delete_queue(&context, name)
+            .await
+            .map_err(Failure::from)?;
         Ok(Response::new(v1::DeleteQueueResponse {}))
     }
 
@@ -106,11 +171,26 @@ impl Queues for Api {
         request: Request<v1::UpdateQueueRequest>,
     ) -> Result<Response<v1::UpdateQueueResponse>, Status> {
         let who = credentials(&request);
-        let v1::UpdateQueueRequest { namespace, name, settings, revision } = request.into_inner();
+        let v1::UpdateQueueRequest {
+            namespace,
+            name,
+            settings,
+            revision,
+        } = request.into_inner();
         let context = self.admit(&who, namespace).await?;
         let (queue, routes) = settings::queue_in(settings)?;
-        let command = UpdateQueue { name, queue, revision, routes, ..UpdateQueue::default() };
-        let revision = self.0.update_queue(&context, command).await.map_err(Failure::from)?;
+        let command = UpdateQueue {
+            name,
+            queue,
+            revision,
+            routes,
+            ..UpdateQueue::default()
+        };
+        let revision = self
+            .0
+            .update_queue(&context, command)
+            .await
+            .map_err(Failure::from)?;
         Ok(Response::new(v1::UpdateQueueResponse { revision }))
     }
 
@@ -119,12 +199,21 @@ impl Queues for Api {
         request: Request<v1::RepartitionRequest>,
     ) -> Result<Response<v1::RepartitionResponse>, Status> {
         let who = credentials(&request);
-        let v1::RepartitionRequest { namespace, name, partitions, remap_keys, is_raise } =
-            request.into_inner();
+        let v1::RepartitionRequest {
+            namespace,
+            name,
+            partitions,
+            remap_keys,
+            is_raise,
+        } = request.into_inner();
         let context = self.admit(&who, namespace).await?;
         let done = match remap_keys && is_raise {
             true => self.0.raise_partitions(&context, name, partitions).await,
-            false => self.0.repartition(&context, name, partitions, remap_keys).await,
+            false => {
+                self.0
+                    .repartition(&context, name, partitions, remap_keys)
+                    .await
+            }
         };
         done.map_err(Failure::from)?;
         Ok(Response::new(v1::RepartitionResponse {}))
@@ -137,7 +226,10 @@ impl Queues for Api {
         let who = credentials(&request);
         let v1::PurgeQueueRequest { namespace, name } = request.into_inner();
         let context = self.admit(&who, namespace).await?;
-        self.0.purge_queue(&context, name).await.map_err(Failure::from)?;
+        self.0
+            .purge_queue(&context, name)
+            .await
+            .map_err(Failure::from)?;
         Ok(Response::new(v1::PurgeQueueResponse {}))
     }
 
@@ -146,33 +238,91 @@ impl Queues for Api {
         request: Request<v1::RescheduleRequest>,
     ) -> Result<Response<v1::RescheduleResponse>, Status> {
         let who = credentials(&request);
-        let v1::RescheduleRequest { namespace, queue, position, deliver_at_ms, id } = request.into_inner();
+        let v1::RescheduleRequest {
+            namespace,
+            queue,
+            position,
+            deliver_at_ms,
+            id,
+        } = request.into_inner();
         let context = self.admit(&who, namespace).await?;
-        let command = Reschedule { queue, position, deliver_at_ms, id, ..Reschedule::default() };
-        self.0.reschedule(&context, command).await.map_err(Failure::from)?;
+        let command = Reschedule {
+            queue,
+            position,
+            deliver_at_ms,
+            id,
+            ..Reschedule::default()
+        };
+        self.0
+            .reschedule(&context, command)
+            .await
+            .map_err(Failure::from)?;
         Ok(Response::new(v1::RescheduleResponse {}))
     }
 
-    async fn peek(&self, request: Request<v1::PeekRequest>) -> Result<Response<v1::PeekResponse>, Status> {
+    async fn peek(
+        &self,
+        request: Request<v1::PeekRequest>,
+    ) -> Result<Response<v1::PeekResponse>, Status> {
         let who = credentials(&request);
-        let v1::PeekRequest { namespace, queue, subscription, from_position, count, state } =
-            request.into_inner();
+        let v1::PeekRequest {
+            namespace,
+            queue,
+            subscription,
+            from_position,
+            count,
+            state,
+        } = request.into_inner();
         let context = self.admit(&who, namespace).await?;
-        let peek = Peek { queue, subscription, from_position, count, state: state_in(state)? };
+        let peek = Peek {
+            queue,
+            subscription,
+            from_position,
+            count,
+            state: state_in(state)?,
+        };
         let found = self.0.peek(&context, peek).await.map_err(Failure::from)?;
         let ((messages, next_position), applied_index) = found;
-        let messages = messages.into_iter().map(peeked_out).collect::<Result<_, _>>()?;
-        self.long(&context, v1::PeekResponse { messages, next_position, applied_index })
+        let messages = messages
+            .into_iter()
+            .map(peeked_out)
+            .collect::<Result<_, _>>()?;
+        self.long(
+            &context,
+            v1::PeekResponse {
+                messages,
+                next_position,
+                applied_index,
+            },
+        )
     }
 
-    async fn stat(&self, request: Request<v1::StatRequest>) -> Result<Response<v1::StatResponse>, Status> {
+    async fn stat(
+        &self,
+        request: Request<v1::StatRequest>,
+    ) -> Result<Response<v1::StatResponse>, Status> {
         let who = credentials(&request);
-        let v1::StatRequest { namespace, queue, subscription } = request.into_inner();
+        let v1::StatRequest {
+            namespace,
+            queue,
+            subscription,
+        } = request.into_inner();
         let context = self.admit(&who, namespace).await?;
-        let found = self.0.stat(&context, &queue, subscription).await.map_err(Failure::from)?;
+        let found = self
+            .0
+            .stat(&context, &queue, subscription)
+            .await
+            .map_err(Failure::from)?;
         let (stat, applied_index) = found;
-        let in_transit = self.0.in_transit(&context, &queue).await.map_err(Failure::from)?;
-        Ok(Response::new(v1::StatResponse { in_transit, ..stat_out(&stat, applied_index) }))
+        let in_transit = self
+            .0
+            .in_transit(&context, &queue)
+            .await
+            .map_err(Failure::from)?;
+        Ok(Response::new(v1::StatResponse {
+            in_transit,
+            ..stat_out(&stat, applied_index)
+        }))
     }
 
     async fn message_status(
@@ -180,11 +330,23 @@ impl Queues for Api {
         request: Request<v1::MessageStatusRequest>,
     ) -> Result<Response<v1::MessageStatusResponse>, Status> {
         let who = credentials(&request);
-        let v1::MessageStatusRequest { namespace, queue, subscription, id, wait_ms } = request.into_inner();
+        let v1::MessageStatusRequest {
+            namespace,
+            queue,
+            subscription,
+            id,
+            wait_ms,
+        } = request.into_inner();
         let context = self.admit(&who, namespace).await?;
-        let found = self.0.message_status(&context, (&queue, &subscription), &id, wait_ms).await;
+        let found = self
+            .0
+            .message_status(&context, (&queue, &subscription), &id, wait_ms)
+            .await;
         let (found, applied_index) = found.map_err(Failure::from)?;
-        let mut response = v1::MessageStatusResponse { applied_index, ..Default::default() };
+        let mut response = v1::MessageStatusResponse {
+            applied_index,
+            ..Default::default()
+        };
         if let Some(status) = found {
             response.message = Some(peeked_out(status.message)?);
             response.progress = status.progress;
@@ -197,33 +359,74 @@ impl Queues for Api {
         self.long(&context, response)
     }
 
-    async fn trace(&self, request: Request<v1::TraceRequest>) -> Result<Response<v1::TraceResponse>, Status> {
+    async fn trace(
+        &self,
+        request: Request<v1::TraceRequest>,
+    ) -> Result<Response<v1::TraceResponse>, Status> {
         let who = credentials(&request);
-        let v1::TraceRequest { namespace, queue, position, from } = request.into_inner();
+        let v1::TraceRequest {
+            namespace,
+            queue,
+            position,
+            from,
+        } = request.into_inner();
         let context = self.admit(&who, namespace).await?;
-        let found = self.0.trace(&context, &queue, position, from).await.map_err(Failure::from)?;
+        let found = self
+            .0
+            .trace(&context, &queue, position, from)
+            .await
+            .map_err(Failure::from)?;
         let (Trace { events, next }, applied_index) = found;
         let events = events.into_iter().map(event_out).collect();
-        self.long(&context, v1::TraceResponse { events, next, applied_index })
+        self.long(
+            &context,
+            v1::TraceResponse {
+                events,
+                next,
+                applied_index,
+            },
+        )
     }
 }
 
 fn part_out(page: Page) -> v1::ReadResponse {
-    let message = |Stored { position, published_at_ms, due_ms, message }| v1::StoredMessage {
+    let message = |Stored {
+                       position,
+                       published_at_ms,
+                       due_ms,
+                       message,
+                   }| v1::StoredMessage {
         due_at_ms: due_ms.unwrap_or(0),
         position,
         published_at_ms,
         message,
     };
     let messages = page.messages.into_iter().map(message).collect();
-    let missing = page.missing.into_iter().map(|(from, to)| v1::Missing { from, to }).collect();
-    v1::ReadResponse { messages, from: page.from, next: page.next, missing }
+    let missing = page
+        .missing
+        .into_iter()
+        .map(|(from, to)| v1::Missing { from, to })
+        .collect();
+    v1::ReadResponse {
+        messages,
+        from: page.from,
+        next: page.next,
+        missing,
+    }
 }
 
 pub(super) fn create_in(request: v1::CreateQueueRequest) -> Result<CreateQueue, Failure> {
     let (settings, filter, forward) = settings::settings_in(request.default_subscription)?;
     let (queue, routes) = settings::queue_in(request.settings)?;
-    Ok(CreateQueue { name: request.name, settings, queue, filter, routes, forward, ..CreateQueue::default() })
+    Ok(CreateQueue {
+        name: request.name,
+        settings,
+        queue,
+        filter,
+        routes,
+        forward,
+        ..CreateQueue::default()
+    })
 }
 
 pub(super) fn queue_out(queue: QueueInfo) -> v1::Queue {
@@ -280,7 +483,10 @@ fn state_in(state: i32) -> Result<Option<State>, Failure> {
         Ok(v1::MessageState::Parked) => Some(State::Parked),
         Ok(v1::MessageState::Done) => Some(State::Done),
         Err(_) => {
-            return Err(Failure::not_known("state", "ready, leased, delayed, retrying, parked, done"));
+            return Err(Failure::not_known(
+                "state",
+                "ready, leased, delayed, retrying, parked, done",
+            ));
         }
     })
 }
@@ -309,12 +515,42 @@ fn peeked_out(peeked: Peeked) -> Result<v1::PeekedMessage, Failure> {
 }
 
 fn failure_out(failure: tables::Failure) -> v1::MessageFailure {
-    let tables::Failure { time_ms, attempt, reason, stack } = failure;
-    v1::MessageFailure { time_ms, attempt, reason, stack }
+    let tables::Failure {
+        time_ms,
+        attempt,
+        reason,
+        stack,
+    } = failure;
+    v1::MessageFailure {
+        time_ms,
+        attempt,
+        reason,
+        stack,
+    }
 }
 
 fn event_out(event: TraceEvent) -> v1::MessageEvent {
     let name = convert::name_of(event.kind);
-    let TraceEvent { time_ms, subscription, consumer, token, attempt, name: of, user, reason, .. } = event;
-    v1::MessageEvent { time_ms, event: name, subscription, consumer, token, attempt, name: of, user, reason }
+    let TraceEvent {
+        time_ms,
+        subscription,
+        consumer,
+        token,
+        attempt,
+        name: of,
+        user,
+        reason,
+        ..
+    } = event;
+    v1::MessageEvent {
+        time_ms,
+        event: name,
+        subscription,
+        consumer,
+        token,
+        attempt,
+        name: of,
+        user,
+        reason,
+    }
 }

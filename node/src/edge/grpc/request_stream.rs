@@ -18,8 +18,11 @@ use tonic::body::Body;
 use tonic::{Code, Request, Status, Streaming};
 
 /// The RPCs that take a stream.
-const PATHS: [&str; 3] =
-    ["/quorate.v1.Producer/Publish", "/quorate.v1.Consumer/Receive", "/quorate.v1.Transactions/Commit"];
+const PATHS: [&str; 3] = [
+    "/quorate.v1.Producer/Publish",
+    "/quorate.v1.Consumer/Receive",
+    "/quorate.v1.Transactions/Commit",
+];
 /// gRPC's compression flag and length.
 const PREFIX_BYTES: usize = 5;
 
@@ -33,7 +36,9 @@ struct Diverted(Arc<Mutex<Body>>);
 pub(super) fn divert_body(mut request: http::Request<Body>) -> http::Request<Body> {
     if PATHS.contains(&request.uri().path()) {
         let body = std::mem::take(request.body_mut());
-        request.extensions_mut().insert(Diverted(Arc::new(Mutex::new(body))));
+        request
+            .extensions_mut()
+            .insert(Diverted(Arc::new(Mutex::new(body))));
     }
     request
 }
@@ -57,7 +62,14 @@ fn decode<T: Message + Parts + Default + 'static>(body: Body) -> Requests<T> {
             Ok(None) | Err(_) => Ok(None),
         }
     };
-    futures::stream::try_unfold(Reader { body, unread: Bytes::new() }, next).boxed()
+    futures::stream::try_unfold(
+        Reader {
+            body,
+            unread: Bytes::new(),
+        },
+        next,
+    )
+    .boxed()
 }
 
 struct Reader {
@@ -79,7 +91,8 @@ impl Reader {
             return Err(Status::internal("gRPC compression is not supported"));
         }
         if length > REQUEST_BYTES_MAX {
-            let problem = format!("the request has {length} bytes, but the limit is {REQUEST_BYTES_MAX}");
+            let problem =
+                format!("the request has {length} bytes, but the limit is {REQUEST_BYTES_MAX}");
             return Err(Status::out_of_range(problem));
         }
         let mut message = Vec::with_capacity(length);
@@ -91,7 +104,9 @@ impl Reader {
     async fn read(&mut self, mut missing: usize, mut into: impl BufMut) -> Result<(), Status> {
         while missing > 0 {
             if !self.has_more().await? {
-                return Err(Status::internal("the stream ended in the middle of a request"));
+                return Err(Status::internal(
+                    "the stream ended in the middle of a request",
+                ));
             }
             let count = missing.min(self.unread.len());
             into.put_slice(&self.unread[..count]);
@@ -103,8 +118,12 @@ impl Reader {
 
     async fn has_more(&mut self) -> Result<bool, Status> {
         while self.unread.is_empty() {
-            let frame = poll_fn(|cx| Pin::new(&mut self.body).poll_frame(cx)).await.transpose()?;
-            let Some(data) = frame.and_then(|frame| frame.into_data().ok()) else { return Ok(false) };
+            let frame = poll_fn(|cx| Pin::new(&mut self.body).poll_frame(cx))
+                .await
+                .transpose()?;
+            let Some(data) = frame.and_then(|frame| frame.into_data().ok()) else {
+                return Ok(false);
+            };
             self.unread = data;
         }
         Ok(true)
@@ -122,18 +141,31 @@ mod tests {
     use super::*;
 
     fn request(transactions: usize) -> CommitRequest {
-        let transaction = TransactRequest { namespace: "orders".into(), ..TransactRequest::default() };
-        CommitRequest { transactions: vec![transaction; transactions] }
+        let transaction = TransactRequest {
+            namespace: "orders".into(),
+            ..TransactRequest::default()
+        };
+        CommitRequest {
+            transactions: vec![transaction; transactions],
+        }
     }
 
     fn framed(request: &CommitRequest) -> Vec<u8> {
-        [&[0][..], &(request.encoded_len() as u32).to_be_bytes(), &request.encode_to_vec()].concat()
+        [
+            &[0][..],
+            &(request.encoded_len() as u32).to_be_bytes(),
+            &request.encode_to_vec(),
+        ]
+        .concat()
     }
 
     async fn decoded(frames: Vec<Result<Vec<u8>, Status>>) -> Vec<Result<CommitRequest, Code>> {
         let frames = iter(frames).map(|frame| frame.map(|data| Frame::data(Bytes::from(data))));
         let requests = decode(Body::new(StreamBody::new(frames)));
-        requests.map(|request| request.map_err(|status| status.code())).collect().await
+        requests
+            .map(|request| request.map_err(|status| status.code()))
+            .collect()
+            .await
     }
 
     #[tokio::test]
@@ -141,7 +173,10 @@ mod tests {
         let sent = [request(1), request(0), request(500), request(0)];
         let body: Vec<u8> = sent.iter().flat_map(framed).collect();
         for size in [1, 3, PREFIX_BYTES, 1000, body.len()] {
-            let frames = body.chunks(size).flat_map(|frame| [Ok(frame.to_vec()), Ok(Vec::new())]).collect();
+            let frames = body
+                .chunks(size)
+                .flat_map(|frame| [Ok(frame.to_vec()), Ok(Vec::new())])
+                .collect();
             assert_eq!(decoded(frames).await, sent.clone().map(Ok), "{size}");
         }
     }
@@ -165,6 +200,9 @@ mod tests {
     async fn cancellation_ends_the_stream_and_other_body_errors_are_passed_on() {
         let broken_by = |status| decoded(vec![Ok(vec![0, 0]), Err(status)]);
         assert_eq!(broken_by(Status::cancelled("")).await, []);
-        assert_eq!(broken_by(Status::resource_exhausted("")).await, [Err(Code::ResourceExhausted)]);
+        assert_eq!(
+            broken_by(Status::resource_exhausted("")).await,
+            [Err(Code::ResourceExhausted)]
+        );
     }
 }

@@ -16,11 +16,20 @@ impl Schedules for Api {
         request: Request<v1::PutScheduleRequest>,
     ) -> Result<Response<v1::PutScheduleResponse>, Status> {
         let who = credentials(&request);
-        let v1::PutScheduleRequest { namespace, schedule } = request.into_inner();
+        let v1::PutScheduleRequest {
+            namespace,
+            schedule,
+        } = request.into_inner();
         let context = self.admit(&who, namespace).await?;
         let schedule = schedule_in(schedule.unwrap_or_default());
-        let put = self.0.put_schedule(&context, schedule).await.map_err(Failure::from)?;
-        Ok(Response::new(v1::PutScheduleResponse { schedule: Some(schedule_out(put)) }))
+        let put = self
+            .0
+            .put_schedule(&context, schedule)
+            .await
+            .map_err(Failure::from)?;
+        Ok(Response::new(v1::PutScheduleResponse {
+            schedule: Some(schedule_out(put)),
+        }))
     }
 
     async fn delete(
@@ -30,7 +39,10 @@ impl Schedules for Api {
         let who = credentials(&request);
         let v1::DeleteScheduleRequest { namespace, name } = request.into_inner();
         let context = self.admit(&who, namespace).await?;
-        self.0.delete_schedule(&context, &name).await.map_err(Failure::from)?;
+        self.0
+            .delete_schedule(&context, &name)
+            .await
+            .map_err(Failure::from)?;
         Ok(Response::new(v1::DeleteScheduleResponse {}))
     }
 
@@ -41,19 +53,59 @@ impl Schedules for Api {
         let who = credentials(&request);
         let v1::ListSchedulesRequest { namespace, after } = request.into_inner();
         let context = self.admit(&who, namespace).await?;
-        let (found, more) = self.0.schedules(&context, &after).await.map_err(Failure::from)?;
+        let (found, more) = self
+            .0
+            .schedules(&context, &after)
+            .await
+            .map_err(Failure::from)?;
         let schedules = found.into_iter().map(schedule_out).collect();
         self.long(&context, v1::ListSchedulesResponse { schedules, more })
     }
 }
 
 fn schedule_in(schedule: v1::Schedule) -> Schedule {
-    let v1::Schedule { name, cron, time_zone, queue, message, skip_missed, .. } = schedule;
-    Schedule { name, cron, time_zone, queue, message, skip_missed, ..Schedule::default() }
+    let v1::Schedule {
+        name,
+        cron,
+        time_zone,
+        queue,
+        message,
+        skip_missed,
+        ..
+    } = schedule;
+    Schedule {
+        name,
+        cron,
+        time_zone,
+        queue,
+        message,
+        skip_missed,
+        ..Schedule::default()
+    }
 }
 
 fn schedule_out(schedule: Schedule) -> v1::Schedule {
-    let Schedule { name, cron, time_zone, queue, message, skip_missed, next_ms, last_ms, problem, paused: _ } =
-        schedule;
-    v1::Schedule { name, cron, time_zone, queue, message, skip_missed, next_ms, last_ms, problem }
+    let Schedule {
+        name,
+        cron,
+        time_zone,
+        queue,
+        message,
+        skip_missed,
+        next_ms,
+        last_ms,
+        problem,
+        paused: _,
+    } = schedule;
+    v1::Schedule {
+        name,
+        cron,
+        time_zone,
+        queue,
+        message,
+        skip_missed,
+        next_ms,
+        last_ms,
+        problem,
+    }
 }

@@ -1,8 +1,8 @@
 //! Converts queue and subscription settings between protobuf and internal types.
 
 use quorate_machine::command::{
-    Compression, Filter, Forward, OnExhausted, OnFull, Order, QueueSettings, Retain, Settings, Start,
-    StartKind,
+    Compression, Filter, Forward, OnExhausted, OnFull, Order, QueueSettings, Retain, Settings,
+    Start, StartKind,
 };
 use quorate_machine::message::Header;
 use quorate_proto::v1;
@@ -29,7 +29,10 @@ pub fn settings_in(
         Ok(v1::OnExhausted::Block) => OnExhausted::Block,
         Ok(v1::OnExhausted::Discard) => OnExhausted::Discard,
         Err(_) => {
-            return Err(Failure::not_known("on_exhausted", "park, park-key, block, discard"));
+            return Err(Failure::not_known(
+                "on_exhausted",
+                "park, park-key, block, discard",
+            ));
         }
     };
     let found = Settings {
@@ -46,8 +49,18 @@ pub fn settings_in(
         on_lag: full_in("on_lag", settings.on_lag)?.into(),
         max_deaths: settings.max_deaths,
     };
-    let v1::Forward { exhausted, parked, expired, dropped } = settings.forward.unwrap_or_default();
-    let forward = Forward { exhausted, parked, expired, dropped };
+    let v1::Forward {
+        exhausted,
+        parked,
+        expired,
+        dropped,
+    } = settings.forward.unwrap_or_default();
+    let forward = Forward {
+        exhausted,
+        parked,
+        expired,
+        dropped,
+    };
     Ok((found, settings.filter.map(filter_in), forward))
 }
 
@@ -58,7 +71,12 @@ pub fn settings_out(
     forward: Forward,
 ) -> v1::SubscriptionSettings {
     let some = forward != Forward::default();
-    let Forward { exhausted, parked, expired, dropped } = forward;
+    let Forward {
+        exhausted,
+        parked,
+        expired,
+        dropped,
+    } = forward;
     let on_exhausted = match settings.on_exhausted() {
         OnExhausted::Unspecified => v1::OnExhausted::Unspecified,
         OnExhausted::Park => v1::OnExhausted::Park,
@@ -80,7 +98,12 @@ pub fn settings_out(
         on_lag: full_out(settings.on_lag()).into(),
         max_deaths: settings.max_deaths,
         filter: filter.map(filter_out),
-        forward: some.then_some(v1::Forward { exhausted, parked, expired, dropped }),
+        forward: some.then_some(v1::Forward {
+            exhausted,
+            parked,
+            expired,
+            dropped,
+        }),
     }
 }
 
@@ -95,21 +118,43 @@ pub fn order_out(settings: &Settings) -> v1::Order {
 
 /// What a subscription takes.
 pub fn filter_in(filter: v1::Filter) -> Filter {
-    let headers = filter.headers.into_iter().map(|h| Header { name: h.name, value: h.value });
-    Filter { subject: filter.subject, headers: headers.collect() }
+    let headers = filter.headers.into_iter().map(|h| Header {
+        name: h.name,
+        value: h.value,
+    });
+    Filter {
+        subject: filter.subject,
+        headers: headers.collect(),
+    }
 }
 
 fn filter_out(filter: Filter) -> v1::Filter {
-    let headers = filter.headers.into_iter().map(|h| v1::Header { name: h.name, value: h.value });
-    v1::Filter { subject: filter.subject, headers: headers.collect() }
+    let headers = filter.headers.into_iter().map(|h| v1::Header {
+        name: h.name,
+        value: h.value,
+    });
+    v1::Filter {
+        subject: filter.subject,
+        headers: headers.collect(),
+    }
 }
 
 /// Settings of a queue itself and its routes; none means no rules.
-pub fn queue_in(settings: Option<v1::QueueSettings>) -> Result<(QueueSettings, Vec<String>), Failure> {
+pub fn queue_in(
+    settings: Option<v1::QueueSettings>,
+) -> Result<(QueueSettings, Vec<String>), Failure> {
     let settings = settings.unwrap_or_default();
     let on_full = full_in("on_full", settings.on_full)?;
     let retain = retain_in(settings.retain.unwrap_or_default());
-    let v1::QueueSettings { ttl_ms, priorities, max_length, max_bytes, routes, trace_bytes, .. } = settings;
+    let v1::QueueSettings {
+        ttl_ms,
+        priorities,
+        max_length,
+        max_bytes,
+        routes,
+        trace_bytes,
+        ..
+    } = settings;
     let compression = match v1::Compression::try_from(settings.compression) {
         Ok(v1::Compression::Unspecified) => Compression::Unspecified,
         Ok(v1::Compression::None) => Compression::None,
@@ -138,7 +183,14 @@ pub fn queue_in(settings: Option<v1::QueueSettings>) -> Result<(QueueSettings, V
 pub fn queue_out(settings: &QueueSettings, routes: Vec<String>) -> v1::QueueSettings {
     let on_full = full_out(settings.on_full()).into();
     let retain = Some(retain_out(settings.retain));
-    let QueueSettings { ttl_ms, priorities, max_length, max_bytes, trace_bytes, .. } = *settings;
+    let QueueSettings {
+        ttl_ms,
+        priorities,
+        max_length,
+        max_bytes,
+        trace_bytes,
+        ..
+    } = *settings;
     let compression = i32::from(match settings.compression() {
         Compression::Unspecified => v1::Compression::Unspecified,
         Compression::None => v1::Compression::None,
@@ -159,13 +211,37 @@ pub fn queue_out(settings: &QueueSettings, routes: Vec<String>) -> v1::QueueSett
 }
 
 fn retain_in(retain: v1::Retain) -> Retain {
-    let v1::Retain { until_done, for_ms, bytes, count, latest_per_key } = retain;
-    Retain { until_done, for_ms, bytes, count, latest_per_key }
+    let v1::Retain {
+        until_done,
+        for_ms,
+        bytes,
+        count,
+        latest_per_key,
+    } = retain;
+    Retain {
+        until_done,
+        for_ms,
+        bytes,
+        count,
+        latest_per_key,
+    }
 }
 
 fn retain_out(retain: Retain) -> v1::Retain {
-    let Retain { until_done, for_ms, bytes, count, latest_per_key } = retain;
-    v1::Retain { until_done, for_ms, bytes, count, latest_per_key }
+    let Retain {
+        until_done,
+        for_ms,
+        bytes,
+        count,
+        latest_per_key,
+    } = retain;
+    v1::Retain {
+        until_done,
+        for_ms,
+        bytes,
+        count,
+        latest_per_key,
+    }
 }
 
 fn full_in(field: &'static str, given: i32) -> Result<OnFull, Failure> {
@@ -193,5 +269,8 @@ pub fn start_in(start: Option<v1::Start>) -> Start {
         Some(From::Position(position)) => (StartKind::Position, position),
         Some(From::TimeMs(time_ms)) => (StartKind::Time, time_ms),
     };
-    Start { kind: kind.into(), at }
+    Start {
+        kind: kind.into(),
+        at,
+    }
 }

@@ -38,7 +38,10 @@ impl<P: Describe> From<Ended<P, Failure>> for Failure {
 
 impl Failure {
     fn new(told: Description) -> Self {
-        Self { code: code(told.reason), told }
+        Self {
+            code: code(told.reason),
+            told,
+        }
     }
 
     /// The request cannot be understood.
@@ -60,14 +63,18 @@ impl Failure {
 
     /// A request was begun and not finished.
     pub fn too_slow(bytes: usize, of_bytes: usize) -> Self {
-        let message = format!("timed out reading the request: received {bytes} of {of_bytes} bytes");
+        let message =
+            format!("timed out reading the request: received {bytes} of {of_bytes} bytes");
         let told = Description::new(Reason::Overloaded, message);
         Self::new(told.action("send smaller messages, or use a faster connection"))
     }
 
     /// A request was opened and nothing followed.
     pub fn says_nothing(after: Duration) -> Self {
-        let message = format!("no request received within {} s of opening the call", after.as_secs());
+        let message = format!(
+            "no request received within {} s of opening the call",
+            after.as_secs()
+        );
         let told = Description::new(Reason::Overloaded, message);
         Self::new(told.action("send the first request as soon as the call is open"))
     }
@@ -75,12 +82,23 @@ impl Failure {
     /// What a request of a stream that cannot be read has for an answer; `None` if the client is gone.
     pub fn unreadable(status: &Status) -> Option<Self> {
         let code = status.code();
-        if status.get_details_error_info().is_some_and(|info| info.reason == Reason::Overloaded.name()) {
+        if status
+            .get_details_error_info()
+            .is_some_and(|info| info.reason == Reason::Overloaded.name())
+        {
             let told = Description::new(Reason::Overloaded, status.message());
-            return Some(Self { code, told: told.action("back off, then retry with smaller messages") });
+            return Some(Self {
+                code,
+                told: told.action("back off, then retry with smaller messages"),
+            });
         }
         let says = format!("failed to decode the request: {}", status.message());
-        let codes = [Code::OutOfRange, Code::InvalidArgument, Code::Internal, Code::Unimplemented];
+        let codes = [
+            Code::OutOfRange,
+            Code::InvalidArgument,
+            Code::Internal,
+            Code::Unimplemented,
+        ];
         codes.contains(&code).then(|| Self::invalid(says))
     }
 
@@ -91,25 +109,42 @@ impl Failure {
 
     /// The failure inside a stream's answer.
     pub fn into_refusal(self) -> v1::Refusal {
-        let Description { reason, message, action, details } = self.told;
+        let Description {
+            reason,
+            message,
+            action,
+            details,
+        } = self.told;
         v1::Refusal {
             reason: reason.name().into(),
             message,
             action: action.into(),
             retry: reason.retry(),
-            details: details.into_iter().map(|(name, value)| (name.to_owned(), value)).collect(),
+            details: details
+                .into_iter()
+                .map(|(name, value)| (name.to_owned(), value))
+                .collect(),
         }
     }
 }
 
 impl From<Failure> for Status {
     fn from(Failure { code, told }: Failure) -> Self {
-        let Description { reason, message, action, details } = told;
+        let Description {
+            reason,
+            message,
+            action,
+            details,
+        } = told;
         let mut metadata = HashMap::from([
             ("action".to_owned(), action.to_owned()),
             ("retry".to_owned(), reason.retry().to_string()),
         ]);
-        metadata.extend(details.into_iter().map(|(name, value)| (name.to_owned(), value)));
+        metadata.extend(
+            details
+                .into_iter()
+                .map(|(name, value)| (name.to_owned(), value)),
+        );
         let details = ErrorDetails::with_error_info(reason.name(), ERROR_DOMAIN, metadata);
         Status::with_error_details(code, message, details)
     }
@@ -123,7 +158,11 @@ pub fn with_reason(answer: http::Response<Body>) -> http::Response<Body> {
     let failure = refused.and_then(|status| {
         let failure = Failure::unreadable(&status)?;
         // gRPC calls it internal if a request does not follow the grammar: it is who sent it.
-        let code = if status.code() == Code::Internal { failure.code } else { status.code() };
+        let code = if status.code() == Code::Internal {
+            failure.code
+        } else {
+            status.code()
+        };
         Some(Failure { code, ..failure })
     });
     failure.map_or(answer, |failure| Status::from(failure).into_http())
@@ -131,7 +170,8 @@ pub fn with_reason(answer: http::Response<Body>) -> http::Response<Body> {
 
 /// The reason in the head of an answer, if it is a refusal.
 pub fn reason(answer: &http::Response<Body>) -> Option<String> {
-    let refused = Status::from_header_map(answer.headers()).filter(|status| status.code() != Code::Ok)?;
+    let refused =
+        Status::from_header_map(answer.headers()).filter(|status| status.code() != Code::Ok)?;
     let reason = refused.get_details_error_info().map(|info| info.reason);
     Some(reason.unwrap_or_else(|| format!("{:?}", refused.code()).to_uppercase()))
 }
@@ -157,9 +197,10 @@ fn code(reason: Reason) -> Code {
         | Reason::UnknownMember
         | Reason::UnknownShard
         | Reason::UnknownUser => Code::NotFound,
-        Reason::QueueExists | Reason::SubscriptionExists | Reason::UserExists | Reason::NamespaceExists => {
-            Code::AlreadyExists
-        }
+        Reason::QueueExists
+        | Reason::SubscriptionExists
+        | Reason::UserExists
+        | Reason::NamespaceExists => Code::AlreadyExists,
         Reason::RevisionChanged
         | Reason::PreconditionFailed
         | Reason::ProducerFenced
@@ -205,57 +246,119 @@ mod tests {
     use super::*;
     use crate::cluster::{RaiseError, RemoveError};
     use crate::service::access::{Denied, Unauthenticated};
-    use crate::service::error::{AdmitError, ConsumeError, LeadError, NoSpace, Overload, Unavailable, Unfit};
+    use crate::service::error::{
+        AdmitError, ConsumeError, LeadError, NoSpace, Overload, Unavailable, Unfit,
+    };
 
     /// A refusal of each kind, and of each kind of facts.
     fn refusals() -> Vec<Refusal> {
         let name = || "n".to_owned();
-        let invalid = |problem| Refusal::Invalid { field: "name", problem };
+        let invalid = |problem| Refusal::Invalid {
+            field: "name",
+            problem,
+        };
         vec![
-            invalid(Problem::Over { found: 2, limit: 1, unit: "bytes" }),
-            invalid(Problem::NotWithin { found: 2, min: 0, max: 1 }),
+            invalid(Problem::Over {
+                found: 2,
+                limit: 1,
+                unit: "bytes",
+            }),
+            invalid(Problem::NotWithin {
+                found: 2,
+                min: 0,
+                max: 1,
+            }),
             invalid(Problem::from("is not known")),
             Refusal::UnknownNamespace(name()),
             Refusal::NamespaceExists(name()),
             Refusal::NamespaceInUse { queues: 1, keys: 2 },
-            Refusal::QuotaReached { what: "queues", limit: 3 },
+            Refusal::QuotaReached {
+                what: "queues",
+                limit: 3,
+            },
             Refusal::UnknownQueue(name()),
             Refusal::UnknownSubscription(name()),
             Refusal::UnknownExchange(name()),
-            Refusal::InUse { name: name(), what: "consumers" },
+            Refusal::InUse {
+                name: name(),
+                what: "consumers",
+            },
             Refusal::QueueExists(name()),
             Refusal::SubscriptionExists(name()),
-            Refusal::RevisionChanged { given: 1, current: 2 },
+            Refusal::RevisionChanged {
+                given: 1,
+                current: 2,
+            },
             Refusal::LastSubscription,
-            Refusal::OutOfRange { position: 1, first: 2, next: 3 },
+            Refusal::OutOfRange {
+                position: 1,
+                first: 2,
+                next: 3,
+            },
             Refusal::UnknownMessage(1),
             Refusal::UnknownId(name()),
             Refusal::NotDelayed(1),
-            Refusal::QueueFull { what: "bytes", holds: 1, more: 2, limit: 3 },
-            Refusal::LagReached { subscription: name(), holds: 1, more: 2, limit: 3 },
-            Refusal::CopiesPending { messages: 1, bytes: 2 },
+            Refusal::QueueFull {
+                what: "bytes",
+                holds: 1,
+                more: 2,
+                limit: 3,
+            },
+            Refusal::LagReached {
+                subscription: name(),
+                holds: 1,
+                more: 2,
+                limit: 3,
+            },
+            Refusal::CopiesPending {
+                messages: 1,
+                bytes: 2,
+            },
             Refusal::Stopped(name()),
-            Refusal::StepsHeldUp { name: name(), shard: 1 },
+            Refusal::StepsHeldUp {
+                name: name(),
+                shard: 1,
+            },
             Refusal::BehindStep,
             Refusal::AwaitsQueue(name()),
             Refusal::Unroutable(name()),
-            Refusal::PreconditionFailed { part: Part::Require, nth: 1, found: Found::Tail(2) },
-            Refusal::LimitReached { what: "queues", limit: 1 },
+            Refusal::PreconditionFailed {
+                part: Part::Require,
+                nth: 1,
+                found: Found::Tail(2),
+            },
+            Refusal::LimitReached {
+                what: "queues",
+                limit: 1,
+            },
             Refusal::UnknownProducer,
-            Refusal::ProducerFenced { given: 1, current: 2 },
+            Refusal::ProducerFenced {
+                given: 1,
+                current: 2,
+            },
             Refusal::ProducerTaken { epoch: 1 },
             Refusal::SequenceGap { given: 1, last: 2 },
             Refusal::ReceiptForgotten { given: 1, acked: 2 },
             Refusal::UnknownConsumer,
-            Refusal::ConsumerFenced { given: 1, current: 2 },
+            Refusal::ConsumerFenced {
+                given: 1,
+                current: 2,
+            },
             Refusal::StaleLease,
             Refusal::NeverLeased,
             Refusal::UnknownUser(name()),
             Refusal::UserExists(name()),
             Refusal::UnknownToken(name()),
             Refusal::LastAdmin,
-            Refusal::PartitionRequired { queue: name(), partitions: 2 },
-            Refusal::CrossPartition { queue: name(), partitions: 2, keys: 3 },
+            Refusal::PartitionRequired {
+                queue: name(),
+                partitions: 2,
+            },
+            Refusal::CrossPartition {
+                queue: name(),
+                partitions: 2,
+                keys: 3,
+            },
             Refusal::TooFewPartitions(2),
             Refusal::AccessChanged,
         ]
@@ -263,21 +366,42 @@ mod tests {
 
     fn samples() -> Vec<Description> {
         let name = || "n1".to_owned();
-        let short = Shortage { nodes: vec![Short { name: name(), report: Report::default() }], voters: 3 };
-        let room = FreeSpace { free_bytes: 1, reserve_bytes: 2, bound: Bound::Volume, waiting: false };
-        let denied = Denied { user: name(), permission: "peek", resource: "queue", name: name() };
+        let short = Shortage {
+            nodes: vec![Short {
+                name: name(),
+                report: Report::default(),
+            }],
+            voters: 3,
+        };
+        let room = FreeSpace {
+            free_bytes: 1,
+            reserve_bytes: 2,
+            bound: Bound::Volume,
+            waiting: false,
+        };
+        let denied = Denied {
+            user: name(),
+            permission: "peek",
+            resource: "queue",
+            name: name(),
+        };
         let others: [&dyn Describe; 27] = [
             &AdmitError::Unauthenticated(Unauthenticated::Missing),
             &AdmitError::Unauthenticated(Unauthenticated::Wrong),
             &denied,
-            &Unavailable::NotLeader { name: name(), client_addr: "h:1".into() },
+            &Unavailable::NotLeader {
+                name: name(),
+                client_addr: "h:1".into(),
+            },
             &Unavailable::NoQuorum,
             &Unavailable::Forming,
             &Unavailable::ShuttingDown,
             &Unavailable::WrongShard(1),
             &Unavailable::ClientTooOld(1),
             &Unavailable::Partitioned("orders".into()),
-            &crate::service::error::CommandError::InTransit("partition 1 has not taken it yet".into()),
+            &crate::service::error::CommandError::InTransit(
+                "partition 1 has not taken it yet".into(),
+            ),
             &Unavailable::UnknownShard(1),
             &Unavailable::ShardDown(1),
             &Unavailable::CatalogueOutdated,
@@ -289,41 +413,85 @@ mod tests {
             &ConsumeError::Superseded,
             &ConsumeError::SessionEnded,
             &RemoveError::UnknownMember(name()),
-            &RemoveError::QuorumAtRisk { name: name(), rest: 2, answering: 1 },
-            &RaiseError::NotRead { name: name(), id: 1, versions: Versions::OWN, to: 9 },
-            &RaiseError::Silent { name: name(), id: 1, problem: String::new() },
+            &RemoveError::QuorumAtRisk {
+                name: name(),
+                rest: 2,
+                answering: 1,
+            },
+            &RaiseError::NotRead {
+                name: name(),
+                id: 1,
+                versions: Versions::OWN,
+                to: 9,
+            },
+            &RaiseError::Silent {
+                name: name(),
+                id: 1,
+                problem: String::new(),
+            },
             &LeadError::Unfit(Unfit::new("n1", "is not a voter yet")),
             &crate::service::error::QueryError::Internal(String::new()),
         ];
         let refusals = refusals();
         let refusals = refusals.iter().map(|refusal| refusal as &dyn Describe);
         let of_http = Description::new(Reason::UnknownKey, "no such key");
-        others.into_iter().chain(refusals).map(Describe::describe).chain([of_http]).collect()
+        others
+            .into_iter()
+            .chain(refusals)
+            .map(Describe::describe)
+            .chain([of_http])
+            .collect()
     }
 
     /// What stands between two `|`, of rows like this one: `| reason | status | details | …`.
     fn row<'a>(page: &'a str, reason: &str) -> Vec<&'a str> {
         let begin = format!("| `{reason}` | ");
         let rows = page.lines().filter(|line| line.starts_with(&begin));
-        rows.flat_map(|line| line.split('|').map(str::trim).skip(2)).collect()
+        rows.flat_map(|line| line.split('|').map(str::trim).skip(2))
+            .collect()
     }
 
     #[test]
     fn protocol_docs_list_every_error_reason_with_status_and_details() {
-        let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/protocol.md"))
-            .expect("the page");
+        let page =
+            std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/protocol.md"))
+                .expect("the page");
         let mut given: BTreeMap<Reason, BTreeSet<&str>> = BTreeMap::new();
         for told in samples() {
-            given.entry(told.reason).or_default().extend(told.details.iter().map(|(name, _)| *name));
+            given
+                .entry(told.reason)
+                .or_default()
+                .extend(told.details.iter().map(|(name, _)| *name));
         }
         let all: BTreeSet<Reason> = Reason::ALL.iter().copied().collect();
-        assert_eq!(given.keys().copied().collect::<BTreeSet<_>>(), all, "there is a sample of each");
+        assert_eq!(
+            given.keys().copied().collect::<BTreeSet<_>>(),
+            all,
+            "there is a sample of each"
+        );
         for (reason, details) in given {
             let row = row(&page, reason.name());
-            let [status, named, ..] = row[..] else { panic!("{} is not on the page", reason.name()) };
-            let capital = |c: char| if c.is_ascii_uppercase() { format!("_{c}") } else { c.to_string() };
-            let code = format!("{:?}", code(reason)).chars().map(capital).collect::<String>().to_uppercase();
-            assert_eq!(status, format!("`{}`", code.trim_start_matches('_')), "{}", reason.name());
+            let [status, named, ..] = row[..] else {
+                panic!("{} is not on the page", reason.name())
+            };
+            let capital = |c: char| {
+                if c.is_ascii_uppercase() {
+                    format!("_{c}")
+                } else {
+                    c.to_string()
+                }
+            };
+            let code = format!("{:?}", code(reason))
+                .chars()
+                .map(capital)
+                .collect::<String>()
+                .to_uppercase();
+            assert_eq!(
+                status,
+                format!("`{}`", code.trim_start_matches('_')),
+                "{}",
+                reason.name()
+            );
             let named: BTreeSet<&str> = named.split('`').skip(1).step_by(2).collect();
             assert_eq!(named, details, "the details of {}", reason.name());
         }
@@ -337,8 +505,14 @@ mod tests {
             let status = Status::from(failure);
             let mut metadata = status.get_details_error_info().expect("details").metadata;
             assert_eq!(metadata.remove("action").as_deref(), Some(told.action));
-            assert_eq!(metadata.remove("retry"), Some(told.reason.retry().to_string()));
-            assert_eq!((refusal.message.as_str(), &refusal.details), (status.message(), &metadata));
+            assert_eq!(
+                metadata.remove("retry"),
+                Some(told.reason.retry().to_string())
+            );
+            assert_eq!(
+                (refusal.message.as_str(), &refusal.details),
+                (status.message(), &metadata)
+            );
             assert_eq!(refusal.reason, told.reason.name());
         }
     }

@@ -21,15 +21,36 @@ impl Subscriptions for Api {
         request: Request<v1::CreateSubscriptionRequest>,
     ) -> Result<Response<v1::CreateSubscriptionResponse>, Status> {
         let who = credentials(&request);
-        let v1::CreateSubscriptionRequest { namespace, queue, name, settings, start } = request.into_inner();
+        let v1::CreateSubscriptionRequest {
+            namespace,
+            queue,
+            name,
+            settings,
+            start,
+        } = request.into_inner();
         let context = self.admit(&who, namespace).await?;
         let (settings, filter, forward) = settings::settings_in(settings)?;
         let start = settings::start_in(start);
         let shown = (filter.clone(), forward.clone());
-        let command = CreateSub { queue, name, settings, filter, start, forward, ..CreateSub::default() };
-        let done = self.0.create_sub(&context, command).await.map_err(Failure::from)?;
+        let command = CreateSub {
+            queue,
+            name,
+            settings,
+            filter,
+            start,
+            forward,
+            ..CreateSub::default()
+        };
+        let done = self
+            .0
+            .create_sub(&context, command)
+            .await
+            .map_err(Failure::from)?;
         let settings = Some(settings::settings_out(&done.settings, shown.0, shown.1));
-        Ok(Response::new(v1::CreateSubscriptionResponse { settings, created: done.created }))
+        Ok(Response::new(v1::CreateSubscriptionResponse {
+            settings,
+            created: done.created,
+        }))
     }
 
     async fn list(
@@ -41,7 +62,13 @@ impl Subscriptions for Api {
         let context = self.admit(&who, namespace).await?;
         let (subs, applied_index) = self.0.subs(&context, &queue).await.map_err(Failure::from)?;
         let subscriptions = subs.into_iter().map(sub_out).collect();
-        self.long(&context, v1::ListSubscriptionsResponse { subscriptions, applied_index })
+        self.long(
+            &context,
+            v1::ListSubscriptionsResponse {
+                subscriptions,
+                applied_index,
+            },
+        )
     }
 
     async fn update(
@@ -49,12 +76,29 @@ impl Subscriptions for Api {
         request: Request<v1::UpdateSubscriptionRequest>,
     ) -> Result<Response<v1::UpdateSubscriptionResponse>, Status> {
         let who = credentials(&request);
-        let v1::UpdateSubscriptionRequest { namespace, queue, name, settings, revision } =
-            request.into_inner();
+        let v1::UpdateSubscriptionRequest {
+            namespace,
+            queue,
+            name,
+            settings,
+            revision,
+        } = request.into_inner();
         let context = self.admit(&who, namespace).await?;
         let (settings, filter, forward) = settings::settings_in(settings)?;
-        let command = UpdateSub { queue, name, settings, filter, revision, forward, ..UpdateSub::default() };
-        let revision = self.0.update_sub(&context, command).await.map_err(Failure::from)?;
+        let command = UpdateSub {
+            queue,
+            name,
+            settings,
+            filter,
+            revision,
+            forward,
+            ..UpdateSub::default()
+        };
+        let revision = self
+            .0
+            .update_sub(&context, command)
+            .await
+            .map_err(Failure::from)?;
         Ok(Response::new(v1::UpdateSubscriptionResponse { revision }))
     }
 
@@ -63,7 +107,12 @@ impl Subscriptions for Api {
         request: Request<v1::SetOptionsRequest>,
     ) -> Result<Response<v1::SetOptionsResponse>, Status> {
         let who = credentials(&request);
-        let v1::SetOptionsRequest { namespace, queue, name, options } = request.into_inner();
+        let v1::SetOptionsRequest {
+            namespace,
+            queue,
+            name,
+            options,
+        } = request.into_inner();
         let context = self.admit(&who, namespace).await?;
         let v1::SubscriptionOptions {
             keep_status_ms,
@@ -73,9 +122,24 @@ impl Subscriptions for Api {
             max_concurrency,
             limit_per,
         } = options.unwrap_or_default();
-        let options = SubOptions { keep_status_ms, rate, rate_period_ms, burst, max_concurrency, limit_per };
-        let command = SetSubOptions { queue, name, options, ..SetSubOptions::default() };
-        self.0.set_sub_options(&context, command).await.map_err(Failure::from)?;
+        let options = SubOptions {
+            keep_status_ms,
+            rate,
+            rate_period_ms,
+            burst,
+            max_concurrency,
+            limit_per,
+        };
+        let command = SetSubOptions {
+            queue,
+            name,
+            options,
+            ..SetSubOptions::default()
+        };
+        self.0
+            .set_sub_options(&context, command)
+            .await
+            .map_err(Failure::from)?;
         Ok(Response::new(v1::SetOptionsResponse {}))
     }
 
@@ -84,9 +148,16 @@ impl Subscriptions for Api {
         request: Request<v1::DeleteSubscriptionRequest>,
     ) -> Result<Response<v1::DeleteSubscriptionResponse>, Status> {
         let who = credentials(&request);
-        let v1::DeleteSubscriptionRequest { namespace, queue, name } = request.into_inner();
+        let v1::DeleteSubscriptionRequest {
+            namespace,
+            queue,
+            name,
+        } = request.into_inner();
         let context = self.admit(&who, namespace).await?;
-        self.0.delete_sub(&context, queue, name).await.map_err(Failure::from)?;
+        self.0
+            .delete_sub(&context, queue, name)
+            .await
+            .map_err(Failure::from)?;
         Ok(Response::new(v1::DeleteSubscriptionResponse {}))
     }
 
@@ -95,19 +166,49 @@ impl Subscriptions for Api {
         request: Request<v1::PauseSubscriptionRequest>,
     ) -> Result<Response<v1::PauseSubscriptionResponse>, Status> {
         let who = credentials(&request);
-        let v1::PauseSubscriptionRequest { namespace, queue, name, paused } = request.into_inner();
+        let v1::PauseSubscriptionRequest {
+            namespace,
+            queue,
+            name,
+            paused,
+        } = request.into_inner();
         let context = self.admit(&who, namespace).await?;
-        let command = Pause { queue, name, paused, ..Pause::default() };
-        self.0.pause_sub(&context, command).await.map_err(Failure::from)?;
+        let command = Pause {
+            queue,
+            name,
+            paused,
+            ..Pause::default()
+        };
+        self.0
+            .pause_sub(&context, command)
+            .await
+            .map_err(Failure::from)?;
         Ok(Response::new(v1::PauseSubscriptionResponse {}))
     }
 
-    async fn seek(&self, request: Request<v1::SeekRequest>) -> Result<Response<v1::SeekResponse>, Status> {
+    async fn seek(
+        &self,
+        request: Request<v1::SeekRequest>,
+    ) -> Result<Response<v1::SeekResponse>, Status> {
         let who = credentials(&request);
-        let v1::SeekRequest { namespace, queue, name, to } = request.into_inner();
+        let v1::SeekRequest {
+            namespace,
+            queue,
+            name,
+            to,
+        } = request.into_inner();
         let context = self.admit(&who, namespace).await?;
-        let command = Seek { queue, name, to: settings::start_in(to), ..Seek::default() };
-        let position = self.0.seek_sub(&context, command).await.map_err(Failure::from)?;
+        let command = Seek {
+            queue,
+            name,
+            to: settings::start_in(to),
+            ..Seek::default()
+        };
+        let position = self
+            .0
+            .seek_sub(&context, command)
+            .await
+            .map_err(Failure::from)?;
         Ok(Response::new(v1::SeekResponse { position }))
     }
 
@@ -116,12 +217,26 @@ impl Subscriptions for Api {
         request: Request<v1::ExplainRequest>,
     ) -> Result<Response<v1::ExplainResponse>, Status> {
         let who = credentials(&request);
-        let v1::ExplainRequest { namespace, queue, subscription } = request.into_inner();
+        let v1::ExplainRequest {
+            namespace,
+            queue,
+            subscription,
+        } = request.into_inner();
         let context = self.admit(&who, namespace).await?;
-        let found = self.0.explain(&context, &queue, &subscription).await.map_err(Failure::from)?;
+        let found = self
+            .0
+            .explain(&context, &queue, &subscription)
+            .await
+            .map_err(Failure::from)?;
         let (obstacles, applied_index) = found;
         let obstacles = obstacles.into_iter().map(obstacle_out).collect();
-        self.long(&context, v1::ExplainResponse { obstacles, applied_index })
+        self.long(
+            &context,
+            v1::ExplainResponse {
+                obstacles,
+                applied_index,
+            },
+        )
     }
 
     async fn consumers(
@@ -129,12 +244,26 @@ impl Subscriptions for Api {
         request: Request<v1::ConsumersRequest>,
     ) -> Result<Response<v1::ConsumersResponse>, Status> {
         let who = credentials(&request);
-        let v1::ConsumersRequest { namespace, queue, subscription } = request.into_inner();
+        let v1::ConsumersRequest {
+            namespace,
+            queue,
+            subscription,
+        } = request.into_inner();
         let context = self.admit(&who, namespace).await?;
-        let found = self.0.consumers(&context, &queue, &subscription).await.map_err(Failure::from)?;
+        let found = self
+            .0
+            .consumers(&context, &queue, &subscription)
+            .await
+            .map_err(Failure::from)?;
         let (consumers, applied_index) = found;
         let consumers = consumers.into_iter().map(consumer_out).collect();
-        self.long(&context, v1::ConsumersResponse { consumers, applied_index })
+        self.long(
+            &context,
+            v1::ConsumersResponse {
+                consumers,
+                applied_index,
+            },
+        )
     }
 
     async fn unpark(
@@ -149,8 +278,18 @@ impl Subscriptions for Api {
             Ok(v1::UnparkAction::Discard) => Action::Discard,
             Ok(v1::UnparkAction::Unspecified) | Err(_) => Action::Unspecified, // refused
         };
-        let v1::Selector { from_position, to_position, key, filter } = request.selector.unwrap_or_default();
-        let selector = Selector { from_position, to_position, key, filter: filter.map(settings::filter_in) };
+        let v1::Selector {
+            from_position,
+            to_position,
+            key,
+            filter,
+        } = request.selector.unwrap_or_default();
+        let selector = Selector {
+            from_position,
+            to_position,
+            key,
+            filter: filter.map(settings::filter_in),
+        };
         let command = Unpark {
             queue: request.queue,
             subscription: request.subscription,
@@ -159,17 +298,43 @@ impl Subscriptions for Api {
             per_second: request.per_second,
             ..Unpark::default()
         };
-        let done = self.0.unpark(&context, command).await.map_err(Failure::from)?;
+        let done = self
+            .0
+            .unpark(&context, command)
+            .await
+            .map_err(Failure::from)?;
         let Unparked { messages, job } = done;
         Ok(Response::new(v1::UnparkResponse { messages, job }))
     }
 }
 
 fn sub_out(sub: SubInfo) -> v1::Subscription {
-    let SubInfo { name, settings, filter, options, forward, revision, paused, stat } = sub;
-    let SubOptions { keep_status_ms, rate, rate_period_ms, burst, max_concurrency, limit_per } = options;
-    let options =
-        v1::SubscriptionOptions { keep_status_ms, rate, rate_period_ms, burst, max_concurrency, limit_per };
+    let SubInfo {
+        name,
+        settings,
+        filter,
+        options,
+        forward,
+        revision,
+        paused,
+        stat,
+    } = sub;
+    let SubOptions {
+        keep_status_ms,
+        rate,
+        rate_period_ms,
+        burst,
+        max_concurrency,
+        limit_per,
+    } = options;
+    let options = v1::SubscriptionOptions {
+        keep_status_ms,
+        rate,
+        rate_period_ms,
+        burst,
+        max_concurrency,
+        limit_per,
+    };
     let settings = Some(settings::settings_out(&settings, filter, forward));
     v1::Subscription {
         name,
@@ -195,43 +360,129 @@ fn consumer_out(consumer: ConsumerInfo) -> v1::ConsumerStat {
 
 fn obstacle_out(obstacle: Obstacle) -> v1::Obstacle {
     use v1::ObstacleKind as Kind;
-    let of = |kind: Kind, count| v1::Obstacle { kind: kind.into(), count, ..v1::Obstacle::default() };
+    let of = |kind: Kind, count| v1::Obstacle {
+        kind: kind.into(),
+        count,
+        ..v1::Obstacle::default()
+    };
     match obstacle {
-        Obstacle::Paused { since_ms } => v1::Obstacle { since_ms, ..of(Kind::Paused, 0) },
-        Obstacle::NoConsumer { since_ms } => v1::Obstacle { since_ms, ..of(Kind::NoConsumer, 0) },
-        Obstacle::Away { consumer, messages } => v1::Obstacle { consumer, ..of(Kind::Away, messages) },
-        Obstacle::Active { consumer, messages } => v1::Obstacle { consumer, ..of(Kind::Active, messages) },
+        Obstacle::Paused { since_ms } => v1::Obstacle {
+            since_ms,
+            ..of(Kind::Paused, 0)
+        },
+        Obstacle::NoConsumer { since_ms } => v1::Obstacle {
+            since_ms,
+            ..of(Kind::NoConsumer, 0)
+        },
+        Obstacle::Away { consumer, messages } => v1::Obstacle {
+            consumer,
+            ..of(Kind::Away, messages)
+        },
+        Obstacle::Active { consumer, messages } => v1::Obstacle {
+            consumer,
+            ..of(Kind::Active, messages)
+        },
         Obstacle::NoCredit { consumers } => of(Kind::NoCredit, consumers.into()),
-        Obstacle::RateLimit { header, tenant, until_ms, messages } => {
-            v1::Obstacle { header, key: tenant, until_ms, ..of(Kind::RateLimit, messages) }
-        }
-        Obstacle::ConcurrencyLimit { header, tenant, limit, messages } => {
-            v1::Obstacle { header, key: tenant, limit, ..of(Kind::ConcurrencyLimit, messages) }
-        }
-        Obstacle::FanIn { name, done, of: children, missing, until_ms } => {
-            v1::Obstacle { name, of: children, missing, until_ms, ..of(Kind::FanIn, done.into()) }
-        }
-        Obstacle::StepRejected { name, reason, steps } => {
-            v1::Obstacle { name, reason, ..of(Kind::StepRejected, steps) }
-        }
+        Obstacle::RateLimit {
+            header,
+            tenant,
+            until_ms,
+            messages,
+        } => v1::Obstacle {
+            header,
+            key: tenant,
+            until_ms,
+            ..of(Kind::RateLimit, messages)
+        },
+        Obstacle::ConcurrencyLimit {
+            header,
+            tenant,
+            limit,
+            messages,
+        } => v1::Obstacle {
+            header,
+            key: tenant,
+            limit,
+            ..of(Kind::ConcurrencyLimit, messages)
+        },
+        Obstacle::FanIn {
+            name,
+            done,
+            of: children,
+            missing,
+            until_ms,
+        } => v1::Obstacle {
+            name,
+            of: children,
+            missing,
+            until_ms,
+            ..of(Kind::FanIn, done.into())
+        },
+        Obstacle::StepRejected {
+            name,
+            reason,
+            steps,
+        } => v1::Obstacle {
+            name,
+            reason,
+            ..of(Kind::StepRejected, steps)
+        },
         Obstacle::Empty => of(Kind::Empty, 0),
         Obstacle::Looking { positions } => of(Kind::Looking, positions),
         Obstacle::Delayed { messages } => of(Kind::Delayed, messages),
-        Obstacle::Alone { position, messages } => v1::Obstacle { position, ..of(Kind::Alone, messages) },
-        Obstacle::Retrying { position, key, until_ms, behind } => {
-            v1::Obstacle { position, key, until_ms, ..of(Kind::Retrying, behind) }
-        }
-        Obstacle::Blocked { position, key, behind } => {
-            v1::Obstacle { position, key, ..of(Kind::Blocked, behind) }
-        }
-        Obstacle::KeyParked { key, messages } => v1::Obstacle { key, ..of(Kind::KeyParked, messages) },
-        Obstacle::Held { key, position, consumer, until_ms, behind } => {
-            v1::Obstacle { key, position, consumer, until_ms, ..of(Kind::Held, behind) }
-        }
+        Obstacle::Alone { position, messages } => v1::Obstacle {
+            position,
+            ..of(Kind::Alone, messages)
+        },
+        Obstacle::Retrying {
+            position,
+            key,
+            until_ms,
+            behind,
+        } => v1::Obstacle {
+            position,
+            key,
+            until_ms,
+            ..of(Kind::Retrying, behind)
+        },
+        Obstacle::Blocked {
+            position,
+            key,
+            behind,
+        } => v1::Obstacle {
+            position,
+            key,
+            ..of(Kind::Blocked, behind)
+        },
+        Obstacle::KeyParked { key, messages } => v1::Obstacle {
+            key,
+            ..of(Kind::KeyParked, messages)
+        },
+        Obstacle::Held {
+            key,
+            position,
+            consumer,
+            until_ms,
+            behind,
+        } => v1::Obstacle {
+            key,
+            position,
+            consumer,
+            until_ms,
+            ..of(Kind::Held, behind)
+        },
         Obstacle::Failed { messages } => of(Kind::Failed, messages),
         Obstacle::Parked { messages } => of(Kind::Parked, messages),
-        Obstacle::Leased { messages, consumer, position, until_ms } => {
-            v1::Obstacle { consumer, position, until_ms, ..of(Kind::Leased, messages) }
-        }
+        Obstacle::Leased {
+            messages,
+            consumer,
+            position,
+            until_ms,
+        } => v1::Obstacle {
+            consumer,
+            position,
+            until_ms,
+            ..of(Kind::Leased, messages)
+        },
     }
 }

@@ -1,7 +1,8 @@
 //! gRPC handler for the `Topology` service.
 
 use quorate_machine::command::{
-    Binding, DeadLetter, DeclareQueue, Exchange, HeaderRule, Label, QueueOptions, ReadyLimit, RemoveQueue,
+    Binding, DeadLetter, DeclareQueue, Exchange, HeaderRule, Label, QueueOptions, ReadyLimit,
+    RemoveQueue,
 };
 use quorate_machine::read::Bindings;
 use quorate_proto::v1;
@@ -18,13 +19,30 @@ type Answer<T> = Result<Response<T>, Status>;
 
 #[tonic::async_trait]
 impl Topology for Api {
-    async fn declare_queue(&self, request: Request<v1::DeclareQueueRequest>) -> Answer<v1::TopologyChanged> {
+    async fn declare_queue(
+        &self,
+        request: Request<v1::DeclareQueueRequest>,
+    ) -> Answer<v1::TopologyChanged> {
         let who = credentials(&request);
-        let v1::DeclareQueueRequest { queue, options, replace } = request.into_inner();
-        let context =
-            self.admit(&who, queue.as_ref().map(|queue| queue.namespace.clone()).unwrap_or_default()).await?;
+        let v1::DeclareQueueRequest {
+            queue,
+            options,
+            replace,
+        } = request.into_inner();
+        let context = self
+            .admit(
+                &who,
+                queue
+                    .as_ref()
+                    .map(|queue| queue.namespace.clone())
+                    .unwrap_or_default(),
+            )
+            .await?;
         if queue.as_ref().is_some_and(|queue| queue.partitions > 1) {
-            return Err(Failure::invalid("partitions: create a partitioned queue with Queues.Create").into());
+            return Err(Failure::invalid(
+                "partitions: create a partitioned queue with Queues.Create",
+            )
+            .into());
         }
         let command = DeclareQueue {
             create: create_in(queue.unwrap_or_default())?,
@@ -34,28 +52,56 @@ impl Topology for Api {
         changed(self.0.declare_queue(&context, command).await)
     }
 
-    async fn get_queue(&self, request: Request<v1::GetDeclaredQueueRequest>) -> Answer<v1::DeclaredQueue> {
+    async fn get_queue(
+        &self,
+        request: Request<v1::GetDeclaredQueueRequest>,
+    ) -> Answer<v1::DeclaredQueue> {
         let who = credentials(&request);
         let v1::GetDeclaredQueueRequest { namespace, name } = request.into_inner();
         let context = self.admit(&who, namespace).await?;
-        let (found, applied_index) = self.0.declared_queue(&context, &name).await.map_err(Failure::from)?;
+        let (found, applied_index) = self
+            .0
+            .declared_queue(&context, &name)
+            .await
+            .map_err(Failure::from)?;
         let queue = Some(queue_out(found.info));
         let options = Some(options_out(found.options));
-        Ok(Response::new(v1::DeclaredQueue { queue, options, consumers: found.consumers, applied_index }))
+        Ok(Response::new(v1::DeclaredQueue {
+            queue,
+            options,
+            consumers: found.consumers,
+            applied_index,
+        }))
     }
 
-    async fn renew_queue(&self, request: Request<v1::RenewQueueRequest>) -> Answer<v1::TopologyChanged> {
+    async fn renew_queue(
+        &self,
+        request: Request<v1::RenewQueueRequest>,
+    ) -> Answer<v1::TopologyChanged> {
         let who = credentials(&request);
         let v1::RenewQueueRequest { namespace, name } = request.into_inner();
         let context = self.admit(&who, namespace).await?;
         changed(self.0.renew_queue(&context, name).await)
     }
 
-    async fn remove_queue(&self, request: Request<v1::RemoveQueueRequest>) -> Answer<v1::TopologyChanged> {
+    async fn remove_queue(
+        &self,
+        request: Request<v1::RemoveQueueRequest>,
+    ) -> Answer<v1::TopologyChanged> {
         let who = credentials(&request);
-        let v1::RemoveQueueRequest { namespace, name, if_unused, if_empty } = request.into_inner();
+        let v1::RemoveQueueRequest {
+            namespace,
+            name,
+            if_unused,
+            if_empty,
+        } = request.into_inner();
         let context = self.admit(&who, namespace).await?;
-        let command = RemoveQueue { name, if_unused, if_empty, ..RemoveQueue::default() };
+        let command = RemoveQueue {
+            name,
+            if_unused,
+            if_empty,
+            ..RemoveQueue::default()
+        };
         changed(self.0.remove_queue(&context, command).await)
     }
 
@@ -64,12 +110,34 @@ impl Topology for Api {
         request: Request<v1::DeclareExchangeRequest>,
     ) -> Answer<v1::TopologyChanged> {
         let who = credentials(&request);
-        let v1::DeclareExchangeRequest { namespace, exchange, replace } = request.into_inner();
+        let v1::DeclareExchangeRequest {
+            namespace,
+            exchange,
+            replace,
+        } = request.into_inner();
         let context = self.admit(&who, namespace).await?;
-        let v1::Exchange { name, kind, auto_delete, internal, alternate, labels, delays } =
-            exchange.unwrap_or_default();
-        let exchange = Exchange { kind, auto_delete, internal, alternate, labels: labels_in(labels), delays };
-        changed(self.0.declare_exchange(&context, name, exchange, replace).await)
+        let v1::Exchange {
+            name,
+            kind,
+            auto_delete,
+            internal,
+            alternate,
+            labels,
+            delays,
+        } = exchange.unwrap_or_default();
+        let exchange = Exchange {
+            kind,
+            auto_delete,
+            internal,
+            alternate,
+            labels: labels_in(labels),
+            delays,
+        };
+        changed(
+            self.0
+                .declare_exchange(&context, name, exchange, replace)
+                .await,
+        )
     }
 
     async fn list_exchanges(
@@ -77,16 +145,27 @@ impl Topology for Api {
         request: Request<v1::ListExchangesRequest>,
     ) -> Answer<v1::ListExchangesResponse> {
         let who = credentials(&request);
-        let v1::ListExchangesRequest { namespace, after, name } = request.into_inner();
+        let v1::ListExchangesRequest {
+            namespace,
+            after,
+            name,
+        } = request.into_inner();
         let context = self.admit(&who, namespace).await?;
         let found = match name {
-            Some(name) => self.0.exchange(&context, &name).await.map(|one| (vec![(name, one)], false)),
+            Some(name) => self
+                .0
+                .exchange(&context, &name)
+                .await
+                .map(|one| (vec![(name, one)], false)),
             None => self.0.exchanges(&context, after).await,
         };
         let (found, more) = found.map_err(Failure::from)?;
         self.long(
             &context,
-            v1::ListExchangesResponse { exchanges: found.into_iter().map(exchange_out).collect(), more },
+            v1::ListExchangesResponse {
+                exchanges: found.into_iter().map(exchange_out).collect(),
+                more,
+            },
         )
     }
 
@@ -95,16 +174,28 @@ impl Topology for Api {
         request: Request<v1::RemoveExchangeRequest>,
     ) -> Answer<v1::TopologyChanged> {
         let who = credentials(&request);
-        let v1::RemoveExchangeRequest { namespace, name, if_unused } = request.into_inner();
+        let v1::RemoveExchangeRequest {
+            namespace,
+            name,
+            if_unused,
+        } = request.into_inner();
         let context = self.admit(&who, namespace).await?;
         changed(self.0.remove_exchange(&context, name, if_unused).await)
     }
 
     async fn bind(&self, request: Request<v1::BindRequest>) -> Answer<v1::TopologyChanged> {
         let who = credentials(&request);
-        let v1::BindRequest { namespace, binding, remove } = request.into_inner();
+        let v1::BindRequest {
+            namespace,
+            binding,
+            remove,
+        } = request.into_inner();
         let context = self.admit(&who, namespace).await?;
-        changed(self.0.bind(&context, binding_in(binding.unwrap_or_default()), remove).await)
+        changed(
+            self.0
+                .bind(&context, binding_in(binding.unwrap_or_default()), remove)
+                .await,
+        )
     }
 
     async fn list_bindings(
@@ -112,17 +203,33 @@ impl Topology for Api {
         request: Request<v1::ListBindingsRequest>,
     ) -> Answer<v1::ListBindingsResponse> {
         let who = credentials(&request);
-        let v1::ListBindingsRequest { namespace, name, to_queue, cursor, only_stopped } =
-            request.into_inner();
+        let v1::ListBindingsRequest {
+            namespace,
+            name,
+            to_queue,
+            cursor,
+            only_stopped,
+        } = request.into_inner();
         let context = self.admit(&who, namespace).await?;
-        let which = if to_queue { Bindings::ToQueue(&name) } else { Bindings::From(&name) };
+        let which = if to_queue {
+            Bindings::ToQueue(&name)
+        } else {
+            Bindings::From(&name)
+        };
         let page = match only_stopped {
             true => self.0.stopped_bindings(&context, which, &cursor).await,
             false => self.0.bindings(&context, which, &cursor).await,
         };
         let (found, cursor) = page.map_err(Failure::from)?;
         let bindings = found.into_iter().map(binding_out).collect();
-        self.long(&context, v1::ListBindingsResponse { bindings, cursor: cursor.into(), only_stopped })
+        self.long(
+            &context,
+            v1::ListBindingsResponse {
+                bindings,
+                cursor: cursor.into(),
+                only_stopped,
+            },
+        )
     }
 }
 
@@ -132,21 +239,50 @@ fn changed(result: Result<(), CommandError>) -> Answer<v1::TopologyChanged> {
 }
 
 fn exchange_out((name, exchange): (String, Exchange)) -> v1::Exchange {
-    let Exchange { kind, auto_delete, internal, alternate, labels, delays } = exchange;
-    v1::Exchange { name, kind, auto_delete, internal, alternate, labels: labels_out(labels), delays }
+    let Exchange {
+        kind,
+        auto_delete,
+        internal,
+        alternate,
+        labels,
+        delays,
+    } = exchange;
+    v1::Exchange {
+        name,
+        kind,
+        auto_delete,
+        internal,
+        alternate,
+        labels: labels_out(labels),
+        delays,
+    }
 }
 
 fn labels_in(labels: Vec<v1::Label>) -> Vec<Label> {
-    labels.into_iter().map(|v1::Label { name, value }| Label { name, value }).collect()
+    labels
+        .into_iter()
+        .map(|v1::Label { name, value }| Label { name, value })
+        .collect()
 }
 
 fn options_in(options: v1::QueueOptions) -> QueueOptions {
-    let v1::QueueOptions { auto_delete, expires_ms, max_priority, key_header, id_header, .. } = options;
+    let v1::QueueOptions {
+        auto_delete,
+        expires_ms,
+        max_priority,
+        key_header,
+        id_header,
+        ..
+    } = options;
     let labels = labels_in(options.labels);
-    let dead_letter =
-        options.dead_letter.map(|to| DeadLetter { exchange: to.exchange, routing_key: to.routing_key });
-    let ready_limit =
-        options.ready_limit.map(|it| ReadyLimit { zero_length: it.zero_length, zero_bytes: it.zero_bytes });
+    let dead_letter = options.dead_letter.map(|to| DeadLetter {
+        exchange: to.exchange,
+        routing_key: to.routing_key,
+    });
+    let ready_limit = options.ready_limit.map(|it| ReadyLimit {
+        zero_length: it.zero_length,
+        zero_bytes: it.zero_bytes,
+    });
     let single_active = options.single_active;
     let normal_priority = options.normal_priority;
     QueueOptions {
@@ -164,8 +300,18 @@ fn options_in(options: v1::QueueOptions) -> QueueOptions {
 }
 
 fn binding_in(binding: v1::Binding) -> Binding {
-    let v1::Binding { source, target, to_exchange, key, headers, match_any, labels } = binding;
-    let headers = headers.into_iter().map(|v1::HeaderRule { name, value }| HeaderRule { name, value });
+    let v1::Binding {
+        source,
+        target,
+        to_exchange,
+        key,
+        headers,
+        match_any,
+        labels,
+    } = binding;
+    let headers = headers
+        .into_iter()
+        .map(|v1::HeaderRule { name, value }| HeaderRule { name, value });
     Binding {
         source,
         target,
@@ -178,17 +324,30 @@ fn binding_in(binding: v1::Binding) -> Binding {
 }
 
 fn labels_out(labels: Vec<Label>) -> Vec<v1::Label> {
-    labels.into_iter().map(|Label { name, value }| v1::Label { name, value }).collect()
+    labels
+        .into_iter()
+        .map(|Label { name, value }| v1::Label { name, value })
+        .collect()
 }
 
 fn options_out(options: QueueOptions) -> v1::QueueOptions {
-    let QueueOptions { auto_delete, expires_ms, max_priority, key_header, id_header, .. } = options;
+    let QueueOptions {
+        auto_delete,
+        expires_ms,
+        max_priority,
+        key_header,
+        id_header,
+        ..
+    } = options;
     let labels = labels_out(options.labels);
-    let dead_letter =
-        options.dead_letter.map(|to| v1::DeadLetter { exchange: to.exchange, routing_key: to.routing_key });
-    let ready_limit = options
-        .ready_limit
-        .map(|it| v1::ReadyLimit { zero_length: it.zero_length, zero_bytes: it.zero_bytes });
+    let dead_letter = options.dead_letter.map(|to| v1::DeadLetter {
+        exchange: to.exchange,
+        routing_key: to.routing_key,
+    });
+    let ready_limit = options.ready_limit.map(|it| v1::ReadyLimit {
+        zero_length: it.zero_length,
+        zero_bytes: it.zero_bytes,
+    });
     let single_active = options.single_active;
     let normal_priority = options.normal_priority;
     v1::QueueOptions {
@@ -206,8 +365,18 @@ fn options_out(options: QueueOptions) -> v1::QueueOptions {
 }
 
 fn binding_out(binding: Binding) -> v1::Binding {
-    let Binding { source, target, to_exchange, key, headers, match_any, labels } = binding;
-    let headers = headers.into_iter().map(|HeaderRule { name, value }| v1::HeaderRule { name, value });
+    let Binding {
+        source,
+        target,
+        to_exchange,
+        key,
+        headers,
+        match_any,
+        labels,
+    } = binding;
+    let headers = headers
+        .into_iter()
+        .map(|HeaderRule { name, value }| v1::HeaderRule { name, value });
     v1::Binding {
         source,
         target,

@@ -23,13 +23,23 @@ use crate::service::transactions::{Arrival, Counts, Transaction};
 
 #[tonic::async_trait]
 impl Transactions for Api {
-    async fn open(&self, request: Request<v1::OpenProducer>) -> Result<Response<v1::ProducerOpened>, Status> {
+    async fn open(
+        &self,
+        request: Request<v1::OpenProducer>,
+    ) -> Result<Response<v1::ProducerOpened>, Status> {
         let who = credentials(&request);
         let open = request.into_inner();
         let context = self.admit(&who, open.namespace.clone()).await?;
         let queue = open.queue.clone();
-        let opened = self.0.open_producer(&context, open_in(open)).await.map_err(Failure::from)?;
-        Ok(Response::new(convert::opened_out(opened, self.0.partitions_hint(&context, &queue))))
+        let opened = self
+            .0
+            .open_producer(&context, open_in(open))
+            .await
+            .map_err(Failure::from)?;
+        Ok(Response::new(convert::opened_out(
+            opened,
+            self.0.partitions_hint(&context, &queue),
+        )))
     }
 
     async fn transact(
@@ -49,7 +59,11 @@ impl Transactions for Api {
         request: Request<Streaming<v1::CommitRequest>>,
     ) -> Result<Response<Self::CommitStream>, Status> {
         let who = credentials(&request);
-        Ok(Response::new(Box::pin(commit::responses(self.clone(), who, request_stream::messages(request)))))
+        Ok(Response::new(Box::pin(commit::responses(
+            self.clone(),
+            who,
+            request_stream::messages(request),
+        ))))
     }
 }
 
@@ -64,7 +78,11 @@ impl Api {
             v1::Arrival::UnlessBlocked => Arrival::UnlessBlocked,
             v1::Arrival::Skip => Arrival::Skip,
         };
-        Ok(transacted_out(self.0.transact_with(context, transaction_in(request)?, arrival).await?))
+        Ok(transacted_out(
+            self.0
+                .transact_with(context, transaction_in(request)?, arrival)
+                .await?,
+        ))
     }
 }
 
@@ -75,7 +93,11 @@ fn counts(request: &v1::TransactRequest) -> Counts {
         cancel: request.cancel.len(),
         take_parked: request.take_parked.len(),
         publish: request.publish.len(),
-        messages: request.publish.iter().map(|publish| publish.messages.len()).sum(),
+        messages: request
+            .publish
+            .iter()
+            .map(|publish| publish.messages.len())
+            .sum(),
         put: request.put.len(),
         joins: request.joins.len(),
     }
@@ -83,7 +105,9 @@ fn counts(request: &v1::TransactRequest) -> Counts {
 
 fn transaction_in(mut request: v1::TransactRequest) -> Result<Transaction, Failure> {
     // It is there to make older servers refuse the request.
-    request.require.pop_if(|last| matches!(last.condition, Some(Wanted::Joins(_))));
+    request
+        .require
+        .pop_if(|last| matches!(last.condition, Some(Wanted::Joins(_))));
     counts(&request).check()?;
     let bytes = request.encoded_len();
     let v1::TransactRequest {
@@ -101,8 +125,17 @@ fn transaction_in(mut request: v1::TransactRequest) -> Result<Transaction, Failu
         ..
     } = request;
     let settle = settle.into_iter().map(|lease| {
-        let range = lease.range.ok_or_else(|| Failure::invalid("settle: each lease requires a range"))?;
-        Ok((lease.queue, lease.subscription, Range { report: lease.report, ..convert::range_in(range) }))
+        let range = lease
+            .range
+            .ok_or_else(|| Failure::invalid("settle: each lease requires a range"))?;
+        Ok((
+            lease.queue,
+            lease.subscription,
+            Range {
+                report: lease.report,
+                ..convert::range_in(range)
+            },
+        ))
     });
     Ok(Transaction {
         producer,
@@ -113,7 +146,10 @@ fn transaction_in(mut request: v1::TransactRequest) -> Result<Transaction, Failu
         settle: settle.collect::<Result<_, Failure>>()?,
         cancel: cancel.into_iter().map(cancel_in).collect(),
         take_parked: take_parked.into_iter().map(take_parked_in).collect(),
-        publish: publish.into_iter().map(|publish| (publish.queue, publish.messages)).collect(),
+        publish: publish
+            .into_iter()
+            .map(|publish| (publish.queue, publish.messages))
+            .collect(),
         put: put.into_iter().map(put_in).collect(),
         joins: joins.into_iter().map(join_in).collect::<Result<_, _>>()?,
         tolerance: request.tolerance,
@@ -131,12 +167,28 @@ fn require_in(require: v1::Require) -> Require {
             Wanted::Tail(v1::RequireTail { queue, position }) => {
                 Condition::Tail(RequireTail { queue, position })
             }
-            Wanted::LengthBelow(v1::RequireLengthBelow { queue, subscription, length }) => {
-                Condition::LengthBelow(RequireLengthBelow { queue, subscription, length })
-            }
-            Wanted::Held(v1::RequireHeld { queue, subscription, first_position, count, first_token }) => {
-                Condition::Held(LeaseRange { queue, subscription, first_position, count, first_token })
-            }
+            Wanted::LengthBelow(v1::RequireLengthBelow {
+                queue,
+                subscription,
+                length,
+            }) => Condition::LengthBelow(RequireLengthBelow {
+                queue,
+                subscription,
+                length,
+            }),
+            Wanted::Held(v1::RequireHeld {
+                queue,
+                subscription,
+                first_position,
+                count,
+                first_token,
+            }) => Condition::Held(LeaseRange {
+                queue,
+                subscription,
+                first_position,
+                count,
+                first_token,
+            }),
             Wanted::Joins(_) => return None,
         })
     });
@@ -149,10 +201,31 @@ fn join_in(join: v1::Join) -> Result<Join, Failure> {
         v1::JoinKind::Timeout => JoinKind::Timeout,
         v1::JoinKind::Wait => JoinKind::Wait,
         v1::JoinKind::Signal => JoinKind::Signal,
-        v1::JoinKind::Unspecified => return Err(Failure::invalid("joins: each step requires a known kind")),
+        v1::JoinKind::Unspecified => {
+            return Err(Failure::invalid("joins: each step requires a known kind"));
+        }
     };
-    let v1::Join { key, index, of, timeout_ms, queue, message, event, .. } = join;
-    Ok(Join { key, kind: kind.into(), index, of, timeout_ms, queue, message, event, ..Join::default() })
+    let v1::Join {
+        key,
+        index,
+        of,
+        timeout_ms,
+        queue,
+        message,
+        event,
+        ..
+    } = join;
+    Ok(Join {
+        key,
+        kind: kind.into(),
+        index,
+        of,
+        timeout_ms,
+        queue,
+        message,
+        event,
+        ..Join::default()
+    })
 }
 
 fn outcome_out(outcome: JoinOutcome) -> v1::JoinOutcome {
@@ -166,23 +239,64 @@ fn outcome_out(outcome: JoinOutcome) -> v1::JoinOutcome {
 }
 
 fn cancel_in(cancel: v1::Cancel) -> Cancel {
-    let v1::Cancel { queue, position, id, if_delayed, in_any_state } = cancel;
-    Cancel { queue, position, id, if_delayed, in_any_state }
+    let v1::Cancel {
+        queue,
+        position,
+        id,
+        if_delayed,
+        in_any_state,
+    } = cancel;
+    Cancel {
+        queue,
+        position,
+        id,
+        if_delayed,
+        in_any_state,
+    }
 }
 
 fn take_parked_in(one: v1::TakeParked) -> TakeParked {
-    let v1::TakeParked { queue, subscription, position } = one;
-    TakeParked { queue, subscription, position }
+    let v1::TakeParked {
+        queue,
+        subscription,
+        position,
+    } = one;
+    TakeParked {
+        queue,
+        subscription,
+        position,
+    }
 }
 
 fn put_in(put: v1::Put) -> Put {
-    let v1::Put { key, value, delete, ttl_ms } = put;
-    Put { key, value, delete, ttl_ms }
+    let v1::Put {
+        key,
+        value,
+        delete,
+        ttl_ms,
+    } = put;
+    Put {
+        key,
+        value,
+        delete,
+        ttl_ms,
+    }
 }
 
 fn transacted_out(done: Transacted) -> v1::TransactResponse {
-    let outcomes = done.outcomes().map(|outcome| outcome_out(outcome).into()).collect();
-    let Transacted { published, versions, duplicate, unroutable, rejected, transit, .. } = done;
+    let outcomes = done
+        .outcomes()
+        .map(|outcome| outcome_out(outcome).into())
+        .collect();
+    let Transacted {
+        published,
+        versions,
+        duplicate,
+        unroutable,
+        rejected,
+        transit,
+        ..
+    } = done;
     let placed = |placed: Placed| v1::Placed {
         queue: placed.queue,
         positions: convert::positions_out(placed.positions),

@@ -30,7 +30,11 @@ impl Complete {
     pub(super) fn require(request: Request<Incoming>) -> Request<Self> {
         let is_http2 = request.version() == Version::HTTP_2;
         let awaits_continue = request.headers().contains_key(http::header::EXPECT);
-        request.map(|body| Self { body: Some(body), is_http2, awaits_continue })
+        request.map(|body| Self {
+            body: Some(body),
+            is_http2,
+            awaits_continue,
+        })
     }
 }
 
@@ -43,7 +47,9 @@ impl Body for Complete {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         self.awaits_continue = false;
-        let Some(body) = &mut self.body else { return Poll::Ready(None) };
+        let Some(body) = &mut self.body else {
+            return Poll::Ready(None);
+        };
         Poll::Ready(match ready!(Pin::new(body).poll_frame(cx)) {
             Some(frame) => Some(frame.map_err(BoxError::from)),
             None => {
@@ -58,7 +64,9 @@ impl Body for Complete {
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.body.as_ref().map_or_else(|| SizeHint::with_exact(0), Incoming::size_hint)
+        self.body
+            .as_ref()
+            .map_or_else(|| SizeHint::with_exact(0), Incoming::size_hint)
     }
 }
 
@@ -70,7 +78,10 @@ impl Drop for Complete {
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
             runtime.spawn(tokio::time::timeout(DRAIN_TIMEOUT, async move {
-                while let Some(Ok(_)) = std::future::poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {}
+                while let Some(Ok(_)) =
+                    std::future::poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await
+                {
+                }
             }));
         }
     }

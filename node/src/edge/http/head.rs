@@ -38,7 +38,12 @@ impl Heads {
     }
 
     pub(super) fn watch<T>(self, io: T) -> Watched<T> {
-        Watched { io, heads: self, begun: None, timer: None }
+        Watched {
+            io,
+            heads: self,
+            begun: None,
+            timer: None,
+        }
     }
 }
 
@@ -72,8 +77,9 @@ impl<T: AsyncRead + Unpin> AsyncRead for Watched<T> {
         let read = Pin::new(&mut this.io).poll_read(cx, buf);
         // Bytes that a busy node has not read yet are not the client's delay.
         if let Some((_, since)) = this.begun.filter(|_| read.is_pending()) {
-            let timer =
-                this.timer.get_or_insert_with(|| Box::pin(tokio::time::sleep_until(since + HEAD_TIMEOUT)));
+            let timer = this
+                .timer
+                .get_or_insert_with(|| Box::pin(tokio::time::sleep_until(since + HEAD_TIMEOUT)));
             if timer.as_mut().poll(cx).is_ready() {
                 return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
             }
@@ -86,7 +92,11 @@ impl<T: AsyncRead + Unpin> AsyncRead for Watched<T> {
 }
 
 impl<T: AsyncWrite + Unpin> AsyncWrite for Watched<T> {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &[u8],
+    ) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.io).poll_write(cx, buf)
     }
 
@@ -110,7 +120,11 @@ mod tests {
         let (mut client, server) = tokio::io::duplex(64);
         let heads = Heads::default();
         let mut server = heads.clone().watch(server);
-        let mut read = async || tokio::time::timeout(2 * HEAD_TIMEOUT, server.read_u8()).await.ok();
+        let mut read = async || {
+            tokio::time::timeout(2 * HEAD_TIMEOUT, server.read_u8())
+                .await
+                .ok()
+        };
         client.write_all(b"G").await.unwrap();
         read().await.unwrap().unwrap();
         let handling = heads.complete(http::Version::HTTP_11);
@@ -122,6 +136,9 @@ mod tests {
         client.write_all(b"E").await.unwrap();
         tokio::time::sleep(2 * HEAD_TIMEOUT).await;
         read().await.unwrap().expect("it arrived in time");
-        assert_eq!(read().await.unwrap().unwrap_err().kind(), io::ErrorKind::TimedOut);
+        assert_eq!(
+            read().await.unwrap().unwrap_err().kind(),
+            io::ErrorKind::TimedOut
+        );
     }
 }

@@ -52,14 +52,21 @@ pub struct Secured {
 /// The routes. `connections` are the slots of all ports. Where clients need a certificate, whoever has no
 /// token sees no queues, also while there are no users.
 pub fn routes(service: Service, connections: Vec<Slots>, secured: Option<Secured>) -> Router {
-    let only_by_token = secured.as_ref().is_some_and(|secured| secured.only_by_token);
+    let only_by_token = secured
+        .as_ref()
+        .is_some_and(|secured| secured.only_by_token);
     let acceptors = secured.map_or_else(Vec::new, |secured| secured.acceptors);
     Router::new()
         .route("/livez", get(async || answer(&[])))
         .route("/startupz", get(startupz))
         .route("/readyz", get(readyz))
         .route("/metrics", get(metrics))
-        .with_state(Shown { service, connections, only_by_token, acceptors })
+        .with_state(Shown {
+            service,
+            connections,
+            only_by_token,
+            acceptors,
+        })
 }
 
 async fn startupz(State(Shown { service, .. }): State<Shown>) -> Answer {
@@ -72,7 +79,9 @@ async fn readyz(State(Shown { service, .. }): State<Shown>) -> Answer {
 
 /// Without credentials it tells how the node is, with them also of the queues that their user may see.
 async fn metrics(State(shown): State<Shown>, headers: HeaderMap) -> Response {
-    let given = headers.get(AUTHORIZATION).map(|value| value.to_str().ok().and_then(credentials::read));
+    let given = headers
+        .get(AUTHORIZATION)
+        .map(|value| value.to_str().ok().and_then(credentials::read));
     let given = match given {
         Some(read) => Some(read.unwrap_or(Credentials::Unreadable)),
         None => (!shown.only_by_token).then_some(Credentials::None),
@@ -83,7 +92,16 @@ async fn metrics(State(shown): State<Shown>, headers: HeaderMap) -> Response {
     for (port, open) in shown.connections.iter().map(Slots::open_now) {
         samples.add(&CONNECTIONS, &[port], open as u64);
     }
-    samples.add(&CERTIFICATE, &[], shown.acceptors.iter().map(|port| port.expires()).min().unwrap_or(0));
+    samples.add(
+        &CERTIFICATE,
+        &[],
+        shown
+            .acceptors
+            .iter()
+            .map(|port| port.expires())
+            .min()
+            .unwrap_or(0),
+    );
     match openmetrics::page(samples) {
         Ok(page) => ([(CONTENT_TYPE, openmetrics::CONTENT_TYPE)], page).into_response(),
         Err(e) => (StatusCode::INTERNAL_SERVER_ERROR, e.to_string()).into_response(),
@@ -92,7 +110,18 @@ async fn metrics(State(shown): State<Shown>, headers: HeaderMap) -> Response {
 
 /// 200 if every check holds, else 503 with the names of those that do not.
 fn answer(checks: &[(&str, bool)]) -> Answer {
-    let failing: Vec<&str> = checks.iter().filter(|(_, holds)| !holds).map(|(name, _)| *name).collect();
-    let status = if failing.is_empty() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-    (status, Json(json!({ "ok": failing.is_empty(), "failing": failing })))
+    let failing: Vec<&str> = checks
+        .iter()
+        .filter(|(_, holds)| !holds)
+        .map(|(name, _)| *name)
+        .collect();
+    let status = if failing.is_empty() {
+        StatusCode::OK
+    } else {
+        StatusCode::SERVICE_UNAVAILABLE
+    };
+    (
+        status,
+        Json(json!({ "ok": failing.is_empty(), "failing": failing })),
+    )
 }

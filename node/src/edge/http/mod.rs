@@ -38,16 +38,29 @@ const KEEP_ALIVE_INTERVAL: std::time::Duration = std::time::Duration::from_secs(
 
 /// The connections of the HTTP port. While its own slots are full, up to half of the `clients`' are used too:
 /// a burst of new clients must not evict each other before their first requests are read.
-pub fn incoming(listener: Box<dyn Listener>, own: Slots, clients: Slots) -> impl Stream<Item = Guarded> {
-    futures::stream::unfold((listener, own, clients), |(mut listener, own, clients)| async move {
-        loop {
-            let Some(io) = listen::next(&mut listener, &own).await else { continue };
-            let slots = if !own.is_below(1) && clients.is_below(2) { &clients } else { &own };
-            if let Some(slot) = slots.take() {
-                return Some((Guarded::new(io, slot, 1), (listener, own, clients)));
+pub fn incoming(
+    listener: Box<dyn Listener>,
+    own: Slots,
+    clients: Slots,
+) -> impl Stream<Item = Guarded> {
+    futures::stream::unfold(
+        (listener, own, clients),
+        |(mut listener, own, clients)| async move {
+            loop {
+                let Some(io) = listen::next(&mut listener, &own).await else {
+                    continue;
+                };
+                let slots = if !own.is_below(1) && clients.is_below(2) {
+                    &clients
+                } else {
+                    &own
+                };
+                if let Some(slot) = slots.take() {
+                    return Some((Guarded::new(io, slot, 1), (listener, own, clients)));
+                }
             }
-        }
-    })
+        },
+    )
 }
 
 /// Serves until `stop` is cancelled and the open requests have ended, or their grace has.
@@ -70,7 +83,11 @@ pub fn serve(
 }
 
 /// Serves HTTP/1.1 and HTTP/2, over which followers forward. A connection's errors are its client's concern.
-async fn serve_connection(io: Guarded, router: Router, stop: CancellationToken) -> Result<(), String> {
+async fn serve_connection(
+    io: Guarded,
+    router: Router,
+    stop: CancellationToken,
+) -> Result<(), String> {
     let connection = io.connect_info();
     let heads = Heads::default();
     let is_forwarded = connection.is_forwarded;
@@ -85,11 +102,22 @@ async fn serve_connection(io: Guarded, router: Router, stop: CancellationToken) 
         }
     });
     let mut builder = auto::Builder::new(TokioExecutor::new());
-    builder.http1().max_buf_size(HEAD_BYTES_MAX as usize).max_headers(HEADERS_MAX).header_read_timeout(None);
+    builder
+        .http1()
+        .max_buf_size(HEAD_BYTES_MAX as usize)
+        .max_headers(HEADERS_MAX)
+        .header_read_timeout(None);
     let mut http2 = builder.http2();
-    http2.timer(TokioTimer::new()).keep_alive_interval(KEEP_ALIVE_INTERVAL).auto_date_header(!is_forwarded);
-    http2.initial_stream_window_size(WINDOW_BYTES).initial_connection_window_size(WINDOW_BYTES);
-    http2.max_frame_size(FRAME_BYTES_MAX).max_header_list_size(2 * HEAD_BYTES_MAX);
+    http2
+        .timer(TokioTimer::new())
+        .keep_alive_interval(KEEP_ALIVE_INTERVAL)
+        .auto_date_header(!is_forwarded);
+    http2
+        .initial_stream_window_size(WINDOW_BYTES)
+        .initial_connection_window_size(WINDOW_BYTES);
+    http2
+        .max_frame_size(FRAME_BYTES_MAX)
+        .max_header_list_size(2 * HEAD_BYTES_MAX);
     if is_forwarded {
         timed.stop();
     } else {

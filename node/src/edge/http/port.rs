@@ -36,7 +36,12 @@ pub struct Settings {
 impl Default for Settings {
     fn default() -> Self {
         let idempotency_window = Duration::from_secs(3600);
-        Self { is_enabled: true, hosts: Vec::new(), cors_origins: Vec::new(), idempotency_window }
+        Self {
+            is_enabled: true,
+            hosts: Vec::new(),
+            cors_origins: Vec::new(),
+            idempotency_window,
+        }
     }
 }
 
@@ -77,7 +82,9 @@ impl Port {
 
     /// Sends a request to the leader.
     pub async fn forward(&self, request: Request<Body>, shard: u32) -> Forwarded {
-        self.forwarder.forward(request.map(tonic::body::Body::new), shard, None).await
+        self.forwarder
+            .forward(request.map(tonic::body::Body::new), shard, None)
+            .await
     }
 
     /// Reserves memory for a request body. `None` if none became free in time.

@@ -26,7 +26,9 @@ pub struct Whole {
 impl Whole {
     /// Until the client has taken the answer.
     pub fn new(permit: Permit) -> Self {
-        Self { _permit: Arc::new(permit) }
+        Self {
+            _permit: Arc::new(permit),
+        }
     }
 }
 
@@ -70,7 +72,17 @@ impl Taken {
             send_budget.taker(move || slot.end())
         });
         let (rest, written) = Default::default();
-        answer.map(|body| Body::new(Self { body, _call: call, taker, handed: false, permit, rest, written }))
+        answer.map(|body| {
+            Body::new(Self {
+                body,
+                _call: call,
+                taker,
+                handed: false,
+                permit,
+                rest,
+                written,
+            })
+        })
     }
 
     /// hyper asks for the next frame as soon as it has queued one, however large. Polling the body releases
@@ -84,14 +96,18 @@ impl Taken {
             if self.handed {
                 self.permit = None;
             }
-            match ready!(Pin::new(&mut self.body).poll_frame(cx)).map(|frame| frame.map(Frame::into_data)) {
+            match ready!(Pin::new(&mut self.body).poll_frame(cx))
+                .map(|frame| frame.map(Frame::into_data))
+            {
                 Some(Ok(Ok(data))) if data.len() > LEAST_BYTES => {
                     let (_dropped, written) = oneshot::channel();
                     self.rest = Bytes::from_owner(Tracked { data, _dropped });
                     self.written = Some(written);
                 }
                 other => {
-                    return Poll::Ready(other.map(|it| it.map(|it| it.map_or_else(|it| it, Frame::data))));
+                    return Poll::Ready(
+                        other.map(|it| it.map(|it| it.map_or_else(|it| it, Frame::data))),
+                    );
                 }
             }
         }
@@ -129,6 +145,10 @@ impl http_body::Body for Taken {
     }
 
     fn size_hint(&self) -> SizeHint {
-        if self.rest.is_empty() { self.body.size_hint() } else { SizeHint::default() }
+        if self.rest.is_empty() {
+            self.body.size_hint()
+        } else {
+            SizeHint::default()
+        }
     }
 }

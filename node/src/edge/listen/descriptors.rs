@@ -33,10 +33,15 @@ pub(crate) struct Budget {
 impl Budget {
     /// Makes room for this many replicas of data shards, and other nodes.
     pub(crate) fn fit(&self, replicas: usize, nodes: usize) {
-        self.peers.resize(PEER_CONNECTIONS_MAX + replicas * PER_REPLICA.0 + nodes * PER_NODE.0);
+        self.peers
+            .resize(PEER_CONNECTIONS_MAX + replicas * PER_REPLICA.0 + nodes * PER_NODE.0);
         let lacking = (replicas * PER_REPLICA.1 + nodes * PER_NODE.1).saturating_sub(self.spare);
         // The figures are worst cases, so clients keep a quarter.
-        self.clients.resize(self.clients_max.saturating_sub(lacking).max(self.clients_max / 4));
+        self.clients.resize(
+            self.clients_max
+                .saturating_sub(lacking)
+                .max(self.clients_max / 4),
+        );
     }
 }
 
@@ -65,7 +70,9 @@ pub fn raise() -> u64 {
 /// How many connections of clients each of `nodes` in this process may have, if it is to have `wanted`.
 pub fn for_clients(wanted: usize, descriptors: u64, nodes: u64) -> usize {
     let each = (descriptors / nodes.max(1)).saturating_sub(RESERVED);
-    wanted.min(usize::try_from(each).unwrap_or(usize::MAX)).max(1)
+    wanted
+        .min(usize::try_from(each).unwrap_or(usize::MAX))
+        .max(1)
 }
 
 #[cfg(test)]

@@ -55,9 +55,21 @@ impl Guarded {
     pub(in crate::edge) fn new(io: BoxedIo, slot: Arc<Slot>, greeting_bytes: usize) -> Self {
         let deadline = Box::pin(tokio::time::sleep(GREETING_TIMEOUT));
         let any: &dyn Any = &*io;
-        let user = any.downcast_ref::<Accepted<BoxedIo>>().and_then(|io| Some(io.user()?.into()));
-        let greeting = Some(Greeting { missing_bytes: greeting_bytes, deadline });
-        Self { io, slot, user, is_forwarded: false, peeked: None, greeting }
+        let user = any
+            .downcast_ref::<Accepted<BoxedIo>>()
+            .and_then(|io| Some(io.user()?.into()));
+        let greeting = Some(Greeting {
+            missing_bytes: greeting_bytes,
+            deadline,
+        });
+        Self {
+            io,
+            slot,
+            user,
+            is_forwarded: false,
+            peeked: None,
+            greeting,
+        }
     }
 
     /// The same connection in another slot, on behalf of a client whose certificate names `user`.
@@ -67,7 +79,11 @@ impl Guarded {
         user: Option<Arc<str>>,
         greeting_bytes: usize,
     ) -> Self {
-        Self { user, is_forwarded: true, ..Self::new(self.io, slot, greeting_bytes) }
+        Self {
+            user,
+            is_forwarded: true,
+            ..Self::new(self.io, slot, greeting_bytes)
+        }
     }
 
     /// The next byte, which stays to be read.
@@ -79,7 +95,12 @@ impl Guarded {
     /// The client's address, if the transport is TCP.
     pub(in crate::edge) fn peer_ip(&self) -> Option<std::net::IpAddr> {
         let any: &dyn Any = &**self.tls().map_or(&self.io, Accepted::transport);
-        Some(any.downcast_ref::<tokio::net::TcpStream>()?.peer_addr().ok()?.ip())
+        Some(
+            any.downcast_ref::<tokio::net::TcpStream>()?
+                .peer_addr()
+                .ok()?
+                .ip(),
+        )
     }
 
     pub(in crate::edge) fn is_encrypted(&self) -> bool {
@@ -106,10 +127,14 @@ impl AsyncRead for Guarded {
             buf.put_slice(&[byte]);
             return Poll::Ready(Ok(()));
         }
-        let Some(greeting) = &mut this.greeting else { return Pin::new(&mut this.io).poll_read(cx, buf) };
+        let Some(greeting) = &mut this.greeting else {
+            return Pin::new(&mut this.io).poll_read(cx, buf);
+        };
         let before = buf.filled().len();
         let read = Pin::new(&mut this.io).poll_read(cx, buf);
-        greeting.missing_bytes = greeting.missing_bytes.saturating_sub(buf.filled().len() - before);
+        greeting.missing_bytes = greeting
+            .missing_bytes
+            .saturating_sub(buf.filled().len() - before);
         if greeting.missing_bytes == 0 {
             this.greeting = None;
         } else if read.is_pending() && greeting.deadline.as_mut().poll(cx).is_ready() {
@@ -121,7 +146,11 @@ impl AsyncRead for Guarded {
 
 impl AsyncWrite for Guarded {
     /// A connection that is not read either is to end all the same; the read before has left its waker.
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &[u8],
+    ) -> Poll<io::Result<usize>> {
         if self.slot.is_over() {
             return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
         }
@@ -175,7 +204,10 @@ mod tests {
 
     fn guarded(slots: &Slots) -> (tokio::io::DuplexStream, Guarded) {
         let (client, server) = tokio::io::duplex(64);
-        (client, Guarded::new(Box::new(server), slots.take().expect("a slot"), 4))
+        (
+            client,
+            Guarded::new(Box::new(server), slots.take().expect("a slot"), 4),
+        )
     }
 
     #[tokio::test(start_paused = true)]
@@ -185,7 +217,10 @@ mod tests {
         client.write_all(b"abc").await.expect("room");
         let mut bytes = [0; 4];
         let read = server.read_exact(&mut bytes).await;
-        assert_eq!(read.expect_err("one byte is missing").kind(), io::ErrorKind::TimedOut);
+        assert_eq!(
+            read.expect_err("one byte is missing").kind(),
+            io::ErrorKind::TimedOut
+        );
     }
 
     #[tokio::test(start_paused = true)]
@@ -195,7 +230,8 @@ mod tests {
         client.write_all(b"abcd").await.expect("room");
         let mut bytes = [0; 4];
         server.read_exact(&mut bytes).await.expect("four bytes");
-        let more = tokio::time::timeout(100 * GREETING_TIMEOUT, server.read_exact(&mut bytes)).await;
+        let more =
+            tokio::time::timeout(100 * GREETING_TIMEOUT, server.read_exact(&mut bytes)).await;
         assert!(more.is_err(), "it still waits");
     }
 
@@ -207,7 +243,10 @@ mod tests {
         server.write_all(b"abcd").await.expect("room");
         server.slot.end();
         let written = server.write_all(b"abcd").await;
-        assert_eq!(written.expect_err("it is over").kind(), io::ErrorKind::ConnectionAborted);
+        assert_eq!(
+            written.expect_err("it is over").kind(),
+            io::ErrorKind::ConnectionAborted
+        );
     }
 
     #[tokio::test(start_paused = true)]
@@ -221,6 +260,9 @@ mod tests {
         tokio::task::yield_now().await;
         let _other = slots.take().expect("its slot");
         let read = waits.await.expect("no panic");
-        assert_eq!(read.expect_err("it is over").kind(), io::ErrorKind::ConnectionAborted);
+        assert_eq!(
+            read.expect_err("it is over").kind(),
+            io::ErrorKind::ConnectionAborted
+        );
     }
 }

@@ -46,8 +46,11 @@ where
         + 'static,
 {
     let incoming = incoming.map(Ok::<Guarded, std::io::Error>);
-    let graceful = router.serve_with_incoming_shutdown(Box::pin(incoming), stop.clone().cancelled_owned());
-    tokio::spawn(until_cut(stop, async move { graceful.await.map_err(|e| e.to_string()) }))
+    let graceful =
+        router.serve_with_incoming_shutdown(Box::pin(incoming), stop.clone().cancelled_owned());
+    tokio::spawn(until_cut(stop, async move {
+        graceful.await.map_err(|e| e.to_string())
+    }))
 }
 
 /// The HTTP/2 connections of a port.

@@ -78,14 +78,22 @@ impl HalfRead {
         let long = Budget::new(bytes_max.max(message_bytes_max));
         let short = Budget::new(SHORT_BUDGET_BYTES);
         let told = Arc::new(told);
-        Self(Arc::new(Budgets { short, long, message_bytes_max, send_budget, told }))
+        Self(Arc::new(Budgets {
+            short,
+            long,
+            message_bytes_max,
+            send_budget,
+            told,
+        }))
     }
 
     /// Reserves memory for a request that is read whole. `None` if none became free in time.
     pub async fn reserve(&self, owner: &str, bytes: usize) -> Option<Permit> {
         let bytes = bytes.min(self.0.message_bytes_max);
         let share = self.of(bytes)?.share(owner);
-        tokio::time::timeout(BUDGET_TIMEOUT, share.acquire(bytes.max(LEAST_BYTES))).await.ok()
+        tokio::time::timeout(BUDGET_TIMEOUT, share.acquire(bytes.max(LEAST_BYTES)))
+            .await
+            .ok()
     }
 
     /// The budget that a message of this length is held against.
@@ -102,7 +110,10 @@ impl<S> tower::Layer<S> for HalfRead {
     type Service = Bounded<S>;
 
     fn layer(&self, inner: S) -> Bounded<S> {
-        Bounded { inner, budgets: self.clone() }
+        Bounded {
+            inner,
+            budgets: self.clone(),
+        }
     }
 }
 
@@ -128,12 +139,19 @@ where
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        let slot = request.extensions().get::<Connection>().map(|connection| Arc::clone(&connection.slot));
+        let slot = request
+            .extensions()
+            .get::<Connection>()
+            .map(|connection| Arc::clone(&connection.slot));
         let call = slot.as_ref().map(Slot::call);
         let budgets = self.budgets.clone();
         let credentials = request.headers().get(http::header::AUTHORIZATION).cloned();
-        let gathered =
-            |body| Body::new(Gathered { credentials, ..Gathered::new(body, budgets.clone(), slot) });
+        let gathered = |body| {
+            Body::new(Gathered {
+                credentials,
+                ..Gathered::new(body, budgets.clone(), slot)
+            })
+        };
         let answer = self.inner.call(request.map(gathered));
         Box::pin(async move {
             let answer = answer.await?;
@@ -249,15 +267,23 @@ impl Gathered {
             self.deadline = Instant::now() + MESSAGE_TIMEOUT;
         }
         let begins = begins.or_else(|| planted(Bug::RequestBudgetShared).then_some(0));
-        let Some(begins) = begins else { return Some(data) };
+        let Some(begins) = begins else {
+            return Some(data);
+        };
         let length = self.message.length;
         self.deadline += Duration::from_secs((length / BYTES_PER_SECOND_MIN) as u64);
-        let Some(budget) = self.budgets.of(length) else { return Some(data) };
+        let Some(budget) = self.budgets.of(length) else {
+            return Some(data);
+        };
         let mut sender = DefaultHasher::new();
         let counted = length.max(LEAST_BYTES);
         self.credentials.hash(&mut sender);
         let owner = format!("{} {:x}", counted.ilog(8), sender.finish());
-        let share = budget.share(if planted(Bug::RequestBudgetShared) { String::new() } else { owner });
+        let share = budget.share(if planted(Bug::RequestBudgetShared) {
+            String::new()
+        } else {
+            owner
+        });
         match share.try_acquire(counted) {
             Some(held) => {
                 self.held = Some(held);
@@ -271,7 +297,12 @@ impl Gathered {
                     permit: Box::pin(async move { share.acquire(counted).await }),
                     _wait: wait.flatten(),
                 });
-                self.deadline = Instant::now() + if is_refused { Duration::ZERO } else { BUDGET_TIMEOUT };
+                self.deadline = Instant::now()
+                    + if is_refused {
+                        Duration::ZERO
+                    } else {
+                        BUDGET_TIMEOUT
+                    };
                 (!data.is_empty()).then_some(data) // what is complete waits for nobody
             }
         }
@@ -279,8 +310,12 @@ impl Gathered {
 
     /// Data that waits for its budget.
     fn poll_waiting(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
-        let Some(Waiting { permit, .. }) = &mut self.waiting else { return Poll::Ready(None) };
-        let Poll::Ready(held) = permit.as_mut().poll(cx) else { return Poll::Pending };
+        let Some(Waiting { permit, .. }) = &mut self.waiting else {
+            return Poll::Ready(None);
+        };
+        let Poll::Ready(held) = permit.as_mut().poll(cx) else {
+            return Poll::Pending;
+        };
         self.held = Some(held);
         let seconds = (self.message.length / BYTES_PER_SECOND_MIN) as u64;
         self.deadline = Instant::now() + MESSAGE_TIMEOUT + Duration::from_secs(seconds);
@@ -293,16 +328,19 @@ impl Gathered {
             return Poll::Pending; // between two messages of a stream there is all the time in the world
         }
         let deadline = self.deadline;
-        let timer = self.timer.get_or_insert_with(|| Box::pin(tokio::time::sleep_until(deadline)));
+        let timer = self
+            .timer
+            .get_or_insert_with(|| Box::pin(tokio::time::sleep_until(deadline)));
         if timer.deadline() != deadline {
             timer.as_mut().reset(deadline);
         }
         std::task::ready!(timer.as_mut().poll(cx));
         Poll::Ready(match (self.waiting.is_some(), self.message.has_length()) {
             (true, _) => Failure::too_much_half_sent(),
-            (false, true) => {
-                Failure::too_slow(self.message.length - self.message.missing, self.message.length)
-            }
+            (false, true) => Failure::too_slow(
+                self.message.length - self.message.missing,
+                self.message.length,
+            ),
             (false, false) => Failure::says_nothing(FIRST_MESSAGE_TIMEOUT),
         })
     }
@@ -321,7 +359,9 @@ impl http_body::Body for Gathered {
             match this.poll_waiting(cx) {
                 Poll::Ready(Some(data)) => return Poll::Ready(Some(Ok(Frame::data(data)))),
                 Poll::Ready(None) => {}
-                Poll::Pending => return this.poll_late(cx).map(|failure| Some(Err(failure.into()))),
+                Poll::Pending => {
+                    return this.poll_late(cx).map(|failure| Some(Err(failure.into())));
+                }
             }
             match Pin::new(&mut this.body).poll_frame(cx) {
                 Poll::Ready(Some(Ok(frame))) => match frame.into_data() {
@@ -333,7 +373,9 @@ impl http_body::Body for Gathered {
                     Err(trailers) => return Poll::Ready(Some(Ok(trailers))),
                 },
                 Poll::Ready(end) => return Poll::Ready(end),
-                Poll::Pending => return this.poll_late(cx).map(|failure| Some(Err(failure.into()))),
+                Poll::Pending => {
+                    return this.poll_late(cx).map(|failure| Some(Err(failure.into())));
+                }
             }
         }
     }

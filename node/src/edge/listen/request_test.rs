@@ -26,7 +26,11 @@ fn gathered(pieces: Vec<Vec<u8>>, budgets: &HalfRead) -> Gathered {
 /// The pieces are there, and then nothing more comes for ever.
 fn on_connection(pieces: Vec<Vec<u8>>, budgets: &HalfRead, slot: Option<Arc<Slot>>) -> Gathered {
     let pieces = iter(pieces).map(|piece| Ok::<_, Status>(Frame::data(Bytes::from(piece))));
-    Gathered::new(Body::new(StreamBody::new(pieces.chain(pending()))), budgets.clone(), slot)
+    Gathered::new(
+        Body::new(StreamBody::new(pieces.chain(pending()))),
+        budgets.clone(),
+        slot,
+    )
 }
 
 fn budgets() -> HalfRead {
@@ -34,7 +38,9 @@ fn budgets() -> HalfRead {
 }
 
 async fn next(body: &mut Gathered) -> Result<usize, Status> {
-    let frame = std::future::poll_fn(|cx| Pin::new(&mut *body).poll_frame(cx)).await.expect("it goes on");
+    let frame = std::future::poll_fn(|cx| Pin::new(&mut *body).poll_frame(cx))
+        .await
+        .expect("it goes on");
     frame.map(|frame| frame.into_data().expect("data").len())
 }
 
@@ -68,7 +74,12 @@ async fn partly_received_message_reserves_memory_for_its_full_length_until_compl
     let all = free_bytes(&budgets);
     let first = message(LONG);
     let second = message(100);
-    let pieces = vec![first[..3].to_vec(), first[3..900].to_vec(), first[900..].to_vec(), second];
+    let pieces = vec![
+        first[..3].to_vec(),
+        first[3..900].to_vec(),
+        first[900..].to_vec(),
+        second,
+    ];
     let mut body = gathered(pieces, &budgets);
     assert_eq!(next(&mut body).await.expect("a piece"), 3);
     assert_eq!(free_bytes(&budgets), all, "its length is not known yet");
@@ -102,7 +113,10 @@ async fn exhausted_memory_budget_blocks_only_large_partly_received_requests() {
     let mut short = gathered(vec![message(SHORT_BYTES_MAX)[..99].to_vec()], &budgets);
     assert_eq!(now(&mut short).await, [99]);
     let mut smaller = gathered(vec![message(LONG / 16)[..99].to_vec()], &budgets);
-    let mut stranger = Gathered { credentials: "Bearer other".parse().ok(), ..gathered(half(), &budgets) };
+    let mut stranger = Gathered {
+        credentials: "Bearer other".parse().ok(),
+        ..gathered(half(), &budgets)
+    };
     assert_eq!(now(&mut smaller).await, [99]);
     drop(smaller);
     assert_eq!(now(&mut stranger).await, [99]);
@@ -117,7 +131,10 @@ async fn waiting_for_memory_budget_times_out() {
     let mut first = gathered(half(), &budgets);
     assert_eq!(now(&mut first).await, [99]);
     let (took, says) = refused(&mut gathered(half(), &budgets)).await;
-    assert!(took >= BUDGET_TIMEOUT && took < 2 * BUDGET_TIMEOUT, "{took:?}");
+    assert!(
+        took >= BUDGET_TIMEOUT && took < 2 * BUDGET_TIMEOUT,
+        "{took:?}"
+    );
     assert!(says.contains("partially received"), "{says}");
 }
 
@@ -133,7 +150,10 @@ async fn only_one_message_per_connection_may_wait_for_the_memory_budget() {
     let mut waits = on_connection(half(), &budgets, one.clone());
     assert!(now(&mut waits).await.is_empty());
     let (took, says) = refused(&mut on_connection(half(), &budgets, one.clone())).await;
-    assert!(took < Duration::from_millis(10) && says.contains("partially received"), "{took:?}: {says}");
+    assert!(
+        took < Duration::from_millis(10) && says.contains("partially received"),
+        "{took:?}: {says}"
+    );
     let (took, _) = refused(&mut on_connection(half(), &budgets, other)).await;
     assert!(took >= BUDGET_TIMEOUT, "another connection's: {took:?}");
     drop(waits);
@@ -147,17 +167,33 @@ async fn only_one_message_per_connection_may_wait_for_the_memory_budget() {
 async fn read_deadline_applies_within_a_message_but_not_between_messages() {
     let budgets = budgets();
     let (took, says) = refused(&mut gathered(vec![message(500)[..9].to_vec()], &budgets)).await;
-    assert!(took >= MESSAGE_TIMEOUT && took < 2 * MESSAGE_TIMEOUT, "{took:?}");
+    assert!(
+        took >= MESSAGE_TIMEOUT && took < 2 * MESSAGE_TIMEOUT,
+        "{took:?}"
+    );
     assert!(says.contains("4 of 500 bytes"), "{says}");
     let (took, _) = refused(&mut gathered(vec![message(LONG)[..9].to_vec()], &budgets)).await;
-    assert!(took > Duration::from_secs(60), "a long one has longer: {took:?}");
+    assert!(
+        took > Duration::from_secs(60),
+        "a long one has longer: {took:?}"
+    );
     let (took, says) = refused(&mut gathered(Vec::new(), &budgets)).await;
-    assert!(took >= FIRST_MESSAGE_TIMEOUT && says.contains("no request"), "{took:?}, {says}");
+    assert!(
+        took >= FIRST_MESSAGE_TIMEOUT && says.contains("no request"),
+        "{took:?}, {says}"
+    );
     let (took, says) = refused(&mut gathered(vec![Vec::new()], &budgets)).await;
-    assert!(took >= FIRST_MESSAGE_TIMEOUT && says.contains("no request"), "an empty piece: {says}");
+    assert!(
+        took >= FIRST_MESSAGE_TIMEOUT && says.contains("no request"),
+        "an empty piece: {says}"
+    );
     let mut between = gathered(vec![message(500)], &budgets);
     assert_eq!(now(&mut between).await, [505]);
-    assert!(tokio::time::timeout(Duration::from_secs(86_400), next(&mut between)).await.is_err());
+    assert!(
+        tokio::time::timeout(Duration::from_secs(86_400), next(&mut between))
+            .await
+            .is_err()
+    );
 }
 
 #[tokio::test(start_paused = true)]

@@ -82,7 +82,12 @@ impl Slots {
     }
 
     fn with_idle_max(whose: &'static str, max: usize, idle_max: Duration) -> Self {
-        Self(Arc::new(Shared { whose, max: max.max(1).into(), idle_max, table: Mutex::default() }))
+        Self(Arc::new(Shared {
+            whose,
+            max: max.max(1).into(),
+            idle_max,
+            table: Mutex::default(),
+        }))
     }
 
     /// Changes the number of slots. Connections above it stay open.
@@ -125,11 +130,24 @@ impl Slots {
         }
         table.last_id += 1;
         let id = table.last_id;
-        table.open.insert(id, Open { ending: Arc::clone(&ending), calls: 0, idle_since: now });
+        table.open.insert(
+            id,
+            Open {
+                ending: Arc::clone(&ending),
+                calls: 0,
+                idle_since: now,
+            },
+        );
         table.idle.insert((now, id));
         let waits = AtomicBool::new(false);
         let moved = OnceLock::new();
-        Some(Arc::new(Slot { shared: Arc::clone(&self.0), id, ending, waits, moved }))
+        Some(Arc::new(Slot {
+            shared: Arc::clone(&self.0),
+            id,
+            ending,
+            waits,
+            moved,
+        }))
     }
 
     /// Who connects there, and how many do.
@@ -141,7 +159,11 @@ impl Slots {
     pub fn sweep(&self) {
         let now = Instant::now();
         let mut table = self.0.table.lock();
-        while table.idle.first().is_some_and(|(since, _)| now.duration_since(*since) >= self.0.idle_max) {
+        while table
+            .idle
+            .first()
+            .is_some_and(|(since, _)| now.duration_since(*since) >= self.0.idle_max)
+        {
             table.end_idle(now);
         }
     }
@@ -150,7 +172,9 @@ impl Slots {
 impl Table {
     /// Ends the connection that has been idle for longest. False if none is idle.
     fn end_idle(&mut self, now: Instant) -> bool {
-        let Some((since, id)) = self.idle.pop_first() else { return false };
+        let Some((since, id)) = self.idle.pop_first() else {
+            return false;
+        };
         if let Some(open) = self.open.remove(&id) {
             tracing::debug!(idle = ?now.duration_since(since), "closing idle connection");
             open.ending.end();
@@ -160,10 +184,17 @@ impl Table {
 
     fn refuse(&mut self, whose: &str, max: usize, now: Instant) {
         self.refused += 1;
-        if self.told.is_none_or(|told| now.duration_since(told) >= TELL_INTERVAL) {
+        if self
+            .told
+            .is_none_or(|told| now.duration_since(told) >= TELL_INTERVAL)
+        {
             self.told = Some(now);
             let refused = std::mem::take(&mut self.refused);
-            tracing::warn!(max, refused, "connection limit reached for {whose}: closing new connections");
+            tracing::warn!(
+                max,
+                refused,
+                "connection limit reached for {whose}: closing new connections"
+            );
         }
     }
 }
@@ -233,7 +264,9 @@ impl Drop for Call {
     fn drop(&mut self) {
         let mut table = self.0.shared.table.lock();
         let id = self.0.id;
-        let Some(open) = table.open.get_mut(&id) else { return };
+        let Some(open) = table.open.get_mut(&id) else {
+            return;
+        };
         open.calls -= 1;
         if open.calls == 0 {
             open.idle_since = Instant::now();

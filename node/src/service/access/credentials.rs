@@ -61,7 +61,11 @@ pub enum Credentials {
 
 /// Whose token it is, by what it says.
 pub fn user_of(token: &Secret) -> Option<&str> {
-    token.expose().strip_prefix(TOKEN_PREFIX)?.split_once('_').map(|(_, user)| user)
+    token
+        .expose()
+        .strip_prefix(TOKEN_PREFIX)?
+        .split_once('_')
+        .map(|(_, user)| user)
 }
 
 #[cfg(test)]

@@ -130,7 +130,10 @@ fn parse(text: &[u8]) -> Result<JwkSet, String> {
         keys: Vec<serde_json::Value>,
     }
     let Unparsed { keys } = serde_json::from_slice(text).map_err(|e| e.to_string())?;
-    let keys: Vec<_> = keys.into_iter().filter_map(|key| serde_json::from_value(key).ok()).collect();
+    let keys: Vec<_> = keys
+        .into_iter()
+        .filter_map(|key| serde_json::from_value(key).ok())
+        .collect();
     if keys.is_empty() {
         Err("the JWKS contains no keys of a supported kind".into())
     } else {
@@ -202,7 +205,11 @@ impl Jwt {
                 Source::File(Live::new("JWT signing keys", [file.as_path()], read)?)
             }
         };
-        Ok(Self { issuer, keys, known: Mutex::default() })
+        Ok(Self {
+            issuer,
+            keys,
+            known: Mutex::default(),
+        })
     }
 
     /// The address from which somebody has to fetch the keys, and where they belong; none if they are in a
@@ -231,16 +238,23 @@ impl Jwt {
         let hash = token.hash();
         let mut known = self.known.lock();
         if !known.by.as_ref().is_some_and(|by| Arc::ptr_eq(by, &keys)) {
-            *known = Known { by: Some(Arc::clone(&keys)), tokens: BTreeMap::new() };
+            *known = Known {
+                by: Some(Arc::clone(&keys)),
+                tokens: BTreeMap::new(),
+            };
         }
         let shown = match known.tokens.get(&hash) {
             Some(shown) => shown.clone(),
             None => {
                 drop(known);
-                let shown = self.verify(token.expose(), &keys).map_err(|why| match (why, &self.keys) {
-                    (Rejected::KeysPending, Source::Url(fetched)) => fetched.judge_unverified(hash),
-                    _ => Rejected::Invalid,
-                })?;
+                let shown =
+                    self.verify(token.expose(), &keys)
+                        .map_err(|why| match (why, &self.keys) {
+                            (Rejected::KeysPending, Source::Url(fetched)) => {
+                                fetched.judge_unverified(hash)
+                            }
+                            _ => Rejected::Invalid,
+                        })?;
                 let mut known = self.known.lock();
                 if known.tokens.len() >= KNOWN_MAX {
                     known.tokens.retain(|_, shown| now_ms < shown.until_ms);
@@ -255,11 +269,15 @@ impl Jwt {
                 shown
             }
         };
-        (shown.from_ms <= now_ms && now_ms < shown.until_ms).then_some(shown).ok_or(Rejected::Invalid)
+        (shown.from_ms <= now_ms && now_ms < shown.until_ms)
+            .then_some(shown)
+            .ok_or(Rejected::Invalid)
     }
 
     fn verify(&self, token: &str, keys: &JwkSet) -> Result<Shown, Rejected> {
-        let header = decode_header(token).ok().filter(|header| ALGORITHMS.contains(&header.alg));
+        let header = decode_header(token)
+            .ok()
+            .filter(|header| ALGORITHMS.contains(&header.alg));
         let header = header.ok_or(Rejected::Invalid)?;
         let mut rule = Validation::new(header.alg);
         rule.set_issuer(&[&self.issuer.name]);
@@ -270,26 +288,35 @@ impl Jwt {
             Some(id) => keys.find(id),
             None => keys.keys.first().filter(|_| keys.keys.len() == 1),
         };
-        let key = key.and_then(|key| DecodingKey::from_jwk(key).ok()).ok_or(Rejected::KeysPending)?;
+        let key = key
+            .and_then(|key| DecodingKey::from_jwk(key).ok())
+            .ok_or(Rejected::KeysPending)?;
         let decoded = decode::<Claims>(token, &key, &rule).map_err(|error| match error.kind() {
             // The issuer may have replaced the key under the same id.
             ErrorKind::InvalidSignature | ErrorKind::InvalidAlgorithm => Rejected::KeysPending,
             _ => Rejected::Invalid,
         });
         let Claims { exp, nbf, others } = decoded?.claims;
-        let user =
-            others.get(&self.issuer.user_claim).and_then(|name| name.as_str()).ok_or(Rejected::Invalid)?;
+        let user = others
+            .get(&self.issuer.user_claim)
+            .and_then(|name| name.as_str())
+            .ok_or(Rejected::Invalid)?;
         let ms = |seconds: f64| (seconds.max(0.0) * 1000.0) as u64;
         let skew_ms = SKEW_SECONDS * 1000;
         let until_ms = ms(exp).saturating_add(skew_ms);
         let from_ms = ms(nbf).saturating_sub(skew_ms);
-        Ok(Shown { user: user.to_owned(), until_ms, from_ms })
+        Ok(Shown {
+            user: user.to_owned(),
+            until_ms,
+            from_ms,
+        })
     }
 }
 
 /// Whether a token may be a JWT. Quorate's own tokens end in a user name, which may have dots too.
 pub fn is_one(token: &Secret) -> bool {
-    !token.expose().starts_with(super::credentials::TOKEN_PREFIX) && token.expose().matches('.').count() == 2
+    !token.expose().starts_with(super::credentials::TOKEN_PREFIX)
+        && token.expose().matches('.').count() == 2
 }
 
 #[cfg(test)]

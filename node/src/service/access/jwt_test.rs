@@ -16,13 +16,15 @@ fn key(id: &str) -> (EncodingKey, Value) {
     let pair = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).expect("a key");
     let point = pair.der_bytes()[1..].to_vec(); // behind the byte that says that it is not compressed
     let (x, y) = point.split_at(32);
-    let told =
-        json!({ "kty": "EC", "crv": "P-256", "alg": "ES256", "kid": id, "x": base64(x), "y": base64(y) });
+    let told = json!({ "kty": "EC", "crv": "P-256", "alg": "ES256", "kid": id, "x": base64(x), "y": base64(y) });
     (EncodingKey::from_ec_der(&pair.serialize_der()), told)
 }
 
 fn signed(key: &EncodingKey, id: Option<&str>, claims: &Value) -> Secret {
-    let header = Header { kid: id.map(str::to_owned), ..Header::new(Algorithm::ES256) };
+    let header = Header {
+        kid: id.map(str::to_owned),
+        ..Header::new(Algorithm::ES256)
+    };
     Secret::new(encode(&header, claims, key).expect("signed"))
 }
 
@@ -36,26 +38,49 @@ fn claims(change: &[(&str, Value)]) -> Value {
 }
 
 fn issuer(keys: Keys) -> Issuer {
-    Issuer { name: "https://sso".into(), audience: "quorate".into(), keys, user_claim: "sub".into() }
+    Issuer {
+        name: "https://sso".into(),
+        audience: "quorate".into(),
+        keys,
+        user_claim: "sub".into(),
+    }
 }
 
 #[test]
 fn jwt_with_an_unknown_key_id_is_declared_invalid_only_after_refetching_signing_keys() {
     let (_, old) = key("a");
     let (key, new) = key("b");
-    let jwt = Jwt::new(Issuer { user_claim: "email".into(), ..issuer(Keys::Url("https://sso".into())) });
+    let jwt = Jwt::new(Issuer {
+        user_claim: "email".into(),
+        ..issuer(Keys::Url("https://sso".into()))
+    });
     let jwt = jwt.expect("no file");
     let (_, fetched) = jwt.to_fetch().expect("they are to be fetched");
-    let replace =
-        |key: &Value| fetched.replace(json!({ "keys": [key] }).to_string().as_bytes()).expect("a key");
-    let token = signed(&key, Some("b"), &claims(&[("email", json!("ada@example.org"))]));
+    let replace = |key: &Value| {
+        fetched
+            .replace(json!({ "keys": [key] }).to_string().as_bytes())
+            .expect("a key")
+    };
+    let token = signed(
+        &key,
+        Some("b"),
+        &claims(&[("email", json!("ada@example.org"))]),
+    );
     let user = || jwt.shown(&token, NOW_MS).map(|shown| shown.user);
     fetched.begin();
     assert_eq!(user(), Err(Rejected::KeysPending), "nothing was fetched");
     replace(&old);
-    assert_eq!(user(), Err(Rejected::KeysPending), "that request began before the token came");
+    assert_eq!(
+        user(),
+        Err(Rejected::KeysPending),
+        "that request began before the token came"
+    );
     fetched.begin();
-    assert_eq!(user(), Err(Rejected::KeysPending), "the issuer has not answered");
+    assert_eq!(
+        user(),
+        Err(Rejected::KeysPending),
+        "the issuer has not answered"
+    );
     replace(&old);
     assert_eq!(user(), Err(Rejected::Invalid));
     replace(&new);
@@ -73,19 +98,50 @@ async fn jwt_needs_a_valid_signature_issuer_audience_and_time() {
     let user = |token: &Secret, now_ms| jwt.shown(token, now_ms).ok().map(|shown| shown.user);
     assert!(is_one(&good));
     assert_eq!(user(&good, NOW_MS).as_deref(), Some("ada"));
-    assert_eq!(user(&signed(&first, None, &claims(&[])), NOW_MS).as_deref(), Some("ada"), "there is one key");
-    assert!(user(&good, NOW_MS + 659_000).is_some() && user(&good, NOW_MS + 661_000).is_none(), "it ends");
-    let soon = signed(&first, Some("a"), &claims(&[("nbf", json!(NOW_MS / 1000 + 300))]));
+    assert_eq!(
+        user(&signed(&first, None, &claims(&[])), NOW_MS).as_deref(),
+        Some("ada"),
+        "there is one key"
+    );
+    assert!(
+        user(&good, NOW_MS + 659_000).is_some() && user(&good, NOW_MS + 661_000).is_none(),
+        "it ends"
+    );
+    let soon = signed(
+        &first,
+        Some("a"),
+        &claims(&[("nbf", json!(NOW_MS / 1000 + 300))]),
+    );
     assert!(user(&soon, NOW_MS).is_none() && user(&soon, NOW_MS + 300_000).is_some());
     let no_end = json!({ "iss": "https://sso", "aud": "quorate", "sub": "ada" });
     for (what, token) in [
         ("another key", signed(&second, Some("a"), &claims(&[]))),
-        ("a key that nobody knows", signed(&first, Some("c"), &claims(&[]))),
-        ("another issuer", signed(&first, Some("a"), &claims(&[("iss", json!("https://evil"))]))),
-        ("for others", signed(&first, Some("a"), &claims(&[("aud", json!("mail"))]))),
+        (
+            "a key that nobody knows",
+            signed(&first, Some("c"), &claims(&[])),
+        ),
+        (
+            "another issuer",
+            signed(
+                &first,
+                Some("a"),
+                &claims(&[("iss", json!("https://evil"))]),
+            ),
+        ),
+        (
+            "for others",
+            signed(&first, Some("a"), &claims(&[("aud", json!("mail"))])),
+        ),
         ("without an end", signed(&first, Some("a"), &no_end)),
         ("nonsense", Secret::new("a.b.c".into())),
-        ("no signature", Secret::new(format!("{}.{}.", base64(b"{\"alg\":\"none\"}"), base64(b"{}")))),
+        (
+            "no signature",
+            Secret::new(format!(
+                "{}.{}.",
+                base64(b"{\"alg\":\"none\"}"),
+                base64(b"{}")
+            )),
+        ),
     ] {
         assert_eq!(user(&token, NOW_MS), None, "{what}");
     }
@@ -106,16 +162,24 @@ fn signing_keys_are_cached_until_replaced_and_an_unknown_key_id_triggers_a_fetch
     let (url, fetched) = jwt.to_fetch().expect("they are to be fetched");
     assert_eq!(url, "https://sso/keys");
     let holds = |token: &Secret| jwt.shown(token, NOW_MS).is_ok();
-    let [of_a, of_b] = [(&first, "a"), (&second, "b")].map(|(key, id)| signed(key, Some(id), &claims(&[])));
+    let [of_a, of_b] =
+        [(&first, "a"), (&second, "b")].map(|(key, id)| signed(key, Some(id), &claims(&[])));
     assert!(!holds(&of_a), "nothing was fetched yet");
-    fetched.replace(json!({ "keys": [told] }).to_string().as_bytes()).expect("a key");
+    fetched
+        .replace(json!({ "keys": [told] }).to_string().as_bytes())
+        .expect("a key");
     for nonsense in ["", "<html>", "{\"keys\":[]}"] {
         fetched.replace(nonsense.as_bytes()).expect_err("no keys");
     }
     assert!(holds(&of_a) && !holds(&of_b));
     let asked = tokio::task::unconstrained(fetched.unknown_key());
-    assert!(futures::FutureExt::now_or_never(asked).is_some(), "the key of b was missing");
-    fetched.replace(json!({ "keys": [other] }).to_string().as_bytes()).expect("a key");
+    assert!(
+        futures::FutureExt::now_or_never(asked).is_some(),
+        "the key of b was missing"
+    );
+    fetched
+        .replace(json!({ "keys": [other] }).to_string().as_bytes())
+        .expect("a key");
     assert!(!holds(&of_a) && holds(&of_b));
 }
 
@@ -126,8 +190,14 @@ fn api_token_with_two_dots_is_not_mistaken_for_a_jwt() {
 
 #[test]
 fn signing_keys_of_unsupported_types_are_skipped() {
-    let unknown = json!({ "kty": "EC", "crv": "P-521", "alg": "ES512", "kid": "x", "x": "AA", "y": "AA" });
+    let unknown =
+        json!({ "kty": "EC", "crv": "P-521", "alg": "ES512", "kid": "x", "x": "AA", "y": "AA" });
     let set = |keys: Value| parse(json!({ "keys": keys }).to_string().as_bytes());
-    assert!(set(json!([unknown, key("a").1])).expect("one is known").find("a").is_some());
+    assert!(
+        set(json!([unknown, key("a").1]))
+            .expect("one is known")
+            .find("a")
+            .is_some()
+    );
     assert!(set(json!([unknown])).is_err());
 }

@@ -89,9 +89,20 @@ pub enum Unauthenticated {
 impl Principal {
     /// A stored user, authenticated until a time; 0: without an end.
     pub(super) fn user(info: read::UserInfo, by: Proof, until_ms: u64) -> Self {
-        let read::UserInfo { id, revision, name, user } = info;
+        let read::UserInfo {
+            id,
+            revision,
+            name,
+            user,
+        } = info;
         let caller = Caller { user: id, revision };
-        Self::User(Arc::new(Identified { caller, name, by, until_ms, grants: user.grants }))
+        Self::User(Arc::new(Identified {
+            caller,
+            name,
+            by,
+            until_ms,
+            grants: user.grants,
+        }))
     }
 
     /// What commands are held against.
@@ -105,9 +116,18 @@ impl Principal {
 
     /// The name of the user, and of the token that it has shown, for the record of what it does.
     pub(super) fn by(&self) -> Actor {
-        let Self::User(user) = self else { return Actor::default() };
-        let token = if let Proof::Token(name) = &user.by { name.clone() } else { String::new() };
-        Actor { user: user.name.clone(), token }
+        let Self::User(user) = self else {
+            return Actor::default();
+        };
+        let token = if let Proof::Token(name) = &user.by {
+            name.clone()
+        } else {
+            String::new()
+        };
+        Actor {
+            user: user.name.clone(),
+            token,
+        }
     }
 
     /// Whether a state knows the user as it was. Fails like the store.

@@ -45,12 +45,22 @@ pub struct Busy;
 
 impl Passwords {
     /// The work is done by `runner`, on a thread of its own; `draw` gives random bytes.
-    pub fn new(runner: Arc<dyn DiskRunner>, draw: impl Fn() -> [u8; 16] + Send + Sync + 'static) -> Self {
+    pub fn new(
+        runner: Arc<dyn DiskRunner>,
+        draw: impl Fn() -> [u8; 16] + Send + Sync + 'static,
+    ) -> Self {
         let looks = Semaphore::new(LOOKS_MAX);
         let waiting = Semaphore::new(WAITING_MAX);
         let known = Mutex::default();
         let key = draw();
-        Self { runner, draw: Box::new(draw), looks, waiting, known, key }
+        Self {
+            runner,
+            draw: Box::new(draw),
+            looks,
+            waiting,
+            known,
+            key,
+        }
     }
 
     /// Whether it is the password of the user whose hash this is; none: there is no such user,
@@ -64,11 +74,26 @@ impl Passwords {
         hash: Option<String>,
         password: &Secret,
     ) -> Result<bool, Busy> {
-        let Self { looks, waiting, known, key, .. } = self;
-        let quick: [u8; 32] =
-            Sha256::new().chain_update(key).chain_update(password.expose()).finalize().into();
+        let Self {
+            looks,
+            waiting,
+            known,
+            key,
+            ..
+        } = self;
+        let quick: [u8; 32] = Sha256::new()
+            .chain_update(key)
+            .chain_update(password.expose())
+            .finalize()
+            .into();
         let of = (caller.user, quick);
-        let cached = || known.lock().get(&of).filter(|it| it.0 == hash).map(|it| it.1);
+        let cached = || {
+            known
+                .lock()
+                .get(&of)
+                .filter(|it| it.0 == hash)
+                .map(|it| it.1)
+        };
         if let Some(is_right) = cached() {
             return Ok(is_right);
         }
@@ -82,11 +107,15 @@ impl Passwords {
         let verified = hash.clone();
         let is_right = blocking::run(self.runner(), "quorate-password", move || match &hash {
             Some(hash) => PasswordHash::new(hash).is_ok_and(|hash| {
-                Argon2::default().verify_password(password.expose().as_bytes(), &hash).is_ok()
+                Argon2::default()
+                    .verify_password(password.expose().as_bytes(), &hash)
+                    .is_ok()
             }),
             None => hashed(&password, [0; 16]).is_none(),
         });
-        let Some(is_right) = is_right.await else { return Ok(false) };
+        let Some(is_right) = is_right.await else {
+            return Ok(false);
+        };
         let mut known = known.lock();
         // Caching any other wrong password would show by the timing which users exist.
         if is_right || known.contains_key(&of) {
@@ -106,10 +135,12 @@ impl Passwords {
         let _waits = self.waiting.try_acquire().map_err(|_| Busy)?;
         let _look = self.looks.acquire().await.map_err(|_| Busy)?;
         let salt = (self.draw)();
-        blocking::run(self.runner(), "quorate-password", move || hashed(&password, salt))
-            .await
-            .flatten()
-            .ok_or(Busy)
+        blocking::run(self.runner(), "quorate-password", move || {
+            hashed(&password, salt)
+        })
+        .await
+        .flatten()
+        .ok_or(Busy)
     }
 
     /// The threads that it uses.
@@ -121,7 +152,9 @@ impl Passwords {
 fn hashed(password: &Secret, salt: [u8; 16]) -> Option<String> {
     let params = Params::new(MEMORY_KIB, PASSES, 1, None).ok()?;
     let argon2 = Argon2::new(Algorithm::Argon2id, Version::V0x13, params);
-    let hash: PasswordHash = argon2.hash_password_with_salt(password.expose().as_bytes(), &salt).ok()?;
+    let hash: PasswordHash = argon2
+        .hash_password_with_salt(password.expose().as_bytes(), &salt)
+        .ok()?;
     Some(hash.to_string())
 }
 
@@ -136,10 +169,17 @@ mod tests {
         let passwords = Passwords::new(Arc::new(Threads), || [9; 16]);
         let right = Secret::new("correct horse".into());
         let wrong = Secret::new("correct house".into());
-        let Ok(hash) = passwords.hash(right.clone()).await else { panic!("nobody waits") };
-        assert!(hash.starts_with("$argon2id$v=19$m=19456,t=2,p=1$"), "{hash}");
+        let Ok(hash) = passwords.hash(right.clone()).await else {
+            panic!("nobody waits")
+        };
+        assert!(
+            hash.starts_with("$argon2id$v=19$m=19456,t=2,p=1$"),
+            "{hash}"
+        );
         let check = async |revision, hash: &str, password| {
-            passwords.is_right(Caller { user: 7, revision }, Some(hash.into()), password).await
+            passwords
+                .is_right(Caller { user: 7, revision }, Some(hash.into()), password)
+                .await
         };
         for (hash, is_right) in [(&*hash, true), ("$argon2id$nonsense", false)] {
             assert_eq!(check(1, hash, &wrong).await, Ok(false));
@@ -148,6 +188,18 @@ mod tests {
             assert_eq!(check(2, hash, &right).await, Ok(is_right));
             assert_eq!(check(2, hash, &wrong).await, Err(Busy));
         }
-        assert_eq!(passwords.is_right(Caller { user: 7, revision: 3 }, None, &right).await, Ok(false));
+        assert_eq!(
+            passwords
+                .is_right(
+                    Caller {
+                        user: 7,
+                        revision: 3
+                    },
+                    None,
+                    &right
+                )
+                .await,
+            Ok(false)
+        );
     }
 }

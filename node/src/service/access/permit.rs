@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use quorate_machine::command::{
-    Access, Condition, DeclareQueue, Forward, Op, PartitionQueue, Permission, PublishTo, Require, Subject,
-    Transact,
+    Access, Condition, DeclareQueue, Forward, Op, PartitionQueue, Permission, PublishTo, Require,
+    Subject, Transact,
 };
 use quorate_machine::message::Message;
 use quorate_terms::routing::{AMQP_POLICIES_KEY, AMQP_REPLY_TO};
@@ -59,7 +59,9 @@ impl Principal {
     /// # Errors
     /// The permission that is missing. It is the same whether what it is for exists or not.
     pub fn permit(&self, namespace: &str, need: Need<'_>) -> Result<(), Denied> {
-        let Self::User(user) = self else { return Ok(()) };
+        let Self::User(user) = self else {
+            return Ok(());
+        };
         if user.is_permitted(namespace, need) {
             return Ok(());
         }
@@ -72,13 +74,25 @@ impl Principal {
             Need::To(permission, Subject::Subject(name) | Subject::Subjects(name)) => {
                 (permission, "subject", name)
             }
-            Need::To(permission, Subject::Key(name) | Subject::Keys(name)) => (permission, "key", name),
+            Need::To(permission, Subject::Key(name) | Subject::Keys(name)) => {
+                (permission, "key", name)
+            }
             Need::To(permission, Subject::Some) => (permission, "namespace", namespace),
         };
-        Err(Denied { user: user.name.clone(), permission: name_of(permission), resource, name: name.into() })
+        Err(Denied {
+            user: user.name.clone(),
+            permission: name_of(permission),
+            resource,
+            name: name.into(),
+        })
     }
 
-    fn to(&self, namespace: &str, permission: Permission, subject: Subject<'_>) -> Result<(), Denied> {
+    fn to(
+        &self,
+        namespace: &str,
+        permission: Permission,
+        subject: Subject<'_>,
+    ) -> Result<(), Denied> {
         self.permit(namespace, Need::To(permission, subject))
     }
 
@@ -91,10 +105,14 @@ impl Principal {
             return Ok(());
         }
         match op.access() {
-            Access::Queue(permission, queue) => self.to(namespace, permission, Subject::Queue(queue)),
+            Access::Queue(permission, queue) => {
+                self.to(namespace, permission, Subject::Queue(queue))
+            }
             Access::AnyOn(queue) => self.permit(namespace, Need::Any(queue)),
             Access::Namespace(permission) => self.to(namespace, permission, Subject::Some),
-            Access::Messages(one) => self.permit_publish(namespace, &one.queue, &one.lengths, &one.messages),
+            Access::Messages(one) => {
+                self.permit_publish(namespace, &one.queue, &one.lengths, &one.messages)
+            }
             Access::Transaction(one) => self.permit_transaction(namespace, one),
             Access::User(name) => self.permit(namespace, Need::Self_(name)),
             Access::Session => Ok(()),
@@ -102,37 +120,50 @@ impl Principal {
         }?;
         // A route gives the queue what others publish.
         let routes = |routes: &[String]| {
-            routes
-                .iter()
-                .try_for_each(|route| self.to(namespace, Permission::Consume, Subject::Subjects(route)))
+            routes.iter().try_for_each(|route| {
+                self.to(namespace, Permission::Consume, Subject::Subjects(route))
+            })
         };
         // A forward rule reads its queue and publishes to another on the user's behalf.
         let pass = |source: &str, target: Option<&str>| {
-            self.to(namespace, Permission::Publish, target.map_or(Subject::Some, Subject::Queue))?;
+            self.to(
+                namespace,
+                Permission::Publish,
+                target.map_or(Subject::Some, Subject::Queue),
+            )?;
             self.to(namespace, Permission::Consume, Subject::Queue(source))
                 .or_else(|_| self.to(namespace, Permission::Peek, Subject::Queue(source)))
         };
-        let forward =
-            |source: &str, rules: &Forward| rules.queues().try_for_each(|to| pass(source, Some(to)));
+        let forward = |source: &str, rules: &Forward| {
+            rules.queues().try_for_each(|to| pass(source, Some(to)))
+        };
         match op {
             Op::CreateQueue(one) | Op::PartitionQueue(PartitionQueue { create: one, .. }) => {
                 routes(&one.routes).and_then(|()| forward(&one.name, &one.forward))
             }
-            Op::DeclareQueue(DeclareQueue { create, options, .. }) => {
+            Op::DeclareQueue(DeclareQueue {
+                create, options, ..
+            }) => {
                 routes(&create.routes).and_then(|()| forward(&create.name, &create.forward))?;
                 options.dead_letter.iter().try_for_each(|to| {
                     pass(
                         &create.name,
-                        if to.exchange.is_empty() { to.routing_key.as_deref() } else { Some(&to.exchange) },
+                        if to.exchange.is_empty() {
+                            to.routing_key.as_deref()
+                        } else {
+                            Some(&to.exchange)
+                        },
                     )
                 })
             }
             Op::DeclareExchange(one) if !one.exchange.alternate.is_empty() => {
                 pass(&one.name, Some(&one.exchange.alternate))
             }
-            Op::Bind(one) if !one.remove => {
-                self.to(namespace, Permission::Consume, Subject::Queue(&one.binding.source))
-            }
+            Op::Bind(one) if !one.remove => self.to(
+                namespace,
+                Permission::Consume,
+                Subject::Queue(&one.binding.source),
+            ),
             Op::UpdateQueue(one) => routes(&one.routes),
             Op::CreateSub(one) => forward(&one.queue, &one.forward),
             Op::UpdateSub(one) => forward(&one.queue, &one.forward),
@@ -155,14 +186,22 @@ impl Principal {
         for length in lengths {
             let end = from + *length as usize;
             // What cannot be read has no subject, and is refused for that.
-            let encoded = messages.get(from..end).map(|_| messages.slice(from..end)).unwrap_or_default();
+            let encoded = messages
+                .get(from..end)
+                .map(|_| messages.slice(from..end))
+                .unwrap_or_default();
             let message: Message = prost::Message::decode(encoded).unwrap_or_default();
             let may = |name: &str| self.to(namespace, Permission::Publish, Subject::Queue(name));
             match &*message.exchange() {
-                _ if queue.is_empty() => {
-                    self.to(namespace, Permission::Publish, Subject::Subject(&message.subject))?
-                }
-                "" => message.routing_keys().iter().try_for_each(|queue| may(queue))?,
+                _ if queue.is_empty() => self.to(
+                    namespace,
+                    Permission::Publish,
+                    Subject::Subject(&message.subject),
+                )?,
+                "" => message
+                    .routing_keys()
+                    .iter()
+                    .try_for_each(|queue| may(queue))?,
                 exchange => may(exchange)?,
             }
             from = end;
@@ -195,9 +234,19 @@ impl Principal {
             self.to(namespace, Permission::Manage, Subject::Queue(&cancel.queue))?;
         }
         for parked in &transaction.take_parked {
-            self.to(namespace, Permission::Redrive, Subject::Queue(&parked.queue))?;
+            self.to(
+                namespace,
+                Permission::Redrive,
+                Subject::Queue(&parked.queue),
+            )?;
         }
-        for PublishTo { queue, lengths, messages, .. } in &transaction.publish {
+        for PublishTo {
+            queue,
+            lengths,
+            messages,
+            ..
+        } in &transaction.publish
+        {
             self.permit_publish(namespace, queue, lengths, messages)?;
         }
         for put in &transaction.put {
@@ -219,38 +268,51 @@ impl Principal {
 
 impl Identified {
     fn is_permitted(&self, namespace: &str, need: Need<'_>) -> bool {
-        let mut here = self.grants.iter().filter(|grant| grant.applies_in(namespace));
+        let mut here = self
+            .grants
+            .iter()
+            .filter(|grant| grant.applies_in(namespace));
         match need {
             Need::Nothing => true,
             Need::Something => here.next().is_some(),
             Need::Admin => self.is_admin(),
-            Need::Self_(name) => self.is_admin() || self.name == name && self.by == super::Proof::Password,
+            Need::Self_(name) => {
+                self.is_admin() || self.name == name && self.by == super::Proof::Password
+            }
             Need::To(Permission::Peek, Subject::Key(AMQP_POLICIES_KEY)) => here.next().is_some(),
-            Need::To(_, Subject::Key(AMQP_POLICIES_KEY)) => here.any(|grant| grant.gives(Permission::Admin)),
+            Need::To(_, Subject::Key(AMQP_POLICIES_KEY)) => {
+                here.any(|grant| grant.gives(Permission::Admin))
+            }
             // Others may only reply, and ask whether the owner still waits.
             Need::Any(queue) | Need::To(Permission::Publish, Subject::Queue(queue))
                 if self.is_foreign_reply_queue(queue) =>
             {
-                here.any(|grant| grant.permits(namespace, Permission::Publish, Subject::Queue(queue)))
+                here.any(|grant| {
+                    grant.permits(namespace, Permission::Publish, Subject::Queue(queue))
+                })
             }
             Need::To(_, Subject::Queue(queue)) if self.is_foreign_reply_queue(queue) => {
                 here.any(|grant| grant.gives(Permission::Admin))
             }
-            Need::Any(queue) => {
-                here.any(|grant| grant.gives(Permission::Admin) || grant.covers(Subject::Queue(queue)))
+            Need::Any(queue) => here
+                .any(|grant| grant.gives(Permission::Admin) || grant.covers(Subject::Queue(queue))),
+            Need::To(permission, subject) => {
+                here.any(|grant| grant.permits(namespace, permission, subject))
             }
-            Need::To(permission, subject) => here.any(|grant| grant.permits(namespace, permission, subject)),
         }
     }
 
     fn is_foreign_reply_queue(&self, queue: &str) -> bool {
-        let suffix =
-            queue.strip_prefix(AMQP_REPLY_TO).and_then(|rest| rest.strip_prefix('.')?.split_once('.'));
+        let suffix = queue
+            .strip_prefix(AMQP_REPLY_TO)
+            .and_then(|rest| rest.strip_prefix('.')?.split_once('.'));
         suffix.is_some_and(|(_, owner)| owner != self.name)
     }
 
     fn is_admin(&self) -> bool {
-        self.grants.iter().any(|grant| grant.namespace == "*" && grant.gives(Permission::Admin))
+        self.grants
+            .iter()
+            .any(|grant| grant.namespace == "*" && grant.gives(Permission::Admin))
     }
 }
 

@@ -12,7 +12,10 @@ impl Service {
     pub fn scram_verifiers(&self, user: &str) -> Vec<Scram> {
         let catalogue = self.0.directory.catalogue();
         let found = match self.served(FIRST).filter(|_| catalogue.revision == 0) {
-            Some(first) => read::user(&first.shard.state().read(), user).ok().flatten().map(|info| info.user),
+            Some(first) => read::user(&first.shard.state().read(), user)
+                .ok()
+                .flatten()
+                .map(|info| info.user),
             None => catalogue.user(user).and_then(|copy| copy.user.clone()),
         };
         found.map(|user| user.scram).unwrap_or_default()

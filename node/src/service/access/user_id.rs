@@ -29,24 +29,39 @@ struct Header {
 impl Principal {
     /// Removes each `user-id` that names somebody else, unless an administrator publishes. A refusal would
     /// break workers that pass on the headers of what they received.
-    pub(in crate::service) fn remove_false_user_ids(&self, namespace: &str, messages: &mut [Bytes]) {
+    pub(in crate::service) fn remove_false_user_ids(
+        &self,
+        namespace: &str,
+        messages: &mut [Bytes],
+    ) {
         let Self::User(user) = self else { return };
-        if self.permit(namespace, Need::To(Permission::Admin, Subject::Some)).is_ok() {
+        if self
+            .permit(namespace, Need::To(Permission::Admin, Subject::Some))
+            .is_ok()
+        {
             return;
         }
         let cleaned = |name: &[u8], value: &[u8]| {
-            (name == AMQP_PROPERTIES_HEADER.as_bytes()).then(|| without_other_user(value, &user.name))?
+            (name == AMQP_PROPERTIES_HEADER.as_bytes())
+                .then(|| without_other_user(value, &user.name))?
         };
         for encoded in messages {
             let is_false = |one: &Header| cleaned(&one.name, &one.value).is_some();
-            if Headers::decode(encoded.clone()).is_ok_and(|headers| headers.all.iter().any(is_false))
+            if Headers::decode(encoded.clone())
+                .is_ok_and(|headers| headers.all.iter().any(is_false))
                 && let Ok(mut message) = Message::decode(encoded.clone())
             {
                 for one in &mut message.headers {
-                    one.value = cleaned(one.name.as_bytes(), &one.value).unwrap_or_else(|| one.value.clone());
+                    one.value = cleaned(one.name.as_bytes(), &one.value)
+                        .unwrap_or_else(|| one.value.clone());
                 }
-                let record = RecordFields { key: Bytes::new(), ..RecordFields::of(encoded.clone()) };
-                *encoded = [message.encode_to_vec(), record.encode_to_vec()].concat().into();
+                let record = RecordFields {
+                    key: Bytes::new(),
+                    ..RecordFields::of(encoded.clone())
+                };
+                *encoded = [message.encode_to_vec(), record.encode_to_vec()]
+                    .concat()
+                    .into();
             }
         }
     }
@@ -69,7 +84,9 @@ fn without_other_user(properties: &[u8], user: &str) -> Option<Bytes> {
     let end = from + 1 + usize::from(*properties.get(from)?);
     (properties.get(from + 1..end)? != user.as_bytes()).then(|| {
         let flags = (flags & !(0x8000 >> USER_ID)).to_be_bytes();
-        [&flags[..], &properties[2..from], &properties[end..]].concat().into()
+        [&flags[..], &properties[2..from], &properties[end..]]
+            .concat()
+            .into()
     })
 }
 
@@ -82,8 +99,17 @@ mod tests {
         // A content type, an empty table, a delivery mode, a timestamp, a user id and an application id.
         let given = b"\xb0\x58\x01t\0\0\0\0\x0212345678\x04root\x01a";
         let cleaned = b"\xb0\x48\x01t\0\0\0\0\x0212345678\x01a";
-        assert_eq!(without_other_user(given, "shop").as_deref(), Some(&cleaned[..]));
-        assert_eq!((without_other_user(given, "root"), without_other_user(cleaned, "shop")), (None, None));
+        assert_eq!(
+            without_other_user(given, "shop").as_deref(),
+            Some(&cleaned[..])
+        );
+        assert_eq!(
+            (
+                without_other_user(given, "root"),
+                without_other_user(cleaned, "shop")
+            ),
+            (None, None)
+        );
         assert_eq!(without_other_user(&given[..19], "shop"), None);
     }
 }

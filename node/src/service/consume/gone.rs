@@ -14,7 +14,8 @@ pub(super) struct Gone {
 
 impl Gone {
     pub(super) fn add(&mut self, revoked: &[Lease]) {
-        self.counts.extend(revoked.iter().map(|lease| (lease.first_token, lease.count)));
+        self.counts
+            .extend(revoked.iter().map(|lease| (lease.first_token, lease.count)));
     }
 
     pub(super) fn has(&self, token: u64) -> bool {

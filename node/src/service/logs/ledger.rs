@@ -45,10 +45,20 @@ impl Service {
     ///
     /// # Errors
     /// See [`QueryError`].
-    pub fn ledger(&self, context: &Context, prefix: &str, after: &str) -> Result<LedgerPage, QueryError> {
+    pub fn ledger(
+        &self,
+        context: &Context,
+        prefix: &str,
+        after: &str,
+    ) -> Result<LedgerPage, QueryError> {
         self.look(context, |state: &StateReader<'_>| {
-            let (entries, has_more) = read::kv_keys(state, context.namespace(), prefix, after, PAGE_MAX)?;
-            Ok(LedgerPage { entries, has_more, data_loss_epoch: read::data_loss_epoch(state)? })
+            let (entries, has_more) =
+                read::kv_keys(state, context.namespace(), prefix, after, PAGE_MAX)?;
+            Ok(LedgerPage {
+                entries,
+                has_more,
+                data_loss_epoch: read::data_loss_epoch(state)?,
+            })
         })
     }
 
@@ -56,48 +66,89 @@ impl Service {
     ///
     /// # Errors
     /// See [`QueryError`].
-    pub fn ledger_entry(&self, context: &Context, key: &str) -> Result<Option<KvEntry>, QueryError> {
-        let (first, _) = self.look(context, |state| read::kv_keys(state, context.namespace(), key, "", 1))?;
+    pub fn ledger_entry(
+        &self,
+        context: &Context,
+        key: &str,
+    ) -> Result<Option<KvEntry>, QueryError> {
+        let (first, _) = self.look(context, |state| {
+            read::kv_keys(state, context.namespace(), key, "", 1)
+        })?;
         Ok(first.into_iter().find(|entry| entry.key == key))
     }
 
     /// Whether the records of refused topics are deleted with their namespace.
     pub fn deletes_refused_topics(&self, context: &Context) -> bool {
-        context.served().is_ok_and(|served| served.shard.replica.written_version() >= JOINS)
+        context
+            .served()
+            .is_ok_and(|served| served.shard.replica.written_version() >= JOINS)
     }
 
     /// Writes keys. Returns the new version of the first.
     ///
     /// # Errors
     /// See [`CommandError`]. Another version is `PreconditionFailed`.
-    pub async fn write_ledger(&self, context: &Context, write: LedgerWrite) -> Result<u64, CommandError> {
+    pub async fn write_ledger(
+        &self,
+        context: &Context,
+        write: LedgerWrite,
+    ) -> Result<u64, CommandError> {
         let served = context.served()?;
-        let LedgerWrite { requires, puts: put, is_decision, needs_space, quota_use } = write;
+        let LedgerWrite {
+            requires,
+            puts: put,
+            is_decision,
+            needs_space,
+            quota_use,
+        } = write;
         if needs_space {
             self.check_room(&served.shard)?;
         }
-        let require =
-            |(key, version)| Require { condition: Some(Condition::Version(RequireVersion { key, version })) };
+        let require = |(key, version)| Require {
+            condition: Some(Condition::Version(RequireVersion { key, version })),
+        };
         let namespace = context.namespace().into();
         let require = requires.into_iter().map(require).collect();
-        let quota_use = if served.shard.replica.written_version() >= JOINS { quota_use.into() } else { 0 };
+        let quota_use = if served.shard.replica.written_version() >= JOINS {
+            quota_use.into()
+        } else {
+            0
+        };
         let pending = {
             let is_gated = is_decision && !planted(Bug::DecisionDuringBackup);
-            let _open = if is_gated { Some(served.relays.gate.read().await) } else { None };
+            let _open = if is_gated {
+                Some(served.relays.gate.read().await)
+            } else {
+                None
+            };
             self.submit(
                 &context.vouched(false),
-                Transact { namespace, require, put, quota_use, ..Transact::default() },
+                Transact {
+                    namespace,
+                    require,
+                    put,
+                    quota_use,
+                    ..Transact::default()
+                },
             )
             .await?
         };
-        Ok(reply::<Transact>(&served.shard, pending.answer().await)?.versions.first().copied().unwrap_or(0))
+        Ok(reply::<Transact>(&served.shard, pending.answer().await)?
+            .versions
+            .first()
+            .copied()
+            .unwrap_or(0))
     }
 
     /// The namespaces in a shard that have keys with a prefix; all of them for an empty one.
     ///
     /// # Errors
     /// See [`QueryError`].
-    pub async fn ledger_namespaces(&self, shard: ShardId, prefix: &str) -> Result<Vec<String>, QueryError> {
+    pub async fn ledger_namespaces(
+        &self,
+        shard: ShardId,
+        prefix: &str,
+    ) -> Result<Vec<String>, QueryError> {
         let served = self.served(shard).ok_or(Unavailable::NoQuorum)?;
         let mut found = Vec::new();
         let mut after = String::new();
@@ -106,8 +157,8 @@ impl Service {
                 let (page, more) = read::namespaces(state, &after, PAGE_MAX)?;
                 for one in page {
                     after = one.name;
-                    let is_used =
-                        prefix.is_empty() || !read::kv_keys(state, &after, prefix, "", 1)?.0.is_empty();
+                    let is_used = prefix.is_empty()
+                        || !read::kv_keys(state, &after, prefix, "", 1)?.0.is_empty();
                     found.extend(is_used.then(|| after.clone()));
                 }
                 Ok::<_, read::ReadError>(more)
@@ -126,18 +177,26 @@ impl Service {
     pub fn term(&self, context: &Context) -> Result<u64, Unavailable> {
         let shard = self.shard(context)?;
         let now = shard.leadership.borrow().clone();
-        if now.mine && shard.replica.is_in_touch() { Ok(now.term) } else { Err(Unavailable::NoQuorum) }
+        if now.mine && shard.replica.is_in_touch() {
+            Ok(now.term)
+        } else {
+            Err(Unavailable::NoQuorum)
+        }
     }
 
     /// Returns when this node no longer leads the context's shard, or stops.
     pub async fn deposed(&self, context: &Context) {
         if let Ok(shard) = self.shard(context) {
-            self.0.stopping.run_until_cancelled(shard.lost_leadership()).await;
+            self.0
+                .stopping
+                .run_until_cancelled(shard.lost_leadership())
+                .await;
         }
     }
 
     /// The time of the context's shard, in milliseconds since 1970.
     pub fn time_ms(&self, context: &Context) -> u64 {
-        self.shard(context).map_or(0, |shard| shard.time.likely_ms())
+        self.shard(context)
+            .map_or(0, |shard| shard.time.likely_ms())
     }
 }

@@ -7,7 +7,8 @@ mod peers;
 
 use futures::future::{BoxFuture, join_all};
 use quorate_machine::command::{
-    Append, CreateLog, CreateSub, DeleteSub, LogSettings, Mark, Permission, Settings, TrimLog, UpdateLog,
+    Append, CreateLog, CreateSub, DeleteSub, LogSettings, Mark, Permission, Settings, TrimLog,
+    UpdateLog,
 };
 use quorate_machine::read::{self, AppenderInfo, LogInfo, ReadError, Records, Wanted};
 use quorate_machine::reply::{Appended, Refusal};
@@ -37,7 +38,10 @@ impl Service {
         credentials: &Credentials,
         namespace: &str,
     ) -> Result<Context, AdmitError> {
-        Ok(self.admit_for(credentials, Target::Node).await?.in_namespace(namespace))
+        Ok(self
+            .admit_for(credentials, Target::Node)
+            .await?
+            .in_namespace(namespace))
     }
 
     /// An admitted request's context for a partition of its namespace, if that is in the same shard.
@@ -52,7 +56,9 @@ impl Service {
     /// # Errors
     /// It does not lead the shard.
     pub async fn catch_up(&self, context: &Context) -> Result<(), QueryError> {
-        self.query(context, [Need::Nothing], |_| Ok(())).await.map(drop)
+        self.query(context, [Need::Nothing], |_| Ok(()))
+            .await
+            .map(drop)
     }
 
     /// Reads what this node has applied. [`Self::catch_up`] before it makes that linearizable.
@@ -62,7 +68,11 @@ impl Service {
         look: impl FnOnce(&StateReader<'_>) -> Result<T, ReadError>,
     ) -> Result<T, QueryError> {
         let state = self.shard(context)?.state().read();
-        if !context.principal().is_current(&state).map_err(ReadError::from)? {
+        if !context
+            .principal()
+            .is_current(&state)
+            .map_err(ReadError::from)?
+        {
             return Err(Unavailable::AccessChanged.into());
         }
         Ok(look(&state)?)
@@ -74,19 +84,28 @@ impl Service {
     /// See [`QueryError`].
     pub fn log(&self, context: &Context, queue: &str) -> Result<LogInfo, QueryError> {
         context.permit(Need::Any(queue))?;
-        self.look(context, |state| read::log(state, context.namespace(), queue))
+        self.look(context, |state| {
+            read::log(state, context.namespace(), queue)
+        })
     }
 
     /// About when data was last lost in shard 0, in the context's shard, or in that of a partition.
     ///
     /// # Errors
     /// See [`QueryError`].
-    pub fn loss_time_ms(&self, context: &Context, partition: u32) -> Result<Option<u64>, QueryError> {
+    pub fn loss_time_ms(
+        &self,
+        context: &Context,
+        partition: u32,
+    ) -> Result<Option<u64>, QueryError> {
         let directory = &self.0.directory;
         let own = self.look(context, |state| Ok(read::numbers_from(state)?))?;
         let target = Target::Namespace(bind(context.namespace(), partition));
         let of_partition = directory.last_recovery(self.shard_for(&target));
-        Ok(read::loss_time_ms(own.max(of_partition).max(directory.catalogue().layout.numbers_from)))
+        Ok(read::loss_time_ms(
+            own.max(of_partition)
+                .max(directory.catalogue().layout.numbers_from),
+        ))
     }
 
     /// All queues that the caller may see, likewise.
@@ -97,10 +116,17 @@ impl Service {
         let mut all = Vec::new();
         let mut after = String::new();
         loop {
-            let (page, has_more) =
-                self.look(context, |state| read::logs(state, context.namespace(), &after))?;
-            after = page.last().map(|last| last.name.clone()).unwrap_or_default();
-            all.extend(page.into_iter().filter(|log| context.permit(Need::Any(&log.name)).is_ok()));
+            let (page, has_more) = self.look(context, |state| {
+                read::logs(state, context.namespace(), &after)
+            })?;
+            after = page
+                .last()
+                .map(|last| last.name.clone())
+                .unwrap_or_default();
+            all.extend(
+                page.into_iter()
+                    .filter(|log| context.permit(Need::Any(&log.name)).is_ok()),
+            );
             if !has_more {
                 return Ok(all);
             }
@@ -112,19 +138,33 @@ impl Service {
     ///
     /// # Errors
     /// See [`QueryError`].
-    pub fn records(&self, context: &Context, queue: &str, wanted: Wanted) -> Result<Records, QueryError> {
+    pub fn records(
+        &self,
+        context: &Context,
+        queue: &str,
+        wanted: Wanted,
+    ) -> Result<Records, QueryError> {
         let may = |permission| context.permit(Need::To(permission, Subject::Queue(queue)));
         may(Permission::Consume).or_else(|denied| may(Permission::Peek).map_err(|_| denied))?;
-        self.look(context, |state| read::records(state, context.namespace(), queue, wanted))
+        self.look(context, |state| {
+            read::records(state, context.namespace(), queue, wanted)
+        })
     }
 
     /// See [`read::offset_at`].
     ///
     /// # Errors
     /// See [`QueryError`].
-    pub fn offset_at(&self, context: &Context, queue: &str, time_ms: u64) -> Result<u64, QueryError> {
+    pub fn offset_at(
+        &self,
+        context: &Context,
+        queue: &str,
+        time_ms: u64,
+    ) -> Result<u64, QueryError> {
         context.permit(Need::Any(queue))?;
-        self.look(context, |state| read::offset_at(state, context.namespace(), queue, time_ms))
+        self.look(context, |state| {
+            read::offset_at(state, context.namespace(), queue, time_ms)
+        })
     }
 
     /// All producers of a partition, unless there are more than `count_max`.
@@ -141,8 +181,9 @@ impl Service {
         let mut all = Vec::<AppenderInfo>::new();
         while all.len() <= count_max {
             let after = all.last().map(|last| (last.producer, last.owner));
-            let page =
-                self.look(context, |state| read::appenders(state, context.namespace(), queue, after))?;
+            let page = self.look(context, |state| {
+                read::appenders(state, context.namespace(), queue, after)
+            })?;
             if page.is_empty() {
                 return Ok(Some(all));
             }
@@ -156,14 +197,24 @@ impl Service {
     ///
     /// # Errors
     /// See [`QueryError`].
-    pub fn ready(&self, context: &Context, queue: &str, subscription: &str) -> Result<u64, QueryError> {
+    pub fn ready(
+        &self,
+        context: &Context,
+        queue: &str,
+        subscription: &str,
+    ) -> Result<u64, QueryError> {
         context.permit(Need::To(Permission::Consume, Subject::Queue(queue)))?;
-        self.look(context, |state| Ok(read::stat(state, context.namespace(), queue, subscription)?.ready))
+        self.look(context, |state| {
+            Ok(read::stat(state, context.namespace(), queue, subscription)?.ready)
+        })
     }
 
     /// Signals the changes of a queue, unless too many callers of its namespace wait already.
     pub fn watch_log(&self, context: &Context, log: &LogInfo) -> Option<Watch> {
-        self.shard(context).ok()?.hub.watch_queue(context.owner(), log.queue)
+        self.shard(context)
+            .ok()?
+            .hub
+            .watch_queue(context.owner(), log.queue)
     }
 
     /// See [`read::log_bytes`].
@@ -172,7 +223,9 @@ impl Service {
     /// See [`QueryError`].
     pub fn log_bytes(&self, context: &Context, queue: &str) -> Result<u64, QueryError> {
         context.permit(Need::Any(queue))?;
-        self.look(context, |state| read::log_bytes(state, context.namespace(), queue))
+        self.look(context, |state| {
+            read::log_bytes(state, context.namespace(), queue)
+        })
     }
 
     /// See [`read::sub_identity`].
@@ -186,7 +239,9 @@ impl Service {
         name: &str,
     ) -> Result<(Settings, [u64; 2]), QueryError> {
         context.permit(Need::Any(queue))?;
-        self.look(context, |state| read::sub_identity(state, context.namespace(), queue, name))
+        self.look(context, |state| {
+            read::sub_identity(state, context.namespace(), queue, name)
+        })
     }
 
     /// Returns when the context's credentials may no longer be valid.
@@ -206,7 +261,10 @@ impl Service {
         owner: &str,
         mut make: impl FnMut() -> (T, usize),
     ) -> (T, Option<Permit>) {
-        let Ok(made) = self.send_budget().make(owner, || Ok::<_, std::convert::Infallible>(make())).await;
+        let Ok(made) = self
+            .send_budget()
+            .make(owner, || Ok::<_, std::convert::Infallible>(make()))
+            .await;
         made
     }
 
@@ -222,15 +280,30 @@ impl Service {
         has_amqp_properties: bool,
     ) -> Result<BoxFuture<'static, Result<Appended, CommandError>>, CommandError> {
         if has_amqp_properties {
-            let mut each =
-                Vec::from_iter(batch.lengths.iter().map(|it| batch.messages.split_to(*it as usize)));
-            context.principal().remove_false_user_ids(context.namespace(), &mut each);
+            let mut each = Vec::from_iter(
+                batch
+                    .lengths
+                    .iter()
+                    .map(|it| batch.messages.split_to(*it as usize)),
+            );
+            context
+                .principal()
+                .remove_false_user_ids(context.namespace(), &mut each);
             (batch.lengths, batch.messages) = quorate_machine::command::Publish::pack(&each);
         }
         let served = context.served()?;
         let count = batch.lengths.len() as u64;
-        batch.sent_bytes = batch.sent_bytes.filter(|_| served.shard.replica.written_version() >= JOINS);
-        let command = check(context, Append { namespace: context.namespace().into(), ..batch }.into())?;
+        batch.sent_bytes = batch
+            .sent_bytes
+            .filter(|_| served.shard.replica.written_version() >= JOINS);
+        let command = check(
+            context,
+            Append {
+                namespace: context.namespace().into(),
+                ..batch
+            }
+            .into(),
+        )?;
         let shard = served.shard.clone();
         let bytes = command.bytes();
         self.check_room(&shard)?;
@@ -262,11 +335,9 @@ impl Service {
             let taken = self.submit(context, mark).await?;
             pending.push(async move {
                 match reply::<Mark>(&served.shard, taken.answer().await) {
-                    Err(CommandError::Refused(Refusal::UnknownQueue(_) | Refusal::Invalid { .. }))
-                        if !begins =>
-                    {
-                        Ok(())
-                    }
+                    Err(CommandError::Refused(
+                        Refusal::UnknownQueue(_) | Refusal::Invalid { .. },
+                    )) if !begins => Ok(()),
                     done => done,
                 }
             });
@@ -292,7 +363,16 @@ impl Service {
         }
         let namespace = context.namespace().into();
         let name = name.into();
-        self.propose(context, CreateLog { namespace, name, partitions, settings }).await
+        self.propose(
+            context,
+            CreateLog {
+                namespace,
+                name,
+                partitions,
+                settings,
+            },
+        )
+        .await
     }
 
     /// Keeps waiting for a change of a queue that has not reached all its partitions, until a deadline.
@@ -305,7 +385,9 @@ impl Service {
         (queue, deadline): (&str, tokio::time::Instant),
         mut done: Result<(), CommandError>,
     ) -> Result<(), CommandError> {
-        while matches!(done, Err(CommandError::InTransit(_))) && tokio::time::Instant::now() < deadline {
+        while matches!(done, Err(CommandError::InTransit(_)))
+            && tokio::time::Instant::now() < deadline
+        {
             // A blocked outbox is reported at once.
             tokio::time::sleep(std::time::Duration::from_millis(50)).await;
             done = self.await_definitions(context, queue).await;
@@ -336,8 +418,16 @@ impl Service {
         settings: LogSettings,
     ) -> Result<(), CommandError> {
         let LogInfo { name, revision, .. } = log;
-        self.propose(context, UpdateLog { namespace: context.namespace().into(), name, settings, revision })
-            .await
+        self.propose(
+            context,
+            UpdateLog {
+                namespace: context.namespace().into(),
+                name,
+                settings,
+                revision,
+            },
+        )
+        .await
     }
 
     /// Deletes the records below an offset, or all. Returns the first offset.
@@ -350,18 +440,33 @@ impl Service {
         queue: &str,
         offset: Option<u64>,
     ) -> Result<u64, CommandError> {
-        self.propose(context, TrimLog { namespace: context.namespace().into(), queue: queue.into(), offset })
-            .await
+        self.propose(
+            context,
+            TrimLog {
+                namespace: context.namespace().into(),
+                queue: queue.into(),
+                offset,
+            },
+        )
+        .await
     }
 
     /// Creates the subscription of a share group, for which `consume` is enough. Returns whether it is new.
     ///
     /// # Errors
     /// See [`CommandError`].
-    pub async fn share_log(&self, context: &Context, create: CreateSub) -> Result<bool, CommandError> {
+    pub async fn share_log(
+        &self,
+        context: &Context,
+        create: CreateSub,
+    ) -> Result<bool, CommandError> {
         context.permit(Need::To(Permission::Consume, Subject::Queue(&create.queue)))?;
         let is_share_group = self.shard(context)?.replica.written_version() >= JOINS;
-        let create = CreateSub { namespace: context.namespace().into(), is_share_group, ..create };
+        let create = CreateSub {
+            namespace: context.namespace().into(),
+            is_share_group,
+            ..create
+        };
         match self.propose(&context.vouched(true), create).await {
             Err(CommandError::Refused(Refusal::SubscriptionExists(_))) => Ok(false),
             // It exists, and reaches the other partitions later.
@@ -374,12 +479,22 @@ impl Service {
     ///
     /// # Errors
     /// See [`CommandError`].
-    pub async fn unshare_log(&self, context: &Context, queue: &str, name: &str) -> Result<(), CommandError> {
+    pub async fn unshare_log(
+        &self,
+        context: &Context,
+        queue: &str,
+        name: &str,
+    ) -> Result<(), CommandError> {
         context.permit(Need::To(Permission::Consume, Subject::Queue(queue)))?;
-        let delete =
-            DeleteSub { namespace: context.namespace().into(), queue: queue.into(), name: name.into() };
+        let delete = DeleteSub {
+            namespace: context.namespace().into(),
+            queue: queue.into(),
+            name: name.into(),
+        };
         match self.propose(&context.vouched(true), delete).await {
-            Err(CommandError::Refused(Refusal::UnknownQueue(_) | Refusal::UnknownSubscription(_))) => Ok(()),
+            Err(CommandError::Refused(
+                Refusal::UnknownQueue(_) | Refusal::UnknownSubscription(_),
+            )) => Ok(()),
             done => done,
         }
     }

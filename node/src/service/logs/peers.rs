@@ -36,8 +36,11 @@ pub trait Gateway: Send + Sync {
     ) -> BoxFuture<'static, Result<(Vec<OpenTransaction>, bool), CommandError>>;
 
     /// See [`Service::abort_kafka_transaction`].
-    fn abort(self: Arc<Self>, context: Context, id: String)
-    -> BoxFuture<'static, Result<bool, CommandError>>;
+    fn abort(
+        self: Arc<Self>,
+        context: Context,
+        id: String,
+    ) -> BoxFuture<'static, Result<bool, CommandError>>;
 }
 
 /// A Kafka transaction that is not complete.
@@ -95,7 +98,10 @@ impl Service {
     /// The answer of this node's gateway, if it has one.
     pub async fn answer_gateway(&self, call: Bytes) -> Option<Bytes> {
         let gateway = self.0.gateway.read().as_ref()?.upgrade()?;
-        self.0.stopping.run_until_cancelled(gateway.answer(call)).await
+        self.0
+            .stopping
+            .run_until_cancelled(gateway.answer(call))
+            .await
     }
 
     /// The offsets of a group, or of all that the caller may see, and whether there are more.
@@ -107,7 +113,10 @@ impl Service {
         context: &Context,
         group: &str,
     ) -> Result<(Vec<GroupOffset>, bool), QueryError> {
-        self.query(context, [Need::Something], |state| read::namespace(state, context.namespace())).await?;
+        self.query(context, [Need::Something], |state| {
+            read::namespace(state, context.namespace())
+        })
+        .await?;
         self.applied_offsets(context, group).await
     }
 
@@ -142,11 +151,17 @@ impl Service {
     ///
     /// # Errors
     /// See [`CommandError`].
-    pub async fn abort_kafka_transaction(&self, context: &Context, id: String) -> Result<bool, CommandError> {
+    pub async fn abort_kafka_transaction(
+        &self,
+        context: &Context,
+        id: String,
+    ) -> Result<bool, CommandError> {
         let key = format!("kafka/transaction/{id}");
         let may = |permission| context.permit(Need::To(permission, Subject::Key(&key)));
         may(Permission::Manage).or_else(|_| may(Permission::Publish))?;
-        let Some(gateway) = self.current_gateway(context).await? else { return Ok(false) };
+        let Some(gateway) = self.current_gateway(context).await? else {
+            return Ok(false);
+        };
         let is_aborted = gateway.abort(context.clone(), id.clone()).await?;
         if is_aborted {
             self.record_abort(context, &id).await;
@@ -158,17 +173,28 @@ impl Service {
     pub async fn record_abort(&self, context: &Context, id: &str) {
         let mut subject = format!("{}/{id}", context.owner());
         subject.truncate(subject.floor_char_boundary(NODE_NAME_BYTES_MAX));
-        self.note(&context.vouched(true), Act::AbortTransaction, subject, true).await;
+        self.note(&context.vouched(true), Act::AbortTransaction, subject, true)
+            .await;
     }
 
     /// `None` if there is neither a gateway nor a transactional id.
-    async fn current_gateway(&self, context: &Context) -> Result<Option<Arc<dyn Gateway>>, CommandError> {
-        self.query(context, [Need::Something], |state| read::namespace(state, context.namespace())).await?;
+    async fn current_gateway(
+        &self,
+        context: &Context,
+    ) -> Result<Option<Arc<dyn Gateway>>, CommandError> {
+        self.query(context, [Need::Something], |state| {
+            read::namespace(state, context.namespace())
+        })
+        .await?;
         let gateway = self.0.gateway.read().as_ref().and_then(Weak::upgrade);
         let prefix = format!("{KAFKA_PREFIX}transaction/");
         if gateway.is_none() && !self.ledger(context, &prefix, "")?.entries.is_empty() {
             let problem = "its leader does not serve Kafka: start every node with --kafka-addr";
-            return Err(Refusal::Invalid { field: "namespace", problem: problem.into() }.into());
+            return Err(Refusal::Invalid {
+                field: "namespace",
+                problem: problem.into(),
+            }
+            .into());
         }
         Ok(gateway)
     }
@@ -183,20 +209,35 @@ impl Service {
         call: Bytes,
         timeout: Duration,
     ) -> Result<Bytes, String> {
-        self.0.directory.call_gateway(peer_addr, call, timeout).await
+        self.0
+            .directory
+            .call_gateway(peer_addr, call, timeout)
+            .await
     }
 
     /// All nodes, this one included.
     pub fn gateway_nodes(&self) -> Vec<GatewayNode> {
-        let node = |it: quorate_raft::Member| GatewayNode { id: it.id, peer_addr: it.peer.peer_addr };
+        let node = |it: quorate_raft::Member| GatewayNode {
+            id: it.id,
+            peer_addr: it.peer.peer_addr,
+        };
         self.nodes().members.into_iter().map(node).collect()
     }
 
     /// The ids of the nodes that hold a shard.
     pub fn replica_nodes(&self, shard: ShardId) -> Vec<u64> {
         match self.served(FIRST).filter(|_| shard == FIRST) {
-            Some(first) => first.shard.replica.membership().members.iter().map(|member| member.id).collect(),
-            None => hosts(&self.0.directory.catalogue().layout, shard).map(|node| node.id).collect(),
+            Some(first) => first
+                .shard
+                .replica
+                .membership()
+                .members
+                .iter()
+                .map(|member| member.id)
+                .collect(),
+            None => hosts(&self.0.directory.catalogue().layout, shard)
+                .map(|node| node.id)
+                .collect(),
         }
     }
 

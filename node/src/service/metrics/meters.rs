@@ -51,13 +51,15 @@ impl Default for Meters {
 impl Meters {
     /// A batch got its receipt.
     pub fn published(&self, messages: u32, took: Duration) {
-        self.took.note(u64::try_from(took.as_micros()).unwrap_or(u64::MAX));
+        self.took
+            .note(u64::try_from(took.as_micros()).unwrap_or(u64::MAX));
         self.messages.fetch_add(messages.into(), Ordering::Relaxed);
     }
 
     /// So many messages were handed out for the first time, that long after they were published.
     pub fn handed_out(&self, messages: u64, waited_ms: u64) {
-        self.waited.note_many(waited_ms.saturating_mul(1000), messages);
+        self.waited
+            .note_many(waited_ms.saturating_mul(1000), messages);
     }
 
     /// A batch was refused.
@@ -105,7 +107,8 @@ impl Meters {
 
     /// Records the interval of scheduled backups, against which alerts compare a backup's age.
     pub fn set_backup_interval(&self, every: Duration) {
-        self.backup_interval_s.store(every.as_secs(), Ordering::Relaxed);
+        self.backup_interval_s
+            .store(every.as_secs(), Ordering::Relaxed);
     }
 
     pub(super) fn backup_interval(&self) -> Duration {
@@ -119,7 +122,10 @@ impl Meters {
 
     /// When the latest was begun, and how many have failed.
     pub(super) fn backups(&self) -> (u64, u64) {
-        (self.backup_ms.load(Ordering::Relaxed), self.failed_backups.load(Ordering::Relaxed))
+        (
+            self.backup_ms.load(Ordering::Relaxed),
+            self.failed_backups.load(Ordering::Relaxed),
+        )
     }
 
     /// Messages that schedules published.

@@ -23,10 +23,15 @@ impl Service {
     ///
     /// # Errors
     /// The credentials do not hold.
-    pub async fn metrics(&self, credentials: Option<&Credentials>) -> Result<Samples, Unauthenticated> {
+    pub async fn metrics(
+        &self,
+        credentials: Option<&Credentials>,
+    ) -> Result<Samples, Unauthenticated> {
         let mut samples = Samples::default();
         self.figures_of_node(&mut samples);
-        let Some(credentials) = credentials else { return Ok(samples) };
+        let Some(credentials) = credentials else {
+            return Ok(samples);
+        };
         match self.figures_of_queues(credentials, &mut samples).await {
             // Whoever runs the node asks without credentials, and sees how the node is.
             Ok(()) | Err(AdmitError::Unauthenticated(Unauthenticated::Missing)) => Ok(samples),

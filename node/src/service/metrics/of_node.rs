@@ -14,9 +14,17 @@ use crate::shards::Shard;
 impl Service {
     pub(super) fn figures_of_node(&self, samples: &mut Samples) {
         let (commit, versions) = self.0.gathered.build;
-        samples.add(&m::BUILD, &[env!("CARGO_PKG_VERSION"), commit, &versions.range()], 1);
+        samples.add(
+            &m::BUILD,
+            &[env!("CARGO_PKG_VERSION"), commit, &versions.range()],
+            1,
+        );
         if let Ok(me) = self.me() {
-            samples.add(&m::CLUSTER, &[&quorate_raft::hex(&me.cluster_id), &me.name], 1);
+            samples.add(
+                &m::CLUSTER,
+                &[&quorate_raft::hex(&me.cluster_id), &me.name],
+                1,
+            );
         }
         for (check, holds) in self.readiness() {
             samples.add(&m::READY, &[check], holds.into());
@@ -35,7 +43,9 @@ impl Service {
         samples.add(&m::FORWARDED_CALLS, &[], meters.forwarded_calls());
         let all = self.all_served();
         samples.add(&m::SCHEDULED, &[], meters.schedules());
-        let late = all.iter().map(|served| served.schedules.late.load(Ordering::Relaxed) as u64);
+        let late = all
+            .iter()
+            .map(|served| served.schedules.late.load(Ordering::Relaxed) as u64);
         samples.add(&m::SCHEDULES_LATE, &[], late.sum());
         let (backup_ms, failed_backups) = meters.backups();
         samples.add(&m::BACKUP, &[], backup_ms / 1000);
@@ -48,10 +58,16 @@ impl Service {
             samples.add(&m::REFUSED, &[reason.name()], count);
         }
         let logs = || all.iter().map(|served| served.shard.replica.log().meters());
-        let synced = logs().map(|log| log.synced.spread(US)).reduce(Histogram::merged);
-        let grouped = logs().map(|log| log.grouped.spread(1.0)).reduce(Histogram::merged);
+        let synced = logs()
+            .map(|log| log.synced.spread(US))
+            .reduce(Histogram::merged);
+        let grouped = logs()
+            .map(|log| log.grouped.spread(1.0))
+            .reduce(Histogram::merged);
         for (metric, spread) in [(&m::LOG_SYNC, synced), (&m::LOG_GROUP, grouped)] {
-            spread.into_iter().for_each(|spread| samples.push(metric, &[], Value::Histogram(spread)));
+            spread
+                .into_iter()
+                .for_each(|spread| samples.push(metric, &[], Value::Histogram(spread)));
         }
         self.of_catalogue(samples);
         for shard in all.iter().map(|served| &served.shard) {
@@ -71,9 +87,15 @@ impl Service {
         samples.add(
             &m::CATALOGUE_AGE,
             &[],
-            if catalogue.revision == 0 { 0 } else { directory.age().as_secs() },
+            if catalogue.revision == 0 {
+                0
+            } else {
+                directory.age().as_secs()
+            },
         );
-        let Some(view) = View::of_leader(directory, &catalogue.layout) else { return };
+        let Some(view) = View::of_leader(directory, &catalogue.layout) else {
+            return;
+        };
         let nodes = &catalogue.layout.nodes;
         let shards = &catalogue.layout.shards;
         let up = view.nodes.values().filter(|node| node.is_up).count();
@@ -85,24 +107,47 @@ impl Service {
         let counts = [
             (&m::NODES, "up", up),
             (&m::NODES, "down", nodes.len() - up),
-            (&m::NODES, "leaving", nodes.iter().filter(|node| node.is_leaving).count()),
-            (&m::SHARDS, "active", shards.iter().filter(|it| it.is_active).count()),
-            (&m::SHARDS, "forming", shards.iter().filter(|it| !it.is_active).count()),
-            (&m::SHARDS, "moving", shards.iter().filter(|it| it.is_moving()).count()),
+            (
+                &m::NODES,
+                "leaving",
+                nodes.iter().filter(|node| node.is_leaving).count(),
+            ),
+            (
+                &m::SHARDS,
+                "active",
+                shards.iter().filter(|it| it.is_active).count(),
+            ),
+            (
+                &m::SHARDS,
+                "forming",
+                shards.iter().filter(|it| !it.is_active).count(),
+            ),
+            (
+                &m::SHARDS,
+                "moving",
+                shards.iter().filter(|it| it.is_moving()).count(),
+            ),
             (
                 &m::SHARDS,
                 "leaderless",
-                shards.iter().filter(|it| it.has_served() && view.leader(it.id).is_none()).count(),
+                shards
+                    .iter()
+                    .filter(|it| it.has_served() && view.leader(it.id).is_none())
+                    .count(),
             ),
             (&m::SHARDS, "blocked", blocked.len()),
             (&m::SHARDS, "lagging", directory.lagging_shards().len()),
         ];
-        counts.into_iter().for_each(|(metric, state, count)| samples.add(metric, &[state], count as u64));
+        counts
+            .into_iter()
+            .for_each(|(metric, state, count)| samples.add(metric, &[state], count as u64));
     }
 }
 
 fn of_replica(shard: &Shard, samples: &mut Samples) {
-    let Ok(status) = shard.replica.status() else { return }; // it has stopped
+    let Ok(status) = shard.replica.status() else {
+        return;
+    }; // it has stopped
     let log = shard.replica.log();
     let report = status.report.unwrap_or_default();
     let (elections, leader_changes) = shard.replica.meters().leadership();
@@ -128,10 +173,20 @@ fn of_replica(shard: &Shard, samples: &mut Samples) {
         (&m::RESERVE, report.reserve_bytes),
     ];
     let id = status.shard.to_string();
-    figures.into_iter().for_each(|(metric, value)| samples.add(metric, &[&id], value));
+    figures
+        .into_iter()
+        .for_each(|(metric, value)| samples.add(metric, &[&id], value));
     let of_replica = shard.replica.meters();
-    samples.push(&m::APPLY, &[&id], Value::Histogram(of_replica.applied.spread(US)));
-    samples.push(&m::ENTRY, &[&id], Value::Histogram(of_replica.entries.spread(1.0)));
+    samples.push(
+        &m::APPLY,
+        &[&id],
+        Value::Histogram(of_replica.applied.spread(US)),
+    );
+    samples.push(
+        &m::ENTRY,
+        &[&id],
+        Value::Histogram(of_replica.entries.spread(1.0)),
+    );
     let (sent, installed) = of_replica.snapshots();
     samples.add(&m::SNAPSHOTS, &[&id, "sent"], sent);
     samples.add(&m::SNAPSHOTS, &[&id, "installed"], installed);
@@ -141,18 +196,37 @@ fn of_members(shard: &Shard, samples: &mut Samples) {
     let id = shard.id().to_string();
     let membership = shard.replica.membership();
     let learners = membership.learners().count();
-    samples.add(&m::MEMBERS, &[&id, "voter"], (membership.members.len() - learners) as u64);
+    samples.add(
+        &m::MEMBERS,
+        &[&id, "voter"],
+        (membership.members.len() - learners) as u64,
+    );
     samples.add(&m::MEMBERS, &[&id, "learner"], learners as u64);
     for follower in shard.replica.followers() {
-        let role = if membership.is_voter(follower.id) { "voter" } else { "learner" };
+        let role = if membership.is_voter(follower.id) {
+            "voter"
+        } else {
+            "learner"
+        };
         let labels = [id.as_str(), &follower.name, role];
-        samples.add(&m::MEMBER_ANSWERS, &labels, follower.report.is_some().into());
+        samples.add(
+            &m::MEMBER_ANSWERS,
+            &labels,
+            follower.report.is_some().into(),
+        );
         samples.add(&m::MEMBER_LAG, &labels, follower.lag_entries);
         if let Some(report) = follower.report {
             samples.add(&m::MEMBER_ROOM, &labels, report.free_bytes);
             samples.add(&m::MEMBER_RESERVE, &labels, report.reserve_bytes);
-            #[expect(clippy::cast_precision_loss, reason = "nobody sees the difference in a graph")]
-            samples.push(&m::MEMBER_CLOCK, &labels, Value::Number(report.ahead_ms as f64 / 1000.0));
+            #[expect(
+                clippy::cast_precision_loss,
+                reason = "nobody sees the difference in a graph"
+            )]
+            samples.push(
+                &m::MEMBER_CLOCK,
+                &labels,
+                Value::Number(report.ahead_ms as f64 / 1000.0),
+            );
         }
     }
 }

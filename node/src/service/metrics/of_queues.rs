@@ -53,11 +53,21 @@ impl Service {
         credentials: &Credentials,
         samples: &mut Samples,
     ) -> Result<(), AdmitError> {
-        let led: Vec<_> = self.all_served().into_iter().filter(|served| served.shard.leads()).collect();
-        let Some(first) = led.first() else { return Ok(()) };
-        let context = self.admit_for(credentials, Target::Shard(first.shard.id())).await?;
+        let led: Vec<_> = self
+            .all_served()
+            .into_iter()
+            .filter(|served| served.shard.leads())
+            .collect();
+        let Some(first) = led.first() else {
+            return Ok(());
+        };
+        let context = self
+            .admit_for(credentials, Target::Shard(first.shard.id()))
+            .await?;
         let mut last = self.0.gathered.last.lock().await;
-        let known = last.take().filter(|(at, who, _)| at.elapsed() < GOOD_FOR && who == context.principal());
+        let known = last
+            .take()
+            .filter(|(at, who, _)| at.elapsed() < GOOD_FOR && who == context.principal());
         let known = match known {
             Some(known) => known,
             None => {
@@ -85,10 +95,14 @@ impl Service {
         let mut found = Found::default();
         let mut after = String::new();
         loop {
-            let (namespaces, more) = self.stored_namespaces(context, &after, PAGE_MAX as usize, true).await?;
+            let (namespaces, more) = self
+                .stored_namespaces(context, &after, PAGE_MAX as usize, true)
+                .await?;
             for namespace in &namespaces {
                 // One that was deleted since has no queues.
-                let _ = self.stand(&context.in_namespace(&namespace.name), &mut found).await;
+                let _ = self
+                    .stand(&context.in_namespace(&namespace.name), &mut found)
+                    .await;
                 found.producers += namespace.producers;
                 found.consumers += namespace.consumers;
             }
@@ -101,11 +115,17 @@ impl Service {
         found.keep_longest(self.0.gathered.subscriptions_max);
         let shard = context.shard().to_string();
         let (messages, blocked) = context.served()?.transit_totals()?;
-        let names =
-            Vec::from_iter(found.namespaces.iter().filter(|it| it.keys > 0).map(|it| it.name.clone()));
+        let names = Vec::from_iter(
+            found
+                .namespaces
+                .iter()
+                .filter(|it| it.keys > 0)
+                .map(|it| it.name.clone()),
+        );
         let mut samples = found.tell(&shard);
         // A shard that is down must not hold up the scrape.
-        let _ = tokio::time::timeout(LAG_TIMEOUT, self.gather_lag(context, names, &mut samples)).await;
+        let _ =
+            tokio::time::timeout(LAG_TIMEOUT, self.gather_lag(context, names, &mut samples)).await;
         samples.add(&m::TRANSIT, &[&shard], messages);
         samples.add(&m::TRANSIT_BLOCKED, &[&shard], blocked.as_secs());
         Ok(samples)
@@ -115,9 +135,13 @@ impl Service {
         let shard = context.shard().to_string();
         let mut left = self.0.gathered.subscriptions_max;
         for name in namespaces {
-            let (all, _) = self.applied_offsets(&context.in_namespace(&name), "").await.unwrap_or_default();
-            for topic in
-                all.chunk_by(|one, other| (&one.group, &one.topic) == (&other.group, &other.topic)).take(left)
+            let (all, _) = self
+                .applied_offsets(&context.in_namespace(&name), "")
+                .await
+                .unwrap_or_default();
+            for topic in all
+                .chunk_by(|one, other| (&one.group, &one.topic) == (&other.group, &other.topic))
+                .take(left)
             {
                 let lag = topic.iter().map(|it| it.lag).sum::<Option<u64>>();
                 let labels = [&*shard, &name, &topic[0].group, &topic[0].topic];
@@ -141,10 +165,23 @@ impl Service {
             for queue in &queues {
                 // It may have been deleted since.
                 for (subscription, stat) in stats(shard, &bound, &queue.name).unwrap_or_default() {
-                    let partition = if queue.partitions > 0 { own.to_string() } else { String::new() };
-                    let labels =
-                        [of.clone(), namespace.to_owned(), queue.name.clone(), subscription, partition];
-                    found.longest.push(Standing { labels, queue: queue.queue, stat });
+                    let partition = if queue.partitions > 0 {
+                        own.to_string()
+                    } else {
+                        String::new()
+                    };
+                    let labels = [
+                        of.clone(),
+                        namespace.to_owned(),
+                        queue.name.clone(),
+                        subscription,
+                        partition,
+                    ];
+                    found.longest.push(Standing {
+                        labels,
+                        queue: queue.queue,
+                        stat,
+                    });
                 }
                 found.queues += u64::from(own == 0);
                 tokio::task::consume_budget().await;
@@ -164,7 +201,9 @@ impl Found {
     fn keep_longest(&mut self, most: usize) {
         let backlog = |of: &Standing| of.stat.length + of.stat.pending_copies;
         self.longest.sort_by(|one, other| {
-            backlog(other).cmp(&backlog(one)).then_with(|| one.labels.cmp(&other.labels))
+            backlog(other)
+                .cmp(&backlog(one))
+                .then_with(|| one.labels.cmp(&other.labels))
         });
         for Standing { stat, .. } in self.longest.drain(most.min(self.longest.len())..) {
             self.others.count += 1;
@@ -183,23 +222,40 @@ impl Found {
             (&m::OTHER_LENGTH, self.others.length),
             (&m::OTHER_PARKED, self.others.parked),
         ];
-        of_all.into_iter().for_each(|(metric, value)| samples.add(metric, &[shard], value));
+        of_all
+            .into_iter()
+            .for_each(|(metric, value)| samples.add(metric, &[shard], value));
         for one in &self.namespaces {
             let (name, partition) = one.name.split_once('@').unwrap_or((&one.name, ""));
             let resources = [
                 ("keys", one.keys, one.quotas.keys_max()),
                 ("kv_bytes", one.kv_bytes, one.quotas.kv_bytes_max()),
-                ("idempotency_keys", one.idempotency_keys, one.quotas.idempotency_keys_max()),
+                (
+                    "idempotency_keys",
+                    one.idempotency_keys,
+                    one.quotas.idempotency_keys_max(),
+                ),
                 ("bytes", one.bytes, one.quotas.bytes),
             ];
-            for (resource, used, limit) in
-                resources.into_iter().filter(|(_, used, limit)| used.min(limit) > &0)
+            for (resource, used, limit) in resources
+                .into_iter()
+                .filter(|(_, used, limit)| used.min(limit) > &0)
             {
-                samples.add(&m::NAMESPACE_USED, &[shard, name, resource, partition], used);
-                samples.add(&m::NAMESPACE_LIMIT, &[shard, name, resource, partition], limit);
+                samples.add(
+                    &m::NAMESPACE_USED,
+                    &[shard, name, resource, partition],
+                    used,
+                );
+                samples.add(
+                    &m::NAMESPACE_LIMIT,
+                    &[shard, name, resource, partition],
+                    limit,
+                );
             }
         }
-        self.longest.iter().for_each(|standing| standing.tell(&mut samples));
+        self.longest
+            .iter()
+            .for_each(|standing| standing.tell(&mut samples));
         let queues = self.longest.iter().map(|standing| {
             let [shard, namespace, queue, _, partition] = &standing.labels;
             ([shard.as_str(), namespace, queue, partition], standing)
@@ -207,7 +263,10 @@ impl Found {
         for (labels, Standing { queue, stat, .. }) in queues.collect::<BTreeMap<_, _>>() {
             samples.add(&m::QUEUE_PUBLISHED, &labels, stat.published);
             samples.add(&m::QUEUE_PENDING_COPIES, &labels, stat.pending_copies);
-            let limits = [(&m::QUEUE_LENGTH_MAX, queue.max_length), (&m::QUEUE_MAX, queue.max_bytes)];
+            let limits = [
+                (&m::QUEUE_LENGTH_MAX, queue.max_length),
+                (&m::QUEUE_MAX, queue.max_bytes),
+            ];
             for (metric, limit) in limits.into_iter().filter(|(_, limit)| *limit > 0) {
                 samples.add(metric, &labels, limit);
             }
@@ -221,7 +280,9 @@ fn stats(shard: &Shard, namespace: &str, queue: &str) -> Result<Vec<(String, Sta
     let subscriptions = read::subs(&state, namespace, queue)?.into_iter();
     // Without the bound of a read: an alert on the age must also fire while no entry gets through.
     let unstamped_ms = shard.time.now_ms().saturating_sub(read::now_ms(&state)?);
-    Ok(subscriptions.map(|sub| (sub.name, sub.stat.older_by(unstamped_ms))).collect())
+    Ok(subscriptions
+        .map(|sub| (sub.name, sub.stat.older_by(unstamped_ms)))
+        .collect())
 }
 
 impl Standing {
@@ -246,6 +307,8 @@ impl Standing {
             (&m::NOT_FORWARDED, stat.counts.not_forwarded),
         ];
         let labels = self.labels.each_ref().map(String::as_str);
-        figures.into_iter().for_each(|(metric, value)| samples.add(metric, &labels, value));
+        figures
+            .into_iter()
+            .for_each(|(metric, value)| samples.add(metric, &labels, value));
     }
 }

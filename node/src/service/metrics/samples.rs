@@ -34,7 +34,10 @@ pub struct Samples(Vec<Sample>);
 
 impl Samples {
     /// Adds a figure.
-    #[expect(clippy::cast_precision_loss, reason = "nobody sees the difference in a graph")]
+    #[expect(
+        clippy::cast_precision_loss,
+        reason = "nobody sees the difference in a graph"
+    )]
     pub fn add(&mut self, metric: &'static Metric, labels: &[&str], value: u64) {
         self.push(metric, labels, Value::Number(value as f64));
     }
@@ -73,11 +76,18 @@ impl Gathered {
     /// So many subscriptions have series of their own: the longest ones. Without a bound, whoever watches
     /// many clusters would pay for every queue of each.
     pub fn new(subscriptions_max: usize) -> Self {
-        Self { last: Mutex::default(), subscriptions_max, build: ("unknown", Versions::OWN) }
+        Self {
+            last: Mutex::default(),
+            subscriptions_max,
+            build: ("unknown", Versions::OWN),
+        }
     }
 
     /// Sets the commit and the formats that the version metric shows.
     pub(crate) fn of_build(self, commit: &'static str, versions: Versions) -> Self {
-        Self { build: (commit, versions), ..self }
+        Self {
+            build: (commit, versions),
+            ..self
+        }
     }
 }

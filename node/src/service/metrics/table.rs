@@ -29,8 +29,16 @@ pub struct Metric {
 impl Metric {
     /// The name as exported on `/metrics`.
     pub fn full_name(&self) -> String {
-        let unit = if self.unit.is_empty() { String::new() } else { format!("_{}", self.unit) };
-        let total = if self.kind == Kind::Counter { "_total" } else { "" };
+        let unit = if self.unit.is_empty() {
+            String::new()
+        } else {
+            format!("_{}", self.unit)
+        };
+        let total = if self.kind == Kind::Counter {
+            "_total"
+        } else {
+            ""
+        };
         format!("quorate_{}{unit}{total}", self.name)
     }
 }
@@ -42,7 +50,13 @@ const OF_MEMBER: &[&str] = &["shard", "member", "role"];
 const OF_QUOTA: &[&str] = &["shard", "queue_namespace", "resource", PARTITION];
 const OF_GROUP: &[&str] = &["shard", "queue_namespace", "group", "queue"];
 const OF_QUEUE: &[&str] = &["shard", "queue_namespace", "queue", PARTITION];
-const OF_SUBSCRIPTION: &[&str] = &["shard", "queue_namespace", "queue", "subscription", PARTITION];
+const OF_SUBSCRIPTION: &[&str] = &[
+    "shard",
+    "queue_namespace",
+    "queue",
+    "subscription",
+    PARTITION,
+];
 
 macro_rules! metrics {
     ($($id:ident = $name:literal, $kind:ident, $unit:literal, $labels:expr, $help:literal;)*) => {
@@ -155,9 +169,18 @@ metrics! {
 #[cfg(test)]
 fn page() -> String {
     let row = |metric: &&Metric| {
-        let labels: Vec<String> = metric.labels.iter().map(|label| format!("`{label}`")).collect();
+        let labels: Vec<String> = metric
+            .labels
+            .iter()
+            .map(|label| format!("`{label}`"))
+            .collect();
         let kind = format!("{:?}", metric.kind).to_lowercase();
-        format!("| `{}` | {kind} | {} | {} |\n", metric.full_name(), labels.join(", "), metric.help)
+        format!(
+            "| `{}` | {kind} | {} | {} |\n",
+            metric.full_name(),
+            labels.join(", "),
+            metric.help
+        )
     };
     let head = "| metric | type | labels | description |\n|---|---|---|---|\n".to_owned();
     ALL.iter().map(row).fold(head, |page, row| page + &row)
@@ -172,12 +195,18 @@ mod tests {
     fn every_metric_is_documented() {
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/metrics.md");
         let written = std::fs::read_to_string(path).expect("the page");
-        let text = written.split("| metric |").next().expect("what stands before the table");
+        let text = written
+            .split("| metric |")
+            .next()
+            .expect("what stands before the table");
         let expected = format!("{text}{}", page());
         if std::env::var("QUORATE_GOLDEN").is_ok_and(|what| what == "write") {
             std::fs::write(path, &expected).expect("the page is written");
         } else {
-            assert_eq!(written, expected, "run with QUORATE_GOLDEN=write to regenerate the page");
+            assert_eq!(
+                written, expected,
+                "run with QUORATE_GOLDEN=write to regenerate the page"
+            );
         }
     }
 }

@@ -82,16 +82,24 @@ pub(super) struct Counters {
 impl Counters {
     pub(super) fn of(stat: &Stat) -> Self {
         let totals = [stat.published, stat.counts.acknowledged, stat.counts.failed];
-        Self { totals, length: stat.length, parked: stat.parked }
+        Self {
+            totals,
+            length: stat.length,
+            parked: stat.parked,
+        }
     }
 
     /// The totals replaced by their growth. A subscription that was created again starts at 0.
     fn since(self, before: Self) -> Self {
-        Self { totals: std::array::from_fn(|at| self.totals[at].saturating_sub(before.totals[at])), ..self }
+        Self {
+            totals: std::array::from_fn(|at| self.totals[at].saturating_sub(before.totals[at])),
+            ..self
+        }
     }
 
     fn per_second(&self, millis: u64) -> [f64; 3] {
-        self.totals.map(|count| count as f64 * 1000.0 / millis as f64)
+        self.totals
+            .map(|count| count as f64 * 1000.0 / millis as f64)
     }
 }
 
@@ -104,12 +112,20 @@ pub(super) struct Sample {
 
 impl Sample {
     fn find(&self, key: Key<'_>) -> Option<&(Arc<Name>, Counters, [f64; 3])> {
-        self.all.binary_search_by(|(name, ..)| name.key().cmp(&key)).ok().map(|at| &self.all[at])
+        self.all
+            .binary_search_by(|(name, ..)| name.key().cmp(&key))
+            .ok()
+            .map(|at| &self.all[at])
     }
 
     pub(super) fn rates(&self, key: Key<'_>) -> Rates {
-        let [published, acknowledged, failed] = self.find(key).map_or([0.0; 3], |(_, _, rates)| *rates);
-        Rates { published, acknowledged, failed }
+        let [published, acknowledged, failed] =
+            self.find(key).map_or([0.0; 3], |(_, _, rates)| *rates);
+        Rates {
+            published,
+            acknowledged,
+            failed,
+        }
     }
 
     fn followed_by(&self, time_ms: u64, counters: &[(Arc<Name>, Counters)]) -> Self {
@@ -119,11 +135,18 @@ impl Sample {
             // The earlier name is shared with the history.
             Some((name, before, old)) => {
                 let new = now.since(*before).per_second(millis);
-                (name.clone(), *now, std::array::from_fn(|at| old[at] + weight * (new[at] - old[at])))
+                (
+                    name.clone(),
+                    *now,
+                    std::array::from_fn(|at| old[at] + weight * (new[at] - old[at])),
+                )
             }
             None => (name.clone(), *now, [0.0; 3]),
         };
-        Self { time_ms, all: counters.iter().map(next).collect() }
+        Self {
+            time_ms,
+            all: counters.iter().map(next).collect(),
+        }
     }
 }
 
@@ -140,23 +163,37 @@ impl Step {
     fn between(before: &Sample, now: &Sample) -> Self {
         let change = |(name, counters, _): &(Arc<Name>, Counters, _)| {
             // A new subscription has seen nothing of what its queue got earlier.
-            let earlier = before.find(name.key()).map_or(*counters, |(_, earlier, _)| *earlier);
-            Some((name.clone(), counters.since(earlier))).filter(|(_, change)| *change != Counters::default())
+            let earlier = before
+                .find(name.key())
+                .map_or(*counters, |(_, earlier, _)| *earlier);
+            Some((name.clone(), counters.since(earlier)))
+                .filter(|(_, change)| *change != Counters::default())
         };
         let mut changes: Vec<_> = now.all.iter().filter_map(change).collect();
         let is_partial = changes.len() > SUBSCRIPTIONS_PER_STEP;
         if is_partial {
-            changes.sort_by_key(|(_, change)| Reverse((change.totals.iter().sum::<u64>(), change.length)));
+            changes.sort_by_key(|(_, change)| {
+                Reverse((change.totals.iter().sum::<u64>(), change.length))
+            });
             changes.truncate(SUBSCRIPTIONS_PER_STEP);
             changes.sort_by(|(one, _), (other, _)| one.key().cmp(&other.key()));
         }
         changes.shrink_to_fit();
-        Self { time_ms: now.time_ms, millis: now.time_ms - before.time_ms, changes, is_partial }
+        Self {
+            time_ms: now.time_ms,
+            millis: now.time_ms - before.time_ms,
+            changes,
+            is_partial,
+        }
     }
 
     /// The sum over some subscriptions. A queue's publishes count once.
     pub(super) fn point(&self, is_wanted: impl Fn(&Name) -> bool) -> Point {
-        let mut sum = Point { time_ms: self.time_ms, is_partial: self.is_partial, ..Point::default() };
+        let mut sum = Point {
+            time_ms: self.time_ms,
+            is_partial: self.is_partial,
+            ..Point::default()
+        };
         let mut last_queue = None;
         for (name, change) in self.changes.iter().filter(|(name, _)| is_wanted(name)) {
             let [published, acknowledged, failed] = change.per_second(self.millis);
@@ -205,10 +242,15 @@ impl History {
             let (step_ms, length_ms) = span.lengths_ms();
             let start = ring.start.get_or_insert_with(|| self.latest.clone());
             if time_ms - start.time_ms >= step_ms {
-                ring.steps.push_back(Arc::new(Step::between(start, &self.latest)));
+                ring.steps
+                    .push_back(Arc::new(Step::between(start, &self.latest)));
                 *start = self.latest.clone();
             }
-            while ring.steps.pop_front_if(|step| time_ms - step.time_ms >= length_ms).is_some() {}
+            while ring
+                .steps
+                .pop_front_if(|step| time_ms - step.time_ms >= length_ms)
+                .is_some()
+            {}
         }
     }
 }
@@ -218,37 +260,92 @@ mod tests {
     use super::*;
 
     fn counters(queue: &str, subscription: &str, totals: [u64; 3]) -> (Arc<Name>, Counters) {
-        let name = Name { namespace: "n".into(), queue: queue.into(), subscription: subscription.into() };
-        (Arc::new(name), Counters { totals, length: 5, parked: 1 })
+        let name = Name {
+            namespace: "n".into(),
+            queue: queue.into(),
+            subscription: subscription.into(),
+        };
+        (
+            Arc::new(name),
+            Counters {
+                totals,
+                length: 5,
+                parked: 1,
+            },
+        )
     }
 
     #[test]
     fn total_publish_rate_counts_a_message_once_across_subscriptions() {
         let mut history = History::default();
-        history.add(1000, &[counters("q", "a", [100, 50, 0]), counters("q", "b", [100, 0, 0])]);
-        history.add(3000, &[counters("q", "a", [120, 60, 2]), counters("q", "b", [120, 4, 0])]);
+        history.add(
+            1000,
+            &[
+                counters("q", "a", [100, 50, 0]),
+                counters("q", "b", [100, 0, 0]),
+            ],
+        );
+        history.add(
+            3000,
+            &[
+                counters("q", "a", [120, 60, 2]),
+                counters("q", "b", [120, 4, 0]),
+            ],
+        );
         let steps = history.steps(Span::Minutes);
-        let rates = Rates { published: 10.0, acknowledged: 7.0, failed: 1.0 };
+        let rates = Rates {
+            published: 10.0,
+            acknowledged: 7.0,
+            failed: 1.0,
+        };
         assert_eq!(
             steps[0].point(|_| true),
-            Point { time_ms: 3000, rates, length: 10, parked: 2, is_partial: false }
+            Point {
+                time_ms: 3000,
+                rates,
+                length: 10,
+                parked: 2,
+                is_partial: false
+            }
         );
-        assert_eq!(steps[0].point(|name| name.subscription == "b").rates.published, 10.0);
+        assert_eq!(
+            steps[0]
+                .point(|name| name.subscription == "b")
+                .rates
+                .published,
+            10.0
+        );
     }
 
     #[test]
     fn rate_history_is_bounded_and_keeps_the_busiest_queues() {
         let mut history = History::default();
-        let mut all: Vec<_> = (0..210).map(|nth| counters(&format!("q{nth:03}"), "s", [0; 3])).collect();
+        let mut all: Vec<_> = (0..210)
+            .map(|nth| counters(&format!("q{nth:03}"), "s", [0; 3]))
+            .collect();
         for step in 1..=1000 {
-            all.iter_mut().zip(0..).for_each(|((_, one), nth)| one.totals[0] += 30 * nth);
+            all.iter_mut()
+                .zip(0..)
+                .for_each(|((_, one), nth)| one.totals[0] += 30 * nth);
             history.add(step * 30_000, &all);
         }
-        assert_eq!((history.steps(Span::Minutes).len(), history.steps(Span::Hours).len()), (20, 360));
+        assert_eq!(
+            (
+                history.steps(Span::Minutes).len(),
+                history.steps(Span::Hours).len()
+            ),
+            (20, 360)
+        );
         let last = history.steps(Span::Hours).pop().unwrap();
         let published = |queue: &str| last.point(|name| name.queue == queue).rates.published;
-        assert_eq!((published("q209"), published("q010"), published("q009")), (209.0, 10.0, 0.0));
+        assert_eq!(
+            (published("q209"), published("q010"), published("q009")),
+            (209.0, 10.0, 0.0)
+        );
         assert!(last.point(|_| true).is_partial);
-        assert_eq!(history.latest().rates(("n", "q009", "s")).published.round(), 9.0);
+        assert_eq!(
+            history.latest().rates(("n", "q009", "s")).published.round(),
+            9.0
+        );
     }
 }

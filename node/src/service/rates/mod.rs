@@ -43,8 +43,14 @@ impl CurrentRates {
 impl Service {
     /// For queues that the caller has already been permitted to see.
     pub fn current_rates(&self, context: &Context) -> CurrentRates {
-        let sample = context.served().map(|served| served.rates.0.lock().latest()).unwrap_or_default();
-        CurrentRates { namespace: context.namespace().into(), sample }
+        let sample = context
+            .served()
+            .map(|served| served.rates.0.lock().latest())
+            .unwrap_or_default();
+        CurrentRates {
+            namespace: context.namespace().into(),
+            sample,
+        }
     }
 
     /// The history of one subscription, or the sum over all that the caller may see. Oldest first.
@@ -58,7 +64,9 @@ impl Service {
         span: Span,
     ) -> Result<Vec<Point>, QueryError> {
         match source {
-            Some((queue, subscription)) => drop(self.stat(context, queue, subscription.into()).await?),
+            Some((queue, subscription)) => {
+                drop(self.stat(context, queue, subscription.into()).await?)
+            }
             None => drop(self.query(context, [Need::Nothing], |_| Ok(())).await?),
         }
         let is_wanted = |name: &Name| {
@@ -101,7 +109,8 @@ async fn sample_forever(rates: &Shared, shard: &Shard) {
         if let Some(now_ms) = shard.time.known_ms() {
             rates.0.lock().add(now_ms, &counters);
         }
-        tokio::time::sleep(INTERVAL * (1 + counters.len() / SUBSCRIPTIONS_PER_INTERVAL) as u32).await;
+        tokio::time::sleep(INTERVAL * (1 + counters.len() / SUBSCRIPTIONS_PER_INTERVAL) as u32)
+            .await;
     }
 }
 
@@ -112,11 +121,17 @@ async fn read_counters(shard: &Shard) -> Result<Vec<(Arc<Name>, Counters)>, Read
     loop {
         let (namespaces, more) = read::namespaces(&shard.state().read(), &after, 0)?;
         for namespace in namespaces.iter().filter(|namespace| namespace.queues > 0) {
-            let add = |QueueSummary { name: queue, subs, .. }| {
+            let add = |QueueSummary {
+                           name: queue, subs, ..
+                       }| {
                 for sub in subs {
                     let namespace = namespace.name.clone();
                     let queue = queue.clone();
-                    let name = Name { namespace, queue, subscription: sub.name };
+                    let name = Name {
+                        namespace,
+                        queue,
+                        subscription: sub.name,
+                    };
                     found.push((Arc::new(name), Counters::of(&sub.stat)));
                 }
                 found.len() < SUBSCRIPTIONS_MAX

@@ -43,7 +43,11 @@ impl Service {
         // One partition of each.
         let mut shards = BTreeMap::new();
         for (namespace, partitions) in remote {
-            shards.extend(partitions.iter().map(|(partition, shard)| (*shard, bind(namespace, *partition))));
+            shards.extend(
+                partitions
+                    .iter()
+                    .map(|(partition, shard)| (*shard, bind(namespace, *partition))),
+            );
         }
         if shards.is_empty() {
             return std::future::pending().await;
@@ -54,10 +58,14 @@ impl Service {
             if served.shard.replica.written_version() < JOINS {
                 continue;
             }
-            let checks =
-                shards.iter().map(async |(id, partition)| (!self.is_up(partition).await).then_some(*id));
-            let down: BTreeSet<ShardId> =
-                futures::future::join_all(checks).await.into_iter().flatten().collect();
+            let checks = shards
+                .iter()
+                .map(async |(id, partition)| (!self.is_up(partition).await).then_some(*id));
+            let down: BTreeSet<ShardId> = futures::future::join_all(checks)
+                .await
+                .into_iter()
+                .flatten()
+                .collect();
             if recorded.as_ref() != Some(&down) {
                 recorded = record(served, remote, &down).await.then_some(down);
             }
@@ -66,8 +74,19 @@ impl Service {
 
     /// A leader that has lost its majority still calls itself leader, so this needs a linearizable read.
     async fn is_up(&self, partition: &str) -> bool {
-        let question = Relay { namespace: partition.into(), cargo: Cargo::Joins.into(), ..Relay::default() };
-        matches!(timeout(READ_TIMEOUT, self.deliver(question, Purpose::Follow(vec![0]))).await, Ok(Ok(_)))
+        let question = Relay {
+            namespace: partition.into(),
+            cargo: Cargo::Joins.into(),
+            ..Relay::default()
+        };
+        matches!(
+            timeout(
+                READ_TIMEOUT,
+                self.deliver(question, Purpose::Follow(vec![0]))
+            )
+            .await,
+            Ok(Ok(_))
+        )
     }
 }
 
@@ -79,9 +98,17 @@ async fn record(served: &Served, remote: &Remote, down: &BTreeSet<ShardId>) -> b
         return false;
     }
     for (namespace, shards) in remote {
-        let partitions = Vec::from_iter(shards.iter().filter(|(_, id)| down.contains(id)).map(|(at, _)| *at));
+        let partitions = Vec::from_iter(
+            shards
+                .iter()
+                .filter(|(_, id)| down.contains(id))
+                .map(|(at, _)| *at),
+        );
         if read::avoided(&shard.state().read(), namespace).is_ok_and(|known| known != partitions) {
-            let command = AvoidPartitions { namespace: namespace.clone(), partitions };
+            let command = AvoidPartitions {
+                namespace: namespace.clone(),
+                partitions,
+            };
             if shard.proposer.propose(command.into()).await.is_err() {
                 return false;
             }
@@ -97,7 +124,10 @@ fn remote_partitions(catalogue: &Catalogue, own: ShardId) -> Remote {
             && let Some(shard) = placement.shards.first().filter(|shard| **shard != own)
             && catalogue.shard_of(namespace) == own
         {
-            remote.entry(namespace.into()).or_default().insert(partition, *shard);
+            remote
+                .entry(namespace.into())
+                .or_default()
+                .insert(partition, *shard);
         }
     }
     remote

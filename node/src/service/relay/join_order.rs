@@ -69,7 +69,11 @@ impl Served {
         let mut outboxes = read::outboxes(&state, Some(namespace)).unwrap_or_default();
         outboxes.retain(|outbox| {
             matches!(outbox.cargo, Cargo::Placed | Cargo::Unplaced)
-                && !self.relays.blocked.lock().contains_key(&(outbox.key.clone(), outbox.target))
+                && !self
+                    .relays
+                    .blocked
+                    .lock()
+                    .contains_key(&(outbox.key.clone(), outbox.target))
         });
         // In partition 0, the step's message queues behind those that are passed on.
         let each = |outbox: &Outbound| {
@@ -97,44 +101,76 @@ impl Served {
         for step in steps.iter_mut().filter(|_| !unsent.is_empty()) {
             let join = Join::decode(step.messages.clone()).unwrap_or_default();
             // A signal does not know its waiter's queue.
-            let concerns = |outbox: &Outbound| join.kind() == JoinKind::Signal || outbox.queue == join.queue;
+            let concerns =
+                |outbox: &Outbound| join.kind() == JoinKind::Signal || outbox.queue == join.queue;
             step.is_behind = !join.removes
-                && unsent.iter().any(|(outbox, oldest)| *oldest < step.number && concerns(outbox));
+                && unsent
+                    .iter()
+                    .any(|(outbox, oldest)| *oldest < step.number && concerns(outbox));
         }
     }
 
     /// Tells the oldest parcel that this partition still has for a queue. The question's `source` is the
     /// partition that it would go to.
-    pub(super) async fn answer_oldest(&self, question: &Relay) -> Result<RelayResponse, CommandError> {
+    pub(super) async fn answer_oldest(
+        &self,
+        question: &Relay,
+    ) -> Result<RelayResponse, CommandError> {
         // A new leader may not have applied the parcel yet.
         self.shard.read(|_| ()).await?;
         let mut unsent = self.oldest_unsent(&question.namespace);
         unsent.retain(|(outbox, _)| {
             outbox.queue == question.queue
-                && (outbox.cargo == Cargo::Unplaced || [outbox.target, ANY_TARGET].contains(&question.source))
+                && (outbox.cargo == Cargo::Unplaced
+                    || [outbox.target, ANY_TARGET].contains(&question.source))
         });
-        let next = unsent.iter().map(|(_, oldest)| *oldest).min().unwrap_or(u64::MAX);
-        Ok(RelayResponse { next, ..RelayResponse::default() })
+        let next = unsent
+            .iter()
+            .map(|(_, oldest)| *oldest)
+            .min()
+            .unwrap_or(u64::MAX);
+        Ok(RelayResponse {
+            next,
+            ..RelayResponse::default()
+        })
     }
 
     /// Waits for the relayed steps that a transaction's messages would overtake. If they take long, the
     /// client has to send it again. Once they are stuck, a worker sets it aside and goes on with other keys.
-    pub(super) async fn await_joins(&self, namespace: &str, all: &Transaction) -> Result<(), CommandError> {
+    pub(super) async fn await_joins(
+        &self,
+        namespace: &str,
+        all: &Transaction,
+    ) -> Result<(), CommandError> {
         // An unknown namespace is refused later.
         let ahead = {
             // The earlier message may be waiting for the place that this step frees.
-            let is_settled = |queue: &String| all.settle.iter().any(|(settled, ..)| settled == queue);
-            let keys =
-                all.publish.iter().filter(|(queue, _)| !is_settled(queue)).flat_map(|(queue, messages)| {
-                    messages.iter().map(|encoded| (queue.as_str(), probe::decode(encoded).key))
+            let is_settled =
+                |queue: &String| all.settle.iter().any(|(settled, ..)| settled == queue);
+            let keys = all
+                .publish
+                .iter()
+                .filter(|(queue, _)| !is_settled(queue))
+                .flat_map(|(queue, messages)| {
+                    messages
+                        .iter()
+                        .map(|encoded| (queue.as_str(), probe::decode(encoded).key))
                 });
             read::joins_ahead(&self.shard.state().read(), namespace, keys).unwrap_or_default()
         };
         let deadline = Instant::now() + JOIN_WAIT;
         for span in ahead {
-            if self.arrived(span, deadline.saturating_duration_since(Instant::now())).await.is_err() {
+            if self
+                .arrived(span, deadline.saturating_duration_since(Instant::now()))
+                .await
+                .is_err()
+            {
                 let is_stuck = self.relays.awaited.age(span.last) >= STUCK_AFTER;
-                let refusal = if is_stuck { Refusal::BehindStep } else { Refusal::Postponed };
+                let refusal = if is_stuck {
+                    Refusal::BehindStep
+                } else {
+                    Refusal::Postponed
+                };
                 return probe::unless_committed(&self.shard, all, refusal.into()).await;
             }
         }
@@ -157,7 +193,9 @@ impl Service {
                 continue;
             }
             let step = read::made_of(&served.shard.state().read(), parcels[at].number);
-            let Some((source, number)) = step.map_err(|e| e.to_string())? else { continue };
+            let Some((source, number)) = step.map_err(|e| e.to_string())? else {
+                continue;
+            };
             if let Entry::Vacant(unknown) = answers.entry(source) {
                 unknown.insert(self.ask_oldest(outbox, source).await);
             }
@@ -167,8 +205,9 @@ impl Service {
                 Err(why) => format!("which does not answer: {why}"),
             };
             parcels.truncate(at);
-            let why =
-                format!("a fan-in or an event waits for earlier messages of partition {source}, {cause}");
+            let why = format!(
+                "a fan-in or an event waits for earlier messages of partition {source}, {cause}"
+            );
             return if at == 0 { Err(why) } else { Ok(()) };
         }
         Ok(())
@@ -177,7 +216,11 @@ impl Service {
     async fn ask_oldest(&self, outbox: &Outbound, source: u32) -> Result<u64, String> {
         let question = Relay {
             namespace: bind(&outbox.namespace, source),
-            source: if outbox.cargo == Cargo::Placed { outbox.target } else { ANY_TARGET },
+            source: if outbox.cargo == Cargo::Placed {
+                outbox.target
+            } else {
+                ANY_TARGET
+            },
             cargo: Cargo::Placed.into(),
             queue: outbox.queue.clone(),
             ..Relay::default()

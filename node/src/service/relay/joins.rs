@@ -38,16 +38,27 @@ impl Service {
         let shard = &served.shard;
         // The answers must not tell a stranger what exists.
         context.permit_command(&all.outline(context.namespace()).into())?;
-        for join in all.joins.iter_mut().filter(|join| join.kind() != JoinKind::Signal) {
+        for join in all
+            .joins
+            .iter_mut()
+            .filter(|join| join.kind() != JoinKind::Signal)
+        {
             let mut messages = vec![std::mem::take(&mut join.message)];
-            context.principal().remove_false_user_ids(context.namespace(), &mut messages);
+            context
+                .principal()
+                .remove_false_user_ids(context.namespace(), &mut messages);
             (_, join.message, _) = pack(&messages, shard)?;
             unassign_waiter(shard, context.namespace(), join);
         }
         if shard.replica.written_version() < JOINS {
             // A data shard is about to follow shard 0. Otherwise proposing refuses the joins.
-            let is_raising = shard.id() != FIRST && self.0.directory.catalogue().layout.version >= JOINS;
-            return if is_raising { Err(Unavailable::NoQuorum.into()) } else { Ok(()) };
+            let is_raising =
+                shard.id() != FIRST && self.0.directory.catalogue().layout.version >= JOINS;
+            return if is_raising {
+                Err(Unavailable::NoQuorum.into())
+            } else {
+                Ok(())
+            };
         }
         // Only for the questions.
         for put in all.put.iter().filter(|put| put.delete) {
@@ -60,13 +71,20 @@ impl Service {
         // The children of a batch differ only in their indexes.
         let mut seen = BTreeSet::new();
         let mut distinct = Vec::from_iter(
-            all.joins.iter().filter(|it| seen.insert((&it.key, it.kind, it.of, &it.queue))).cloned(),
+            all.joins
+                .iter()
+                .filter(|it| seen.insert((&it.key, it.kind, it.of, &it.queue)))
+                .cloned(),
         );
-        let each =
-            distinct.iter_mut().map(|join| self.find_home(served, context.namespace(), join)).collect();
+        let each = distinct
+            .iter_mut()
+            .map(|join| self.find_home(served, context.namespace(), join))
+            .collect();
         let checked = probe::check_all(each).await;
         for join in &mut all.joins {
-            let same = distinct.iter().find(|it| it.key == join.key && it.kind == join.kind);
+            let same = distinct
+                .iter()
+                .find(|it| it.key == join.key && it.kind == join.kind);
             join.home = same.map_or(0, |it| it.home);
             join.removes = false;
             join.keeps_open = false;
@@ -75,26 +93,46 @@ impl Service {
         probe::unless_committed(shard, all, error).await
     }
 
-    async fn find_home(&self, served: &Served, namespace: &str, join: &mut Join) -> Result<(), CommandError> {
+    async fn find_home(
+        &self,
+        served: &Served,
+        namespace: &str,
+        join: &mut Join,
+    ) -> Result<(), CommandError> {
         let own = split(namespace).1.unwrap_or(0);
         self.check_no_removal(served, namespace, join).await?;
         // The state machine checks a step that stays in this partition.
-        let local = read::join_home(&served.shard.state().read(), namespace, &join.key).unwrap_or_default();
+        let local =
+            read::join_home(&served.shard.state().read(), namespace, &join.key).unwrap_or_default();
         if local == Some(own) || own == 0 && local.is_some() {
             join.home = local.unwrap_or(own);
             return Ok(());
         }
-        let first = if own > 0 { self.ask_about(served, namespace, 0, join).await.ok() } else { None };
+        let first = if own > 0 {
+            self.ask_about(served, namespace, 0, join).await.ok()
+        } else {
+            None
+        };
         let has_first_answered = first.is_some();
         let mut answer = first.unwrap_or_default();
         // A waiter ran in the partition of its message, which was also that of an older signal.
         if answer.home.is_none() && join.kind() != JoinKind::Wait {
             let shards = self.other_shards(namespace);
-            let each = shards.values().map(|at| self.ask_about(served, namespace, *at, join));
+            let each = shards
+                .values()
+                .map(|at| self.ask_about(served, namespace, *at, join));
             let others = join_all(each).await;
-            let silent = shards.keys().zip(&others).find_map(|(id, other)| other.is_err().then_some(*id));
-            answer = others.into_iter().flatten().find(|other| other.home.is_some()).unwrap_or(answer);
-            if let Some(shard) = silent.filter(|_| answer.home.is_none() && join.kind() == JoinKind::Signal)
+            let silent = shards
+                .keys()
+                .zip(&others)
+                .find_map(|(id, other)| other.is_err().then_some(*id));
+            answer = others
+                .into_iter()
+                .flatten()
+                .find(|other| other.home.is_some())
+                .unwrap_or(answer);
+            if let Some(shard) =
+                silent.filter(|_| answer.home.is_none() && join.kind() == JoinKind::Signal)
                 && (answer.next == probe::MAY_BE_ELSEWHERE
                     || read::may_have_old_joins(&served.shard.state().read(), namespace)?)
             {
@@ -123,9 +161,12 @@ impl Service {
         let catalogue = self.0.directory.catalogue();
         let first = bind(namespace, 0);
         let prefix = format!("{}@", stored(&first));
-        let from = catalogue.placements.partition_point(|placement| placement.name < prefix);
-        let own =
-            catalogue.placements[from..].iter().take_while(|placement| placement.name.starts_with(&prefix));
+        let from = catalogue
+            .placements
+            .partition_point(|placement| placement.name < prefix);
+        let own = catalogue.placements[from..]
+            .iter()
+            .take_while(|placement| placement.name.starts_with(&prefix));
         let mut shards: BTreeMap<ShardId, u32> = own
             .filter_map(|placement| Some((*placement.shards.first()?, split(&placement.name).1?)))
             .collect();
@@ -146,12 +187,36 @@ impl Service {
         if served.relays.silent.is_skipped(shard) {
             return Err(Silence::Down);
         }
-        let Message { id, key, priority, partition: assigned, .. } = probe::decode(&join.message);
-        let outline = Message { id, key, priority, partition: assigned, ..Message::default() };
-        let join = Join { message: outline.encode_to_vec().into(), ..join.clone() };
+        let Message {
+            id,
+            key,
+            priority,
+            partition: assigned,
+            ..
+        } = probe::decode(&join.message);
+        let outline = Message {
+            id,
+            key,
+            priority,
+            partition: assigned,
+            ..Message::default()
+        };
+        let join = Join {
+            message: outline.encode_to_vec().into(),
+            ..join.clone()
+        };
         let messages = Bytes::from(join.encode_to_vec());
-        let parcels = vec![Parcel { lengths: vec![messages.len() as u32], messages, ..Parcel::default() }];
-        let command = Relay { namespace, cargo: Cargo::Joins.into(), parcels, ..Relay::default() };
+        let parcels = vec![Parcel {
+            lengths: vec![messages.len() as u32],
+            messages,
+            ..Parcel::default()
+        }];
+        let command = Relay {
+            namespace,
+            cargo: Cargo::Joins.into(),
+            parcels,
+            ..Relay::default()
+        };
         let answer = timeout(probe::TIMEOUT, self.deliver(command, Purpose::Probe)).await;
         let Ok(Ok(answer)) = answer else {
             let has_majority = timeout(probe::TIMEOUT, self.0.directory.has_majority(shard)).await;
@@ -164,16 +229,32 @@ impl Service {
 
 /// Clients keep a waiter without a key in its step's partition. If its queue has fewer, its id decides.
 fn unassign_waiter(shard: &Shard, namespace: &str, join: &mut Join) {
-    let (JoinKind::Wait, own @ Some(1..)) = (join.kind(), split(namespace).1) else { return };
+    let (JoinKind::Wait, own @ Some(1..)) = (join.kind(), split(namespace).1) else {
+        return;
+    };
     let message = probe::decode(&join.message);
-    if message.partition == own && read::partitions(&shard.state().read(), namespace, &join.queue).is_err() {
-        join.message = Message { partition: None, ..message }.encode_to_vec().into();
+    if message.partition == own
+        && read::partitions(&shard.state().read(), namespace, &join.queue).is_err()
+    {
+        join.message = Message {
+            partition: None,
+            ..message
+        }
+        .encode_to_vec()
+        .into();
     }
 }
 
 /// The asked shard's side.
-pub(super) async fn answer(served: &Served, command: &Relay) -> Result<RelayResponse, CommandError> {
-    let encoded = command.parcels.first().map(|parcel| parcel.messages.clone()).unwrap_or_default();
+pub(super) async fn answer(
+    served: &Served,
+    command: &Relay,
+) -> Result<RelayResponse, CommandError> {
+    let encoded = command
+        .parcels
+        .first()
+        .map(|parcel| parcel.messages.clone())
+        .unwrap_or_default();
     let join = Join::decode(encoded).map_err(|e| CommandError::Internal(e.to_string()))?;
     if removals::is_question(&join) {
         return removals::answer(served, &command.namespace, &join).await;
@@ -189,10 +270,23 @@ pub(super) async fn answer(served: &Served, command: &Relay) -> Result<RelayResp
             };
             let may_be_elsewhere =
                 has_first && home.is_none() && read::may_have_old_joins(state, &command.namespace)?;
-            let next = if may_be_elsewhere { probe::MAY_BE_ELSEWHERE } else { 0 };
-            Ok::<_, ReadError>((home, checked.map(|()| RelayResponse { next, ..RelayResponse::default() })))
+            let next = if may_be_elsewhere {
+                probe::MAY_BE_ELSEWHERE
+            } else {
+                0
+            };
+            Ok::<_, ReadError>((
+                home,
+                checked.map(|()| RelayResponse {
+                    next,
+                    ..RelayResponse::default()
+                }),
+            ))
         })
         .await?;
     let (home, checked) = found?;
-    Ok(RelayResponse { home, ..probe::respond(checked)? })
+    Ok(RelayResponse {
+        home,
+        ..probe::respond(checked)?
+    })
 }

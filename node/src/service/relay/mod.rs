@@ -66,10 +66,18 @@ impl Served {
         let mut changes = self.shard.hub.transit_changes();
         let deadline = Instant::now() + patience;
         loop {
-            let Some(outbox) = read::in_transit(&self.shard.state().read(), span)? else { return Ok(()) };
-            if !matches!(tokio::time::timeout_at(deadline, changes.changed()).await, Ok(Ok(()))) {
+            let Some(outbox) = read::in_transit(&self.shard.state().read(), span)? else {
+                return Ok(());
+            };
+            if !matches!(
+                tokio::time::timeout_at(deadline, changes.changed()).await,
+                Ok(Ok(()))
+            ) {
                 let blocked = self.relays.blocked.lock();
-                let why = match blocked.range((outbox.clone(), 0)..=(outbox, u32::MAX)).next() {
+                let why = match blocked
+                    .range((outbox.clone(), 0)..=(outbox, u32::MAX))
+                    .next()
+                {
                     Some(((_, target), (_, why))) => {
                         format!("partition {target} has not taken it yet: {why}")
                     }
@@ -82,15 +90,32 @@ impl Served {
 
     /// Whether these messages wait in an outbox whose last relay was not taken.
     pub(super) fn is_blocked(&self, span: Span) -> Result<bool, CommandError> {
-        let Some(outbox) = read::in_transit(&self.shard.state().read(), span)? else { return Ok(false) };
-        Ok(self.relays.blocked.lock().range((outbox.clone(), 0)..=(outbox, u32::MAX)).next().is_some())
+        let Some(outbox) = read::in_transit(&self.shard.state().read(), span)? else {
+            return Ok(false);
+        };
+        Ok(self
+            .relays
+            .blocked
+            .lock()
+            .range((outbox.clone(), 0)..=(outbox, u32::MAX))
+            .next()
+            .is_some())
     }
 
     /// The messages in all outboxes, and for how long the oldest blocked one has made no progress.
     pub(super) fn transit_totals(&self) -> Result<(u64, Duration), ReadError> {
         let all = read::outboxes(&self.shard.state().read(), None)?;
-        let blocked = self.relays.blocked.lock().values().map(|(since, _)| since.elapsed()).max();
-        Ok((all.iter().map(|outbox| outbox.messages).sum(), blocked.unwrap_or_default()))
+        let blocked = self
+            .relays
+            .blocked
+            .lock()
+            .values()
+            .map(|(since, _)| since.elapsed())
+            .max();
+        Ok((
+            all.iter().map(|outbox| outbox.messages).sum(),
+            blocked.unwrap_or_default(),
+        ))
     }
 }
 
@@ -104,28 +129,49 @@ impl Service {
         patience: Duration,
     ) -> Result<(), CommandError> {
         match span.filter(|_| !planted(Bug::ConfirmedBeforeRelay)) {
-            Some(span) => {
-                Box::pin(context.served()?.arrived(span, patience)).await.map_err(|e| context.told(e))
-            }
+            Some(span) => Box::pin(context.served()?.arrived(span, patience))
+                .await
+                .map_err(|e| context.told(e)),
             None => Ok(()),
         }
     }
 
     /// Waits until every partition has the changes of a queue so far.
-    pub(super) async fn await_definitions(&self, context: &Context, queue: &str) -> Result<(), CommandError> {
+    pub(super) async fn await_definitions(
+        &self,
+        context: &Context,
+        queue: &str,
+    ) -> Result<(), CommandError> {
         // The only refusal is that the namespace is gone.
-        let last = read::defining(&self.shard(context)?.state().read(), context.namespace(), queue);
-        self.await_transit(context, last.unwrap_or_default(), CALL_WAIT).await
+        let last = read::defining(
+            &self.shard(context)?.state().read(),
+            context.namespace(),
+            queue,
+        );
+        self.await_transit(context, last.unwrap_or_default(), CALL_WAIT)
+            .await
     }
 
     /// Refuses to create a queue while a partition still has a deleted one of that name. What was published
     /// there would be deleted with it.
-    pub(super) async fn await_deletion(&self, context: &Context, queue: &str) -> Result<(), CommandError> {
-        if read::partitions(&self.shard(context)?.state().read(), context.namespace(), queue).is_ok() {
+    pub(super) async fn await_deletion(
+        &self,
+        context: &Context,
+        queue: &str,
+    ) -> Result<(), CommandError> {
+        if read::partitions(
+            &self.shard(context)?.state().read(),
+            context.namespace(),
+            queue,
+        )
+        .is_ok()
+        {
             return Ok(());
         }
         let busy = |_| {
-            CatalogueError::Busy(format!("the deletion of {queue:?} has not reached all its partitions yet"))
+            CatalogueError::Busy(format!(
+                "the deletion of {queue:?} has not reached all its partitions yet"
+            ))
         };
         Ok(self.await_definitions(context, queue).await.map_err(busy)?)
     }
@@ -136,22 +182,39 @@ impl Service {
     /// See [`QueryError`].
     pub async fn in_transit(&self, context: &Context, queue: &str) -> Result<u64, QueryError> {
         context.permit(Need::Any(queue))?;
-        let all = read::outboxes(&self.shard(context)?.state().read(), Some(context.namespace()))?;
-        Ok(all.iter().filter(|outbox| outbox.queue == queue).map(|outbox| outbox.messages).sum())
+        let all = read::outboxes(
+            &self.shard(context)?.state().read(),
+            Some(context.namespace()),
+        )?;
+        Ok(all
+            .iter()
+            .filter(|outbox| outbox.queue == queue)
+            .map(|outbox| outbox.messages)
+            .sum())
     }
 
     /// Warnings about the blocked outboxes of the context's partition that concern a queue. What its steps
     /// and rules publish to other queues is not told apart, so a partitioned queue shows all.
-    pub(super) fn transit_warnings(&self, context: &Context, queue: &str) -> Result<Vec<String>, QueryError> {
+    pub(super) fn transit_warnings(
+        &self,
+        context: &Context,
+        queue: &str,
+    ) -> Result<Vec<String>, QueryError> {
         let served = context.served()?;
         let namespace = context.namespace();
         let (partitions, all) = {
             let state = served.shard.state().read();
-            (read::partitions(&state, namespace, queue)?, read::outboxes(&state, Some(namespace))?)
+            (
+                read::partitions(&state, namespace, queue)?,
+                read::outboxes(&state, Some(namespace))?,
+            )
         };
         let blocked = served.relays.blocked.lock();
         let mut found = Vec::new();
-        for outbox in all.into_iter().filter(|outbox| partitions > 0 || outbox.queue == queue) {
+        for outbox in all
+            .into_iter()
+            .filter(|outbox| partitions > 0 || outbox.queue == queue)
+        {
             let source = outbox.source;
             let count = outbox.messages;
             let what = match outbox.queue.as_str() {
@@ -162,7 +225,9 @@ impl Service {
                 _ => continue,
             };
             let targets = blocked.range((outbox.key.clone(), 0)..=(outbox.key, u32::MAX));
-            for ((_, target), (_, why)) in targets.filter(|(_, (since, _))| since.elapsed() >= WARN_AFTER) {
+            for ((_, target), (_, why)) in
+                targets.filter(|(_, (since, _))| since.elapsed() >= WARN_AFTER)
+            {
                 found.push(format!(
                     "partition {source} has {what} in transit to partition {target}: {count}. They are retried, \
                      but {why}"

@@ -24,7 +24,12 @@ const FOLLOW_PAUSE_MIN: Duration = Duration::from_millis(50);
 impl Served {
     /// The target has taken every parcel below this number.
     pub(super) fn taken(&self, outbox: &Outbound) -> u64 {
-        self.relays.taken.lock().get(&outbox.key).copied().unwrap_or(0)
+        self.relays
+            .taken
+            .lock()
+            .get(&outbox.key)
+            .copied()
+            .unwrap_or(0)
     }
 
     /// Returns those of these parcels that are still on their way, once the unblocked ones have arrived.
@@ -37,7 +42,9 @@ impl Served {
         let deadline = Instant::now() + ONWARD_WAIT;
         loop {
             let onward = read::onward(&self.shard.state().read(), outbox, parcels)?;
-            let is_moving = onward.iter().any(|one| matches!(self.is_blocked(one.span), Ok(false)));
+            let is_moving = onward
+                .iter()
+                .any(|one| matches!(self.is_blocked(one.span), Ok(false)));
             if !is_moving || Instant::now() >= deadline {
                 return Ok(onward.into_iter().map(|one| one.parcel).collect());
             }
@@ -49,7 +56,10 @@ impl Served {
     /// Returns whether the parcels are trimmed.
     pub(super) async fn trim(&self, numbers: &[u64]) -> bool {
         for some in numbers.chunks(RELAY_PARCELS_MAX) {
-            let command = TrimRelayed { numbers: some.to_vec() }.into();
+            let command = TrimRelayed {
+                numbers: some.to_vec(),
+            }
+            .into();
             if !matches!(self.shard.proposer.propose(command).await, Ok(Ok(_))) {
                 sleep(RETRY_MIN).await;
                 return false;
@@ -71,8 +81,9 @@ impl Service {
 
     async fn send_new(&self, served: &Served, outbox: &Outbound) {
         let mut changes = served.shard.hub.transit_changes();
-        let from =
-            |first| read::waiting_from(&served.shard.state().read(), &outbox.key, first).unwrap_or_default();
+        let from = |first| {
+            read::waiting_from(&served.shard.state().read(), &outbox.key, first).unwrap_or_default()
+        };
         loop {
             changes.mark_unchanged();
             let new = from(served.taken(outbox));
@@ -83,7 +94,9 @@ impl Service {
                 continue;
             }
             if let Some(last) = new.last().filter(|_| outbox.cargo == Cargo::Joins) {
-                served.await_earlier(outbox, served.taken(outbox)..last.numbers.start).await;
+                served
+                    .await_earlier(outbox, served.taken(outbox)..last.numbers.start)
+                    .await;
             }
             let numbers = new.iter().map(|parcel| parcel.numbers.start).collect();
             let sent = self.send(served, outbox, outbox.target, numbers).await;
@@ -93,7 +106,11 @@ impl Service {
             if let Some(last) = whole.last()
                 && served.trim(&arrived).await
             {
-                served.relays.taken.lock().insert(outbox.key.clone(), last.numbers.end);
+                served
+                    .relays
+                    .taken
+                    .lock()
+                    .insert(outbox.key.clone(), last.numbers.end);
             }
         }
     }
@@ -108,7 +125,8 @@ impl Service {
             if std::mem::replace(&mut end, served.taken(outbox)) != end {
                 changed_at = Instant::now();
             }
-            let page = |first| read::parcel_numbers(&served.shard.state().read(), &outbox.key, first..end);
+            let page =
+                |first| read::parcel_numbers(&served.shard.state().read(), &outbox.key, first..end);
             let mut numbers = page(first).unwrap_or_default();
             if numbers.is_empty() {
                 numbers = page(0).unwrap_or_default();
@@ -116,7 +134,12 @@ impl Service {
             let Some(last) = numbers.last() else { continue };
             first = last + 1;
             let question = read::relay(&served.shard.state().read(), outbox, outbox.target, &[]);
-            let answer = self.deliver(question.unwrap_or_default(), Purpose::Follow(numbers.clone())).await;
+            let answer = self
+                .deliver(
+                    question.unwrap_or_default(),
+                    Purpose::Follow(numbers.clone()),
+                )
+                .await;
             let Ok(answer) = answer else { continue };
             numbers.retain(|number| answer.pending.binary_search(number).is_err());
             if !numbers.is_empty() && served.trim(&numbers).await {

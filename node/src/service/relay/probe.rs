@@ -77,17 +77,28 @@ impl Service {
             served.await_joins(context.namespace(), all).await?;
         }
         let state = served.shard.state();
-        let is_local = |queue: &str| read::partitions(&state.read(), context.namespace(), queue).is_ok();
+        let is_local =
+            |queue: &str| read::partitions(&state.read(), context.namespace(), queue).is_ok();
         let mut outlines = BTreeMap::new();
-        for (queue, messages) in
-            all.publish.iter().filter(|(queue, _)| queue != EXCHANGES && !is_local(queue))
+        for (queue, messages) in all
+            .publish
+            .iter()
+            .filter(|(queue, _)| queue != EXCHANGES && !is_local(queue))
         {
             let each = messages.iter().map(|encoded| outline(queue, encoded));
-            outlines.extend(each.map(|one| ((queue.clone(), Bytes::from(one.encode_to_vec())), one)));
+            outlines
+                .extend(each.map(|one| ((queue.clone(), Bytes::from(one.encode_to_vec())), one)));
         }
         // The cancel of a waiter is relayed too. Every queue takes a message with a key.
-        for cancel in all.cancel.iter().filter(|it| it.id.starts_with(EVENT_PREFIX) && !is_local(&it.queue)) {
-            let keyed = Message { key: Bytes::from_static(b"k"), ..Message::default() };
+        for cancel in all
+            .cancel
+            .iter()
+            .filter(|it| it.id.starts_with(EVENT_PREFIX) && !is_local(&it.queue))
+        {
+            let keyed = Message {
+                key: Bytes::from_static(b"k"),
+                ..Message::default()
+            };
             outlines.insert((cancel.queue.clone(), keyed.encode_to_vec().into()), keyed);
         }
         if outlines.is_empty() && all.publish.iter().all(|(queue, _)| queue != EXCHANGES) {
@@ -95,12 +106,18 @@ impl Service {
         }
         // The answer must not tell a stranger what exists.
         context.permit_command(&all.outline(context.namespace()).into())?;
-        let each: Vec<_> =
-            outlines.into_iter().map(|(key, message)| self.probe_one(context, key, message)).collect();
-        let subjects = futures::stream::iter(each).buffered(AT_ONCE).try_collect::<Vec<_>>();
+        let each: Vec<_> = outlines
+            .into_iter()
+            .map(|(key, message)| self.probe_one(context, key, message))
+            .collect();
+        let subjects = futures::stream::iter(each)
+            .buffered(AT_ONCE)
+            .try_collect::<Vec<_>>();
         match futures::future::try_join(subjects, self.probe_exchanges(context, all)).await {
             Ok((subjects, exchanges)) => Ok((subjects.into_iter().flatten().collect(), exchanges)),
-            Err(error) => unless_committed(&served.shard, all, error).await.map(|()| Routes::default()),
+            Err(error) => unless_committed(&served.shard, all, error)
+                .await
+                .map(|()| Routes::default()),
         }
     }
 
@@ -109,22 +126,50 @@ impl Service {
         context: &Context,
         all: &mut Transaction,
     ) -> Result<Vec<ExchangeRoute>, CommandError> {
-        let batches = all.publish.iter_mut().filter(|(queue, _)| queue == EXCHANGES);
+        let batches = all
+            .publish
+            .iter_mut()
+            .filter(|(queue, _)| queue == EXCHANGES);
         let routed: Vec<&mut Bytes> = batches.flat_map(|(_, messages)| messages).collect();
         if routed.is_empty() {
             return Ok(Vec::new());
         }
-        let bodiless =
-            |encoded: &&mut Bytes| Message { body: Bytes::new(), ..decode(encoded) }.encode_to_vec();
+        let bodiless = |encoded: &&mut Bytes| {
+            Message {
+                body: Bytes::new(),
+                ..decode(encoded)
+            }
+            .encode_to_vec()
+        };
         let (lengths, messages) = Publish::pack(&routed.iter().map(bodiless).collect::<Vec<_>>());
-        let answer =
-            self.ask_first(context, EXCHANGES, Parcel { lengths, messages, ..Parcel::default() }).await?;
+        let answer = self
+            .ask_first(
+                context,
+                EXCHANGES,
+                Parcel {
+                    lengths,
+                    messages,
+                    ..Parcel::default()
+                },
+            )
+            .await?;
         check(&answer, "")?;
-        for (encoded, delay_ms) in routed.into_iter().zip(answer.delays_ms).filter(|(_, delay)| *delay > 0) {
-            *encoded = Message { delay_ms, ..decode(encoded) }.encode_to_vec().into();
+        for (encoded, delay_ms) in routed
+            .into_iter()
+            .zip(answer.delays_ms)
+            .filter(|(_, delay)| *delay > 0)
+        {
+            *encoded = Message {
+                delay_ms,
+                ..decode(encoded)
+            }
+            .encode_to_vec()
+            .into();
         }
         let routes = answer.routes.into_iter().map(ExchangeRoute::decode);
-        routes.collect::<Result<_, _>>().map_err(|e| CommandError::Internal(e.to_string()))
+        routes
+            .collect::<Result<_, _>>()
+            .map_err(|e| CommandError::Internal(e.to_string()))
     }
 
     async fn ask_first(
@@ -136,9 +181,17 @@ impl Service {
         let namespace = bind(context.namespace(), 0);
         let first = self.0.directory.catalogue().shard_of(&namespace);
         let cargo = Cargo::Unplaced.into();
-        let command =
-            Relay { namespace, source: 0, cargo, queue: queue.into(), parcels: vec![parcel], floor: 0 };
-        self.deliver(command, Purpose::Probe).await.map_err(|_| Unavailable::ShardDown(first))
+        let command = Relay {
+            namespace,
+            source: 0,
+            cargo,
+            queue: queue.into(),
+            parcels: vec![parcel],
+            floor: 0,
+        };
+        self.deliver(command, Purpose::Probe)
+            .await
+            .map_err(|_| Unavailable::ShardDown(first))
     }
 
     async fn probe_one(
@@ -150,14 +203,25 @@ impl Service {
         let namespace = bind(context.namespace(), 0);
         let cache = &context.served()?.relays.probed.0;
         let key = (namespace, queue.clone(), messages.clone());
-        if cache.lock().get(&key).is_some_and(|at| at.elapsed() < GOOD_FOR) {
+        if cache
+            .lock()
+            .get(&key)
+            .is_some_and(|at| at.elapsed() < GOOD_FOR)
+        {
             return Ok(None);
         }
-        let parcel = Parcel { lengths: vec![messages.len() as u32], messages, ..Parcel::default() };
+        let parcel = Parcel {
+            lengths: vec![messages.len() as u32],
+            messages,
+            ..Parcel::default()
+        };
         if queue.is_empty() {
             let answer = self.ask_first(context, &queue, parcel).await?;
             check(&answer, "")?;
-            return Ok(Some(SubjectRoute { subject: message.subject, queues: answer.queues }));
+            return Ok(Some(SubjectRoute {
+                subject: message.subject,
+                queues: answer.queues,
+            }));
         }
         if let Ok(Ok(answer)) = timeout(TIMEOUT, self.ask_first(context, &queue, parcel)).await {
             check(&answer, &queue)?;
@@ -174,17 +238,28 @@ impl Service {
 /// An invalid message is empty here, and refused when its command is built.
 pub(super) fn decode(encoded: &Bytes) -> Message {
     let is_admitted = quorate_machine::admit(encoded, || u64::MAX).is_ok();
-    is_admitted.then(|| Message::decode(encoded.clone()).ok()).flatten().unwrap_or_default()
+    is_admitted
+        .then(|| Message::decode(encoded.clone()).ok())
+        .flatten()
+        .unwrap_or_default()
 }
 
 /// What of a message decides whether it has a target.
 fn outline(queue: &str, encoded: &Bytes) -> Message {
     let whole = decode(encoded);
     if queue.is_empty() {
-        return Message { subject: whole.subject, ..Message::default() };
+        return Message {
+            subject: whole.subject,
+            ..Message::default()
+        };
     }
     let key = Bytes::from_static(if whole.key.is_empty() { b"" } else { b"k" });
-    Message { key, priority: whole.priority.min(1), partition: whole.partition, ..Message::default() }
+    Message {
+        key,
+        priority: whole.priority.min(1),
+        partition: whole.partition,
+        ..Message::default()
+    }
 }
 
 /// Runs the checks of a transaction. It is postponed if one takes too long.
@@ -192,10 +267,15 @@ pub(super) async fn check_all(
     checks: Vec<impl Future<Output = Result<(), CommandError>>>,
 ) -> Result<(), CommandError> {
     let limited = |check| async {
-        timeout(CHECK_TIMEOUT, check).await.unwrap_or_else(|_| Err(Refusal::Postponed.into()))
+        timeout(CHECK_TIMEOUT, check)
+            .await
+            .unwrap_or_else(|_| Err(Refusal::Postponed.into()))
     };
     let each = Vec::from_iter(checks.into_iter().map(limited));
-    futures::stream::iter(each).buffer_unordered(AT_ONCE).try_collect().await
+    futures::stream::iter(each)
+        .buffer_unordered(AT_ONCE)
+        .try_collect()
+        .await
 }
 
 /// Fails with the error, unless an earlier attempt has committed the transaction while it was still valid.
@@ -204,7 +284,9 @@ pub(super) async fn unless_committed(
     all: &Transaction,
     error: CommandError,
 ) -> Result<(), CommandError> {
-    let (receipt, _) = shard.read(|state| read::receipt(state, all.producer, all.seq)).await?;
+    let (receipt, _) = shard
+        .read(|state| read::receipt(state, all.producer, all.seq))
+        .await?;
     receipt?.map(drop).ok_or(error)
 }
 
@@ -216,64 +298,131 @@ pub(super) fn check(answer: &RelayResponse, queue: &str) -> Result<(), Refusal> 
         NO_QUEUE => Refusal::UnknownQueue(queue.into()),
         NO_EXCHANGE => Refusal::UnknownExchange(text),
         STOPPED => Refusal::Stopped(text),
-        UNFIT_STEP => Refusal::Invalid { field: STEP_FIELD, problem: text.into() },
-        KEY_QUOTA => Refusal::QuotaReached { what: "keys", limit: answer.limit },
-        BYTE_QUOTA => Refusal::QuotaReached { what: "bytes", limit: answer.limit },
-        BACKLOG if let [partition, messages, bytes] = answer.pending[..] => {
-            Refusal::TransitFull { partition: partition as u32, messages, bytes }
-        }
-        _ => Refusal::Invalid { field: "publish", problem: text.into() },
+        UNFIT_STEP => Refusal::Invalid {
+            field: STEP_FIELD,
+            problem: text.into(),
+        },
+        KEY_QUOTA => Refusal::QuotaReached {
+            what: "keys",
+            limit: answer.limit,
+        },
+        BYTE_QUOTA => Refusal::QuotaReached {
+            what: "bytes",
+            limit: answer.limit,
+        },
+        BACKLOG if let [partition, messages, bytes] = answer.pending[..] => Refusal::TransitFull {
+            partition: partition as u32,
+            messages,
+            bytes,
+        },
+        _ => Refusal::Invalid {
+            field: "publish",
+            problem: text.into(),
+        },
     })
 }
 
 /// Partition 0's side.
 pub(super) async fn answer(shard: &Shard, command: &Relay) -> Result<RelayResponse, CommandError> {
-    let Parcel { lengths, mut messages, .. } = command.parcels.first().cloned().unwrap_or_default();
-    let all = Vec::from_iter(lengths.iter().map(|length| decode(&messages.split_to(*length as usize))));
+    let Parcel {
+        lengths,
+        mut messages,
+        ..
+    } = command.parcels.first().cloned().unwrap_or_default();
+    let all = Vec::from_iter(
+        lengths
+            .iter()
+            .map(|length| decode(&messages.split_to(*length as usize))),
+    );
     let namespace = command.namespace.as_str();
     let first = all.first().cloned().unwrap_or_default();
     let none = RelayResponse::default;
     let (found, _) = shard
         .read(|state| match command.queue.as_str() {
-            "" => Ok(RelayResponse { queues: read::routed_to(state, namespace, &first.subject)?, ..none() }),
+            "" => Ok(RelayResponse {
+                queues: read::routed_to(state, namespace, &first.subject)?,
+                ..none()
+            }),
             EXCHANGES => {
                 let read::Routing { routes, delays_ms } = read::routing(state, namespace, &all)?;
-                let routes = routes.iter().map(|route| route.encode_to_vec().into()).collect();
-                Ok(RelayResponse { routes, delays_ms, ..none() })
+                let routes = routes
+                    .iter()
+                    .map(|route| route.encode_to_vec().into())
+                    .collect();
+                Ok(RelayResponse {
+                    routes,
+                    delays_ms,
+                    ..none()
+                })
             }
-            queue => {
-                read::check_target(state, (namespace, queue), &first, attributes(&first)).map(|()| none())
-            }
+            queue => read::check_target(state, (namespace, queue), &first, attributes(&first))
+                .map(|()| none()),
         })
         .await?;
     respond(found)
 }
 
 /// Puts a refusal into an answer, for [`check`].
-pub(super) fn respond(found: Result<RelayResponse, ReadError>) -> Result<RelayResponse, CommandError> {
+pub(super) fn respond(
+    found: Result<RelayResponse, ReadError>,
+) -> Result<RelayResponse, CommandError> {
     let refusal = match found {
         Ok(answer) => return Ok(answer),
         Err(ReadError::Store(e)) => return Err(e.into()),
         Err(ReadError::Refused(refusal)) => refusal,
     };
-    let mut answer = RelayResponse { blocked: refusal.to_string(), ..RelayResponse::default() };
+    let mut answer = RelayResponse {
+        blocked: refusal.to_string(),
+        ..RelayResponse::default()
+    };
     match refusal {
         Refusal::UnknownNamespace(_) => return Err(refusal.into()),
         Refusal::UnknownQueue(_) => answer.next = NO_QUEUE,
         Refusal::UnknownExchange(name) => {
-            answer = RelayResponse { next: NO_EXCHANGE, blocked: name, ..answer }
+            answer = RelayResponse {
+                next: NO_EXCHANGE,
+                blocked: name,
+                ..answer
+            }
         }
-        Refusal::Stopped(queue) => answer = RelayResponse { next: STOPPED, blocked: queue, ..answer },
-        Refusal::Invalid { field: STEP_FIELD, problem } => {
-            answer = RelayResponse { next: UNFIT_STEP, blocked: problem.to_string(), ..answer };
+        Refusal::Stopped(queue) => {
+            answer = RelayResponse {
+                next: STOPPED,
+                blocked: queue,
+                ..answer
+            }
+        }
+        Refusal::Invalid {
+            field: STEP_FIELD,
+            problem,
+        } => {
+            answer = RelayResponse {
+                next: UNFIT_STEP,
+                blocked: problem.to_string(),
+                ..answer
+            };
         }
         Refusal::QuotaReached { what, limit } => {
-            answer =
-                RelayResponse { next: if what == "keys" { KEY_QUOTA } else { BYTE_QUOTA }, limit, ..answer };
+            answer = RelayResponse {
+                next: if what == "keys" {
+                    KEY_QUOTA
+                } else {
+                    BYTE_QUOTA
+                },
+                limit,
+                ..answer
+            };
         }
-        Refusal::TransitFull { partition, messages, bytes } => {
-            answer =
-                RelayResponse { next: BACKLOG, pending: vec![partition.into(), messages, bytes], ..answer };
+        Refusal::TransitFull {
+            partition,
+            messages,
+            bytes,
+        } => {
+            answer = RelayResponse {
+                next: BACKLOG,
+                pending: vec![partition.into(), messages, bytes],
+                ..answer
+            };
         }
         _ => {}
     }
@@ -287,6 +436,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn unfinished_check_postpones_its_transaction() {
         let result = check_all(vec![std::future::pending()]).await;
-        assert!(matches!(result, Err(CommandError::Refused(Refusal::Postponed))));
+        assert!(matches!(
+            result,
+            Err(CommandError::Refused(Refusal::Postponed))
+        ));
     }
 }

@@ -54,9 +54,13 @@ impl Service {
         all: &Transaction,
     ) -> Result<(), CommandError> {
         context.permit_command(&all.outline(context.namespace()).into())?;
-        let each =
-            all.removed_names().map(|key| self.check_no_step(context, key, all.discards(key))).collect();
-        let Err(error) = probe::check_all(each).await else { return Ok(()) };
+        let each = all
+            .removed_names()
+            .map(|key| self.check_no_step(context, key, all.discards(key)))
+            .collect();
+        let Err(error) = probe::check_all(each).await else {
+            return Ok(());
+        };
         probe::unless_committed(&context.served()?.shard, all, error).await
     }
 
@@ -68,8 +72,14 @@ impl Service {
         discards: bool,
     ) -> Result<(), CommandError> {
         let home = split(context.namespace()).1.unwrap_or(0);
-        let question = Join { kind: WITH_STEPS.into(), home, keeps_open: !discards, ..question(key) };
-        self.check_outboxes(context.served()?, context.namespace(), &question).await
+        let question = Join {
+            kind: WITH_STEPS.into(),
+            home,
+            keeps_open: !discards,
+            ..question(key)
+        };
+        self.check_outboxes(context.served()?, context.namespace(), &question)
+            .await
     }
 
     /// Before a step. While partition 0 is down, it waits only for other partitions' removals and signals.
@@ -105,16 +115,24 @@ impl Service {
         question: &Join,
     ) -> Result<(), CommandError> {
         let is_partitioned = split(namespace).1 > Some(0)
-            || read::has_partitioned_queues(&served.shard.state().read(), namespace).unwrap_or(false);
+            || read::has_partitioned_queues(&served.shard.state().read(), namespace)
+                .unwrap_or(false);
         if !is_partitioned || served.shard.replica.written_version() < JOINS {
             return Ok(());
         }
         let first = self.0.directory.catalogue().shard_of(&bind(namespace, 0));
         let mut shards = self.other_shards(namespace);
         shards.insert(first, 0);
-        let answers =
-            join_all(shards.values().map(|at| self.ask_about(served, namespace, *at, question))).await;
-        let answers = shards.into_keys().zip(answers).map(|(id, answer)| (id, answer.map(|it| it.next)));
+        let answers = join_all(
+            shards
+                .values()
+                .map(|at| self.ask_about(served, namespace, *at, question)),
+        )
+        .await;
+        let answers = shards
+            .into_keys()
+            .zip(answers)
+            .map(|(id, answer)| (id, answer.map(|it| it.next)));
         Ok(judge(question, first, &answers.collect())?)
     }
 }
@@ -125,13 +143,28 @@ fn judge(
     first: ShardId,
     answers: &BTreeMap<ShardId, Result<u64, Silence>>,
 ) -> Result<(), Refusal> {
-    let held_up = |shard| Err(Refusal::StepsHeldUp { name: question.key.clone(), shard });
+    let held_up = |shard| {
+        Err(Refusal::StepsHeldUp {
+            name: question.key.clone(),
+            shard,
+        })
+    };
     let is_down = |shard: &ShardId| answers[shard] == Err(Silence::Down);
-    if answers.values().any(|answer| matches!(answer, Ok(probe::IN_TRANSIT) | Err(Silence::Passing))) {
-        return if is_down(&first) { held_up(first) } else { Err(Refusal::Postponed) };
+    if answers
+        .values()
+        .any(|answer| matches!(answer, Ok(probe::IN_TRANSIT) | Err(Silence::Passing)))
+    {
+        return if is_down(&first) {
+            held_up(first)
+        } else {
+            Err(Refusal::Postponed)
+        };
     }
     let may_await_step = is_down(&first) || answers[&first] == Ok(probe::AWAITS_STEP);
-    match answers.keys().find(|shard| **shard != first && is_down(shard)) {
+    match answers
+        .keys()
+        .find(|shard| **shard != first && is_down(shard))
+    {
         Some(shard) if may_await_step && !question.keeps_open => held_up(*shard),
         _ => Ok(()),
     }
@@ -139,7 +172,12 @@ fn judge(
 
 /// Its `home` is a partition whose outbox does not count, because that keeps the order itself.
 fn question(key: &str) -> Join {
-    Join { key: key.into(), removes: true, keeps_open: true, ..Join::default() }
+    Join {
+        key: key.into(),
+        removes: true,
+        keeps_open: true,
+        ..Join::default()
+    }
 }
 
 /// No valid step looks like a [`question`].
@@ -153,22 +191,32 @@ pub(super) async fn answer(
     namespace: &str,
     question: &Join,
 ) -> Result<RelayResponse, CommandError> {
-    let mut outboxes = served.shard.read(|state| read::step_outboxes(state, namespace)).await?.0?;
+    let mut outboxes = served
+        .shard
+        .read(|state| read::step_outboxes(state, namespace))
+        .await?
+        .0?;
     outboxes.retain(|it| it.source != question.home);
     let deadline = Instant::now() + ARRIVAL_WAIT;
     for outbox in &outboxes {
         let mut end = u64::MAX;
         while let Some(last) = last_untaken(served, outbox, question, end)? {
             if Instant::now() >= deadline {
-                return Ok(RelayResponse { next: probe::IN_TRANSIT, ..RelayResponse::default() });
+                return Ok(RelayResponse {
+                    next: probe::IN_TRANSIT,
+                    ..RelayResponse::default()
+                });
             }
             end = last + 1;
             sleep(ARRIVAL_POLL).await;
         }
     }
-    let awaits_step =
-        !question.keeps_open && read::awaits_step(&served.shard.state().read(), namespace, &question.key)?;
-    Ok(RelayResponse { next: if awaits_step { probe::AWAITS_STEP } else { 0 }, ..RelayResponse::default() })
+    let awaits_step = !question.keeps_open
+        && read::awaits_step(&served.shard.state().read(), namespace, &question.key)?;
+    Ok(RelayResponse {
+        next: if awaits_step { probe::AWAITS_STEP } else { 0 },
+        ..RelayResponse::default()
+    })
 }
 
 /// A step that was taken stays in its outbox for as long as its message waits for a full queue.
@@ -184,5 +232,11 @@ fn last_untaken(
         _ => Earlier::Removals,
     };
     let numbers = served.taken(outbox)..end;
-    read::last_of_name(&served.shard.state().read(), &outbox.key, &question.key, numbers, earlier)
+    read::last_of_name(
+        &served.shard.state().read(),
+        &outbox.key,
+        &question.key,
+        numbers,
+        earlier,
+    )
 }

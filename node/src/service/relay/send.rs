@@ -66,7 +66,9 @@ impl Service {
         loop {
             // A state that cannot be read ends its replica.
             let all = read::outboxes(&served.shard.state().read(), None).unwrap_or_default();
-            let new = all.into_iter().filter(|outbox| keys.insert(outbox.key.clone()));
+            let new = all
+                .into_iter()
+                .filter(|outbox| keys.insert(outbox.key.clone()));
             draining.extend(new.map(|outbox| self.drain_outbox(served, outbox)));
             loop {
                 tokio::select! {
@@ -84,7 +86,11 @@ impl Service {
             true => self.drain_passed_on(served, &outbox).await,
             false => self.drain_placed(served, &outbox).await,
         }
-        served.relays.blocked.lock().retain(|(key, _), _| *key != outbox.key);
+        served
+            .relays
+            .blocked
+            .lock()
+            .retain(|(key, _), _| *key != outbox.key);
         served.relays.taken.lock().remove(&outbox.key);
         outbox.key
     }
@@ -97,7 +103,8 @@ impl Service {
         let mut sending = FuturesUnordered::new();
         loop {
             changes.mark_unchanged();
-            let waiting = read::waiting(&served.shard.state().read(), &outbox.key).unwrap_or_default();
+            let waiting =
+                read::waiting(&served.shard.state().read(), &outbox.key).unwrap_or_default();
             if waiting.is_empty() {
                 return;
             }
@@ -106,17 +113,27 @@ impl Service {
                 served.trim(&arrived).await;
                 continue;
             }
-            let idle = lacking.into_iter().filter(|(target, _)| busy.insert(*target));
-            sending.extend(idle.map(|(target, numbers)| self.send(served, outbox, target, numbers)));
+            let idle = lacking
+                .into_iter()
+                .filter(|(target, _)| busy.insert(*target));
+            sending
+                .extend(idle.map(|(target, numbers)| self.send(served, outbox, target, numbers)));
             let mut sent = tokio::select! {
                 biased;
                 sent = sending.next() => sent,
                 // A target that is down must not keep later definitions from the others.
                 _ = changes.changed(), if outbox.cargo == Cargo::Definitions => None,
             };
-            while let Some(Sent { target, next: reached, .. }) = sent {
+            while let Some(Sent {
+                target,
+                next: reached,
+                ..
+            }) = sent
+            {
                 busy.remove(&target);
-                next.entry(target).and_modify(|next| *next = reached.max(*next)).or_insert(reached);
+                next.entry(target)
+                    .and_modify(|next| *next = reached.max(*next))
+                    .or_insert(reached);
                 sent = sending.next().now_or_never().flatten();
             }
         }
@@ -130,12 +147,22 @@ impl Service {
         target: u32,
         numbers: Vec<u64>,
     ) -> Sent {
-        let shard = self.0.directory.catalogue().shard_of(&bind(&outbox.namespace, target));
+        let shard = self
+            .0
+            .directory
+            .catalogue()
+            .shard_of(&bind(&outbox.namespace, target));
         while self.0.directory.is_fenced(&served.shard) {
             sleep(RETRY_MAX).await;
         }
         let new = || Arc::new(Semaphore::new(IN_FLIGHT_MAX));
-        let turns = served.relays.turns.lock().entry(shard).or_insert_with(new).clone();
+        let turns = served
+            .relays
+            .turns
+            .lock()
+            .entry(shard)
+            .or_insert_with(new)
+            .clone();
         let mut turn = turns.acquire().await;
         if buggify("node/send/late") {
             sleep(10 * RETRY_MIN).await;
@@ -159,8 +186,15 @@ impl Service {
         if buggify("node/send/lose_answer") {
             answer = Err("the answer was lost (injected fault)".into());
         }
-        let RelayResponse { next, blocked, pending, .. } =
-            answer.unwrap_or_else(|blocked| RelayResponse { blocked, ..RelayResponse::default() });
+        let RelayResponse {
+            next,
+            blocked,
+            pending,
+            ..
+        } = answer.unwrap_or_else(|blocked| RelayResponse {
+            blocked,
+            ..RelayResponse::default()
+        });
         let key = (outbox.key.clone(), target);
         if blocked.is_empty() || numbers.get(1).is_some_and(|second| next >= *second) {
             served.relays.blocked.lock().remove(&key);
@@ -173,16 +207,34 @@ impl Service {
             };
             sleep(since.elapsed().clamp(RETRY_MIN, RETRY_MAX)).await;
         }
-        Sent { target, next: if planted(Bug::OutboxTrimmedEarly) { end } else { next }, pending }
+        Sent {
+            target,
+            next: if planted(Bug::OutboxTrimmedEarly) {
+                end
+            } else {
+                next
+            },
+            pending,
+        }
     }
 
     /// Hands a command to the leader of its target, on this node or another.
-    pub(super) async fn deliver(&self, command: Relay, purpose: Purpose) -> Result<RelayResponse, String> {
+    pub(super) async fn deliver(
+        &self,
+        command: Relay,
+        purpose: Purpose,
+    ) -> Result<RelayResponse, String> {
         let id = self.0.directory.catalogue().shard_of(&command.namespace);
         if self.served(id).is_some_and(|served| served.shard.leads()) {
-            return self.answer_relay(command, purpose).await.map_err(|e| e.describe().message);
+            return self
+                .answer_relay(command, purpose)
+                .await
+                .map_err(|e| e.describe().message);
         }
-        let mut request = RelayRequest { command: command.encode_to_vec().into(), ..RelayRequest::default() };
+        let mut request = RelayRequest {
+            command: command.encode_to_vec().into(),
+            ..RelayRequest::default()
+        };
         match purpose {
             Purpose::Store => {}
             Purpose::Probe => request.is_probe = true,
@@ -196,9 +248,14 @@ impl Service {
 fn sort(waiting: &[Waiting], next: &BTreeMap<u32, u64>) -> (Vec<u64>, BTreeMap<u32, Vec<u64>>) {
     let mut arrived = Vec::new();
     let mut lacking = BTreeMap::<u32, Vec<u64>>::new();
-    for Waiting { numbers, targets, .. } in waiting {
-        let mut lack =
-            targets.clone().filter(|it| next.get(it).is_none_or(|next| *next < numbers.end)).peekable();
+    for Waiting {
+        numbers, targets, ..
+    } in waiting
+    {
+        let mut lack = targets
+            .clone()
+            .filter(|it| next.get(it).is_none_or(|next| *next < numbers.end))
+            .peekable();
         if lack.peek().is_none() && arrived.len() < RELAY_PARCELS_MAX {
             arrived.push(numbers.start);
         }

@@ -34,7 +34,10 @@ pub(super) struct SilentShards(Mutex<BTreeMap<ShardId, Failures>>);
 impl SilentShards {
     /// Whether it was down when it was last asked.
     pub(super) fn is_down(&self, shard: ShardId) -> bool {
-        self.0.lock().get(&shard).is_some_and(|it| it.silence == Silence::Down)
+        self.0
+            .lock()
+            .get(&shard)
+            .is_some_and(|it| it.silence == Silence::Down)
     }
 
     pub(super) fn is_skipped(&self, shard: ShardId) -> bool {
@@ -51,10 +54,23 @@ impl SilentShards {
     pub(super) fn failed(&self, shard: ShardId, has_majority: bool) -> Silence {
         let last = Instant::now();
         let mut all = self.0.lock();
-        let first = all.get(&shard).filter(|it| last - it.last < PASSING_MAX).map_or(last, |it| it.first);
-        let silence =
-            if has_majority && last - first < PASSING_MAX { Silence::Passing } else { Silence::Down };
-        all.insert(shard, Failures { first, last, silence });
+        let first = all
+            .get(&shard)
+            .filter(|it| last - it.last < PASSING_MAX)
+            .map_or(last, |it| it.first);
+        let silence = if has_majority && last - first < PASSING_MAX {
+            Silence::Passing
+        } else {
+            Silence::Down
+        };
+        all.insert(
+            shard,
+            Failures {
+                first,
+                last,
+                silence,
+            },
+        );
         silence
     }
 }

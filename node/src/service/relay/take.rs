@@ -53,23 +53,39 @@ impl Service {
         let served = self.served(id).ok_or(Unavailable::ShardDown(id))?;
         let shard = &served.shard;
         if id != FIRST {
-            self.0.directory.await_copy(shard, catalogue.revision).await?;
+            self.0
+                .directory
+                .await_copy(shard, catalogue.revision)
+                .await?;
         }
         Op::Relay(command.clone()).validate()?;
         match purpose {
             Purpose::Store => self.take_relay(&served, command).await,
-            Purpose::Probe if command.cargo() == Cargo::Joins => joins::answer(&served, &command).await,
-            Purpose::Probe if command.cargo() == Cargo::Placed => served.answer_oldest(&command).await,
+            Purpose::Probe if command.cargo() == Cargo::Joins => {
+                joins::answer(&served, &command).await
+            }
+            Purpose::Probe if command.cargo() == Cargo::Placed => {
+                served.answer_oldest(&command).await
+            }
             Purpose::Probe => probe::answer(shard, &command).await,
             Purpose::Follow(taken) => {
-                let (onward, _) = shard.read(|state| read::onward(state, &command, &taken)).await?;
+                let (onward, _) = shard
+                    .read(|state| read::onward(state, &command, &taken))
+                    .await?;
                 let pending = onward?.into_iter().map(|one| one.parcel).collect();
-                Ok(RelayResponse { pending, ..RelayResponse::default() })
+                Ok(RelayResponse {
+                    pending,
+                    ..RelayResponse::default()
+                })
             }
         }
     }
 
-    async fn take_relay(&self, served: &Served, mut command: Relay) -> Result<RelayResponse, CommandError> {
+    async fn take_relay(
+        &self,
+        served: &Served,
+        mut command: Relay,
+    ) -> Result<RelayResponse, CommandError> {
         let shard = &served.shard;
         // Deleting a queue has to work on a full disk.
         if command.cargo() != Cargo::Definitions {
@@ -80,32 +96,61 @@ impl Service {
             Op::Relay(command.clone()).check_before_joins()?;
         }
         let numbers: Vec<u64> = command.parcels.iter().map(|parcel| parcel.number).collect();
-        let outbox = Relay { parcels: Vec::new(), ..command.clone() };
+        let outbox = Relay {
+            parcels: Vec::new(),
+            ..command.clone()
+        };
         let command = Measured::of(Op::Relay(command))?;
-        let room = served.admission.room(split(&outbox.namespace).0, command.bytes()).await?;
+        let room = served
+            .admission
+            .room(split(&outbox.namespace).0, command.bytes())
+            .await?;
         let proposed = {
             let _open = served.relays.gate.read().await;
             shard.take(command, Urgency::AtOnce, room).await?
         };
-        let Reply::Relayed { next, blocked, onward } =
-            proposed.answer().await.map_err(|e| shard.not_done(e))??
+        let Reply::Relayed {
+            next,
+            blocked,
+            onward,
+        } = proposed.answer().await.map_err(|e| shard.not_done(e))??
         else {
-            return Err(CommandError::Internal("unexpected reply type from the state machine".into()));
+            return Err(CommandError::Internal(
+                "unexpected reply type from the state machine".into(),
+            ));
         };
         // Before version 7, a source trims and confirms all that is taken, so that has to have arrived.
         // For a queue, `pending` tells that: the span may include the source's own parcels.
         if let Some(span) = onward.filter(|_| outbox.queue.is_empty()) {
             // Waiting for a blocked outbox would keep the source's other relays from their turns.
-            served.arrived(span, if served.is_blocked(span)? { Duration::ZERO } else { CALL_WAIT }).await?;
+            served
+                .arrived(
+                    span,
+                    if served.is_blocked(span)? {
+                        Duration::ZERO
+                    } else {
+                        CALL_WAIT
+                    },
+                )
+                .await?;
         }
         let mut pending = Vec::new();
         if outbox.cargo().is_passed_on() {
             pending = served.await_onward(&outbox, &numbers).await?;
         }
         if !pending.is_empty() && (onward.is_some() || planted(Bug::OnwardBlocksSource)) {
-            return Err(CommandError::InTransit("an earlier message has not arrived".into()));
+            return Err(CommandError::InTransit(
+                "an earlier message has not arrived".into(),
+            ));
         }
-        let blocked = blocked.map(|refusal| refusal.to_string()).unwrap_or_default();
-        Ok(RelayResponse { next, blocked, pending, ..RelayResponse::default() })
+        let blocked = blocked
+            .map(|refusal| refusal.to_string())
+            .unwrap_or_default();
+        Ok(RelayResponse {
+            next,
+            blocked,
+            pending,
+            ..RelayResponse::default()
+        })
     }
 }

@@ -10,18 +10,28 @@ use super::row::Row;
 use crate::service::Context;
 use crate::service::access::{Denied, Need, Principal, Proof, Subject};
 
-const STOPPED: &str = "stopped: the user who set it was deleted or may no longer publish to its queue";
+const STOPPED: &str =
+    "stopped: the user who set it was deleted or may no longer publish to its queue";
 
 /// Whether the caller may see the message: as its owner, or as a reader of its queue.
 pub(super) fn may_read(context: &Context, row: &Row) -> bool {
-    let may = |permission| context.permit(Need::To(permission, Subject::Queue(&row.queue))).is_ok();
-    let is_owner = context.principal().caller().is_some_and(|caller| caller.user == row.owner);
+    let may = |permission| {
+        context
+            .permit(Need::To(permission, Subject::Queue(&row.queue)))
+            .is_ok()
+    };
+    let is_owner = context
+        .principal()
+        .caller()
+        .is_some_and(|caller| caller.user == row.owner);
     is_owner || may(Permission::Peek) || may(Permission::Consume)
 }
 
 /// A key that holds a schedule shows its message, so a grant for the key is not enough.
 pub(in crate::service) fn permit_key(context: &Context, entry: &KvEntry) -> Result<(), Denied> {
-    let Some(name) = entry.key.strip_prefix(SCHEDULE_PREFIX) else { return Ok(()) };
+    let Some(name) = entry.key.strip_prefix(SCHEDULE_PREFIX) else {
+        return Ok(());
+    };
     match Row::decode(entry.value.clone()) {
         Ok(row) if !may_read(context, &row) => permit(context, Permission::Peek, name, &row),
         _ => Ok(()),
@@ -29,9 +39,18 @@ pub(in crate::service) fn permit_key(context: &Context, entry: &KvEntry) -> Resu
 }
 
 /// Checks a permission on a schedule's queue. The denial names only the schedule: the queue may be hidden.
-pub(super) fn permit(context: &Context, permission: Permission, name: &str, row: &Row) -> Result<(), Denied> {
+pub(super) fn permit(
+    context: &Context,
+    permission: Permission,
+    name: &str,
+    row: &Row,
+) -> Result<(), Denied> {
     let permitted = context.permit(Need::To(permission, Subject::Queue(&row.queue)));
-    permitted.map_err(|denied| Denied { resource: "schedule", name: name.into(), ..denied })
+    permitted.map_err(|denied| Denied {
+        resource: "schedule",
+        name: name.into(),
+        ..denied
+    })
 }
 
 /// On whose behalf a schedule publishes, or why it cannot.
@@ -45,20 +64,30 @@ pub(super) fn publisher(
         (_, Some(owner)) => Principal::user(owner, Proof::Password, 0),
         (_, None) => return Ok(Err(STOPPED.into())),
     };
-    if principal.permit(namespace, Need::To(Permission::Publish, Subject::Queue(&row.queue))).is_err() {
+    if principal
+        .permit(
+            namespace,
+            Need::To(Permission::Publish, Subject::Queue(&row.queue)),
+        )
+        .is_err()
+    {
         return Ok(Err(STOPPED.into()));
     }
     let settings = match read::queue(state, namespace, &row.queue) {
         Ok(queue) => queue.queue,
-        Err(ReadError::Refused(_)) => return Ok(Err(format!("the queue {} does not exist", row.queue))),
+        Err(ReadError::Refused(_)) => {
+            return Ok(Err(format!("the queue {} does not exist", row.queue)));
+        }
         Err(error) => return Err(error),
     };
     let message = Message::decode(row.message.clone()).unwrap_or_default();
-    Ok(if settings.retain.latest_per_key && message.key.is_empty() {
-        Err("its message has no key, but the queue retains the latest message per key".into())
-    } else if message.priority != 0 && !settings.priorities {
-        Err("its message has a priority, but the queue has no priorities".into())
-    } else {
-        Ok(principal)
-    })
+    Ok(
+        if settings.retain.latest_per_key && message.key.is_empty() {
+            Err("its message has no key, but the queue retains the latest message per key".into())
+        } else if message.priority != 0 && !settings.priorities {
+            Err("its message has a priority, but the queue has no priorities".into())
+        } else {
+            Ok(principal)
+        },
+    )
 }

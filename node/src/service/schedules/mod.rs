@@ -86,11 +86,24 @@ impl Service {
         context: &Context,
         schedule: Schedule,
     ) -> Result<Schedule, CommandError> {
-        let Schedule { name, cron, time_zone, queue, message, skip_missed, .. } = schedule;
+        let Schedule {
+            name,
+            cron,
+            time_zone,
+            queue,
+            message,
+            skip_missed,
+            ..
+        } = schedule;
         check_name("name", &name)?;
         if context.namespace().contains('@') {
-            let problem = "schedules belong to the whole namespace, so the request must not name one".into();
-            return Err(Refusal::Invalid { field: "partition", problem }.into());
+            let problem =
+                "schedules belong to the whole namespace, so the request must not name one".into();
+            return Err(Refusal::Invalid {
+                field: "partition",
+                problem,
+            }
+            .into());
         }
         quorate_machine::check_queue_name("queue", &queue)?;
         check_message(&message)?;
@@ -101,30 +114,58 @@ impl Service {
             attempts += 1;
             let (known, version) = self.schedule(context, &name, Some(&queue)).await?;
             let paused = known.as_ref().is_some_and(|known| known.paused);
-            let same = known.filter(|known| !paused && known.cron == cron && known.time_zone == time_zone);
+            let same =
+                known.filter(|known| !paused && known.cron == cron && known.time_zone == time_zone);
             let (next_ms, last_ms) = match same {
                 Some(known) => (known.next_ms, known.last_ms),
-                None => (timetable.after(self.shard(context)?.time.now_ms()).unwrap_or_default(), 0),
+                None => (
+                    timetable
+                        .after(self.shard(context)?.time.now_ms())
+                        .unwrap_or_default(),
+                    0,
+                ),
             };
             if next_ms == 0 {
                 let problem = format!("{cron:?} never matches a future time");
-                return Err(Refusal::Invalid { field: "cron", problem: problem.into() }.into());
+                return Err(Refusal::Invalid {
+                    field: "cron",
+                    problem: problem.into(),
+                }
+                .into());
             }
             let cron = cron.clone();
             let time_zone = time_zone.clone();
             let queue = queue.clone();
             let message = message.clone();
             let shard = self.shard(context)?;
-            let owner =
-                context.principal().caller().filter(|_| has_owners(shard)).map_or(0, |owner| owner.user);
+            let owner = context
+                .principal()
+                .caller()
+                .filter(|_| has_owners(shard))
+                .map_or(0, |owner| owner.user);
             let next_ms = if paused { 0 } else { next_ms };
-            let row = Row { cron, time_zone, queue, message, skip_missed, next_ms, last_ms, owner, paused };
-            match self.write_schedule(context, write(&key, version, Some(&row))).await {
-                Err(CommandError::Refused(Refusal::PreconditionFailed { .. })) if attempts < ATTEMPTS_MAX => {
-                }
+            let row = Row {
+                cron,
+                time_zone,
+                queue,
+                message,
+                skip_missed,
+                next_ms,
+                last_ms,
+                owner,
+                paused,
+            };
+            match self
+                .write_schedule(context, write(&key, version, Some(&row)))
+                .await
+            {
+                Err(CommandError::Refused(Refusal::PreconditionFailed { .. }))
+                    if attempts < ATTEMPTS_MAX => {}
                 done => {
                     done?;
-                    return Ok(self.shown(shard, context, &name, row).map_err(QueryError::from)?);
+                    return Ok(self
+                        .shown(shard, context, &name, row)
+                        .map_err(QueryError::from)?);
                 }
             }
         }
@@ -148,14 +189,22 @@ impl Service {
                 (Some(row), version) if row.paused != paused => (row, version),
                 (known, _) => return Ok(known.is_some()),
             };
-            let next = Timetable::parse(&row.cron, &row.time_zone)?.after(self.shard(context)?.time.now_ms());
-            let row = Row { paused, next_ms: next.filter(|_| !paused).unwrap_or(0), ..row };
+            let next = Timetable::parse(&row.cron, &row.time_zone)?
+                .after(self.shard(context)?.time.now_ms());
+            let row = Row {
+                paused,
+                next_ms: next.filter(|_| !paused).unwrap_or(0),
+                ..row
+            };
             match self
-                .write_schedule(context, write(&format!("{SCHEDULE_PREFIX}{name}"), version, Some(&row)))
+                .write_schedule(
+                    context,
+                    write(&format!("{SCHEDULE_PREFIX}{name}"), version, Some(&row)),
+                )
                 .await
             {
-                Err(CommandError::Refused(Refusal::PreconditionFailed { .. })) if attempts < ATTEMPTS_MAX => {
-                }
+                Err(CommandError::Refused(Refusal::PreconditionFailed { .. }))
+                    if attempts < ATTEMPTS_MAX => {}
                 done => return done.map(|()| true),
             }
         }
@@ -175,9 +224,12 @@ impl Service {
             if known.is_none() {
                 return Ok(());
             }
-            match self.write_schedule(context, write(&key, version, None)).await {
-                Err(CommandError::Refused(Refusal::PreconditionFailed { .. })) if attempts < ATTEMPTS_MAX => {
-                }
+            match self
+                .write_schedule(context, write(&key, version, None))
+                .await
+            {
+                Err(CommandError::Refused(Refusal::PreconditionFailed { .. }))
+                    if attempts < ATTEMPTS_MAX => {}
                 done => return done,
             }
         }
@@ -195,32 +247,76 @@ impl Service {
         Refusal::unless_at_most("after", after.len(), NAME_BYTES_MAX, "bytes")?;
         let after = format!("{SCHEDULE_PREFIX}{after}");
         let is_visible = |entry: &KvEntry| {
-            Row::decode(entry.value.clone()).is_ok_and(|row| context.permit(Need::Any(&row.queue)).is_ok())
+            Row::decode(entry.value.clone())
+                .is_ok_and(|row| context.permit(Need::Any(&row.queue)).is_ok())
         };
         let page = (SCHEDULE_PREFIX, after.as_str(), PAGE_MAX);
-        let ((found, more), _) = self.visible_keys(context, [Need::Something], page, is_visible).await?;
+        let ((found, more), _) = self
+            .visible_keys(context, [Need::Something], page, is_visible)
+            .await?;
         let shard = self.shard(context)?;
         let shown = found.into_iter().map(|KvEntry { key, value, .. }| {
             let row = Row::decode(value).unwrap_or_default(); // it was decoded above
             let may_read = access::may_read(context, &row);
             let shown = self.shown(shard, context, &key[SCHEDULE_PREFIX.len()..], row)?;
-            Ok(if may_read { shown } else { Schedule { message: Bytes::new(), ..shown } })
+            Ok(if may_read {
+                shown
+            } else {
+                Schedule {
+                    message: Bytes::new(),
+                    ..shown
+                }
+            })
         });
         Ok((shown.collect::<Result<_, ReadError>>()?, more))
     }
 
     /// A stored schedule with the reason why it cannot publish, if there is one.
-    fn shown(&self, shard: &Shard, context: &Context, name: &str, row: Row) -> Result<Schedule, ReadError> {
+    fn shown(
+        &self,
+        shard: &Shard,
+        context: &Context,
+        name: &str,
+        row: Row,
+    ) -> Result<Schedule, ReadError> {
         let problem = access::publisher(&shard.state().read(), context.namespace(), &row)?.err();
         let failure = context.served().ok().and_then(|served| {
-            served.schedules.failures.lock().get(&(context.namespace().into(), name.into())).cloned()
+            served
+                .schedules
+                .failures
+                .lock()
+                .get(&(context.namespace().into(), name.into()))
+                .cloned()
         });
-        let failure = failure.filter(|(due_ms, _)| *due_ms == row.next_ms).map(|(_, why)| why);
+        let failure = failure
+            .filter(|(due_ms, _)| *due_ms == row.next_ms)
+            .map(|(_, why)| why);
         let paused = row.paused.then(|| "it is paused".to_owned());
         let name = name.to_owned();
         let problem = problem.or(failure).or(paused).unwrap_or_default();
-        let Row { cron, time_zone, queue, message, skip_missed, next_ms, last_ms, paused, .. } = row;
-        Ok(Schedule { name, cron, time_zone, queue, message, skip_missed, next_ms, last_ms, problem, paused })
+        let Row {
+            cron,
+            time_zone,
+            queue,
+            message,
+            skip_missed,
+            next_ms,
+            last_ms,
+            paused,
+            ..
+        } = row;
+        Ok(Schedule {
+            name,
+            cron,
+            time_zone,
+            queue,
+            message,
+            skip_missed,
+            next_ms,
+            last_ms,
+            problem,
+            paused,
+        })
     }
 
     /// A schedule and its version, for whoever may publish to its queue, and to the one that it is to have.
@@ -232,18 +328,32 @@ impl Service {
     ) -> Result<(Option<Row>, u64), CommandError> {
         let keys = [format!("{SCHEDULE_PREFIX}{name}")];
         let look = |state: &StateReader<'_>| read::kv(state, context.namespace(), &keys);
-        let needed =
-            queue.map_or(Need::Something, |queue| Need::To(Permission::Publish, Subject::Queue(queue)));
+        let needed = queue.map_or(Need::Something, |queue| {
+            Need::To(Permission::Publish, Subject::Queue(queue))
+        });
         let (mut found, _) = self.query(context, [needed], look).await?;
-        let Some(KvEntry { key, version, value, .. }) = found.pop() else { return Ok((None, 0)) };
+        let Some(KvEntry {
+            key,
+            version,
+            value,
+            ..
+        }) = found.pop()
+        else {
+            return Ok((None, 0));
+        };
         let row = Row::decode(value).map_err(|e| CommandError::Internal(format!("{key}: {e}")))?;
         access::permit(context, Permission::Publish, name, &row)?;
         Ok((Some(row), version))
     }
 
     /// Refused if the schedule is another by now.
-    async fn write_schedule(&self, context: &Context, change: Transaction) -> Result<(), CommandError> {
-        self.commit(&context.vouched(has_owners(self.shard(context)?)), change).await?;
+    async fn write_schedule(
+        &self,
+        context: &Context,
+        change: Transaction,
+    ) -> Result<(), CommandError> {
+        self.commit(&context.vouched(has_owners(self.shard(context)?)), change)
+            .await?;
         context.served()?.schedules.changed.notify_one();
         Ok(())
     }

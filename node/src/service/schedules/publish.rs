@@ -52,7 +52,9 @@ pub(in crate::service) async fn keep(service: Service, served: Arc<Served>) {
         }
         set_late(round.as_ref().map_or(0, |round| round.failed));
         let next_ms = match round {
-            Ok(Round { due: 0, next_ms, .. }) => next_ms,
+            Ok(Round {
+                due: 0, next_ms, ..
+            }) => next_ms,
             Ok(Round { failed: 0, .. }) => continue,
             Ok(_) => {
                 tokio::time::sleep(PAUSE).await;
@@ -80,9 +82,13 @@ impl Service {
     /// # Errors
     /// The state cannot be read.
     pub async fn run_schedules(&self, shard: ShardId) -> Result<Option<u64>, ReadError> {
-        let Some(served) = self.served(shard) else { return Ok(None) };
+        let Some(served) = self.served(shard) else {
+            return Ok(None);
+        };
         match all(self, &served).await? {
-            Round { due: 0, next_ms, .. } => Ok(next_ms),
+            Round {
+                due: 0, next_ms, ..
+            } => Ok(next_ms),
             _ => Ok(all(self, &served).await?.next_ms),
         }
     }
@@ -90,7 +96,9 @@ impl Service {
 
 /// Returns at this time by the shard's clock; never, if there is none.
 async fn passed(shard: &Shard, at_ms: Option<u64>) {
-    let Some(at_ms) = at_ms else { return std::future::pending().await };
+    let Some(at_ms) = at_ms else {
+        return std::future::pending().await;
+    };
     loop {
         match at_ms.saturating_sub(shard.time.now_ms()) {
             0 => return,
@@ -137,10 +145,21 @@ async fn all_of(
     let shard = &served.shard;
     let mut after = String::new();
     loop {
-        let (page, more) =
-            read::kv_keys(&shard.state().read(), namespace, SCHEDULE_PREFIX, &after, PAGE_MAX)?;
+        let (page, more) = read::kv_keys(
+            &shard.state().read(),
+            namespace,
+            SCHEDULE_PREFIX,
+            &after,
+            PAGE_MAX,
+        )?;
         let last = page.last().map(|entry| entry.key.clone());
-        for KvEntry { key, version, value, .. } in page {
+        for KvEntry {
+            key,
+            version,
+            value,
+            ..
+        } in page
+        {
             let Ok(row) = Row::decode(value) else {
                 tracing::error!(namespace, key, "failed to decode a schedule");
                 continue;
@@ -148,10 +167,19 @@ async fn all_of(
             match row.next_ms {
                 0 => {}
                 at if at <= shard.time.now_ms() => {
-                    let name = key.strip_prefix(SCHEDULE_PREFIX).unwrap_or_default().to_owned();
-                    let due = Due { namespace: namespace.to_owned(), name, version, row };
+                    let name = key
+                        .strip_prefix(SCHEDULE_PREFIX)
+                        .unwrap_or_default()
+                        .to_owned();
+                    let due = Due {
+                        namespace: namespace.to_owned(),
+                        name,
+                        version,
+                        row,
+                    };
                     round.due += 1;
-                    round.failed += usize::from(!publish(service, served, due, &mut round.failures).await);
+                    round.failed +=
+                        usize::from(!publish(service, served, due, &mut round.failures).await);
                 }
                 at => round.next_ms = Some(round.next_ms.map_or(at, |next| next.min(at))),
             }
@@ -164,17 +192,37 @@ async fn all_of(
 }
 
 /// Publishes the message of a schedule and writes its next time. False if it is to be tried again.
-async fn publish(service: &Service, served: &Arc<Served>, due: Due, failures: &mut Failures) -> bool {
+async fn publish(
+    service: &Service,
+    served: &Arc<Served>,
+    due: Due,
+    failures: &mut Failures,
+) -> bool {
     let shard = &served.shard;
-    let Due { namespace, name, version, row } = due;
+    let Due {
+        namespace,
+        name,
+        version,
+        row,
+    } = due;
     let now_ms = shard.time.now_ms();
     // It was read when the schedule was put. A version with other rules may not know its time zone.
     let timetable = Timetable::parse(&row.cron, &row.time_zone).ok();
     let due_ms = occurrence(timetable.as_ref(), &row, now_ms);
-    let next_ms = timetable.and_then(|timetable| timetable.after(now_ms)).unwrap_or_default();
+    let next_ms = timetable
+        .and_then(|timetable| timetable.after(now_ms))
+        .unwrap_or_default();
     let last_ms = due_ms.unwrap_or(row.last_ms);
     let key = format!("{SCHEDULE_PREFIX}{name}");
-    let mut change = write(&key, version, Some(&Row { next_ms, last_ms, ..row.clone() }));
+    let mut change = write(
+        &key,
+        version,
+        Some(&Row {
+            next_ms,
+            last_ms,
+            ..row.clone()
+        }),
+    );
     if planted(Bug::ScheduleUnguarded) {
         change.require.clear();
     }
@@ -193,14 +241,18 @@ async fn publish(service: &Service, served: &Arc<Served>, due: Due, failures: &m
         Err(why) => why,
         Ok(_) if service.is_stopping() => return false,
         Ok(publisher) => {
-            let context = Context::new(publisher, namespace.clone(), Some(served.clone())).vouched(false);
+            let context =
+                Context::new(publisher, namespace.clone(), Some(served.clone())).vouched(false);
             match service.commit(&context, change).await {
                 Ok(_) => {
                     due_ms.inspect(|_| service.0.meters.scheduled());
                     return !buggify("node/publish/look_again");
                 }
                 // Somebody changed the schedule, or it was published and the answer was lost.
-                Err(CommandError::Refused(Refusal::PreconditionFailed { .. }) | CommandError::Unknown) => {
+                Err(
+                    CommandError::Refused(Refusal::PreconditionFailed { .. })
+                    | CommandError::Unknown,
+                ) => {
                     return false;
                 }
                 Err(error) => error.describe().message,
@@ -209,7 +261,13 @@ async fn publish(service: &Service, served: &Arc<Served>, due: Due, failures: &m
     };
     let key = (namespace, name);
     if failures.len() < FAILURES_MAX {
-        if served.schedules.failures.lock().get(&key).is_none_or(|(due_ms, _)| *due_ms != row.next_ms) {
+        if served
+            .schedules
+            .failures
+            .lock()
+            .get(&key)
+            .is_none_or(|(due_ms, _)| *due_ms != row.next_ms)
+        {
             tracing::warn!(
                 namespace = key.0,
                 schedule = key.1,
@@ -227,15 +285,22 @@ fn occurrence(timetable: Option<&Timetable>, row: &Row, now_ms: u64) -> Option<u
         return Some(row.next_ms);
     }
     let first = timetable?.after(now_ms - MISSED_AFTER_MS);
-    std::iter::successors(first, |at| timetable?.after(*at)).take_while(|at| *at <= now_ms).last()
+    std::iter::successors(first, |at| timetable?.after(*at))
+        .take_while(|at| *at <= now_ms)
+        .last()
 }
 
 /// The message says where it comes from.
 fn with_headers(message: &Bytes, name: &str, due_ms: u64) -> Bytes {
     let mut message = Message::decode(message.clone()).unwrap_or_default(); // it was looked at before
-    let header = |name: &str, value: String| Header { name: name.into(), value: value.into() };
+    let header = |name: &str, value: String| Header {
+        name: name.into(),
+        value: value.into(),
+    };
     let [by, due] = SCHEDULE_HEADERS;
-    message.headers.extend([header(by, name.into()), header(due, due_ms.to_string())]);
+    message
+        .headers
+        .extend([header(by, name.into()), header(due, due_ms.to_string())]);
     message.encode_to_vec().into()
 }
 
@@ -247,11 +312,24 @@ mod tests {
     fn schedule_set_to_skip_missed_runs_still_fires_up_to_a_minute_late() {
         const HOUR_MS: u64 = 3_600_000;
         let hourly = Timetable::parse("0 * * * *", "").expect("a timetable");
-        let row = Row { skip_missed: true, next_ms: 8 * HOUR_MS, ..Row::default() };
+        let row = Row {
+            skip_missed: true,
+            next_ms: 8 * HOUR_MS,
+            ..Row::default()
+        };
         let at = |row: &Row, now_ms| occurrence(Some(&hourly), row, now_ms);
         assert_eq!(at(&row, 8 * HOUR_MS + 60_000), Some(8 * HOUR_MS));
         assert_eq!(at(&row, 10 * HOUR_MS + 5_000), Some(10 * HOUR_MS));
         assert_eq!(at(&row, 10 * HOUR_MS + 61_000), None);
-        assert_eq!(at(&Row { skip_missed: false, ..row }, 10 * HOUR_MS + 61_000), Some(8 * HOUR_MS));
+        assert_eq!(
+            at(
+                &Row {
+                    skip_missed: false,
+                    ..row
+                },
+                10 * HOUR_MS + 61_000
+            ),
+            Some(8 * HOUR_MS)
+        );
     }
 }

@@ -38,12 +38,24 @@ pub(super) struct Row {
 
 /// Writes or deletes the schedule's key, if it is as it was.
 pub(super) fn write(key: &str, version: u64, row: Option<&Row>) -> Transaction {
-    let value: Bytes = row.map(|row| row.encode_to_vec().into()).unwrap_or_default();
-    let condition = Condition::Version(RequireVersion { key: key.into(), version });
+    let value: Bytes = row
+        .map(|row| row.encode_to_vec().into())
+        .unwrap_or_default();
+    let condition = Condition::Version(RequireVersion {
+        key: key.into(),
+        version,
+    });
     Transaction {
         bytes: key.len() + value.len(),
-        require: vec![Require { condition: Some(condition) }],
-        put: vec![Put { key: key.into(), value, delete: row.is_none(), ..Put::default() }],
+        require: vec![Require {
+            condition: Some(condition),
+        }],
+        put: vec![Put {
+            key: key.into(),
+            value,
+            delete: row.is_none(),
+            ..Put::default()
+        }],
         ..Transaction::default()
     }
 }
@@ -52,10 +64,15 @@ pub(super) fn write(key: &str, version: u64, row: Option<&Row>) -> Transaction {
 pub(super) fn check_message(message: &Bytes) -> Result<(), Refusal> {
     Refusal::unless_at_most("message", message.len(), MESSAGE_BYTES_MAX, "bytes")?;
     quorate_machine::admit(message, || u64::MAX)?;
-    let invalid = |problem: &str| Refusal::Invalid { field: "message", problem: problem.into() };
+    let invalid = |problem: &str| Refusal::Invalid {
+        field: "message",
+        problem: problem.into(),
+    };
     let message = Message::decode(message.clone()).map_err(|_| invalid("cannot be decoded"))?;
     if !message.id.is_empty() || message.deliver_at_ms != 0 {
-        return Err(invalid("must not have an id or a delivery time, because it is published repeatedly"));
+        return Err(invalid(
+            "must not have an id or a delivery time, because it is published repeatedly",
+        ));
     }
     Ok(())
 }

@@ -22,16 +22,24 @@ pub(super) struct Timetable {
 impl Timetable {
     /// Refused if there is no such time zone, or the expression cannot be read.
     pub(super) fn parse(cron: &str, zone: &str) -> Result<Self, Refusal> {
-        let invalid = |field, problem: String| Refusal::Invalid { field, problem: problem.into() };
+        let invalid = |field, problem: String| Refusal::Invalid {
+            field,
+            problem: problem.into(),
+        };
         Refusal::unless_at_most("cron", cron.len(), CRON_BYTES_MAX, "bytes")?;
         let parser = CronParser::builder()
             .seconds(Seconds::Optional)
             .fixed_time_rule(FixedTimeRule::NoWildcard)
             .build();
-        let cron = parser.parse(cron).map_err(|e| invalid("cron", format!("{cron:?}: {e}")))?;
+        let cron = parser
+            .parse(cron)
+            .map_err(|e| invalid("cron", format!("{cron:?}: {e}")))?;
         let zone = if zone.is_empty() { "UTC" } else { zone };
         let zone = TimeZone::get(zone).map_err(|_| {
-            invalid("time_zone", format!("unknown time zone {zone:?}; use a name like Europe/Berlin"))
+            invalid(
+                "time_zone",
+                format!("unknown time zone {zone:?}; use a name like Europe/Berlin"),
+            )
         })?;
         Ok(Self { cron, zone })
     }

@@ -58,28 +58,45 @@ pub(super) struct Absent {
 }
 
 impl Known {
-    fn new(generation: u64, session_timeout: Duration, news: Option<mpsc::Sender<Notification>>) -> Self {
+    fn new(
+        generation: u64,
+        session_timeout: Duration,
+        news: Option<mpsc::Sender<Notification>>,
+    ) -> Self {
         let lost_at = news.is_none().then(Instant::now);
         let was_here = news.is_some();
-        Self { generation, session_timeout, news, lost_at, is_muted: false, was_here }
+        Self {
+            generation,
+            session_timeout,
+            news,
+            lost_at,
+            is_muted: false,
+            was_here,
+        }
     }
 }
 
 impl Known {
     fn absent(&self, consumer: u64) -> Absent {
-        Absent { consumer, generation: self.generation, was_here: self.was_here }
+        Absent {
+            consumer,
+            generation: self.generation,
+            was_here: self.was_here,
+        }
     }
 }
 
 impl Hub {
     /// Somebody waits for a key of the KV to change; `None` if too many do.
     pub fn watch(&self, owner: &str, key: &str) -> Option<Watch> {
-        self.watches.add(owner, quorate_machine::effect::key_hash(key))
+        self.watches
+            .add(owner, quorate_machine::effect::key_hash(key))
     }
 
     /// The same for the status of a message with this id.
     pub fn watch_status(&self, owner: &str, id: &str) -> Option<Watch> {
-        self.watches.add(owner, quorate_machine::effect::id_hash(id))
+        self.watches
+            .add(owner, quorate_machine::effect::id_hash(id))
     }
 
     /// The same for the queue with this id.
@@ -100,7 +117,10 @@ impl Hub {
         let mut consumers = self.consumers.lock();
         let is_open = |known: &Known| (known.generation, known.is_muted) <= (generation, false);
         if consumers.get(&consumer).is_none_or(is_open) {
-            consumers.insert(consumer, Known::new(generation, session_timeout, Some(news)));
+            consumers.insert(
+                consumer,
+                Known::new(generation, session_timeout, Some(news)),
+            );
         }
         receiver
     }
@@ -109,7 +129,10 @@ impl Hub {
     /// stays.
     pub(super) fn expect(&self, consumer: u64, generation: u64, session_timeout_ms: u64) {
         let mut consumers = self.consumers.lock();
-        if consumers.get(&consumer).is_none_or(|known| known.generation < generation) {
+        if consumers
+            .get(&consumer)
+            .is_none_or(|known| known.generation < generation)
+        {
             let session_timeout = Duration::from_millis(session_timeout_ms);
             consumers.insert(consumer, Known::new(generation, session_timeout, None));
         }
@@ -117,7 +140,12 @@ impl Hub {
 
     /// The consumer's stream ended without ending the session.
     pub fn lost(&self, consumer: u64, generation: u64) {
-        if let Some(known) = self.consumers.lock().get_mut(&consumer).filter(|k| k.generation == generation) {
+        if let Some(known) = self
+            .consumers
+            .lock()
+            .get_mut(&consumer)
+            .filter(|k| k.generation == generation)
+        {
             known.news = None;
             known.lost_at = Some(Instant::now());
         }
@@ -125,12 +153,18 @@ impl Hub {
 
     /// Whether no later stream took the session over.
     pub fn is_current(&self, consumer: u64, generation: u64) -> bool {
-        self.consumers.lock().get(&consumer).is_some_and(|k| k.generation == generation)
+        self.consumers
+            .lock()
+            .get(&consumer)
+            .is_some_and(|k| k.generation == generation)
     }
 
     /// Whether the consumer has had a stream to this leader.
     pub fn was_here(&self, consumer: u64) -> bool {
-        self.consumers.lock().get(&consumer).is_some_and(|known| known.was_here)
+        self.consumers
+            .lock()
+            .get(&consumer)
+            .is_some_and(|known| known.was_here)
     }
 
     /// Sees every change of the outboxes to other partitions from now on.
@@ -142,7 +176,11 @@ impl Hub {
     /// not hear of, they find in the state when they lead.
     pub(super) fn tell(&self, effect: Effect, leading: bool) {
         let (consumer, news) = match effect {
-            Effect::Attached { consumer, generation, session_timeout_ms } => {
+            Effect::Attached {
+                consumer,
+                generation,
+                session_timeout_ms,
+            } => {
                 if leading {
                     self.expect(consumer, generation, session_timeout_ms);
                 }
@@ -157,9 +195,14 @@ impl Hub {
             Effect::InTransit => return self.transit.send_replace(()),
         };
         let mut consumers = self.consumers.lock();
-        let Some(known) = consumers.get_mut(&consumer) else { return };
+        let Some(known) = consumers.get_mut(&consumer) else {
+            return;
+        };
         let full = buggify("node/hub/channel_full");
-        let told = known.news.as_ref().is_none_or(|stream| !full && stream.try_send(news).is_ok());
+        let told = known
+            .news
+            .as_ref()
+            .is_none_or(|stream| !full && stream.try_send(news).is_ok());
         if news == Notification::Ended {
             consumers.remove(&consumer);
         } else if !told {
@@ -172,17 +215,23 @@ impl Hub {
     pub(super) fn overdue(&self, now: Instant) -> Vec<Absent> {
         let consumers = self.consumers.lock();
         let is_over = |known: &Known| {
-            known.lost_at.is_some_and(|at| now.saturating_duration_since(at) >= known.session_timeout)
+            known
+                .lost_at
+                .is_some_and(|at| now.saturating_duration_since(at) >= known.session_timeout)
         };
         let overdue = consumers.iter().filter(|(_, known)| is_over(known));
-        overdue.map(|(consumer, known)| known.absent(*consumer)).collect()
+        overdue
+            .map(|(consumer, known)| known.absent(*consumer))
+            .collect()
     }
 
     /// The sessions that have had no stream for so long, each once: they are to be handed nothing.
     pub(super) fn mute(&self, now: Instant, after: Duration) -> Vec<Absent> {
         let mut muted = Vec::new();
         for (consumer, known) in self.consumers.lock().iter_mut() {
-            let is_lost = known.lost_at.is_some_and(|at| now.saturating_duration_since(at) >= after);
+            let is_lost = known
+                .lost_at
+                .is_some_and(|at| now.saturating_duration_since(at) >= after);
             if is_lost && !std::mem::replace(&mut known.is_muted, is_lost) {
                 muted.push(known.absent(*consumer));
             }
@@ -192,7 +241,10 @@ impl Hub {
 
     pub(super) fn forget(&self, consumer: u64, generation: u64) {
         let mut consumers = self.consumers.lock();
-        if consumers.get(&consumer).is_some_and(|k| k.generation == generation && k.news.is_none()) {
+        if consumers
+            .get(&consumer)
+            .is_some_and(|k| k.generation == generation && k.news.is_none())
+        {
             consumers.remove(&consumer);
         }
     }

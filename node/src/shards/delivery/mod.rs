@@ -47,7 +47,15 @@ pub struct Parts {
 
 /// Starts the shell's tasks; they end when `stop` is cancelled.
 pub fn start(parts: Parts) -> Vec<JoinHandle<()>> {
-    let Parts { replica, proposer, time, hub, applied, interceptor, stop } = parts;
+    let Parts {
+        replica,
+        proposer,
+        time,
+        hub,
+        applied,
+        interceptor,
+        stop,
+    } = parts;
     let (due, next_deadline) = watch::channel(None);
     let until_stopped = |task: futures::future::BoxFuture<'static, ()>| {
         let stop = stop.clone();
@@ -60,8 +68,19 @@ pub fn start(parts: Parts) -> Vec<JoinHandle<()>> {
         })
     };
     vec![
-        until_stopped(Box::pin(dispatch(hub.clone(), applied, replica.clone(), due, interceptor))),
-        until_stopped(Box::pin(ticker::run(replica.clone(), proposer.clone(), time.clone(), next_deadline))),
+        until_stopped(Box::pin(dispatch(
+            hub.clone(),
+            applied,
+            replica.clone(),
+            due,
+            interceptor,
+        ))),
+        until_stopped(Box::pin(ticker::run(
+            replica.clone(),
+            proposer.clone(),
+            time.clone(),
+            next_deadline,
+        ))),
         until_stopped(Box::pin(async move { time.follow().await })),
         until_stopped(Box::pin(sessions::run(replica, proposer, hub))),
     ]
@@ -91,7 +110,10 @@ async fn dispatch(
         if let Some(interceptor) = interceptor.as_ref().filter(|_| leading) {
             interceptor.effects(replica.state(), &entry.effects);
         }
-        entry.queues.into_iter().for_each(|queue| hub.queue_watches.tell(queue));
+        entry
+            .queues
+            .into_iter()
+            .for_each(|queue| hub.queue_watches.tell(queue));
         for effect in entry.effects {
             hub.tell(effect, leading);
         }

@@ -30,7 +30,9 @@ const BARRIER_TIMEOUT: Duration = Duration::from_secs(5);
 pub async fn run(replica: Replica, proposer: Proposer, hub: Arc<Hub>) {
     let mut leadership = replica.leadership();
     loop {
-        let Ok(term) = leadership.wait_for(|l| l.mine).await.map(|l| l.term) else { return };
+        let Ok(term) = leadership.wait_for(|l| l.mine).await.map(|l| l.term) else {
+            return;
+        };
         // Every session of former leaders is in the state only after the barrier.
         if replica.read_barrier(BARRIER_TIMEOUT).await.is_err() {
             tokio::time::sleep(LOOK_INTERVAL).await;
@@ -44,19 +46,46 @@ pub async fn run(replica: Replica, proposer: Proposer, hub: Arc<Hub>) {
         while leads_in(&leadership, term) {
             // Whoever attaches a session again says anew how much it takes. If this fails, it ends later.
             let absent = hub.mute(Instant::now(), MUTE_AFTER).into_iter();
-            let muted = absent.filter(|one| one_shot(&replica, one.consumer).is_none()).map(|one| {
-                let away = if one.was_here { Away::Lost } else { Away::Unheard }.into();
-                let Absent { consumer, generation, .. } = one;
-                proposer.propose(Op::Credit(Credit { consumer, generation, credit: 0, away }))
-            });
+            let muted = absent
+                .filter(|one| one_shot(&replica, one.consumer).is_none())
+                .map(|one| {
+                    let away = if one.was_here {
+                        Away::Lost
+                    } else {
+                        Away::Unheard
+                    }
+                    .into();
+                    let Absent {
+                        consumer,
+                        generation,
+                        ..
+                    } = one;
+                    proposer.propose(Op::Credit(Credit {
+                        consumer,
+                        generation,
+                        credit: 0,
+                        away,
+                    }))
+                });
             drop(join_all(muted).await);
-            for Absent { consumer, generation, was_here } in hub.overdue(Instant::now()) {
+            for Absent {
+                consumer,
+                generation,
+                was_here,
+            } in hub.overdue(Instant::now())
+            {
                 let died = match one_shot(&replica, consumer) {
                     Some(session) if is_working(&session) => continue,
                     Some(_) => false,
                     None => was_here,
                 };
-                let end = || Op::Detach(Detach { consumer, generation, died });
+                let end = || {
+                    Op::Detach(Detach {
+                        consumer,
+                        generation,
+                        died,
+                    })
+                };
                 if buggify("node/sessions/end_twice") {
                     let _ = proposer.propose(end()).await;
                 }
@@ -68,7 +97,12 @@ pub async fn run(replica: Replica, proposer: Proposer, hub: Arc<Hub>) {
                 }
             }
             let soon = buggify("node/sessions/look_early");
-            tokio::time::sleep(if soon { Duration::from_millis(1) } else { LOOK_INTERVAL }).await;
+            tokio::time::sleep(if soon {
+                Duration::from_millis(1)
+            } else {
+                LOOK_INTERVAL
+            })
+            .await;
         }
         if !leadership.borrow().mine {
             hub.clear();
@@ -77,7 +111,10 @@ pub async fn run(replica: Replica, proposer: Proposer, hub: Arc<Hub>) {
 }
 
 fn one_shot(replica: &Replica, consumer: u64) -> Option<ConsumerInfo> {
-    read::consumer(&replica.state().read(), consumer).ok().flatten().filter(is_one_shot)
+    read::consumer(&replica.state().read(), consumer)
+        .ok()
+        .flatten()
+        .filter(is_one_shot)
 }
 
 fn leads_in(leadership: &watch::Receiver<Leadership>, term: u64) -> bool {
@@ -92,6 +129,10 @@ fn adopt(hub: &Hub, replica: &Replica) {
         Err(e) => return tracing::error!("failed to read consumer sessions: {e}"),
     };
     for session in stored {
-        hub.expect(session.consumer, session.generation, session.session_timeout_ms);
+        hub.expect(
+            session.consumer,
+            session.generation,
+            session.session_timeout_ms,
+        );
     }
 }

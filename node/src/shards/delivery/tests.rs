@@ -12,7 +12,11 @@ use super::{Hub, Notification};
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 fn attached(consumer: u64, generation: u64) -> Effect {
-    Effect::Attached { consumer, generation, session_timeout_ms: TIMEOUT.as_millis() as u64 }
+    Effect::Attached {
+        consumer,
+        generation,
+        session_timeout_ms: TIMEOUT.as_millis() as u64,
+    }
 }
 
 fn lease() -> Lease {
@@ -29,7 +33,10 @@ fn lease() -> Lease {
 }
 
 fn known(absent: Vec<Absent>) -> Vec<(u64, u64)> {
-    absent.into_iter().map(|one| (one.consumer, one.generation)).collect()
+    absent
+        .into_iter()
+        .map(|one| (one.consumer, one.generation))
+        .collect()
 }
 
 fn overdue_after(hub: &Hub, waited: Duration) -> Vec<(u64, u64)> {
@@ -52,7 +59,13 @@ fn consumer_stream_opened_before_its_session_is_registered_stays_open() {
     let hub = Hub::default();
     let mut stream = hub.open(1, 1, TIMEOUT);
     hub.tell(attached(1, 1), true);
-    hub.tell(Effect::Assigned { consumer: 1, lease: lease() }, true);
+    hub.tell(
+        Effect::Assigned {
+            consumer: 1,
+            lease: lease(),
+        },
+        true,
+    );
     assert_eq!(stream.try_recv(), Ok(Notification::Assigned(lease())));
     assert_eq!(overdue_after(&hub, TIMEOUT), []);
 }
@@ -92,10 +105,17 @@ fn deliveries_to_a_disconnected_consumer_pause_until_it_reconnects() {
     assert_eq!(known(hub.mute(later, soon)), []);
     drop(stream);
     hub.lost(1, 1);
-    assert_eq!(known(hub.mute(Instant::now(), soon)), [], "it may come back");
+    assert_eq!(
+        known(hub.mute(Instant::now(), soon)),
+        [],
+        "it may come back"
+    );
     assert_eq!(known(hub.mute(later, soon)), [(1, 1)]);
     assert_eq!(known(hub.mute(later, soon)), [], "once");
-    assert_eq!(hub.open(1, 1, TIMEOUT).try_recv(), Err(TryRecvError::Disconnected));
+    assert_eq!(
+        hub.open(1, 1, TIMEOUT).try_recv(),
+        Err(TryRecvError::Disconnected)
+    );
     assert_eq!(hub.open(1, 2, TIMEOUT).try_recv(), Err(TryRecvError::Empty));
     assert_eq!(known(hub.mute(later, soon)), []);
 }

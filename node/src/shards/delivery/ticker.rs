@@ -37,7 +37,8 @@ pub async fn run(
         let due = *next_deadline.borrow_and_update();
         let at_the_latest = time.last_stamp_ms().saturating_add(STAMP_AGE_MS_MAX);
         let tick_at = due.map_or(at_the_latest, |due| due.min(at_the_latest));
-        let wait = Duration::from_millis(tick_at.saturating_sub(time.now_ms())).min(TICK_INTERVAL_MAX);
+        let wait =
+            Duration::from_millis(tick_at.saturating_sub(time.now_ms())).min(TICK_INTERVAL_MAX);
         if wait.is_zero() || due.is_some() && buggify("node/ticker/early") {
             if buggify("node/ticker/twice") {
                 let _ = proposer.propose(Op::Tick(Tick {})).await;

@@ -19,7 +19,10 @@ pub struct Watches {
 
 impl Default for Watches {
     fn default() -> Self {
-        Self { by_key: Mutex::default(), budget: Budget::new(WATCHES_MAX) }
+        Self {
+            by_key: Mutex::default(),
+            budget: Budget::new(WATCHES_MAX),
+        }
     }
 }
 
@@ -30,7 +33,12 @@ impl Watches {
         let mut waiting = self.by_key.lock();
         let (changed, watches) = waiting.entry(key).or_default();
         *watches += 1;
-        Some(Watch { changed: Arc::clone(changed), key, all: Arc::clone(self), _permit: permit })
+        Some(Watch {
+            changed: Arc::clone(changed),
+            key,
+            all: Arc::clone(self),
+            _permit: permit,
+        })
     }
 
     /// A key has changed.

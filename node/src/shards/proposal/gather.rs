@@ -28,13 +28,20 @@ pub struct Hold {
 impl Hold {
     /// So many bytes are held.
     pub fn new(permit: quorate_budget::Permit, bytes: usize) -> Self {
-        Self { _permit: permit, _besides: None, _held: Holding::new(Component::Admitted, bytes) }
+        Self {
+            _permit: permit,
+            _besides: None,
+            _held: Holding::new(Component::Admitted, bytes),
+        }
     }
 
     /// They are held against another bound besides.
     #[must_use]
     pub fn with(self, besides: Option<OwnedSemaphorePermit>) -> Self {
-        Self { _besides: besides, ..self }
+        Self {
+            _besides: besides,
+            ..self
+        }
     }
 }
 
@@ -74,7 +81,11 @@ pub(super) struct Gathering {
 
 impl Gathering {
     pub(super) fn new(limits: Limits, waiting: mpsc::Receiver<Waiting>) -> Self {
-        Self { limits, waiting, held: None }
+        Self {
+            limits,
+            waiting,
+            held: None,
+        }
     }
 
     /// Waits for a command, then takes what else is there, up to a full entry.
@@ -95,8 +106,8 @@ impl Gathering {
                 first
             }
         };
-        let mut alone_until =
-            (first.urgency == Urgency::WithNext).then(|| tokio::time::Instant::now() + COMPANY_WAIT);
+        let mut alone_until = (first.urgency == Urgency::WithNext)
+            .then(|| tokio::time::Instant::now() + COMPANY_WAIT);
         let mut bytes = ENTRY_HEAD_BYTES_MAX + size_of(&first.command);
         let mut rows = first.command.weight();
         let mut commands = vec![first.command];
@@ -106,7 +117,9 @@ impl Gathering {
             if buggify("node/gather/close_entry") {
                 break;
             }
-            let Some(next) = self.another(&mut alone_until).await else { break };
+            let Some(next) = self.another(&mut alone_until).await else {
+                break;
+            };
             if !next.is_awaited() {
                 continue;
             }
@@ -129,7 +142,9 @@ impl Gathering {
             (Ok(next), _) => next,
             (Err(_), None) => return None,
             (Err(_), Some(until)) => {
-                let next = tokio::time::timeout_at(until, self.waiting.recv()).await.ok()??;
+                let next = tokio::time::timeout_at(until, self.waiting.recv())
+                    .await
+                    .ok()??;
                 tokio::task::yield_now().await; // as above
                 next
             }
@@ -143,7 +158,11 @@ impl Gathering {
 
 /// What a command takes in an entry, in bytes.
 fn size_of(command: &Measured) -> usize {
-    if planted(Bug::EntryCapIgnored) { 128 } else { command.bytes() }
+    if planted(Bug::EntryCapIgnored) {
+        128
+    } else {
+        command.bytes()
+    }
 }
 
 impl Waiting {
@@ -166,18 +185,41 @@ mod tests {
     fn waiting(bytes: usize) -> (Waiting, oneshot::Receiver<Answer>) {
         let op = match bytes {
             0 => Op::Tick(Tick {}),
-            _ => Op::Publish(Publish { messages: vec![7; bytes].into(), ..Publish::default() }),
+            _ => Op::Publish(Publish {
+                messages: vec![7; bytes].into(),
+                ..Publish::default()
+            }),
         };
         let (answer, asking) = oneshot::channel();
         let command = Measured::of(op).expect("it is short");
         let held = Holding::new(Component::Waiting, bytes);
         let urgency = Urgency::AtOnce;
-        (Waiting { command, urgency, asker: Asker { answer, _permit: None }, _held: held }, asking)
+        (
+            Waiting {
+                command,
+                urgency,
+                asker: Asker {
+                    answer,
+                    _permit: None,
+                },
+                _held: held,
+            },
+            asking,
+        )
     }
 
     fn gathering() -> (mpsc::Sender<Waiting>, Gathering) {
         let (queue, waiting) = mpsc::channel(64);
-        (queue, Gathering::new(Limits { entry_bytes: ENTRY_BYTES, ..Limits::default() }, waiting))
+        (
+            queue,
+            Gathering::new(
+                Limits {
+                    entry_bytes: ENTRY_BYTES,
+                    ..Limits::default()
+                },
+                waiting,
+            ),
+        )
     }
 
     #[tokio::test]
@@ -228,7 +270,10 @@ mod tests {
             hand_in(Urgency::WithNext);
         });
         assert_eq!(batch.expect("all").0.len(), 3);
-        assert!(began.elapsed() < COMPANY_WAIT, "it does not keep what cannot wait");
+        assert!(
+            began.elapsed() < COMPANY_WAIT,
+            "it does not keep what cannot wait"
+        );
     }
 
     #[tokio::test]
@@ -244,7 +289,11 @@ mod tests {
             asking[gone] = None;
         }
         let (commands, _) = gathering.next_batch().await.expect("the second");
-        assert_eq!(commands.len(), 1, "the first and the third are left out, and the fourth does not fit");
+        assert_eq!(
+            commands.len(),
+            1,
+            "the first and the third are left out, and the fourth does not fit"
+        );
         asking[3] = None;
         let (commands, _) = gathering.next_batch().await.expect("the last two");
         assert_eq!(commands.len(), 2, "also of what was held back");

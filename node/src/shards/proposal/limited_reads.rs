@@ -13,7 +13,11 @@ pub(super) struct LimitedReads<'a, R> {
 
 impl<R> LimitedReads<'_, R> {
     fn spend(&self) -> Result<&R, StoreError> {
-        let left = self.left.get().checked_sub(1).ok_or_else(|| StoreError("read limit reached".into()))?;
+        let left = self
+            .left
+            .get()
+            .checked_sub(1)
+            .ok_or_else(|| StoreError("read limit reached".into()))?;
         self.left.set(left);
         Ok(self.store)
     }
@@ -43,10 +47,20 @@ mod tests {
     #[test]
     fn batches_stay_uncompressed_once_the_read_limit_is_used_up() {
         let mut store = MemoryStore::new();
-        let create = Op::CreateQueue(CreateQueue { name: "q".into(), ..CreateQueue::default() });
+        let create = Op::CreateQueue(CreateQueue {
+            name: "q".into(),
+            ..CreateQueue::default()
+        });
         apply(&mut store, &Batch::new(1, vec![create.into()]).encode()).expect("memory works");
-        let limited = LimitedReads { store: &store, left: &Cell::new(20) };
-        let settings = [(); 21].map(|()| read::compression(&limited, ("", "q"), &[], &Bytes::new()));
-        assert_eq!((settings[0], settings[20]), (Compression::Lz4, Compression::None));
+        let limited = LimitedReads {
+            store: &store,
+            left: &Cell::new(20),
+        };
+        let settings =
+            [(); 21].map(|()| read::compression(&limited, ("", "q"), &[], &Bytes::new()));
+        assert_eq!(
+            (settings[0], settings[20]),
+            (Compression::Lz4, Compression::None)
+        );
     }
 }

@@ -74,7 +74,13 @@ impl Proposer {
                 () = packer.run() => {}
             }
         });
-        (Self { queue, answer_timeout: limits.answer_timeout }, task)
+        (
+            Self {
+                queue,
+                answer_timeout: limits.answer_timeout,
+            },
+            task,
+        )
     }
 
     /// Hands a command in and returns once it has its place in the order of commands; waits for room. The
@@ -83,15 +89,35 @@ impl Proposer {
         let (answer, receiver) = oneshot::channel();
         // If the proposer has stopped, the sender is dropped here and the pending answer says so.
         let held = Holding::new(Component::Waiting, command.bytes());
-        let asker = Asker { answer, _permit: permit };
-        let _ = self.queue.send(Waiting { command, urgency, asker, _held: held }).await;
-        Pending { receiver, deadline: tokio::time::Instant::now() + self.answer_timeout, rewrite: None }
+        let asker = Asker {
+            answer,
+            _permit: permit,
+        };
+        let _ = self
+            .queue
+            .send(Waiting {
+                command,
+                urgency,
+                asker,
+                _held: held,
+            })
+            .await;
+        Pending {
+            receiver,
+            deadline: tokio::time::Instant::now() + self.answer_timeout,
+            rewrite: None,
+        }
     }
 
     /// Submits a command of the node itself and waits for its answer.
     pub async fn propose(&self, op: Op) -> Answer {
         match Measured::of(op) {
-            Ok(command) => self.submit(command, Urgency::AtOnce, None).await.answer().await,
+            Ok(command) => {
+                self.submit(command, Urgency::AtOnce, None)
+                    .await
+                    .answer()
+                    .await
+            }
             Err(refusal) => Ok(Err(refusal)),
         }
     }
@@ -108,7 +134,11 @@ impl Pending {
     pub(super) fn ready(answer: Answer) -> Self {
         let (sender, receiver) = oneshot::channel();
         drop(sender.send(answer));
-        Self { receiver, deadline: tokio::time::Instant::now(), rewrite: None }
+        Self {
+            receiver,
+            deadline: tokio::time::Instant::now(),
+            rewrite: None,
+        }
     }
 
     pub(super) fn rewritten(self, rewrite: Option<Rewrite>) -> Self {
@@ -141,20 +171,32 @@ struct Packer {
 /// The version for a new cluster to begin with: the highest that all members support. `None` once a
 /// command was applied; from then on, only an operator raises the version.
 pub(crate) fn first_version(replica: &Replica) -> Option<u32> {
-    read::now_ms(&replica.state().read()).ok().filter(|now_ms| *now_ms == 0)?;
+    read::now_ms(&replica.state().read())
+        .ok()
+        .filter(|now_ms| *now_ms == 0)?;
     if replica.me().shard != super::FIRST {
         // The first version with data shards. The catalogue says how far to raise it.
         return Some(OUTBOXES);
     }
-    replica.membership().members.iter().map(|member| member.peer.versions.highest()).min()
+    replica
+        .membership()
+        .members
+        .iter()
+        .map(|member| member.peer.versions.highest())
+        .min()
 }
 
 impl Packer {
     /// Compresses the batches of an entry, whose limits were applied to its plain size of `bytes`.
     fn compress(&self, commands: &mut [Measured], bytes: usize) {
         // Tiny blocks make the entry grow.
-        let is_forced = 8 * bytes <= self.entry_bytes && buggify("node/proposal/compress_everything");
-        let policy = if is_forced { Policy::EVERYTHING } else { Policy::DEFAULT };
+        let is_forced =
+            8 * bytes <= self.entry_bytes && buggify("node/proposal/compress_everything");
+        let policy = if is_forced {
+            Policy::EVERYTHING
+        } else {
+            Policy::DEFAULT
+        };
         // Routing one batch can read thousands of rows. Batches past this limit stay plain.
         let left = &Cell::new(ENTRY_ROWS);
         for command in commands {
@@ -171,14 +213,22 @@ impl Packer {
         while let Ok(permit) = self.in_flight.clone().acquire_owned().await
             && let Ok(small) = small.clone().acquire_owned().await
         {
-            let Some((mut commands, askers)) = self.gathering.next_batch().await else { return };
+            let Some((mut commands, askers)) = self.gathering.next_batch().await else {
+                return;
+            };
             if buggify("node/proposal/wait") {
                 tokio::time::sleep(WAIT).await;
             }
-            let first = if is_new { first_version(&self.replica) } else { None };
+            let first = if is_new {
+                first_version(&self.replica)
+            } else {
+                None
+            };
             is_new = first.is_some();
             // Last, since nobody waits for its reply. It fits in what an entry reserves for its head.
-            commands.extend(first.and_then(|to| Measured::of(Op::RaiseVersion(RaiseVersion { to })).ok()));
+            commands.extend(
+                first.and_then(|to| Measured::of(Op::RaiseVersion(RaiseVersion { to })).ok()),
+            );
             let version = first.unwrap_or_else(|| self.replica.written_version());
             let bytes: usize = commands.iter().map(Measured::bytes).sum();
             if version >= OUTBOXES {

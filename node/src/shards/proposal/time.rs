@@ -72,7 +72,13 @@ impl LeaderTime {
     pub fn new(replica: Replica, clock: Arc<dyn Clock>) -> Self {
         let leadership = replica.leadership();
         let leader_clock = Mutex::new(LeaderClock::default());
-        Self { replica, clock, leadership, begun: Instant::now(), leader_clock }
+        Self {
+            replica,
+            clock,
+            leadership,
+            begun: Instant::now(),
+            leader_clock,
+        }
     }
 
     /// Milliseconds since 1970 by replicated time, if an entry were applied now.
@@ -88,10 +94,18 @@ impl LeaderTime {
         leader_clock.see(seen, leadership.term, at);
         let before = leader_clock.led_term();
         let agreed = || match planted(Bug::OwnClockBelieved) {
-            true => AgreedTime { wall_ms, unheard: 0 },
+            true => AgreedTime {
+                wall_ms,
+                unheard: 0,
+            },
             false => self.replica.agreed_time(),
         };
-        let now_ms = leader_clock.time_ms(leadership.mine.then_some(leadership.term), wall_ms, agreed, at);
+        let now_ms = leader_clock.time_ms(
+            leadership.mine.then_some(leadership.term),
+            wall_ms,
+            agreed,
+            at,
+        );
         if before != leader_clock.led_term()
             && leadership.mine
             && now_ms.abs_diff(wall_ms) > DIFFERENCE_TOLD_MS
@@ -115,13 +129,15 @@ impl LeaderTime {
     /// The time for a request that may have arrived before this node leads. A process that does not know the
     /// time yet goes by its wall clock: its last stamp may be days old.
     pub fn likely_ms(&self) -> u64 {
-        self.known_ms().unwrap_or_else(|| self.now_ms().max(self.clock.now_ms()))
+        self.known_ms()
+            .unwrap_or_else(|| self.now_ms().max(self.clock.now_ms()))
     }
 
     /// A time that had not passed at that moment, by what this leader knows now.
     pub fn not_passed_at(&self, moment: Instant) -> u64 {
         let since_us = micros(moment.elapsed());
-        self.now_ms().saturating_sub((since_us - since_us / SLEW) / 1000)
+        self.now_ms()
+            .saturating_sub((since_us - since_us / SLEW) / 1000)
     }
 
     /// Monotonic time, and what a test has skipped of it.
@@ -157,7 +173,10 @@ impl LeaderTime {
         let state = self.replica.state().read();
         // A state that cannot be read any more is about to end the node; no stamp is older than none.
         let stamp_ms = read::now_ms(&state).unwrap_or_default();
-        Seen { stamp_ms, term: state.applied().last.map_or(0, |id| id.term) }
+        Seen {
+            stamp_ms,
+            term: state.applied().last.map_or(0, |id| id.term),
+        }
     }
 }
 
@@ -233,12 +252,24 @@ impl LeaderClock {
             return reckoned_us / 1000;
         };
         let leading = match self.leading.take().filter(|leading| leading.term == term) {
-            Some(leading) if leading.unheard > 0 => leading.at_later(wall_us, at).corrected(agreed()),
+            Some(leading) if leading.unheard > 0 => {
+                leading.at_later(wall_us, at).corrected(agreed())
+            }
             Some(leading) => leading.at_later(wall_us, at),
-            None if self.knows => Leading { term, now_us: reckoned_us, at, unheard: 0 },
+            None if self.knows => Leading {
+                term,
+                now_us: reckoned_us,
+                at,
+                unheard: 0,
+            },
             None => {
                 let AgreedTime { wall_ms, unheard } = agreed();
-                Leading { term, now_us: reckoned_us.max(wall_ms.saturating_mul(1000)), at, unheard }
+                Leading {
+                    term,
+                    now_us: reckoned_us.max(wall_ms.saturating_mul(1000)),
+                    at,
+                    unheard,
+                }
             }
         };
         // What a leader before this one has stamped, and was not applied here when this one began, counts all
@@ -251,7 +282,10 @@ impl LeaderClock {
     /// What time it is by the last stamp.
     fn reckoned_us(&self, at: Duration) -> u64 {
         let passed = micros(at.saturating_sub(self.seen_at));
-        self.stamp_ms.saturating_mul(1000).saturating_add(passed).max(self.at_least_us(at))
+        self.stamp_ms
+            .saturating_mul(1000)
+            .saturating_add(passed)
+            .max(self.at_least_us(at))
     }
 
     /// What time it is by the stamp that got here the fastest, if whoever leads is drawn back all the time.
@@ -274,8 +308,16 @@ impl Leading {
     /// A step ends leases early, so a small difference is left to the slew.
     fn corrected(self, AgreedTime { wall_ms, unheard }: AgreedTime) -> Self {
         let steps = unheard < self.unheard && wall_ms > self.now_us / 1000 + DIFFERENCE_TOLD_MS;
-        let now_us = if steps { wall_ms.saturating_mul(1000) } else { self.now_us };
-        Self { now_us, unheard: unheard.min(self.unheard), ..self }
+        let now_us = if steps {
+            wall_ms.saturating_mul(1000)
+        } else {
+            self.now_us
+        };
+        Self {
+            now_us,
+            unheard: unheard.min(self.unheard),
+            ..self
+        }
     }
 
     fn at_later(self, wall_us: u64, at: Duration) -> Self {
@@ -310,7 +352,15 @@ mod tests {
     impl LeaderClock {
         /// Where all clocks show the same.
         fn now_ms(&mut self, leads_in: Option<u64>, wall_ms: u64, at: Duration) -> u64 {
-            self.time_ms(leads_in, wall_ms, || AgreedTime { wall_ms, unheard: 0 }, at)
+            self.time_ms(
+                leads_in,
+                wall_ms,
+                || AgreedTime {
+                    wall_ms,
+                    unheard: 0,
+                },
+                at,
+            )
         }
     }
 
@@ -318,7 +368,12 @@ mod tests {
     fn initial_leader_adopts_the_majority_time_only_when_a_voter_first_reports_its_clock() {
         let mut leader_clock = LeaderClock::default();
         let mut with = |wall_ms, unheard| {
-            leader_clock.time_ms(Some(1), THEN + 365 * DAY, || AgreedTime { wall_ms, unheard }, s(1))
+            leader_clock.time_ms(
+                Some(1),
+                THEN + 365 * DAY,
+                || AgreedTime { wall_ms, unheard },
+                s(1),
+            )
         };
         assert_eq!(with(THEN - DAY, 2), THEN - DAY);
         assert_eq!(with(THEN + DAY, 2), THEN - DAY, "clocks that jump");
@@ -330,8 +385,22 @@ mod tests {
     /// began.
     fn follower() -> LeaderClock {
         let mut leader_clock = LeaderClock::default();
-        leader_clock.see(Seen { stamp_ms: THEN - 10_000, term: 1 }, 1, s(0));
-        leader_clock.see(Seen { stamp_ms: THEN, term: 1 }, 1, s(10));
+        leader_clock.see(
+            Seen {
+                stamp_ms: THEN - 10_000,
+                term: 1,
+            },
+            1,
+            s(0),
+        );
+        leader_clock.see(
+            Seen {
+                stamp_ms: THEN,
+                term: 1,
+            },
+            1,
+            s(10),
+        );
         leader_clock
     }
 
@@ -339,7 +408,11 @@ mod tests {
     fn new_leader_continues_cluster_time_regardless_of_its_wall_clock() {
         for wall_ms in [0, THEN - DAY, THEN, THEN + HOUR, u64::MAX] {
             let mut leader_clock = follower();
-            assert_eq!(leader_clock.now_ms(Some(2), wall_ms, s(13)), THEN + 3000, "the gap has passed, too");
+            assert_eq!(
+                leader_clock.now_ms(Some(2), wall_ms, s(13)),
+                THEN + 3000,
+                "the gap has passed, too"
+            );
         }
     }
 
@@ -360,8 +433,18 @@ mod tests {
         assert_eq!(run(&|passed| THEN + passed), 100_000);
         assert_eq!(run(&|passed| THEN + passed + HOUR), 110_000);
         assert_eq!(run(&|_| 0), 90_000);
-        assert_eq!(run(&|passed| THEN + passed + 2000), 102_000, "it gets there and stays");
-        let there_and_back = |passed: u64| if passed < 50_000 { THEN + DAY } else { THEN + passed };
+        assert_eq!(
+            run(&|passed| THEN + passed + 2000),
+            102_000,
+            "it gets there and stays"
+        );
+        let there_and_back = |passed: u64| {
+            if passed < 50_000 {
+                THEN + DAY
+            } else {
+                THEN + passed
+            }
+        };
         assert!(run(&there_and_back).abs_diff(100_000) <= 10);
     }
 
@@ -372,7 +455,10 @@ mod tests {
         for micros in 1..=1_000_000 {
             leader_clock.now_ms(Some(2), THEN + HOUR, s(10) + Duration::from_micros(micros));
         }
-        assert_eq!(leader_clock.now_ms(Some(2), THEN + HOUR, s(11)), THEN + 1100);
+        assert_eq!(
+            leader_clock.now_ms(Some(2), THEN + HOUR, s(11)),
+            THEN + 1100
+        );
     }
 
     #[test]
@@ -381,22 +467,67 @@ mod tests {
         assert_eq!(leader_clock.now_ms(Some(1), THEN, s(1)), THEN);
         // Entries of before the outage are applied when the new leader's first is: they say nothing.
         let mut leader_clock = LeaderClock::default();
-        leader_clock.see(Seen { stamp_ms: THEN - 1000, term: 4 }, 5, s(0));
-        leader_clock.see(Seen { stamp_ms: THEN, term: 4 }, 6, s(1));
-        leader_clock.see(Seen { stamp_ms: THEN, term: 6 }, 6, s(2));
-        assert_eq!(leader_clock.now_ms(Some(6), THEN + 3 * DAY, s(2)), THEN + 3 * DAY);
+        leader_clock.see(
+            Seen {
+                stamp_ms: THEN - 1000,
+                term: 4,
+            },
+            5,
+            s(0),
+        );
+        leader_clock.see(
+            Seen {
+                stamp_ms: THEN,
+                term: 4,
+            },
+            6,
+            s(1),
+        );
+        leader_clock.see(
+            Seen {
+                stamp_ms: THEN,
+                term: 6,
+            },
+            6,
+            s(2),
+        );
+        assert_eq!(
+            leader_clock.now_ms(Some(6), THEN + 3 * DAY, s(2)),
+            THEN + 3 * DAY
+        );
         // A clock that is behind is not followed: replicated time does not go back.
         let mut leader_clock = LeaderClock::default();
-        leader_clock.see(Seen { stamp_ms: THEN, term: 4 }, 5, s(0));
+        leader_clock.see(
+            Seen {
+                stamp_ms: THEN,
+                term: 4,
+            },
+            5,
+            s(0),
+        );
         assert_eq!(leader_clock.now_ms(Some(5), THEN - DAY, s(2)), THEN + 2000);
     }
 
     #[test]
     fn reelected_leader_does_not_jump_to_its_wall_clock() {
         let mut leader_clock = LeaderClock::default();
-        leader_clock.see(Seen { stamp_ms: 0, term: 1 }, 1, s(0));
+        leader_clock.see(
+            Seen {
+                stamp_ms: 0,
+                term: 1,
+            },
+            1,
+            s(0),
+        );
         assert_eq!(leader_clock.now_ms(Some(1), THEN, s(1)), THEN);
-        leader_clock.see(Seen { stamp_ms: THEN, term: 1 }, 1, s(1));
+        leader_clock.see(
+            Seen {
+                stamp_ms: THEN,
+                term: 1,
+            },
+            1,
+            s(1),
+        );
         assert_eq!(leader_clock.now_ms(None, THEN + DAY, s(2)), THEN + 1000);
         assert_eq!(leader_clock.now_ms(Some(3), THEN + DAY, s(4)), THEN + 3000);
     }
@@ -405,7 +536,14 @@ mod tests {
     fn leader_clock_jumps_forward_to_a_future_timestamp_written_by_a_previous_leader() {
         let mut leader_clock = follower();
         assert_eq!(leader_clock.now_ms(Some(2), THEN, s(10)), THEN);
-        leader_clock.see(Seen { stamp_ms: THEN + 5000, term: 1 }, 2, s(11));
+        leader_clock.see(
+            Seen {
+                stamp_ms: THEN + 5000,
+                term: 1,
+            },
+            2,
+            s(11),
+        );
         assert_eq!(leader_clock.now_ms(Some(2), THEN, s(11)), THEN + 5000);
         assert_eq!(leader_clock.now_ms(Some(2), THEN, s(12)), THEN + 5900);
     }
@@ -428,9 +566,18 @@ mod tests {
         let mut leader_clock = LeaderClock::default();
         let now_ms = silent_ms + late_ms + 1200 + draw(400);
         for look_ms in (0..now_ms).step_by(usize::try_from(LOOK_INTERVAL.as_millis()).unwrap()) {
-            let applied = stamps.iter().filter(|(_, applied_ms)| *applied_ms <= look_ms);
-            let stamp_ms = applied.map(|(at_ms, _)| by_leader(*at_ms)).max().unwrap_or_default();
-            leader_clock.see(Seen { stamp_ms, term: 1 }, 1, Duration::from_millis(look_ms));
+            let applied = stamps
+                .iter()
+                .filter(|(_, applied_ms)| *applied_ms <= look_ms);
+            let stamp_ms = applied
+                .map(|(at_ms, _)| by_leader(*at_ms))
+                .max()
+                .unwrap_or_default();
+            leader_clock.see(
+                Seen { stamp_ms, term: 1 },
+                1,
+                Duration::from_millis(look_ms),
+            );
         }
         let found = leader_clock.now_ms(Some(2), by_leader(now_ms), Duration::from_millis(now_ms));
         (found as i64 - by_leader(now_ms) as i64, now_ms - last_ms)
@@ -440,7 +587,9 @@ mod tests {
     fn leader_change_sets_time_back_by_at_most_250_ms() {
         let mut state = 7u64;
         let mut draw = |below: u64| {
-            state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+            state = state
+                .wrapping_mul(6_364_136_223_846_793_005)
+                .wrapping_add(1_442_695_040_888_963_407);
             (state >> 33) % below
         };
         let mut worst = 0;
@@ -464,22 +613,49 @@ mod tests {
     fn entry_applied_late_does_not_set_cluster_time_back_to_its_timestamp() {
         let mut leader_clock = follower();
         // Made after a second, applied after five: its leader was cut off, and somebody else led in between.
-        leader_clock.see(Seen { stamp_ms: THEN + 1000, term: 1 }, 1, s(15));
+        leader_clock.see(
+            Seen {
+                stamp_ms: THEN + 1000,
+                term: 1,
+            },
+            1,
+            s(15),
+        );
         assert_eq!(leader_clock.now_ms(Some(2), THEN, s(15)), THEN + 4500);
     }
 
     #[test]
     fn reads_stop_waiting_for_an_overdue_timestamp_entry_after_one_timeout() {
         let mut leader_clock = follower();
-        assert_eq!([40, 41, 42, 90].map(|at| leader_clock.awaits_stamp(s(at))), [true, true, false, false]);
-        leader_clock.see(Seen { stamp_ms: THEN + HOUR, term: 1 }, 1, s(91));
-        assert!(leader_clock.awaits_stamp(s(200)), "the next one is waited for again");
+        assert_eq!(
+            [40, 41, 42, 90].map(|at| leader_clock.awaits_stamp(s(at))),
+            [true, true, false, false]
+        );
+        leader_clock.see(
+            Seen {
+                stamp_ms: THEN + HOUR,
+                term: 1,
+            },
+            1,
+            s(91),
+        );
+        assert!(
+            leader_clock.awaits_stamp(s(200)),
+            "the next one is waited for again"
+        );
     }
 
     #[test]
     fn extreme_clock_values_are_tolerated() {
         let mut leader_clock = LeaderClock::default();
-        leader_clock.see(Seen { stamp_ms: u64::MAX, term: u64::MAX }, 0, s(5));
+        leader_clock.see(
+            Seen {
+                stamp_ms: u64::MAX,
+                term: u64::MAX,
+            },
+            0,
+            s(5),
+        );
         leader_clock.now_ms(Some(1), u64::MAX, s(1));
         leader_clock.now_ms(Some(1), 0, Duration::MAX);
         leader_clock.now_ms(None, 0, s(0));

@@ -41,7 +41,12 @@ impl Head {
         out.put_u16_le(FORMAT);
         out.put_slice(&self.cluster_id);
         out.put_u32_le(self.shard);
-        for word in [self.last.term, self.last.node, self.last.index, self.time_ms] {
+        for word in [
+            self.last.term,
+            self.last.node,
+            self.last.index,
+            self.time_ms,
+        ] {
             out.put_u64_le(word);
         }
         out.put_u32_le(self.version);
@@ -60,12 +65,20 @@ impl Head {
         }
         let found = rest.get_u16_le();
         if found > FORMAT {
-            return Err(Error::NewerFormat { what: "the backup".into(), found, supported: FORMAT });
+            return Err(Error::NewerFormat {
+                what: "the backup".into(),
+                found,
+                supported: FORMAT,
+            });
         }
         Ok(Head {
             cluster_id: rest.get_u128().to_be_bytes(),
             shard: rest.get_u32_le(),
-            last: LogId { term: rest.get_u64_le(), node: rest.get_u64_le(), index: rest.get_u64_le() },
+            last: LogId {
+                term: rest.get_u64_le(),
+                node: rest.get_u64_le(),
+                index: rest.get_u64_le(),
+            },
             time_ms: rest.get_u64_le(),
             version: rest.get_u32_le(),
             digest: rest.get_u128().to_be_bytes(),

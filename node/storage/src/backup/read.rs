@@ -10,8 +10,12 @@ use crate::error::Error;
 use crate::state::chunk;
 
 /// The first bytes of compressed files, and the programs that write them.
-const PACKED: [(&[u8], &str); 4] =
-    [(b"\x1f\x8b", "gzip"), (b"\x28\xb5\x2f\xfd", "zstd"), (b"\xfd7zXZ", "xz"), (b"BZh", "bzip2")];
+const PACKED: [(&[u8], &str); 4] = [
+    (b"\x1f\x8b", "gzip"),
+    (b"\x28\xb5\x2f\xfd", "zstd"),
+    (b"\xfd7zXZ", "xz"),
+    (b"BZh", "bzip2"),
+];
 
 /// A backup, or one shard's section of it, that was found whole.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -63,7 +67,13 @@ impl Reader {
     /// # Errors
     /// [`Error::BadBackup`], [`Error::NewerFormat`]. The reader is of no use then.
     pub fn push(&mut self, bytes: &[u8]) -> Result<Vec<Bytes>, Error> {
-        let chunk = |piece| if let Piece::Chunk(chunk) = piece { Some(chunk) } else { None };
+        let chunk = |piece| {
+            if let Piece::Chunk(chunk) = piece {
+                Some(chunk)
+            } else {
+                None
+            }
+        };
         Ok(self.pieces(bytes)?.into_iter().filter_map(chunk).collect())
     }
 
@@ -78,7 +88,9 @@ impl Reader {
             let payload = whole.slice(HEADER_BYTES..);
             let sum = self.section.hash.finish_128().to_le_bytes();
             let piece = match (whole[0], self.section.head.clone()) {
-                (frame::HEAD, None) => Piece::Head(self.section.head.insert(Head::decode(&payload)?).clone()),
+                (frame::HEAD, None) => {
+                    Piece::Head(self.section.head.insert(Head::decode(&payload)?).clone())
+                }
                 (frame::CHUNK, Some(_)) => self.count(&payload).map(|()| Piece::Chunk(payload))?,
                 (frame::END, Some(head)) if payload[..] == sum => {
                     self.pass(&whole);
@@ -98,7 +110,10 @@ impl Reader {
 
     /// What the current section is of, or else the last one.
     pub fn head(&self) -> Option<&Head> {
-        self.section.head.as_ref().or_else(|| self.whole.as_ref().map(|whole| &whole.head))
+        self.section
+            .head
+            .as_ref()
+            .or_else(|| self.whole.as_ref().map(|whole| &whole.head))
     }
 
     /// There are no more bytes.
@@ -112,30 +127,59 @@ impl Reader {
     }
 
     fn end_section(&mut self, head: Head) -> Result<Summary, Error> {
-        let Section { bytes, rows, recount, .. } = std::mem::take(&mut self.section);
+        let Section {
+            bytes,
+            rows,
+            recount,
+            ..
+        } = std::mem::take(&mut self.section);
         if head.digest != recount.digest() {
             return Err(Error::bad_backup(
                 "its records do not match their checksum: the source node's state is corrupt",
             ));
         }
-        let (before, shards) = self.whole.as_ref().map_or((0, 0), |whole| (whole.rows, whole.shards));
-        let section = Summary { head, rows, bytes, shards: 1 };
-        self.whole =
-            Some(Summary { rows: before + rows, bytes: self.offset, shards: shards + 1, ..section.clone() });
+        let (before, shards) = self
+            .whole
+            .as_ref()
+            .map_or((0, 0), |whole| (whole.rows, whole.shards));
+        let section = Summary {
+            head,
+            rows,
+            bytes,
+            shards: 1,
+        };
+        self.whole = Some(Summary {
+            rows: before + rows,
+            bytes: self.offset,
+            shards: shards + 1,
+            ..section.clone()
+        });
         Ok(section)
     }
 
     /// The next frame, if all of it is there.
     fn frame(&mut self) -> Result<Option<Bytes>, Error> {
-        if self.whole.as_ref().is_some_and(|whole| whole.head.shard == 0) && !self.pending.is_empty() {
+        if self
+            .whole
+            .as_ref()
+            .is_some_and(|whole| whole.head.shard == 0)
+            && !self.pending.is_empty()
+        {
             return Err(Error::bad_backup("it has trailing data"));
         }
         if self.section.bytes == 0 {
-            if self.pending.iter().zip(MAGIC).any(|(found, wanted)| found != wanted) {
+            if self
+                .pending
+                .iter()
+                .zip(MAGIC)
+                .any(|(found, wanted)| found != wanted)
+            {
                 if self.offset > 0 {
                     return Err(self.damaged());
                 }
-                let packed = PACKED.iter().find(|(magic, _)| self.pending.starts_with(magic));
+                let packed = PACKED
+                    .iter()
+                    .find(|(magic, _)| self.pending.starts_with(magic));
                 return Err(packed.map_or_else(
                     || Error::bad_backup("it is not a Quorate backup"),
                     |(_, program)| Error::PackedBackup { program },
@@ -147,7 +191,9 @@ impl Reader {
             self.pending.advance(MAGIC.len());
             self.pass(MAGIC);
         }
-        let Some(mut length) = self.pending.get(1..HEADER_BYTES) else { return Ok(None) };
+        let Some(mut length) = self.pending.get(1..HEADER_BYTES) else {
+            return Ok(None);
+        };
         let length = HEADER_BYTES + length.get_u32_le() as usize;
         if length > frame::BYTES_MAX {
             return Err(self.damaged());

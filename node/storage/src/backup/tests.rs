@@ -16,10 +16,14 @@ fn backup(stray: bool) -> Vec<u8> {
         let shard = log.shard(0).unwrap();
         let state = State::open(&dir, &shard, StateOptions::default(), &runner(true)).unwrap();
         shard.append(vec![record(1, 0, 1)], Box::new(drop)).unwrap();
-        let create = Op::CreateQueue(CreateQueue { name: "q".into(), ..CreateQueue::default() });
+        let create = Op::CreateQueue(CreateQueue {
+            name: "q".into(),
+            ..CreateQueue::default()
+        });
         {
             let mut writer = state.write();
-            quorate_machine::apply(&mut writer, &Batch::new(77, vec![create.into()]).encode()).unwrap();
+            quorate_machine::apply(&mut writer, &Batch::new(77, vec![create.into()]).encode())
+                .unwrap();
             if stray {
                 writer.put(&[200], Bytes::from_static(b"stray")).unwrap();
             }
@@ -36,7 +40,9 @@ fn backup(stray: bool) -> Vec<u8> {
 
 fn read(bytes: &[u8], piece: usize) -> Result<Summary, Error> {
     let mut reader = Reader::default();
-    bytes.chunks(piece).try_for_each(|piece| reader.push(piece).map(drop))?;
+    bytes
+        .chunks(piece)
+        .try_for_each(|piece| reader.push(piece).map(drop))?;
     reader.finish()
 }
 
@@ -44,8 +50,14 @@ fn read(bytes: &[u8], piece: usize) -> Result<Summary, Error> {
 fn backup_metadata_is_read_regardless_of_chunking() {
     let bytes = backup(false);
     let whole = read(&bytes, bytes.len()).unwrap();
-    assert_eq!((whole.head.cluster_id, whole.head.last, whole.head.time_ms), ([9; 16], id(1, 0), 77));
-    assert!(whole.rows > 5 && whole.bytes == bytes.len() as u64, "{whole:?}");
+    assert_eq!(
+        (whole.head.cluster_id, whole.head.last, whole.head.time_ms),
+        ([9; 16], id(1, 0), 77)
+    );
+    assert!(
+        whole.rows > 5 && whole.bytes == bytes.len() as u64,
+        "{whole:?}"
+    );
     (1..40).for_each(|piece| assert_eq!(read(&bytes, piece).unwrap(), whole));
 }
 

@@ -27,21 +27,30 @@ impl Backup {
     /// # Errors
     /// As [`State::snapshot`]; [`Error::Misuse`] if nothing was ever applied.
     pub async fn of(state: &State, cluster_id: [u8; 16]) -> Result<Backup, Error> {
-        let snapshot =
-            if planted(Bug::BackupOfFlushed) { state.as_flushed()? } else { state.snapshot().await? };
+        let snapshot = if planted(Bug::BackupOfFlushed) {
+            state.as_flushed()?
+        } else {
+            state.snapshot().await?
+        };
         let shard = state.shard();
         let unreadable = |e: StoreError| Error::corrupt(format!("the state of shard {shard}"), e.0);
         let head = Head {
             cluster_id,
             shard,
-            last: snapshot.applied().ok_or_else(|| Error::misuse(shard, "there is no state yet"))?,
+            last: snapshot
+                .applied()
+                .ok_or_else(|| Error::misuse(shard, "there is no state yet"))?,
             time_ms: read::now_ms(&snapshot).map_err(unreadable)?,
             version: read::active_version(&snapshot).map_err(unreadable)?,
             digest: read::digest(&snapshot).map_err(unreadable)?,
             state_bytes: snapshot.bytes(),
             program: env!("CARGO_PKG_VERSION").into(),
         };
-        Ok(Backup { head: Some(head), chunks: Some(snapshot.read_ahead()), hash: XxHash3_128::new() })
+        Ok(Backup {
+            head: Some(head),
+            chunks: Some(snapshot.read_ahead()),
+            hash: XxHash3_128::new(),
+        })
     }
 
     /// The next bytes, or `None` after the last.
@@ -49,7 +58,9 @@ impl Backup {
     /// # Errors
     /// As [`Chunks::next`].
     pub async fn next(&mut self) -> Result<Option<Bytes>, Error> {
-        let Some(chunks) = &mut self.chunks else { return Ok(None) };
+        let Some(chunks) = &mut self.chunks else {
+            return Ok(None);
+        };
         let bytes = if let Some(head) = self.head.take() {
             [frame::MAGIC, &frame::encode(frame::HEAD, &head.encode())].concat()
         } else if let Some(chunk) = chunks.next().await? {

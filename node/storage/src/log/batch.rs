@@ -81,7 +81,10 @@ impl Buffer {
         heads: &[(ShardId, Head)],
         records: &[([u8; HEADER_BYTES], &Record)],
     ) -> (Vec<usize>, u64) {
-        let record_bytes: u64 = records.iter().map(|(_, record)| record::encoded_bytes(record)).sum();
+        let record_bytes: u64 = records
+            .iter()
+            .map(|(_, record)| record::encoded_bytes(record))
+            .sum();
         self.begin(blocks(heads.len(), record_bytes) as usize);
         let mut h = [0; BATCH_HEADER_BYTES];
         h[..4].copy_from_slice(MAGIC);
@@ -184,7 +187,12 @@ pub(crate) struct Window<'a> {
 
 impl<'a> Window<'a> {
     pub fn new(segment: &'a Segment) -> Window<'a> {
-        Window { segment, bytes: Pages::default(), held: 0..0, asked: 0 }
+        Window {
+            segment,
+            bytes: Pages::default(),
+            held: 0..0,
+            asked: 0,
+        }
     }
 
     /// `len` bytes from there; `None` beyond the end.
@@ -195,7 +203,11 @@ impl<'a> Window<'a> {
         }
         if at < self.held.start || end > self.held.end {
             let is_dense = (self.asked + 1..self.asked + SKIP_BYTES).contains(&at);
-            let ahead = if is_dense { 2 * (self.held.end - self.held.start) } else { 0 };
+            let ahead = if is_dense {
+                2 * (self.held.end - self.held.start)
+            } else {
+                0
+            };
             let from = at / BLOCK * BLOCK;
             self.load(from, (from + ahead.clamp(2 * BLOCK, WINDOW_BYTES)).max(end))?;
         }
@@ -219,8 +231,12 @@ impl<'a> Window<'a> {
 
     /// What looks like the header of a batch there.
     fn header(&mut self, at: u64) -> Result<Option<Header>, Error> {
-        let header = self.get(at, BATCH_HEADER_BYTES)?.and_then(|bytes| bytes.first_chunk());
-        Ok(header.filter(|bytes| bytes.starts_with(MAGIC)).map(|bytes| Header(*bytes)))
+        let header = self
+            .get(at, BATCH_HEADER_BYTES)?
+            .and_then(|bytes| bytes.first_chunk());
+        Ok(header
+            .filter(|bytes| bytes.starts_with(MAGIC))
+            .map(|bytes| Header(*bytes)))
     }
 
     /// The number of the segment and the place of its first batch, as that batch's header has them. Nothing
@@ -229,7 +245,9 @@ impl<'a> Window<'a> {
     /// # Errors
     /// [`Error::Disk`].
     pub fn claim(&mut self) -> Result<Option<(u32, Link)>, Error> {
-        Ok(self.header(0)?.map(|h| (h.u32_at(8), (h.u64_at(24), h.u64_at(32)))))
+        Ok(self
+            .header(0)?
+            .map(|h| (h.u32_at(8), (h.u64_at(24), h.u64_at(32)))))
     }
 
     /// The batch that begins there; `None` if there is none that is whole.
@@ -237,27 +255,47 @@ impl<'a> Window<'a> {
     /// # Errors
     /// [`Error::NewerFormat`], [`Error::Disk`].
     pub fn batch(&mut self, at: u64, seed: u64) -> Result<Option<Found>, Error> {
-        let Some(h) = self.header(at)? else { return Ok(None) };
+        let Some(h) = self.header(at)? else {
+            return Ok(None);
+        };
         let mut next = at + BATCH_HEADER_BYTES as u64;
         let end = next + u64::from(h.u32_at(20));
         let mut sum = XxHash3_64::oneshot_with_seed(seed, &h.0[..SUMMED]);
         let mut rows = Vec::new();
         for _ in 0..h.u32_at(12) {
-            let row = self.get(next, head::BYTES)?.and_then(|row| row.first_chunk::<{ head::BYTES }>());
-            let Some(row) = row.filter(|_| next < end) else { return Ok(None) };
+            let row = self
+                .get(next, head::BYTES)?
+                .and_then(|row| row.first_chunk::<{ head::BYTES }>());
+            let Some(row) = row.filter(|_| next < end) else {
+                return Ok(None);
+            };
             sum = XxHash3_64::oneshot_with_seed(sum, row);
             rows.push(*row);
             next += head::BYTES as u64;
         }
         let mut records = Vec::new();
         for _ in 0..h.u32_at(16) {
-            let Some(header) = self.get(next, HEADER_BYTES)?.filter(|_| next < end) else { return Ok(None) };
+            let Some(header) = self.get(next, HEADER_BYTES)?.filter(|_| next < end) else {
+                return Ok(None);
+            };
             sum = XxHash3_64::oneshot_with_seed(sum, header);
-            let Some(header) = record::peek(header) else { return Ok(None) };
-            let Some(bytes) = header.len.checked_add(HEADER_BYTES as u32) else { return Ok(None) };
+            let Some(header) = record::peek(header) else {
+                return Ok(None);
+            };
+            let Some(bytes) = header.len.checked_add(HEADER_BYTES as u32) else {
+                return Ok(None);
+            };
             let segment = h.u32_at(8);
             let checksum = header.checksum;
-            records.push((header, Place { segment, at: next as u32, bytes, checksum }));
+            records.push((
+                header,
+                Place {
+                    segment,
+                    at: next as u32,
+                    bytes,
+                    checksum,
+                },
+            ));
             next += u64::from(bytes);
         }
         if next != end || sum != h.u64_at(SUMMED) {
@@ -266,7 +304,11 @@ impl<'a> Window<'a> {
         let version = u16::from_le_bytes([h.0[4], h.0[5]]);
         if version > VERSION {
             let what = format!("a batch in {}", self.segment.path().display());
-            return Err(Error::NewerFormat { what, found: version, supported: VERSION });
+            return Err(Error::NewerFormat {
+                what,
+                found: version,
+                supported: VERSION,
+            });
         }
         Ok(Some(Found {
             heads: rows.iter().map(Head::read).collect::<Result<_, _>>()?,
@@ -286,10 +328,15 @@ impl<'a> Window<'a> {
     pub fn later_batch(&mut self, mut from: u64, chain: Chain) -> Result<Option<u64>, Error> {
         while let Some(start) = self.segment.next_written(from) {
             self.load(start, start + WINDOW_BYTES)?;
-            for (at, block) in
-                self.held.clone().step_by(BLOCK as usize).zip(self.bytes.chunks(BLOCK as usize))
+            for (at, block) in self
+                .held
+                .clone()
+                .step_by(BLOCK as usize)
+                .zip(self.bytes.chunks(BLOCK as usize))
             {
-                let number = block[24..].first_chunk().map(|number| u64::from_le_bytes(*number));
+                let number = block[24..]
+                    .first_chunk()
+                    .map(|number| u64::from_le_bytes(*number));
                 let seems_later = block.starts_with(MAGIC) && number > Some(chain.number);
                 if seems_later && Window::new(self.segment).batch(at, chain.seed)?.is_some() {
                     return Ok(Some(at));

@@ -23,12 +23,17 @@ pub(crate) fn claim(path: &Path, identity: &Identity) -> Result<File, Error> {
         }
         fs::create_dir(&new).map_err(failed)?;
         let mut owner = File::create(new.join(OWNER_FILE)).map_err(failed)?;
-        owner.write_all(&owner::encode(identity)).and_then(|()| owner.sync_all()).map_err(failed)?;
+        owner
+            .write_all(&owner::encode(identity))
+            .and_then(|()| owner.sync_all())
+            .map_err(failed)?;
         give_name(&new, path)?;
     }
     let mut owner = File::open(path.join(OWNER_FILE)).map_err(failed)?;
     owner.try_lock().map_err(|error| match error {
-        TryLockError::WouldBlock => Error::InUse { path: path.to_owned() },
+        TryLockError::WouldBlock => Error::InUse {
+            path: path.to_owned(),
+        },
         TryLockError::Error(e) => failed(e),
     })?;
     let mut row = Vec::new();

@@ -15,8 +15,14 @@ const ALL: u64 = u64::MAX;
 const PAYLOAD: usize = batch::BATCH_HEADER_BYTES + head::BYTES + record::HEADER_BYTES;
 
 fn options() -> LogOptions {
-    let segment = SegmentSize { min_bytes: 256 << 10, max_bytes: 256 << 10 };
-    LogOptions { segment, ..LogOptions::default() }
+    let segment = SegmentSize {
+        min_bytes: 256 << 10,
+        max_bytes: 256 << 10,
+    };
+    LogOptions {
+        segment,
+        ..LogOptions::default()
+    }
 }
 
 /// A log in which every append is a batch: the first is in the block after the first, which begins the log.
@@ -34,8 +40,13 @@ impl Written {
             let log = Log::open(&member(tmp.path()), options(), &runner(false)).unwrap();
             let shard = log.shard(0).unwrap();
             for records in appends {
-                shard.append(records.clone(), Box::new(|result| result.unwrap())).unwrap();
-                shard.wait_durable(records.last().unwrap().id.index).await.unwrap();
+                shard
+                    .append(records.clone(), Box::new(|result| result.unwrap()))
+                    .unwrap();
+                shard
+                    .wait_durable(records.last().unwrap().id.index)
+                    .await
+                    .unwrap();
             }
             if close {
                 log.close().await;
@@ -57,7 +68,9 @@ impl Written {
 }
 
 fn one_by_one(count: u64, bytes: usize) -> Vec<Vec<Record>> {
-    (0..count).map(|index| vec![record(1, index, bytes)]).collect()
+    (0..count)
+        .map(|index| vec![record(1, index, bytes)])
+        .collect()
 }
 
 fn block(number: usize) -> std::ops::Range<usize> {
@@ -70,20 +83,31 @@ fn corruption_returns_an_error_instead_of_wrong_data() {
     assert_eq!(log.with(&log.bytes).unwrap().len(), 20);
     type Damage = fn(&mut Vec<u8>);
     let cases: [(&str, Damage); 8] = [
-        ("a flipped bit of a payload", |bytes| bytes[block(10).start + PAYLOAD + 9] ^= 4),
-        ("a flipped bit of a header", |bytes| bytes[block(10).start + PAYLOAD - 9] ^= 4),
-        ("a batch in another place", |bytes| bytes.copy_within(block(9), block(10).start)),
+        ("a flipped bit of a payload", |bytes| {
+            bytes[block(10).start + PAYLOAD + 9] ^= 4
+        }),
+        ("a flipped bit of a header", |bytes| {
+            bytes[block(10).start + PAYLOAD - 9] ^= 4
+        }),
+        ("a batch in another place", |bytes| {
+            bytes.copy_within(block(9), block(10).start)
+        }),
         ("a missing batch", |bytes| bytes[block(10)].fill(0)),
         ("a missing last record", |bytes| bytes[block(20)].fill(0)),
         ("a missing beginning", |bytes| bytes[block(0)].fill(0)),
-        ("a shorter file", |bytes| bytes.truncate(bytes.len() - BLOCK as usize)),
+        ("a shorter file", |bytes| {
+            bytes.truncate(bytes.len() - BLOCK as usize)
+        }),
         ("a file of half a block", |bytes| bytes.truncate(2000)),
     ];
     for (what, damage) in cases {
         let mut bytes = log.bytes.clone();
         damage(&mut bytes);
         let found = log.with(&bytes);
-        assert!(matches!(found, Err(Error::Corrupt { .. })), "{what}: {found:?}");
+        assert!(
+            matches!(found, Err(Error::Corrupt { .. })),
+            "{what}: {found:?}"
+        );
     }
     let mut nothing = log.bytes.clone();
     let end = nothing.len() - BLOCK as usize;
@@ -97,7 +121,9 @@ fn log_with_a_sparse_hole_before_later_batches_is_reported_as_corrupt() {
     let log = Written::new(&one_by_one(20, 500), true);
     let sparse = fs::File::create(&log.file).unwrap();
     for number in (0..10).chain([21, 64]) {
-        sparse.write_all_at(&log.bytes[block(number)], block(number).start as u64).unwrap();
+        sparse
+            .write_all_at(&log.bytes[block(number)], block(number).start as u64)
+            .unwrap();
     }
     let opened = Log::open(&member(log.tmp.path()), options(), &runner(true));
     assert!(matches!(opened.map(drop), Err(Error::Corrupt { .. })));
@@ -119,7 +145,10 @@ fn single_corrupt_byte_loses_at_most_the_in_flight_write() {
                 // Between batches there is nothing.
                 (true, _) => assert_eq!(found.unwrap(), all),
                 (false, 5) => assert_eq!(found.unwrap(), all[..4], "byte {at} of the last batch"),
-                _ => assert!(matches!(found, Err(Error::Corrupt { .. })), "byte {at} of {number}: {found:?}"),
+                _ => assert!(
+                    matches!(found, Err(Error::Corrupt { .. })),
+                    "byte {at} of {number}: {found:?}"
+                ),
             }
         }
     }
@@ -129,20 +158,38 @@ fn single_corrupt_byte_loses_at_most_the_in_flight_write() {
 #[test]
 fn torn_batch_does_not_reappear_after_later_appends() {
     let mut wrong = Vec::new();
-    for (torn, next) in [(9000, 200_000), (200_000, 100), (200_000, 200_000), (200_000, 300_000)] {
+    for (torn, next) in [
+        (9000, 200_000),
+        (200_000, 100),
+        (200_000, 200_000),
+        (200_000, 300_000),
+    ] {
         let all = [record(1, 0, 100_000), record(2, 1, next)];
         let log = Written::new(&[vec![all[0].clone()], vec![record(1, 1, torn)]], false);
-        let file = log.tmp.path().join(if torn == 9000 { "log/segment-1" } else { "log/segment-2" });
+        let file = log.tmp.path().join(if torn == 9000 {
+            "log/segment-1"
+        } else {
+            "log/segment-2"
+        });
         let mut bytes = fs::read(&file).unwrap();
-        let payload = bytes.windows(100).position(|here| here == [1; 100]).unwrap();
+        let payload = bytes
+            .windows(100)
+            .position(|here| here == [1; 100])
+            .unwrap();
         bytes[payload + 5000] = 0;
         fs::write(&file, bytes).unwrap();
         // Files are used again, so their names say nothing of their order.
-        fs::rename(log.tmp.path().join("log/segment-2"), log.tmp.path().join("log/segment-9")).unwrap();
+        fs::rename(
+            log.tmp.path().join("log/segment-2"),
+            log.tmp.path().join("log/segment-9"),
+        )
+        .unwrap();
         runtime().block_on(async {
             let opened = Log::open(&member(log.tmp.path()), options(), &runner(false)).unwrap();
             let shard = opened.shard(0).unwrap();
-            shard.append(vec![all[1].clone()], Box::new(|result| result.unwrap())).unwrap();
+            shard
+                .append(vec![all[1].clone()], Box::new(|result| result.unwrap()))
+                .unwrap();
             shard.wait_durable(1).await.unwrap();
         });
         // The second crash comes before the summary of the first segment.
@@ -160,7 +207,11 @@ fn torn_batch_does_not_reappear_after_later_appends() {
 #[test]
 fn appends_after_recovery_overwrite_a_torn_write() {
     let log = Written::new(
-        &[one_by_one(3, 40), vec![vec![record(1, 3, 9000), record(1, 4, 9000)]]].concat(),
+        &[
+            one_by_one(3, 40),
+            vec![vec![record(1, 3, 9000), record(1, 4, 9000)]],
+        ]
+        .concat(),
         false,
     );
     let mut bytes = log.bytes.clone();
@@ -171,7 +222,12 @@ fn appends_after_recovery_overwrite_a_torn_write() {
             let opened = Log::open(&member(log.tmp.path()), options(), &runner(false)).unwrap();
             let shard = opened.shard(0).unwrap();
             assert_eq!(shard.read(0, ALL, ALL).unwrap().len() as u64, index);
-            shard.append(vec![record(2, index, 100)], Box::new(|result| result.unwrap())).unwrap();
+            shard
+                .append(
+                    vec![record(2, index, 100)],
+                    Box::new(|result| result.unwrap()),
+                )
+                .unwrap();
             shard.wait_durable(index).await.unwrap();
             if index == 4 {
                 opened.close().await;
@@ -189,7 +245,15 @@ fn corrupt_vote_is_not_mistaken_for_a_torn_write() {
     let tmp = tempfile::tempdir().unwrap();
     runtime().block_on(async {
         let log = Log::open(&member(tmp.path()), options(), &runner(false)).unwrap();
-        log.shard(0).unwrap().save_vote(Vote { term: 7, node: 2, committed: false }).await.unwrap();
+        log.shard(0)
+            .unwrap()
+            .save_vote(Vote {
+                term: 7,
+                node: 2,
+                committed: false,
+            })
+            .await
+            .unwrap();
         tokio::time::sleep(std::time::Duration::from_millis(5)).await;
     });
     let file = tmp.path().join("log/segment-1");

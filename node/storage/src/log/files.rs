@@ -81,7 +81,12 @@ pub(crate) struct Files {
 
 impl Files {
     /// Without any segment.
-    pub fn new(dir: PathBuf, live: Arc<RwLock<Live>>, room: Arc<LogSpace>, size: SegmentSize) -> Files {
+    pub fn new(
+        dir: PathBuf,
+        live: Arc<RwLock<Live>>,
+        room: Arc<LogSpace>,
+        size: SegmentSize,
+    ) -> Files {
         Files {
             dir,
             open: OpenFiles::default(),
@@ -104,7 +109,11 @@ impl Files {
             let live = self.live.read();
             let len = live.last().map_or(0, |last| last.len);
             // Without another segment, the end of this one is for what makes room.
-            let kept = if self.free.is_empty() { KEPT_BYTES.min(len / 4) } else { 0 };
+            let kept = if self.free.is_empty() {
+                KEPT_BYTES.min(len / 4)
+            } else {
+                0
+            };
             if live.at() + bytes + if frees { 0 } else { kept.max(summary) } <= len {
                 return Ok(());
             }
@@ -118,7 +127,9 @@ impl Files {
         if !frees && self.ready(0).count() == 1 {
             self.make(self.shared_len(bytes))?;
         }
-        let Some(next) = self.ready(bytes).next() else { return Err(Failure::Full) };
+        let Some(next) = self.ready(bytes).next() else {
+            return Err(Failure::Full);
+        };
         end_former_use(&self.free[next])?;
         let next = self.free.swap_remove(next);
         {
@@ -134,7 +145,9 @@ impl Files {
     /// False if there is none but the one that is kept for what makes room.
     fn remove_shorter(&mut self, bytes: u64) -> Result<bool, Failure> {
         let shorter = self.ready(0).find(|at| self.free[*at].len < bytes);
-        let Some(at) = shorter.filter(|_| self.ready(0).count() > 1) else { return Ok(false) };
+        let Some(at) = shorter.filter(|_| self.ready(0).count() > 1) else {
+            return Ok(false);
+        };
         self.free.remove(at).remove().map_err(Failure::Fatal)?;
         self.note();
         Ok(true)
@@ -164,7 +177,9 @@ impl Files {
             let live = self.live.read();
             (live.last().cloned(), live.at())
         };
-        let Some(last) = last else { return Err(Failure::Full) };
+        let Some(last) = last else {
+            return Err(Failure::Full);
+        };
         // A file system that writes elsewhere each time may be full all the same.
         if let Err(error) = last.write(at, blocks, cache) {
             self.torn = Some((Arc::clone(&last), at));
@@ -188,10 +203,17 @@ impl Files {
         }
         // How far the log passes its bound differs from purge to purge. Its files take the room for that now,
         // or they would grow on some later day.
-        let wanted = self.steady_bytes.saturating_sub(self.live.read().bytes()).min(most);
+        let wanted = self
+            .steady_bytes
+            .saturating_sub(self.live.read().bytes())
+            .min(most);
         let lacking = wanted.saturating_sub(self.free_bytes());
         let is_ample = lacking <= self.room.disk_free_bytes() / VOLUME_PARTS;
-        self.lacking = if is_ample { lacking / self.size.max_bytes } else { 0 };
+        self.lacking = if is_ample {
+            lacking / self.size.max_bytes
+        } else {
+            0
+        };
         self.note();
         Ok(())
     }
@@ -232,11 +254,14 @@ impl Files {
         let len = self.next_len()?.max(bytes);
         self.named += 1;
         let segment =
-            Segment::create(&self.dir, self.named, len, &self.open).map_err(|error| match error.kind() {
+            Segment::create(&self.dir, self.named, len, &self.open).map_err(|error| match error
+                .kind()
+            {
                 _ if is_full(&error) => Failure::DiskFull,
-                ErrorKind::NotFound => {
-                    Failure::Fatal(Error::Gone { path: self.dir.clone(), what: "it is missing".into() })
-                }
+                ErrorKind::NotFound => Failure::Fatal(Error::Gone {
+                    path: self.dir.clone(),
+                    what: "it is missing".into(),
+                }),
                 _ => Failure::Fatal(Error::io("creating a segment in", &self.dir, &error)),
             })?;
         self.free.push(Arc::new(segment));
@@ -249,21 +274,31 @@ impl Files {
     /// is ample room. Making a segment and summing it up take three syncs.
     fn shared_len(&self, bytes: u64) -> u64 {
         let taken = self.live.read().bytes() + self.free_bytes();
-        let room = self.room.disk_free_bytes().min(self.room.max_bytes.saturating_sub(taken));
+        let room = self
+            .room
+            .disk_free_bytes()
+            .min(self.room.max_bytes.saturating_sub(taken));
         let shared = LONG_BATCHES * bytes + KEPT_BYTES;
-        if bytes >= LONG_BYTES && shared <= room / VOLUME_PARTS { shared } else { 0 }
+        if bytes >= LONG_BYTES && shared <= room / VOLUME_PARTS {
+            shared
+        } else {
+            0
+        }
     }
 
     /// How long the next segment is to be, if there is room for it.
     fn next_len(&self) -> Result<u64, Failure> {
         let held = self.live.read().bytes();
         let size = self.size;
-        let len = (held / PARTS).next_power_of_two().clamp(size.min_bytes, size.max_bytes);
+        let len = (held / PARTS)
+            .next_power_of_two()
+            .clamp(size.min_bytes, size.max_bytes);
         let fits = |len: u64, room: u64| if len <= room { Some(len) } else { None };
         let below = |room: u64| fits(len, room).or_else(|| fits(size.min_bytes, room));
         let taken = held + self.free_bytes();
         let in_quota = below(self.room.max_bytes.saturating_sub(taken)).ok_or(Failure::Full)?;
-        let on_volume = below(self.room.look().free_bytes.saturating_sub(BLOCK)).ok_or(Failure::DiskFull)?;
+        let on_volume =
+            below(self.room.look().free_bytes.saturating_sub(BLOCK)).ok_or(Failure::DiskFull)?;
         Ok(in_quota.min(on_volume))
     }
 

@@ -68,18 +68,35 @@ impl LogSpace {
 
     /// How full the log is, and will be when so many bytes are in it.
     pub fn quota(&self, owed_bytes: u64) -> Quota {
-        Quota { used_bytes: self.live.load(Ordering::Relaxed), owed_bytes, limit_bytes: self.max_bytes }
+        Quota {
+            used_bytes: self.live.load(Ordering::Relaxed),
+            owed_bytes,
+            limit_bytes: self.max_bytes,
+        }
     }
 
     /// How much room there is when the bytes on their way are stored.
     pub fn room(&self, queued: u64, reserve_bytes: u64) -> FreeSpace {
         let volume = *self.volume.lock();
         // What was written before helps only where it can be written in place.
-        let inside = if volume.writes_in_place { self.inside.load(Ordering::Relaxed) } else { 0 };
+        let inside = if volume.writes_in_place {
+            self.inside.load(Ordering::Relaxed)
+        } else {
+            0
+        };
         let used = (self.live.load(Ordering::Relaxed), self.max_bytes);
-        let owed = Owed { volume_bytes: queued, quota_bytes: queued };
+        let owed = Owed {
+            volume_bytes: queued,
+            quota_bytes: queued,
+        };
         let on_volume = volume.free_bytes.saturating_add(inside);
-        FreeSpace::of(on_volume, used, owed, reserve_bytes, self.retry.is_waiting())
+        FreeSpace::of(
+            on_volume,
+            used,
+            owed,
+            reserve_bytes,
+            self.retry.is_waiting(),
+        )
     }
 
     /// Waits for room after a [`Failure`] that is not the end; the batch is then tried again.

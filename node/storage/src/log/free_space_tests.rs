@@ -29,14 +29,27 @@ impl DiskRunner for Small {
 
     fn volume(&self, _path: &Path) -> Volume {
         let free_bytes = self.0.load(Ordering::Relaxed);
-        Volume { free_bytes, total_bytes: 1 << 40, writes_in_place: true, ..Volume::default() }
+        Volume {
+            free_bytes,
+            total_bytes: 1 << 40,
+            writes_in_place: true,
+            ..Volume::default()
+        }
     }
 }
 
 fn open(dir: &DataDir, volume: &Small) -> (Log, Arc<AtomicUsize>) {
     let (on_fatal, failures) = counting();
-    let segment = SegmentSize { min_bytes: 4 * MIB, max_bytes: 4 * MIB };
-    let options = LogOptions { reserve_bytes: MIB, segment, on_fatal, ..LogOptions::default() };
+    let segment = SegmentSize {
+        min_bytes: 4 * MIB,
+        max_bytes: 4 * MIB,
+    };
+    let options = LogOptions {
+        reserve_bytes: MIB,
+        segment,
+        on_fatal,
+        ..LogOptions::default()
+    };
     let runner: Arc<dyn DiskRunner> = Arc::new(volume.clone());
     (Log::open(dir, options, &runner).unwrap(), failures)
 }
@@ -44,7 +57,8 @@ fn open(dir: &DataDir, volume: &Small) -> (Log, Arc<AtomicUsize>) {
 /// Appends records of 100 KB until one is not on disk in time; the index of the last that is.
 async fn fill(log: &ShardLog, mut next: u64) -> u64 {
     loop {
-        log.append(vec![record(1, next, 100_000)], Box::new(drop)).unwrap();
+        log.append(vec![record(1, next, 100_000)], Box::new(drop))
+            .unwrap();
         let durable = tokio::time::timeout(Duration::from_millis(500), log.wait_durable(next));
         if durable.await.is_err() {
             return next - 1;
@@ -63,30 +77,53 @@ fn append_on_a_full_disk_waits_until_space_is_freed_or_the_log_is_purged() {
         let (log, failures) = open(&dir, &volume);
         let shard = log.shard(0).unwrap();
         for index in 0..6 {
-            shard.append(vec![record(1, index, 100_000)], Box::new(|r| r.unwrap())).unwrap();
+            shard
+                .append(vec![record(1, index, 100_000)], Box::new(|r| r.unwrap()))
+                .unwrap();
             shard.wait_durable(index).await.unwrap();
         }
         volume.0.store(0, Ordering::Relaxed);
         shard.look();
         let room = shard.room();
-        assert!(room.free_bytes > 3 * MIB && room.admits(0) && room.bound == Bound::Volume, "{room:?}");
+        assert!(
+            room.free_bytes > 3 * MIB && room.admits(0) && room.bound == Bound::Volume,
+            "{room:?}"
+        );
         let last = fill(&shard, 6).await;
         assert!(last > 35, "the segment is used to its end: {last}");
         let room = shard.room();
-        assert!(room.waiting && !room.admits(0) && room.free_bytes < MIB, "{room:?}");
-        assert!((100_000..=shard.queued_bytes()).contains(&shard.writing_bytes()), "that write is under way");
+        assert!(
+            room.waiting && !room.admits(0) && room.free_bytes < MIB,
+            "{room:?}"
+        );
+        assert!(
+            (100_000..=shard.queued_bytes()).contains(&shard.writing_bytes()),
+            "that write is under way"
+        );
         volume.0.store(64 * MIB, Ordering::Relaxed);
-        tokio::time::timeout(Duration::from_secs(20), shard.wait_durable(last + 1)).await.unwrap().unwrap();
+        tokio::time::timeout(Duration::from_secs(20), shard.wait_durable(last + 1))
+            .await
+            .unwrap()
+            .unwrap();
         assert!(!shard.room().waiting);
         volume.0.store(0, Ordering::Relaxed);
         let last = fill(&shard, last + 2).await;
         assert!(shard.room().waiting);
         // The purge goes ahead of what waits, and what waits finds segments, though the volume has nothing.
         shard.purge(id(1, last - 5)).unwrap();
-        tokio::time::timeout(Duration::from_secs(20), shard.wait_durable(last + 1)).await.unwrap().unwrap();
+        tokio::time::timeout(Duration::from_secs(20), shard.wait_durable(last + 1))
+            .await
+            .unwrap()
+            .unwrap();
         let room = shard.room();
-        assert!(!room.waiting && room.free_bytes > 3 * MIB && room.admits(0), "{room:?}");
-        assert_eq!((failures.load(Ordering::SeqCst), shard.queued_bytes()), (0, 0));
+        assert!(
+            !room.waiting && room.free_bytes > 3 * MIB && room.admits(0),
+            "{room:?}"
+        );
+        assert_eq!(
+            (failures.load(Ordering::SeqCst), shard.queued_bytes()),
+            (0, 0)
+        );
     });
 }
 
@@ -95,15 +132,23 @@ async fn sizes_after_purges(volume_bytes: u64) -> Vec<u64> {
     let tmp = tempfile::tempdir().unwrap();
     let volume = Small(Arc::new(volume_bytes.into()));
     let dir = member(tmp.path());
-    let segment = SegmentSize { min_bytes: MIB, max_bytes: MIB };
-    let options =
-        LogOptions { segment, steady_bytes: segment.steady_bytes(16 * MIB), ..LogOptions::default() };
+    let segment = SegmentSize {
+        min_bytes: MIB,
+        max_bytes: MIB,
+    };
+    let options = LogOptions {
+        segment,
+        steady_bytes: segment.steady_bytes(16 * MIB),
+        ..LogOptions::default()
+    };
     let log = Log::open(&dir, options, &(Arc::new(volume) as Arc<dyn DiskRunner>)).unwrap();
     let shard = log.shard(0).unwrap();
     let mut sizes = Vec::new();
     let mut passes = 0;
     for index in 0.. {
-        shard.append(vec![record(1, index, 100_000)], Box::new(drop)).unwrap();
+        shard
+            .append(vec![record(1, index, 100_000)], Box::new(drop))
+            .unwrap();
         shard.wait_durable(index).await.unwrap();
         if shard.bytes() > 16 * MIB + passes * MIB / 2 {
             shard.purge(shard.index_leaving(8 * MIB).unwrap()).unwrap();
@@ -144,8 +189,11 @@ fn closing_a_log_that_waits_for_space_is_not_a_failure() {
         for index in 0..2 {
             let told = Arc::clone(&told);
             let done = move |result: Result<(), Error>| told.lock().push(result);
-            shard.append(vec![record(1, index, 3_500_000)], Box::new(done)).unwrap();
-            let durable = tokio::time::timeout(Duration::from_millis(200), shard.wait_durable(index)).await;
+            shard
+                .append(vec![record(1, index, 3_500_000)], Box::new(done))
+                .unwrap();
+            let durable =
+                tokio::time::timeout(Duration::from_millis(200), shard.wait_durable(index)).await;
             assert_eq!(durable.is_ok(), index == 0, "there is room for one");
         }
         assert!(shard.room().waiting);
@@ -166,12 +214,18 @@ fn pending_writes_count_against_free_disk_space_and_the_log_size_limit() {
         volume.0.store(100 * MIB, Ordering::Relaxed);
         let dir = member(tmp.path());
         let runner: Arc<dyn DiskRunner> = Arc::new(volume.clone());
-        let options = LogOptions { max_bytes: 20 * MIB, reserve_bytes: 99 * MIB, ..LogOptions::default() };
+        let options = LogOptions {
+            max_bytes: 20 * MIB,
+            reserve_bytes: 99 * MIB,
+            ..LogOptions::default()
+        };
         let shard = Log::open(&dir, options, &runner).unwrap().shard(0).unwrap();
         let room = shard.room();
         assert_eq!((room.bound, room.reserve_bytes), (Bound::Volume, 99 * MIB));
         let before = room.free_bytes;
-        shard.append(vec![record(1, 0, 1_000_000)], Box::new(|r| r.unwrap())).unwrap();
+        shard
+            .append(vec![record(1, 0, 1_000_000)], Box::new(|r| r.unwrap()))
+            .unwrap();
         let owed = before - shard.room().free_bytes;
         assert!((1_000_000..1_001_000).contains(&owed), "{owed}");
         volume.0.store(500 * MIB, Ordering::Relaxed);

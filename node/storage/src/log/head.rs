@@ -84,21 +84,35 @@ impl Head {
     pub fn decode(shard: ShardId, row: &[u8]) -> Result<Head, Error> {
         let place = || format!("the log metadata of shard {shard}");
         let bad = |what: &str| Error::corrupt(place(), what);
-        let Some((row, sum)) = row.split_last_chunk::<8>() else { return Err(bad("it is too short")) };
+        let Some((row, sum)) = row.split_last_chunk::<8>() else {
+            return Err(bad("it is too short"));
+        };
         if row.len() < 12 || &row[..4] != MAGIC || XxHash3_64::oneshot(row).to_le_bytes() != *sum {
             return Err(bad("checksum mismatch"));
         }
         let version = u16::from_le_bytes([row[4], row[5]]);
         if version > VERSION {
-            return Err(Error::NewerFormat { what: place(), found: version, supported: VERSION });
+            return Err(Error::NewerFormat {
+                what: place(),
+                found: version,
+                supported: VERSION,
+            });
         }
         if row.len() + 8 != BYTES || row[8..12] != shard.to_le_bytes() {
             return Err(bad("it belongs to another shard"));
         }
         let flags = u16::from_le_bytes([row[6], row[7]]);
-        let word =
-            |i: usize| row[16 + i * 8..24 + i * 8].iter().rev().fold(0u64, |n, b| n << 8 | u64::from(*b));
-        let id = |i: usize| LogId { term: word(i), node: word(i + 1), index: word(i + 2) };
+        let word = |i: usize| {
+            row[16 + i * 8..24 + i * 8]
+                .iter()
+                .rev()
+                .fold(0u64, |n, b| n << 8 | u64::from(*b))
+        };
+        let id = |i: usize| LogId {
+            term: word(i),
+            node: word(i + 1),
+            index: word(i + 2),
+        };
         let has = |bit: u16| flags & 1 << bit != 0;
         Ok(Head {
             last: has(0).then(|| id(0)),
@@ -106,7 +120,11 @@ impl Head {
             purged: has(1).then(|| id(4)),
             purged_sum: word(7),
             committed: has(2).then(|| id(8)),
-            vote: has(3).then(|| Vote { term: word(11), node: word(12), committed: has(4) }),
+            vote: has(3).then(|| Vote {
+                term: word(11),
+                node: word(12),
+                committed: has(4),
+            }),
             start: word(13),
         })
     }

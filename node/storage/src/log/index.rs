@@ -41,7 +41,9 @@ impl Index {
 
     /// Where the record at `index` is.
     pub fn get(&self, index: u64) -> Option<Place> {
-        self.places.get(usize::try_from(index.checked_sub(self.start)?).ok()?).copied()
+        self.places
+            .get(usize::try_from(index.checked_sub(self.start)?).ok()?)
+            .copied()
     }
 
     /// Which record has the `index`.
@@ -96,8 +98,16 @@ impl Index {
         if self.places.is_empty() {
             self.start = id.index;
         }
-        if self.reigns.back().is_none_or(|last| (last.term, last.node) != (id.term, id.node)) {
-            self.reigns.push_back(Reign { from: id.index, term: id.term, node: id.node });
+        if self
+            .reigns
+            .back()
+            .is_none_or(|last| (last.term, last.node) != (id.term, id.node))
+        {
+            self.reigns.push_back(Reign {
+                from: id.index,
+                term: id.term,
+                node: id.node,
+            });
         }
         self.places.push_back(place);
     }
@@ -108,17 +118,25 @@ impl Index {
             return self.clear();
         }
         self.cut(head.last.map_or(0, |last| last.index + 1));
-        let purged = head.start.saturating_sub(self.start).min(self.places.len() as u64);
+        let purged = head
+            .start
+            .saturating_sub(self.start)
+            .min(self.places.len() as u64);
         self.places.drain(..purged as usize);
         self.start += purged;
-        while self.reigns.get(1).is_some_and(|next| next.from <= self.start) {
+        while self
+            .reigns
+            .get(1)
+            .is_some_and(|next| next.from <= self.start)
+        {
             self.reigns.pop_front();
         }
     }
 
     /// Forgets the records from `index` on.
     fn cut(&mut self, index: u64) {
-        self.places.truncate(index.saturating_sub(self.start) as usize);
+        self.places
+            .truncate(index.saturating_sub(self.start) as usize);
         while self.reigns.back().is_some_and(|last| last.from >= index) {
             self.reigns.pop_back();
         }
@@ -135,15 +153,29 @@ mod tests {
     use super::*;
 
     fn place(at: u32) -> Place {
-        Place { segment: 1, at, bytes: 1, checksum: u64::from(at) }
+        Place {
+            segment: 1,
+            at,
+            bytes: 1,
+            checksum: u64::from(at),
+        }
     }
 
     fn id(term: u64, index: u64) -> LogId {
-        LogId { term, node: term * 10, index }
+        LogId {
+            term,
+            node: term * 10,
+            index,
+        }
     }
 
     fn head(start: u64, last: Option<LogId>, purged: Option<LogId>) -> Head {
-        Head { start, last, purged, ..Head::default() }
+        Head {
+            start,
+            last,
+            purged,
+            ..Head::default()
+        }
     }
 
     #[test]
@@ -152,16 +184,31 @@ mod tests {
         for at in 5..10 {
             index.push(id(1 + at / 8, at), place(at as u32));
         }
-        assert_eq!((index.id(7), index.id(8), index.id(10)), (Some(id(1, 7)), Some(id(2, 8)), None));
+        assert_eq!(
+            (index.id(7), index.id(8), index.id(10)),
+            (Some(id(1, 7)), Some(id(2, 8)), None)
+        );
         index.push(id(3, 7), place(70));
-        assert_eq!((index.last(), index.get(7), index.get(8)), (Some(id(3, 7)), Some(place(70)), None));
+        assert_eq!(
+            (index.last(), index.get(7), index.get(8)),
+            (Some(id(3, 7)), Some(place(70)), None)
+        );
         index.keep(&head(7, Some(id(3, 7)), Some(id(1, 6))));
-        assert_eq!((index.first(), index.id(6), index.id(7)), (Some((7, place(70))), None, Some(id(3, 7))));
+        assert_eq!(
+            (index.first(), index.id(6), index.id(7)),
+            (Some((7, place(70))), None, Some(id(3, 7)))
+        );
         index.push(id(3, 20), place(20));
-        assert_eq!((index.first(), index.last()), (Some((20, place(20))), Some(id(3, 20))));
+        assert_eq!(
+            (index.first(), index.last()),
+            (Some((20, place(20))), Some(id(3, 20)))
+        );
         index.keep(&head(21, Some(id(3, 20)), Some(id(3, 20))));
         assert_eq!((index.first(), index.last()), (None, None));
         index.push(id(4, 2), place(2));
-        assert_eq!((index.first(), index.last()), (Some((2, place(2))), Some(id(4, 2))));
+        assert_eq!(
+            (index.first(), index.last()),
+            (Some((2, place(2))), Some(id(4, 2)))
+        );
     }
 }

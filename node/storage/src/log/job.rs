@@ -41,7 +41,11 @@ pub(crate) enum Job {
 
 impl Job {
     pub fn bytes(&self) -> u64 {
-        if let Job::Append { bytes, .. } = self { *bytes } else { 0 }
+        if let Job::Append { bytes, .. } = self {
+            *bytes
+        } else {
+            0
+        }
     }
 
     pub fn finish(self, result: Result<(), Error>) {

@@ -19,7 +19,10 @@ pub(crate) struct Live {
 impl Live {
     /// The log goes on in this segment, at its beginning. Returns its number.
     pub fn push(&mut self, segment: Arc<Segment>) -> u32 {
-        let before = self.segments.back().map_or(0, |(last, base)| base + last.len);
+        let before = self
+            .segments
+            .back()
+            .map_or(0, |(last, base)| base + last.len);
         self.segments.push_back((segment, before));
         self.at = 0;
         self.last_number()
@@ -27,12 +30,19 @@ impl Live {
 
     /// Takes out the last one if no batch could be written to it: its number would be missing on disk.
     pub fn pop_empty(&mut self) -> Option<Arc<Segment>> {
-        if self.at == 0 { self.segments.pop_back().map(|(segment, _)| segment) } else { None }
+        if self.at == 0 {
+            self.segments.pop_back().map(|(segment, _)| segment)
+        } else {
+            None
+        }
     }
 
     /// The first one gets this number, where there is none yet.
     pub fn begin(number: u32) -> Live {
-        Live { first: number, ..Live::default() }
+        Live {
+            first: number,
+            ..Live::default()
+        }
     }
 
     /// So much of the last one is written.
@@ -57,14 +67,21 @@ impl Live {
 
     /// The one with this number; `None` if it was let go.
     pub fn get(&self, number: u32) -> Option<&Arc<Segment>> {
-        self.segments.get(number.checked_sub(self.first)? as usize).map(|(segment, _)| segment)
+        self.segments
+            .get(number.checked_sub(self.first)? as usize)
+            .map(|(segment, _)| segment)
     }
 
     /// Takes out those before this number.
     pub fn release(&mut self, number: u32) -> Vec<Arc<Segment>> {
-        let gone = number.saturating_sub(self.first).min(self.segments.len() as u32);
+        let gone = number
+            .saturating_sub(self.first)
+            .min(self.segments.len() as u32);
         self.first += gone;
-        self.segments.drain(..gone as usize).map(|(segment, _)| segment).collect()
+        self.segments
+            .drain(..gone as usize)
+            .map(|(segment, _)| segment)
+            .collect()
     }
 
     /// Bytes of all of them.
@@ -75,7 +92,9 @@ impl Live {
     /// Bytes from the block of this place to the end of what is written: what they take on disk.
     pub fn bytes_from(&self, place: &Place) -> u64 {
         let base = |number: u32| {
-            let found = number.checked_sub(self.first).and_then(|at| self.segments.get(at as usize));
+            let found = number
+                .checked_sub(self.first)
+                .and_then(|at| self.segments.get(at as usize));
             found.map_or(0, |(_, base)| *base)
         };
         let end = base(self.last_number()) + self.at;

@@ -59,7 +59,8 @@ impl Memory {
     /// The recent record at `index`.
     pub fn recent(&self, index: u64) -> Option<&Record> {
         let first = self.tail.front()?.id.index;
-        self.tail.get(usize::try_from(index.checked_sub(first)?).ok()?)
+        self.tail
+            .get(usize::try_from(index.checked_sub(first)?).ok()?)
     }
 
     /// Which record has the `index`; it may be the last that was purged.
@@ -67,11 +68,15 @@ impl Memory {
         if self.purged.is_some_and(|purged| purged.index == index) {
             return self.purged;
         }
-        let inside = self.has_records() && index >= self.start && Some(index) <= self.last.map(|id| id.index);
+        let inside = self.has_records()
+            && index >= self.start
+            && Some(index) <= self.last.map(|id| id.index);
         if !inside {
             return None;
         }
-        self.recent(index).map(|recent| recent.id).or_else(|| self.index.id(index))
+        self.recent(index)
+            .map(|recent| recent.id)
+            .or_else(|| self.index.id(index))
     }
 
     /// Forgets everything after `last`.
@@ -87,7 +92,10 @@ impl Memory {
 
     /// Forgets everything up to `upto`.
     pub fn purge(&mut self, upto: LogId) {
-        while let Some(recent) = self.tail.pop_front_if(|recent| recent.id.index <= upto.index) {
+        while let Some(recent) = self
+            .tail
+            .pop_front_if(|recent| recent.id.index <= upto.index)
+        {
             self.tail_bytes -= recent.payload.len() as u64;
         }
         self.purged = Some(upto);
@@ -100,13 +108,16 @@ impl Memory {
     /// Takes note of what is on disk, with the records that are new there, and forgets recent records if
     /// there are too many of them.
     pub fn flushed(&mut self, head: &Head, new: Vec<(LogId, Place)>, tail_bytes_max: u64) {
-        new.into_iter().for_each(|(id, place)| self.index.push(id, place));
+        new.into_iter()
+            .for_each(|(id, place)| self.index.push(id, place));
         self.index.keep(head);
         self.flushed = head.last;
         self.vote = head.vote;
         let durable = head.last.map_or(0, |id| id.index);
         while self.tail_bytes > tail_bytes_max
-            && let Some(recent) = self.tail.pop_front_if(|r| r.id.index <= durable && head.last.is_some())
+            && let Some(recent) = self
+                .tail
+                .pop_front_if(|r| r.id.index <= durable && head.last.is_some())
         {
             self.tail_bytes -= recent.payload.len() as u64;
         }

@@ -83,7 +83,11 @@ impl Log {
     /// # Errors
     /// [`Error::Identity`] if the directory belongs to nobody, [`Error::Amnesia`], [`Error::Foreign`],
     /// [`Error::Corrupt`], [`Error::NewerFormat`], [`Error::Disk`].
-    pub fn open(dir: &DataDir, options: LogOptions, runner: &Arc<dyn DiskRunner>) -> Result<Log, Error> {
+    pub fn open(
+        dir: &DataDir,
+        options: LogOptions,
+        runner: &Arc<dyn DiskRunner>,
+    ) -> Result<Log, Error> {
         let identity = dir.owner()?;
         let path = dir.log_path();
         let amnesia = |what: &str| Error::Amnesia {
@@ -96,17 +100,33 @@ impl Log {
         }
         let lock = claim::claim(&path, &identity)?;
         let open = open_files::OpenFiles::default();
-        let Recovered { live, free, named, chain, shards, torn } =
-            recover::recover(&path, seed(&identity), &open)?;
+        let Recovered {
+            live,
+            free,
+            named,
+            chain,
+            shards,
+            torn,
+        } = recover::recover(&path, seed(&identity), &open)?;
         if identity.voted && live.last().is_none() {
             return Err(amnesia("the log directory contains no entries"));
         }
         let room = Arc::new(LogSpace::new(path.clone(), options.max_bytes, runner));
         let live = Arc::new(RwLock::new(live));
         let empty = Files::new(path, Arc::clone(&live), Arc::clone(&room), options.segment);
-        let files = Files { open, free, named, torn, steady_bytes: options.steady_bytes, ..empty };
+        let files = Files {
+            open,
+            free,
+            named,
+            torn,
+            steady_bytes: options.steady_bytes,
+            ..empty
+        };
         files.note();
-        let shards = shards.into_iter().map(|(id, shelf)| (id, Arc::new(Shard::new(id, shelf)))).collect();
+        let shards = shards
+            .into_iter()
+            .map(|(id, shelf)| (id, Arc::new(Shard::new(id, shelf))))
+            .collect();
         let core = Arc::new(Core {
             live,
             room,
@@ -118,10 +138,19 @@ impl Log {
             queued: watch::Sender::new(0),
             meters: Meters::default(),
         });
-        #[expect(clippy::disallowed_methods, reason = "the quota bounds the bytes of the jobs")]
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "the quota bounds the bytes of the jobs"
+        )]
         let (jobs, queue) = mpsc::unbounded_channel();
-        let mut writer =
-            Writer::new(identity.node_id, Arc::clone(&core), files, chain, queue, Arc::clone(runner));
+        let mut writer = Writer::new(
+            identity.node_id,
+            Arc::clone(&core),
+            files,
+            chain,
+            queue,
+            Arc::clone(runner),
+        );
         if !identity.voted {
             // From the first batch on, a log without one has lost it.
             writer.begin()?;
@@ -129,7 +158,11 @@ impl Log {
         }
         report_volume(&core, &dir.log_path());
         let writer = runner.run("quorate-log", Box::pin(writer::run(writer)));
-        Ok(Log { core, jobs, writer: Arc::new(Mutex::new(Some(writer))) })
+        Ok(Log {
+            core,
+            jobs,
+            writer: Arc::new(Mutex::new(Some(writer))),
+        })
     }
 
     /// The log of one shard, which may be new. Several calls give the same log.
@@ -139,8 +172,14 @@ impl Log {
     pub fn shard(&self, id: ShardId) -> Result<ShardLog, Error> {
         self.core.check()?;
         let mut shards = self.core.shards.lock();
-        let shard = shards.entry(id).or_insert_with(|| Arc::new(Shard::new(id, Shelf::default())));
-        Ok(ShardLog::new(Arc::clone(&self.core), self.jobs.clone(), Arc::clone(shard)))
+        let shard = shards
+            .entry(id)
+            .or_insert_with(|| Arc::new(Shard::new(id, Shelf::default())));
+        Ok(ShardLog::new(
+            Arc::clone(&self.core),
+            self.jobs.clone(),
+            Arc::clone(shard),
+        ))
     }
 
     /// From now on what finds no room fails with [`Error::Closed`] instead of waiting for some: the node is
@@ -163,7 +202,10 @@ impl Log {
 
 /// Of the checksums of all batches: nobody else has it, so that no payload passes for a batch.
 fn seed(identity: &Identity) -> u64 {
-    XxHash3_64::oneshot_with_seed(identity.node_id, &[identity.cluster_id, identity.incarnation].concat())
+    XxHash3_64::oneshot_with_seed(
+        identity.node_id,
+        &[identity.cluster_id, identity.incarnation].concat(),
+    )
 }
 
 /// Logs what the file system of the log at `path` lacks.
@@ -181,7 +223,12 @@ fn report_volume(core: &Core, path: &std::path::Path) {
     if volume.is_in_memory {
         tracing::warn!(%path, "the log is on tmpfs and will be lost when the machine stops");
     }
-    if core.live.read().last().is_some_and(|last| !last.is_direct()) {
+    if core
+        .live
+        .read()
+        .last()
+        .is_some_and(|last| !last.is_direct())
+    {
         tracing::info!(%path, "direct I/O is unavailable; the log uses the page cache");
     }
 }

@@ -31,7 +31,11 @@ impl OpenFiles {
     pub(super) fn open(&self, path: &Path) -> io::Result<Arc<Handles>> {
         let file = synced(path, 0)?;
         let metadata = file.metadata()?;
-        let handles = Arc::new(Handles { id: (metadata.dev(), metadata.ino()), file, direct: direct(path) });
+        let handles = Arc::new(Handles {
+            id: (metadata.dev(), metadata.ino()),
+            file,
+            direct: direct(path),
+        });
         let mut open = self.0.lock();
         if open.len() == OPEN_SEGMENTS_MAX {
             open.remove(0);
@@ -64,7 +68,11 @@ impl OpenFiles {
 }
 
 pub(super) fn synced(path: &Path, flags: i32) -> io::Result<File> {
-    File::options().read(true).write(true).custom_flags(libc::O_DSYNC | flags).open(path)
+    File::options()
+        .read(true)
+        .write(true)
+        .custom_flags(libc::O_DSYNC | flags)
+        .open(path)
 }
 
 /// `None` where there is no such thing.

@@ -20,16 +20,24 @@ pub(crate) struct Pages {
 impl Pages {
     /// At least so many zeros. Without memory the process ends, as with any other allocation.
     pub fn new(bytes: usize) -> Pages {
-        let map = |len| MmapMut::map_anon(len).unwrap_or_else(|_| handle_alloc_error(Layout::new::<Pages>()));
+        let map = |len| {
+            MmapMut::map_anon(len).unwrap_or_else(|_| handle_alloc_error(Layout::new::<Pages>()))
+        };
         if bytes <= SMALL_BYTES {
-            return Pages { map: map(SMALL_BYTES), used: 0..SMALL_BYTES };
+            return Pages {
+                map: map(SMALL_BYTES),
+                used: 0..SMALL_BYTES,
+            };
         }
         let bytes = bytes.next_multiple_of(HUGE_BYTES);
         let map = map(bytes + HUGE_BYTES);
         #[cfg(target_os = "linux")]
         let _ = map.advise(memmap2::Advice::HugePage); // ordinary pages work, too
         let start = map.as_ptr().align_offset(HUGE_BYTES);
-        Pages { map, used: start..start + bytes }
+        Pages {
+            map,
+            used: start..start + bytes,
+        }
     }
 }
 

@@ -33,7 +33,11 @@ pub(crate) fn records(
             return Ok(records);
         }
     }
-    Err(record::damaged(shard.id, from, "it is indexed but missing on disk"))
+    Err(record::damaged(
+        shard.id,
+        from,
+        "it is indexed but missing on disk",
+    ))
 }
 
 /// See [`ShardLog::check`](super::ShardLog::check).
@@ -48,10 +52,14 @@ pub(crate) fn check(
     let mut bytes = 0;
     let from = {
         let memory = shard.memory.read();
-        let from = from.max(memory.start).max(memory.purged.map_or(0, |id| id.index + 1));
+        let from = from
+            .max(memory.start)
+            .max(memory.purged.map_or(0, |id| id.index + 1));
         for place in (from..to).map_while(|index| memory.index.get(index)) {
             if bytes >= max_bytes
-                || places.first().is_some_and(|first: &Place| first.segment != place.segment)
+                || places
+                    .first()
+                    .is_some_and(|first: &Place| first.segment != place.segment)
             {
                 break;
             }
@@ -60,7 +68,9 @@ pub(crate) fn check(
         }
         from
     };
-    let Some(first) = places.first() else { return Ok((to, 0)) };
+    let Some(first) = places.first() else {
+        return Ok((to, 0));
+    };
     let segment = core.live.read().get(first.segment).cloned();
     segment.inspect(|segment| segment.forget_cached());
     stored_records(core, shard.id, from, &places)?;
@@ -74,9 +84,22 @@ struct Plan {
     recent: Vec<Record>,
 }
 
-fn plan(memory: &Memory, shard: ShardId, from: u64, to: u64, max_bytes: u64) -> Result<Plan, Error> {
-    if let Some(purged) = memory.purged.filter(|purged| from <= purged.index && from < to) {
-        return Err(Error::Purged { shard, index: from, purged: purged.index });
+fn plan(
+    memory: &Memory,
+    shard: ShardId,
+    from: u64,
+    to: u64,
+    max_bytes: u64,
+) -> Result<Plan, Error> {
+    if let Some(purged) = memory
+        .purged
+        .filter(|purged| from <= purged.index && from < to)
+    {
+        return Err(Error::Purged {
+            shard,
+            index: from,
+            purged: purged.index,
+        });
     }
     let end = to.min(memory.last.map_or(0, |id| id.index + 1));
     let mut plan = Plan::default();
@@ -86,7 +109,11 @@ fn plan(memory: &Memory, shard: ShardId, from: u64, to: u64, max_bytes: u64) -> 
     }
     for index in from..end {
         let recent = memory.recent(index);
-        let place = if recent.is_none() { memory.index.get(index) } else { None };
+        let place = if recent.is_none() {
+            memory.index.get(index)
+        } else {
+            None
+        };
         let bytes = match (recent, place) {
             (Some(recent), _) => recent.payload.len(),
             (None, Some(place)) => place.bytes as usize - HEADER_BYTES,
@@ -112,9 +139,13 @@ fn stored_records(
     let mut records = Vec::with_capacity(places.len());
     while let Some(first) = places.first() {
         let (preallocation, rest) = places.split_at(preallocation(places));
-        let Some(segment) = core.live.read().get(first.segment).cloned() else { return Ok(None) };
+        let Some(segment) = core.live.read().get(first.segment).cloned() else {
+            return Ok(None);
+        };
         let start = u64::from(first.at);
-        let end = preallocation.last().map_or(start, |last| u64::from(last.at) + u64::from(last.bytes));
+        let end = preallocation
+            .last()
+            .map_or(start, |last| u64::from(last.at) + u64::from(last.bytes));
         let index = from + records.len() as u64;
         let read = || {
             let bytes = Bytes::from(segment.read(start, (end - start) as usize)?);
@@ -136,20 +167,33 @@ fn stored_records(
 fn preallocation(places: &[Place]) -> usize {
     let end = |place: &Place| u64::from(place.at) + u64::from(place.bytes);
     let goes_on = |pair: &[Place]| {
-        let close = u64::from(pair[1].at).checked_sub(end(&pair[0])).is_some_and(|gap| gap <= GAP_BYTES_MAX);
-        let short = end(&pair[1]).saturating_sub(u64::from(places[0].at)) <= PREALLOCATION_BYTES_MAX;
+        let close = u64::from(pair[1].at)
+            .checked_sub(end(&pair[0]))
+            .is_some_and(|gap| gap <= GAP_BYTES_MAX);
+        let short =
+            end(&pair[1]).saturating_sub(u64::from(places[0].at)) <= PREALLOCATION_BYTES_MAX;
         pair[0].segment == pair[1].segment && close && short
     };
     1 + places.windows(2).take_while(|pair| goes_on(pair)).count()
 }
 
-fn decode(shard: ShardId, from: u64, bytes: &Bytes, places: &[Place]) -> Result<Vec<Record>, Error> {
+fn decode(
+    shard: ShardId,
+    from: u64,
+    bytes: &Bytes,
+    places: &[Place],
+) -> Result<Vec<Record>, Error> {
     let start = places.first().map_or(0, |first| first.at);
     let record = |(index, place): (u64, &Place)| {
         let at = (place.at - start) as usize;
-        let (record, header) = record::decode(shard, index, &bytes.slice(at..at + place.bytes as usize))?;
+        let (record, header) =
+            record::decode(shard, index, &bytes.slice(at..at + place.bytes as usize))?;
         if header.checksum != place.checksum && !planted(Bug::ChecksumIgnored) {
-            return Err(record::damaged(shard, index, "it differs from the record written"));
+            return Err(record::damaged(
+                shard,
+                index,
+                "it differs from the record written",
+            ));
         }
         Ok(record)
     };

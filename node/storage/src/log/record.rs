@@ -69,12 +69,18 @@ pub(crate) fn sum(header: &[u8; HEADER_BYTES], payload: &[u8]) -> u64 {
 
 /// The header at the beginning of `bytes`, if one is there. Nothing of it is checked but that.
 pub(crate) fn peek(bytes: &[u8]) -> Option<Header> {
-    let h = bytes.first_chunk::<HEADER_BYTES>().filter(|h| h[..4] == *MAGIC)?;
+    let h = bytes
+        .first_chunk::<HEADER_BYTES>()
+        .filter(|h| h[..4] == *MAGIC)?;
     let u32_at = |i: usize| u32::from_le_bytes([h[i], h[i + 1], h[i + 2], h[i + 3]]);
     let u64_at = |i: usize| u64::from(u32_at(i)) | u64::from(u32_at(i + 4)) << 32;
     Some(Header {
         shard: u32_at(8),
-        id: LogId { term: u64_at(24), node: u64_at(32), index: u64_at(16) },
+        id: LogId {
+            term: u64_at(24),
+            node: u64_at(32),
+            index: u64_at(16),
+        },
         len: u32_at(12),
         prev: u64_at(40),
         checksum: u64_at(SUMMED),
@@ -91,7 +97,9 @@ pub(crate) fn damaged(shard: ShardId, index: u64, what: impl Into<String>) -> Er
 /// alone.
 pub(crate) fn decode(shard: ShardId, index: u64, value: &Bytes) -> Result<(Record, Header), Error> {
     let bad = |what: &str| damaged(shard, index, what);
-    let (Some(header), Some((h, payload))) = (peek(value), value.split_first_chunk::<HEADER_BYTES>()) else {
+    let (Some(header), Some((h, payload))) =
+        (peek(value), value.split_first_chunk::<HEADER_BYTES>())
+    else {
         return Err(bad("invalid record header"));
     };
     // The checksum of every version covers the version in the same way, so rot is not mistaken for progress.
@@ -106,7 +114,10 @@ pub(crate) fn decode(shard: ShardId, index: u64, value: &Bytes) -> Result<(Recor
         });
     }
     if header.shard != shard || header.id.index != index {
-        return Err(bad(&format!("it is the record of shard {} index {}", header.shard, header.id.index)));
+        return Err(bad(&format!(
+            "it is the record of shard {} index {}",
+            header.shard, header.id.index
+        )));
     }
     if header.len as usize != payload.len() {
         return Err(bad("length mismatch"));
@@ -117,7 +128,14 @@ pub(crate) fn decode(shard: ShardId, index: u64, value: &Bytes) -> Result<(Recor
         found: u16::from(header.kind),
         supported: Kind::Membership as u16,
     })?;
-    Ok((Record { id: header.id, kind, payload: value.slice(HEADER_BYTES..) }, header))
+    Ok((
+        Record {
+            id: header.id,
+            kind,
+            payload: value.slice(HEADER_BYTES..),
+        },
+        header,
+    ))
 }
 
 #[cfg(test)]

@@ -18,8 +18,16 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 fn example() -> Record {
-    let id = LogId { term: 3, node: 5, index: 7 };
-    Record { id, kind: Kind::Commands, payload: Bytes::from_static(b"quorate") }
+    let id = LogId {
+        term: 3,
+        node: 5,
+        index: 7,
+    };
+    Record {
+        id,
+        kind: Kind::Commands,
+        payload: Bytes::from_static(b"quorate"),
+    }
 }
 
 /// A change here is a new version of the format.
@@ -47,12 +55,24 @@ fn record_encoding_is_stable() {
 #[test]
 fn log_metadata_encoding_is_stable() {
     let head = Head {
-        last: Some(LogId { term: 3, node: 5, index: 7 }),
+        last: Some(LogId {
+            term: 3,
+            node: 5,
+            index: 7,
+        }),
         last_sum: 17,
-        purged: Some(LogId { term: 2, node: 4, index: 6 }),
+        purged: Some(LogId {
+            term: 2,
+            node: 4,
+            index: 6,
+        }),
         purged_sum: 18,
         committed: None,
-        vote: Some(Vote { term: 9, node: 5, committed: true }),
+        vote: Some(Vote {
+            term: 9,
+            node: 5,
+            committed: true,
+        }),
         start: 7,
     };
     let row = head.encode(2);
@@ -91,16 +111,25 @@ fn log_metadata_encoding_is_stable() {
 #[test]
 fn every_bit_flip_is_detected() {
     for length in [0, 1, 7, 100, 300] {
-        let record = Record { payload: Bytes::from(vec![0xa5; length]), ..example() };
+        let record = Record {
+            payload: Bytes::from(vec![0xa5; length]),
+            ..example()
+        };
         let (value, _) = stored(2, &record, 11);
         assert_eq!(read(2, 7, &value).unwrap().0, record);
         for bit in 0..value.len() * 8 {
             let mut bad = value.clone();
             bad[bit / 8] ^= 1 << (bit % 8);
-            assert!(matches!(read(2, 7, &bad), Err(Error::Corrupt { .. })), "bit {bit} of {length}");
+            assert!(
+                matches!(read(2, 7, &bad), Err(Error::Corrupt { .. })),
+                "bit {bit} of {length}"
+            );
         }
         for cut in 0..value.len() {
-            assert!(matches!(read(2, 7, &value[..cut]), Err(Error::Corrupt { .. })), "cut at {cut}");
+            assert!(
+                matches!(read(2, 7, &value[..cut]), Err(Error::Corrupt { .. })),
+                "cut at {cut}"
+            );
         }
     }
 }
@@ -122,8 +151,28 @@ fn newer_record_format_is_not_reported_as_corruption() {
         value[48..56].copy_from_slice(&checksum.to_le_bytes());
         read(2, 7, &value)
     };
-    assert!(matches!(with(4, 2), Err(Error::NewerFormat { found: 2, supported: 1, .. })), "its version");
-    assert!(matches!(with(6, 3), Err(Error::NewerFormat { found: 3, supported: 2, .. })), "its kind");
+    assert!(
+        matches!(
+            with(4, 2),
+            Err(Error::NewerFormat {
+                found: 2,
+                supported: 1,
+                ..
+            })
+        ),
+        "its version"
+    );
+    assert!(
+        matches!(
+            with(6, 3),
+            Err(Error::NewerFormat {
+                found: 3,
+                supported: 2,
+                ..
+            })
+        ),
+        "its kind"
+    );
 }
 
 proptest! {

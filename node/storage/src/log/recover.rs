@@ -46,15 +46,26 @@ pub(crate) struct Recovered {
 /// # Errors
 /// [`Error::Corrupt`], [`Error::NewerFormat`], [`Error::Disk`].
 pub(crate) fn recover(dir: &Path, seed: u64, open: &OpenFiles) -> Result<Recovered, Error> {
-    let Survey { used: mut numbered, mut free, named } = survey(dir, seed, open)?;
+    let Survey {
+        used: mut numbered,
+        mut free,
+        named,
+    } = survey(dir, seed, open)?;
     let last = numbered.last_key_value().map_or(0, |(number, _)| *number);
-    let first = (0..=last).rev().take_while(|number| numbered.contains_key(number)).last().unwrap_or(last);
+    let first = (0..=last)
+        .rev()
+        .take_while(|number| numbered.contains_key(number))
+        .last()
+        .unwrap_or(last);
     let run = numbered.split_off(&first);
     let mut scan = Scan::new(seed);
     let mut run = run.into_iter().peekable();
     while let Some((number, used)) = run.next() {
         let follows = scan.first || used.begins == scan.chain.link();
-        let fits = follows && run.peek().is_some_and(|(_, then)| used.leads_to(then.begins));
+        let fits = follows
+            && run
+                .peek()
+                .is_some_and(|(_, then)| used.leads_to(then.begins));
         match used.summary {
             Some(summary) if fits => {
                 let end = scan.summary(summary);
@@ -75,21 +86,40 @@ pub(crate) fn recover(dir: &Path, seed: u64, open: &OpenFiles) -> Result<Recover
         check(*shard, shelf, &scan.segments, first)?;
     }
     free.extend(released);
-    let Scan { mut segments, chain, shards, ends, dropped, .. } = scan;
+    let Scan {
+        mut segments,
+        chain,
+        shards,
+        ends,
+        dropped,
+        ..
+    } = scan;
     free.extend(dropped);
     let mut live = Live::begin(first);
     for (segment, end) in segments.drain(..).zip(ends) {
         live.push(segment);
         live.set_at(end);
     }
-    let chain = if planted(Bug::NumbersBeginAgain) { Chain { number: 1, ..chain } } else { chain };
-    Ok(Recovered { live, free, named, chain, shards, torn })
+    let chain = if planted(Bug::NumbersBeginAgain) {
+        Chain { number: 1, ..chain }
+    } else {
+        chain
+    };
+    Ok(Recovered {
+        live,
+        free,
+        named,
+        chain,
+        shards,
+        torn,
+    })
 }
 
 /// Whether the batch that follows a summary is in the same segment, which has this number.
 fn is_continued_within(summary: &Summary, number: u32, segment: &Segment) -> Result<bool, Error> {
     let batch = Window::new(segment).batch(summary.end, summary.next.seed)?;
-    let follows = |batch: Found| batch.segment == number && (batch.number, batch.prev) == summary.next.link();
+    let follows =
+        |batch: Found| batch.segment == number && (batch.number, batch.prev) == summary.next.link();
     Ok(batch.is_some_and(follows))
 }
 
@@ -109,7 +139,11 @@ struct Scan {
 impl Scan {
     fn new(seed: u64) -> Scan {
         Scan {
-            chain: Chain { number: 1, prev: 0, seed },
+            chain: Chain {
+                number: 1,
+                prev: 0,
+                seed,
+            },
             segments: VecDeque::new(),
             ends: Vec::new(),
             shards: BTreeMap::new(),
@@ -125,9 +159,16 @@ impl Scan {
         if let Some((before, _)) = self.last.take() {
             self.count(before);
         }
-        for summary::Part { shard, head, records } in summary.shards {
+        for summary::Part {
+            shard,
+            head,
+            records,
+        } in summary.shards
+        {
             let shelf = self.shards.entry(shard).or_default();
-            records.into_iter().for_each(|(id, place)| shelf.index.push(id, place));
+            records
+                .into_iter()
+                .for_each(|(id, place)| shelf.index.push(id, place));
             shelf.index.keep(&head);
             shelf.head = head;
         }
@@ -144,8 +185,9 @@ impl Scan {
     fn batches(&mut self, number: u32, segment: Arc<Segment>, mut at: u64) -> Result<(), Error> {
         let mut window = Window::new(&segment);
         let past = planted(Bug::PastCounted);
-        while let Some(batch) =
-            window.batch(at, self.chain.seed)?.filter(|batch| batch.segment == number || past)
+        while let Some(batch) = window
+            .batch(at, self.chain.seed)?
+            .filter(|batch| batch.segment == number || past)
         {
             let follows = past || (batch.number, batch.prev) == self.chain.link();
             if !follows && at > 0 {
@@ -156,7 +198,11 @@ impl Scan {
                 return Err(Error::corrupt(segment.path().display().to_string(), what));
             }
             self.first = false;
-            self.chain = Chain { number: batch.number + 1, prev: batch.checksum, ..self.chain };
+            self.chain = Chain {
+                number: batch.number + 1,
+                prev: batch.checksum,
+                ..self.chain
+            };
             let from = at;
             let end = batch.end;
             if let Some((before, _)) = self.last.replace((batch, from)) {
@@ -170,7 +216,11 @@ impl Scan {
 
     fn count(&mut self, batch: Found) {
         for (header, place) in batch.records {
-            self.shards.entry(header.shard).or_default().index.push(header.id, place);
+            self.shards
+                .entry(header.shard)
+                .or_default()
+                .index
+                .push(header.id, place);
         }
         for (shard, head) in batch.heads {
             let shelf = self.shards.entry(shard).or_default();
@@ -189,11 +239,19 @@ impl Scan {
             return Ok(None);
         }
         tracing::warn!(path = %segment.path().display(), from, "discarding a torn final log batch");
-        self.chain = Chain { number: last.number, prev: last.prev, ..self.chain };
+        self.chain = Chain {
+            number: last.number,
+            prev: last.prev,
+            ..self.chain
+        };
         let torn = (Arc::clone(segment), from);
         if from > 0 {
             self.ends.pop();
-            self.ends.push(if planted(Bug::TornTailKept) { last.end } else { from });
+            self.ends.push(if planted(Bug::TornTailKept) {
+                last.end
+            } else {
+                from
+            });
         } else {
             self.ends.pop();
             self.dropped = self.segments.pop_back();
@@ -203,7 +261,9 @@ impl Scan {
 
     /// Whether the last segment has its final summary, which is written when the log goes on in another one.
     fn was_continued(&self) -> Result<bool, Error> {
-        let Some(last) = self.segments.back() else { return Ok(false) };
+        let Some(last) = self.segments.back() else {
+            return Ok(false);
+        };
         Ok(summary::read(last, 0, self.chain.seed)?
             .is_some_and(|summary| summary.is_final && summary.next.number >= self.chain.number))
     }
@@ -213,16 +273,24 @@ impl Scan {
         if planted(Bug::CutAtDamage) {
             return Ok(());
         }
-        let last = self.segments.back().zip(self.ends.last()).map(|(segment, end)| (segment, *end));
+        let last = self
+            .segments
+            .back()
+            .zip(self.ends.last())
+            .map(|(segment, end)| (segment, *end));
         let mut others: Vec<_> = self.dropped.iter().chain(free).collect();
         if self.dropped.is_none() && self.was_continued()? && !planted(Bug::ContinuationIgnored) {
             // If the disk lost the first writes of the next segment, that one passes for an earlier one.
             others.extend(released.iter().chain(self.segments.iter().rev().skip(1)));
         }
-        for (segment, end) in last.into_iter().chain(others.into_iter().map(|other| (other, 0))) {
+        for (segment, end) in last
+            .into_iter()
+            .chain(others.into_iter().map(|other| (other, 0)))
+        {
             if let Some(at) = Window::new(segment).later_batch(end, self.chain)? {
-                let what =
-                    format!("the batch at byte {end} is invalid, but a valid batch follows at byte {at}");
+                let what = format!(
+                    "the batch at byte {end} is invalid, but a valid batch follows at byte {at}"
+                );
                 return Err(Error::corrupt(segment.path().display().to_string(), what));
             }
         }
@@ -239,36 +307,66 @@ fn check(
 ) -> Result<(), Error> {
     let head = &shelf.head;
     let index = &shelf.index;
-    let (Some(last), true) = (head.last, head.has_records()) else { return Ok(()) };
+    let (Some(last), true) = (head.last, head.has_records()) else {
+        return Ok(());
+    };
     let read = |index: u64| {
-        let place = shelf.index.get(index).ok_or_else(|| damaged(shard, index, "it is missing"))?;
-        let segment = place.segment.checked_sub(first).and_then(|at| segments.get(at as usize));
+        let place = shelf
+            .index
+            .get(index)
+            .ok_or_else(|| damaged(shard, index, "it is missing"))?;
+        let segment = place
+            .segment
+            .checked_sub(first)
+            .and_then(|at| segments.get(at as usize));
         let segment = segment.ok_or_else(|| damaged(shard, index, "its log segment is missing"))?;
         let value = segment.read(u64::from(place.at), place.bytes as usize)?;
         record::decode(shard, index, &value.into())
     };
     if planted(Bug::CutAtDamage) {
-        let whole = (head.start..=last.index).take_while(|index| read(*index).is_ok()).last();
-        let end = whole.and_then(|index| Some((shelf.index.id(index)?, shelf.index.get(index)?.checksum)));
-        let (last, last_sum) = end.map_or((head.purged, head.purged_sum), |(id, sum)| (Some(id), sum));
-        shelf.head = Head { last, last_sum, ..shelf.head };
+        let whole = (head.start..=last.index)
+            .take_while(|index| read(*index).is_ok())
+            .last();
+        let end = whole
+            .and_then(|index| Some((shelf.index.id(index)?, shelf.index.get(index)?.checksum)));
+        let (last, last_sum) =
+            end.map_or((head.purged, head.purged_sum), |(id, sum)| (Some(id), sum));
+        shelf.head = Head {
+            last,
+            last_sum,
+            ..shelf.head
+        };
         shelf.index.keep(&shelf.head);
         return Ok(());
     }
-    if index.last() != Some(last) || index.get(last.index).map(|place| place.checksum) != Some(head.last_sum)
+    if index.last() != Some(last)
+        || index.get(last.index).map(|place| place.checksum) != Some(head.last_sum)
     {
-        let what =
-            format!("the log metadata says this is the last record, but the log ends at {:?}", index.last());
+        let what = format!(
+            "the log metadata says this is the last record, but the log ends at {:?}",
+            index.last()
+        );
         return Err(damaged(shard, last.index, what));
     }
     if index.first().map(|(start, _)| start) != Some(head.start) {
         return Err(damaged(shard, head.start, "the first record is missing"));
     }
-    if head.purged.is_some_and(|purged| head.start != purged.index + 1) {
-        return Err(damaged(shard, head.start, "the log metadata has an invalid first index"));
+    if head
+        .purged
+        .is_some_and(|purged| head.start != purged.index + 1)
+    {
+        return Err(damaged(
+            shard,
+            head.start,
+            "the log metadata has an invalid first index",
+        ));
     }
     if read(head.start)?.1.prev != head.purged_sum {
-        return Err(damaged(shard, head.start, "it does not follow the last purged record"));
+        return Err(damaged(
+            shard,
+            head.start,
+            "it does not follow the last purged record",
+        ));
     }
     Ok(())
 }

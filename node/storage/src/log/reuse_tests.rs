@@ -17,9 +17,16 @@ const SEGMENT_BYTES: u64 = 128 << 10;
 /// Opens the log, and ends as a crash does once `work` is done.
 fn life<T>(dir: &Path, work: impl AsyncFnOnce(&ShardLog) -> T) -> Result<T, Error> {
     runtime().block_on(async {
-        let segment = SegmentSize { min_bytes: SEGMENT_BYTES, max_bytes: SEGMENT_BYTES };
+        let segment = SegmentSize {
+            min_bytes: SEGMENT_BYTES,
+            max_bytes: SEGMENT_BYTES,
+        };
         let runner: Arc<dyn DiskRunner> = Arc::new(Quick);
-        let options = LogOptions { segment, summary_records: 2, ..LogOptions::default() };
+        let options = LogOptions {
+            segment,
+            summary_records: 2,
+            ..LogOptions::default()
+        };
         let log = Log::open(&member(dir), options, &runner)?;
         Ok(work(&log.shard(0)?).await)
     })
@@ -27,13 +34,16 @@ fn life<T>(dir: &Path, work: impl AsyncFnOnce(&ShardLog) -> T) -> Result<T, Erro
 
 async fn append(log: &ShardLog, record: Record) {
     let index = record.id.index;
-    log.append(vec![record], Box::new(|result| result.unwrap())).unwrap();
+    log.append(vec![record], Box::new(|result| result.unwrap()))
+        .unwrap();
     log.wait_durable(index).await.unwrap();
 }
 
 fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let paths = segment::list(&dir.join("log")).unwrap().into_iter();
-    paths.map(|(_, path)| (path.clone(), fs::read(path).unwrap())).collect()
+    paths
+        .map(|(_, path)| (path.clone(), fs::read(path).unwrap()))
+        .collect()
 }
 
 #[test]
@@ -44,14 +54,18 @@ fn log_at_its_size_limit_reuses_its_files() {
         for index in 0..300 {
             append(log, record(1, index, 20_000)).await;
             if log.bytes() > 10 * SEGMENT_BYTES {
-                log.purge(log.index_leaving(4 * SEGMENT_BYTES).unwrap()).unwrap();
+                log.purge(log.index_leaving(4 * SEGMENT_BYTES).unwrap())
+                    .unwrap();
             }
             names.push(segment::list(&tmp.path().join("log")).unwrap());
         }
         names
     })
     .unwrap();
-    assert!(names.windows(2).all(|pair| pair[1].starts_with(&pair[0])), "one was removed");
+    assert!(
+        names.windows(2).all(|pair| pair[1].starts_with(&pair[0])),
+        "one was removed"
+    );
     assert!(names.iter().all(|names| names.len() <= 14));
 }
 
@@ -88,30 +102,46 @@ fn lost_write_at_segment_start_is_reported_as_corruption() {
 #[test]
 fn first_batch_is_erased_before_a_segment_is_reused() {
     let tmp = tempfile::tempdir().unwrap();
-    let used =
-        Arc::new(segment::Segment::create(tmp.path(), 1, SEGMENT_BYTES, &OpenFiles::default()).unwrap());
-    used.write(0, &[7; BLOCK as usize], segment::Cache::Keep).unwrap();
+    let used = Arc::new(
+        segment::Segment::create(tmp.path(), 1, SEGMENT_BYTES, &OpenFiles::default()).unwrap(),
+    );
+    used.write(0, &[7; BLOCK as usize], segment::Cache::Keep)
+        .unwrap();
     let runner: Arc<dyn DiskRunner> = Arc::new(Quick);
     let dir = tmp.path().to_owned();
     let size = SegmentSize::of(0);
     let room = Arc::new(LogSpace::new(dir.clone(), ALL, &runner));
-    let mut files = Files { free: vec![used], named: 1, ..Files::new(dir, Arc::default(), room, size) };
+    let mut files = Files {
+        free: vec![used],
+        named: 1,
+        ..Files::new(dir, Arc::default(), room, size)
+    };
     assert!(files.place(BLOCK, 0, true).is_ok());
-    assert_eq!(fs::read(tmp.path().join("segment-1")).unwrap()[..64], [0; 64]);
+    assert_eq!(
+        fs::read(tmp.path().join("segment-1")).unwrap()[..64],
+        [0; 64]
+    );
 }
 
 #[test]
 fn small_free_segments_are_replaced_by_a_larger_segment_to_fit_a_large_batch() {
     let tmp = tempfile::tempdir().unwrap();
     let short = |number| {
-        Arc::new(segment::Segment::create(tmp.path(), number, SEGMENT_BYTES, &OpenFiles::default()).unwrap())
+        Arc::new(
+            segment::Segment::create(tmp.path(), number, SEGMENT_BYTES, &OpenFiles::default())
+                .unwrap(),
+        )
     };
     let runner: Arc<dyn DiskRunner> = Arc::new(Quick);
     let dir = tmp.path().to_owned();
     let size = SegmentSize::of(0);
     let free = (1..=3).map(short).collect();
     let room = Arc::new(LogSpace::new(dir.clone(), 3 * SEGMENT_BYTES, &runner));
-    let mut files = Files { free, named: 3, ..Files::new(dir, Arc::default(), room, size) };
+    let mut files = Files {
+        free,
+        named: 3,
+        ..Files::new(dir, Arc::default(), room, size)
+    };
     assert!(files.place(2 * SEGMENT_BYTES, 0, false).is_ok());
     assert_eq!(files.live.read().last().unwrap().len, 2 * SEGMENT_BYTES);
 
@@ -127,10 +157,19 @@ fn large_batches_share_a_segment_when_disk_space_is_plentiful() {
         let tmp = tempfile::tempdir().unwrap();
         let runner: Arc<dyn DiskRunner> = Arc::new(Quick);
         let room = Arc::new(LogSpace::new(tmp.path().to_owned(), max_bytes, &runner));
-        let mut files = Files::new(tmp.path().to_owned(), Arc::default(), room, SegmentSize::of(0));
+        let mut files = Files::new(
+            tmp.path().to_owned(),
+            Arc::default(),
+            room,
+            SegmentSize::of(0),
+        );
         assert!(files.place(LONG, 0, false).is_ok());
         assert_eq!(files.live.read().bytes() / LONG, batches);
-        assert_eq!(files.room.chores.load(std::sync::atomic::Ordering::Relaxed), 2, "one is kept ready");
+        assert_eq!(
+            files.room.chores.load(std::sync::atomic::Ordering::Relaxed),
+            2,
+            "one is kept ready"
+        );
     }
 }
 
@@ -185,8 +224,12 @@ proptest! {
 }
 
 fn descriptors_in(dir: &Path) -> usize {
-    let targets = fs::read_dir("/proc/self/fd").unwrap().filter_map(|fd| fs::read_link(fd.ok()?.path()).ok());
-    targets.filter(|path| path.starts_with(dir) && path.to_string_lossy().contains("segment-")).count()
+    let targets = fs::read_dir("/proc/self/fd")
+        .unwrap()
+        .filter_map(|fd| fs::read_link(fd.ok()?.path()).ok());
+    targets
+        .filter(|path| path.starts_with(dir) && path.to_string_lossy().contains("segment-"))
+        .count()
 }
 
 #[test]
@@ -201,11 +244,17 @@ fn log_with_many_segments_keeps_a_bounded_number_of_files_open() {
     };
     let read = async |log: &ShardLog| {
         assert!(
-            log.read(0, count, ALL).unwrap().into_iter().eq((0..count).map(|index| record(1, index, 80_000)))
+            log.read(0, count, ALL)
+                .unwrap()
+                .into_iter()
+                .eq((0..count).map(|index| record(1, index, 80_000)))
         );
         descriptors_in(tmp.path())
     };
-    for open in [life(tmp.path(), write).unwrap(), life(tmp.path(), read).unwrap()] {
+    for open in [
+        life(tmp.path(), write).unwrap(),
+        life(tmp.path(), read).unwrap(),
+    ] {
         assert!((1..=2 * OPEN_SEGMENTS_MAX).contains(&open), "{open}");
     }
     assert!(files(tmp.path()).len() as u64 >= count);

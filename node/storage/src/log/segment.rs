@@ -66,9 +66,16 @@ impl Segment {
         let handles = open.open(path).map_err(failed)?;
         let file = &handles.file;
         let whole = file.metadata().map_err(failed)?.len();
-        let bad =
-            || Error::corrupt(path.display().to_string(), "its length differs from the recorded length");
-        let len = whole.checked_sub(BLOCK).filter(|len| len.is_multiple_of(BLOCK)).ok_or_else(bad)?;
+        let bad = || {
+            Error::corrupt(
+                path.display().to_string(),
+                "its length differs from the recorded length",
+            )
+        };
+        let len = whole
+            .checked_sub(BLOCK)
+            .filter(|len| len.is_multiple_of(BLOCK))
+            .ok_or_else(bad)?;
         let mut end = [0; 24];
         file.read_exact_at(&mut end, len).map_err(failed)?;
         let version = u16::from_le_bytes([end[4], end[5]]);
@@ -77,7 +84,11 @@ impl Segment {
         }
         if version > VERSION {
             let what = path.display().to_string();
-            return Err(Error::NewerFormat { what, found: version, supported: VERSION });
+            return Err(Error::NewerFormat {
+                what,
+                found: version,
+                supported: VERSION,
+            });
         }
         if end[8..16] != whole.to_le_bytes() {
             return Err(bad());
@@ -86,13 +97,22 @@ impl Segment {
     }
 
     fn new(path: PathBuf, id: FileId, len: u64, open: &OpenFiles) -> Segment {
-        Segment { path, id, open: open.clone(), removed: Mutex::default(), len, written: AtomicU64::new(0) }
+        Segment {
+            path,
+            id,
+            open: open.clone(),
+            removed: Mutex::default(),
+            len,
+            written: AtomicU64::new(0),
+        }
     }
 
     fn handles(&self) -> io::Result<Arc<Handles>> {
         // Held while the file is opened, so that it cannot be deleted in between.
         let removed = self.removed.lock();
-        removed.clone().map_or_else(|| self.open.get(&self.path, self.id), Ok)
+        removed
+            .clone()
+            .map_or_else(|| self.open.get(&self.path, self.id), Ok)
     }
 
     /// The error for a failed operation on the file.
@@ -130,7 +150,8 @@ impl Segment {
             io::ErrorKind::Unsupported => {
                 let zeros = vec![0; AHEAD_BYTES as usize];
                 let parts = (0..len).step_by(zeros.len());
-                let write = |at: u64| file.write_all_at(&zeros[..AHEAD_BYTES.min(len - at) as usize], at);
+                let write =
+                    |at: u64| file.write_all_at(&zeros[..AHEAD_BYTES.min(len - at) as usize], at);
                 parts.into_iter().try_for_each(write)
             }
             _ => Err(error),
@@ -152,13 +173,18 @@ impl Segment {
         if written >= self.len || written > at + AHEAD_BYTES / 4 {
             return None;
         }
-        let from = if planted(Bug::ZerosOverBatch) { written.saturating_sub(BLOCK) } else { written };
+        let from = if planted(Bug::ZerosOverBatch) {
+            written.saturating_sub(BLOCK)
+        } else {
+            written
+        };
         Some((from, AHEAD_BYTES.min(self.len - written) as usize))
     }
 
     /// Writes whole blocks; they are on disk when this returns.
     pub fn write(&self, at: u64, blocks: &[u8], cache: Cache) -> io::Result<()> {
-        self.written.fetch_max(at + blocks.len() as u64, Ordering::Relaxed);
+        self.written
+            .fetch_max(at + blocks.len() as u64, Ordering::Relaxed);
         let handles = self.handles()?;
         if let Some(direct) = handles.direct.as_ref().filter(|_| cache == Cache::Bypass) {
             match direct.write_all_at(blocks, at) {
@@ -177,7 +203,9 @@ impl Segment {
 
     /// Writes blocks at the end, which are on disk when this returns.
     pub fn write_end(&self, blocks: &[u8]) -> io::Result<()> {
-        self.handles()?.file.write_all_at(blocks, self.len - blocks.len() as u64)
+        self.handles()?
+            .file
+            .write_all_at(blocks, self.len - blocks.len() as u64)
     }
 
     /// Reads `len` bytes.
@@ -199,15 +227,27 @@ impl Segment {
     /// [`Error::Disk`].
     pub fn read_blocks(&self, at: u64, blocks: &mut [u8]) -> Result<(), Error> {
         let handles = self.handles().map_err(|e| self.error("opening", &e))?;
-        if handles.direct.as_ref().is_some_and(|direct| direct.read_exact_at(blocks, at).is_ok()) {
+        if handles
+            .direct
+            .as_ref()
+            .is_some_and(|direct| direct.read_exact_at(blocks, at).is_ok())
+        {
             return Ok(());
         }
-        handles.file.read_exact_at(blocks, at).map_err(|e| Error::io("reading", &self.path, &e))
+        handles
+            .file
+            .read_exact_at(blocks, at)
+            .map_err(|e| Error::io("reading", &self.path, &e))
     }
 
     /// The first block from that at `from` on which may have been written. The blocks between read as zeros.
     pub fn next_written(&self, from: u64) -> Option<u64> {
-        let seek = |open: Arc<Handles>| Ok(rustix::fs::seek(&open.file, rustix::fs::SeekFrom::Data(from))?);
+        let seek = |open: Arc<Handles>| {
+            Ok(rustix::fs::seek(
+                &open.file,
+                rustix::fs::SeekFrom::Data(from),
+            )?)
+        };
         let data = self.handles().and_then(seek).unwrap_or(from);
         Some(data.max(from) / BLOCK * BLOCK).filter(|at| *at < self.len)
     }
@@ -216,7 +256,8 @@ impl Segment {
     pub fn forget_cached(&self) {
         #[cfg(target_os = "linux")]
         if let Ok(open) = self.handles()
-            && let Err(error) = rustix::fs::fadvise(&open.file, 0, None, rustix::fs::Advice::DontNeed)
+            && let Err(error) =
+                rustix::fs::fadvise(&open.file, 0, None, rustix::fs::Advice::DontNeed)
         {
             tracing::debug!(%error, path = %self.path.display(), "failed to drop the page cache");
         }
@@ -252,8 +293,14 @@ pub(crate) fn list(dir: &Path) -> Result<Vec<(u64, PathBuf)>, Error> {
     let failed = |e: io::Error| Error::io("listing", dir, &e);
     let mut found = Vec::new();
     for entry in fs::read_dir(dir).map_err(failed)? {
-        let name = entry.map_err(failed)?.file_name().to_string_lossy().into_owned();
-        let Some(number) = name.strip_prefix(PREFIX) else { continue };
+        let name = entry
+            .map_err(failed)?
+            .file_name()
+            .to_string_lossy()
+            .into_owned();
+        let Some(number) = name.strip_prefix(PREFIX) else {
+            continue;
+        };
         let path = dir.join(&name);
         match number.parse() {
             Ok(number) => found.push((number, path)),

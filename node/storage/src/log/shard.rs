@@ -27,7 +27,11 @@ pub struct ShardLog {
 }
 
 impl ShardLog {
-    pub(crate) fn new(core: Arc<Core>, jobs: mpsc::UnboundedSender<Job>, shard: Arc<Shard>) -> ShardLog {
+    pub(crate) fn new(
+        core: Arc<Core>,
+        jobs: mpsc::UnboundedSender<Job>,
+        shard: Arc<Shard>,
+    ) -> ShardLog {
         ShardLog { core, jobs, shard }
     }
 
@@ -39,7 +43,11 @@ impl ShardLog {
     /// The index of the first record that can be read, or where the next record goes if there is none.
     pub fn first(&self) -> u64 {
         let memory = self.shard.memory.read();
-        if memory.has_records() { memory.start } else { memory.last.map_or(0, |id| id.index + 1) }
+        if memory.has_records() {
+            memory.start
+        } else {
+            memory.last.map_or(0, |id| id.index + 1)
+        }
     }
 
     /// The last record that was purged.
@@ -81,7 +89,9 @@ impl ShardLog {
     /// How much room the log has, for all shards of the node together, as of the last
     /// [`look`](ShardLog::look).
     pub fn room(&self) -> FreeSpace {
-        self.core.room.room(self.queued_bytes(), self.core.options.reserve_bytes)
+        self.core
+            .room
+            .room(self.queued_bytes(), self.core.options.reserve_bytes)
     }
 
     /// Asks the volume how full it is. It may block: only a disk actor calls it.
@@ -127,8 +137,10 @@ impl ShardLog {
         if !memory.has_records() {
             return 0;
         }
-        let stored =
-            memory.index.get(memory.start).map_or(0, |first| self.core.live.read().bytes_from(&first));
+        let stored = memory
+            .index
+            .get(memory.start)
+            .map_or(0, |first| self.core.live.read().bytes_from(&first));
         stored + self.queued_bytes()
     }
 
@@ -142,7 +154,9 @@ impl ShardLog {
         let mut queued = self.core.queued.subscribe();
         let limit = self.core.options.queue_bytes;
         // It fails only when the sender is gone, and this handle holds it.
-        let _ = queued.wait_for(|bytes| *bytes <= limit || self.core.stopped.get().is_some()).await;
+        let _ = queued
+            .wait_for(|bytes| *bytes <= limit || self.core.stopped.get().is_some())
+            .await;
     }
 
     /// Appends `records`, which follow the last one without a gap (the first of an empty log may have any
@@ -162,7 +176,10 @@ impl ShardLog {
                 return Err(Error::misuse(self.shard.id, what));
             }
             if encoded_bytes(record) > RECORD_BYTES_MAX {
-                return Err(Error::misuse(self.shard.id, "cannot append a record larger than 1 GiB"));
+                return Err(Error::misuse(
+                    self.shard.id,
+                    "cannot append a record larger than 1 GiB",
+                ));
             }
             next = Some(record.id.index + 1);
         }
@@ -170,7 +187,12 @@ impl ShardLog {
             std::mem::replace(&mut done, Box::new(drop))(Ok(()));
         }
         let bytes: u64 = records.iter().map(encoded_bytes).sum();
-        let job = Job::Append { shard: Arc::clone(&self.shard), records: records.clone(), bytes, done };
+        let job = Job::Append {
+            shard: Arc::clone(&self.shard),
+            records: records.clone(),
+            bytes,
+            done,
+        };
         // Sent under the lock, so that the writer sees the appends in the order in which readers do.
         self.jobs.send(job).map_err(|_| self.closed())?;
         records.into_iter().for_each(|record| memory.push(record));
@@ -187,7 +209,11 @@ impl ShardLog {
             return self.core.check();
         }
         let (done, wait) = oneshot::channel();
-        self.send(Job::Vote { shard: Arc::clone(&self.shard), vote, done })?;
+        self.send(Job::Vote {
+            shard: Arc::clone(&self.shard),
+            vote,
+            done,
+        })?;
         wait.await.unwrap_or_else(|_| Err(self.closed()))
     }
 
@@ -211,12 +237,19 @@ impl ShardLog {
                 return Ok(());
             }
             if last.map(|id| id.index) < memory.purged.map(|id| id.index) {
-                return Err(Error::misuse(self.shard.id, "cannot truncate below the purged index"));
+                return Err(Error::misuse(
+                    self.shard.id,
+                    "cannot truncate below the purged index",
+                ));
             }
             if let Some(last) = last {
                 self.expect(memory.id(last.index), last)?;
             }
-            self.send(Job::Truncate { shard: Arc::clone(&self.shard), last, done })?;
+            self.send(Job::Truncate {
+                shard: Arc::clone(&self.shard),
+                last,
+                done,
+            })?;
             memory.cut(last);
         }
         wait.await.unwrap_or_else(|_| Err(self.closed()))
@@ -231,14 +264,21 @@ impl ShardLog {
     pub fn purge(&self, upto: LogId) -> Result<(), Error> {
         self.core.check()?;
         let mut memory = self.shard.memory.write();
-        if memory.purged.is_some_and(|purged| purged.index >= upto.index) {
+        if memory
+            .purged
+            .is_some_and(|purged| purged.index >= upto.index)
+        {
             return Ok(());
         }
-        let inside = memory.last.is_some_and(|last| upto.index <= last.index) && upto.index >= memory.start;
+        let inside =
+            memory.last.is_some_and(|last| upto.index <= last.index) && upto.index >= memory.start;
         if inside {
             self.expect(memory.id(upto.index), upto)?;
         }
-        self.send(Job::Purge { shard: Arc::clone(&self.shard), upto })?;
+        self.send(Job::Purge {
+            shard: Arc::clone(&self.shard),
+            upto,
+        })?;
         memory.purge(upto);
         Ok(())
     }
@@ -271,7 +311,11 @@ impl ShardLog {
 
     /// The payload of the record at `index` if that is among the recent ones, which are in memory.
     pub fn recent(&self, index: u64) -> Option<bytes::Bytes> {
-        self.shard.memory.read().recent(index).map(|recent| recent.payload.clone())
+        self.shard
+            .memory
+            .read()
+            .recent(index)
+            .map(|recent| recent.payload.clone())
     }
 
     /// Waits until `index` is on disk.
@@ -281,8 +325,14 @@ impl ShardLog {
     pub async fn wait_durable(&self, index: u64) -> Result<(), Error> {
         let mut durable = self.shard.durable.subscribe();
         let stopped = &self.core.stopped;
-        let _ = durable.wait_for(|at| *at >= Some(index) || stopped.get().is_some()).await;
-        if *durable.borrow() >= Some(index) { Ok(()) } else { self.core.check() }
+        let _ = durable
+            .wait_for(|at| *at >= Some(index) || stopped.get().is_some())
+            .await;
+        if *durable.borrow() >= Some(index) {
+            Ok(())
+        } else {
+            self.core.check()
+        }
     }
 
     /// Up to where to purge so that about `keep_bytes` remain on disk: at least that many if there are.
@@ -291,15 +341,24 @@ impl ShardLog {
         let memory = self.shard.memory.read();
         let queued = self.queued_bytes();
         let (first, _) = memory.index.first().filter(|_| memory.has_records())?;
-        let flushed = memory.flushed.map(|id| id.index).min(memory.last.map(|id| id.index))?;
+        let flushed = memory
+            .flushed
+            .map(|id| id.index)
+            .min(memory.last.map(|id| id.index))?;
         // What comes before a record may go if enough follows from there.
         let live = self.core.live.read();
-        let enough = memory.index.count_while(|place| live.bytes_from(place) + queued >= keep_bytes);
+        let enough = memory
+            .index
+            .count_while(|place| live.bytes_from(place) + queued >= keep_bytes);
         let last = match keep_bytes <= queued {
             true => flushed,
             false => flushed.min((first + enough).checked_sub(2)?),
         };
-        if last < memory.start { None } else { memory.id(last) }
+        if last < memory.start {
+            None
+        } else {
+            memory.id(last)
+        }
     }
 
     /// Has something follow on disk what was written last, if nothing does yet: from then on it cannot be
@@ -313,7 +372,10 @@ impl ShardLog {
         if found == Some(id) {
             return Ok(());
         }
-        Err(Error::misuse(self.shard.id, format!("{id:?} does not match {found:?} in the log")))
+        Err(Error::misuse(
+            self.shard.id,
+            format!("{id:?} does not match {found:?} in the log"),
+        ))
     }
 
     fn send(&self, job: Job) -> Result<(), Error> {

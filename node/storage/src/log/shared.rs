@@ -46,13 +46,18 @@ pub struct Meters {
 
 impl Default for Meters {
     fn default() -> Self {
-        Self { synced: Meter::new(125), grouped: Meter::new(1) }
+        Self {
+            synced: Meter::new(125),
+            grouped: Meter::new(1),
+        }
     }
 }
 
 impl Core {
     pub fn check(&self) -> Result<(), Error> {
-        self.stopped.get().map_or(Ok(()), |error| Err(error.clone()))
+        self.stopped
+            .get()
+            .map_or(Ok(()), |error| Err(error.clone()))
     }
 
     /// Nothing succeeds from now on; wakes whoever waits.

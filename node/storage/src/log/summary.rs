@@ -63,7 +63,12 @@ impl Summary {
     /// Whole blocks.
     pub fn encode(&self) -> Vec<u8> {
         let mut body = Vec::new();
-        for Part { shard, head, records } in &self.shards {
+        for Part {
+            shard,
+            head,
+            records,
+        } in &self.shards
+        {
             body.extend(head.encode(*shard));
             body.extend(records.first().map_or(0, |(id, _)| id.index).to_le_bytes());
             body.extend((records.len() as u64).to_le_bytes());
@@ -78,8 +83,13 @@ impl Summary {
         let mut footer = [0; FOOTER_BYTES];
         footer[..4].copy_from_slice(if self.is_final { FINAL } else { INTERIM });
         footer[4..6].copy_from_slice(&VERSION.to_le_bytes());
-        let words =
-            [body.len() as u64, self.end, self.next.number - 1, self.next.prev, self.shards.len() as u64];
+        let words = [
+            body.len() as u64,
+            self.end,
+            self.next.number - 1,
+            self.next.prev,
+            self.shards.len() as u64,
+        ];
         for (place, word) in footer[8..SUMMED].chunks_exact_mut(8).zip(words) {
             place.copy_from_slice(&word.to_le_bytes());
         }
@@ -103,21 +113,42 @@ fn sum(seed: u64, body: &[u8], footer: &[u8; FOOTER_BYTES]) -> u64 {
 /// # Errors
 /// [`Error::Disk`].
 pub(crate) fn read(segment: &Segment, number: u32, seed: u64) -> Result<Option<Summary>, Error> {
-    let Some(at) = segment.len.checked_sub(FOOTER_BYTES as u64) else { return Ok(None) };
+    let Some(at) = segment.len.checked_sub(FOOTER_BYTES as u64) else {
+        return Ok(None);
+    };
     let footer = segment.read(at, FOOTER_BYTES)?;
-    let Some(footer) = footer.first_chunk::<FOOTER_BYTES>() else { return Ok(None) };
-    let word = |i: usize| footer[i..i + 8].iter().rev().fold(0, |n, byte| n << 8 | u64::from(*byte));
+    let Some(footer) = footer.first_chunk::<FOOTER_BYTES>() else {
+        return Ok(None);
+    };
+    let word = |i: usize| {
+        footer[i..i + 8]
+            .iter()
+            .rev()
+            .fold(0, |n, byte| n << 8 | u64::from(*byte))
+    };
     let bytes = word(8);
     let is_final = footer.starts_with(FINAL);
-    if !(is_final || footer.starts_with(INTERIM)) || footer[4..6] != VERSION.to_le_bytes() || bytes > at {
+    if !(is_final || footer.starts_with(INTERIM))
+        || footer[4..6] != VERSION.to_le_bytes()
+        || bytes > at
+    {
         return Ok(None);
     }
     let body = segment.read(at - bytes, bytes as usize)?;
     if sum(seed, &body, footer) != word(SUMMED) {
         return Ok(None);
     }
-    let next = Chain { number: word(24) + 1, prev: word(32), seed };
-    Ok(shards(&body, number, word(40)).map(|shards| Summary { is_final, end: word(16), next, shards }))
+    let next = Chain {
+        number: word(24) + 1,
+        prev: word(32),
+        seed,
+    };
+    Ok(shards(&body, number, word(40)).map(|shards| Summary {
+        is_final,
+        end: word(16),
+        next,
+        shards,
+    }))
 }
 
 fn shards(mut body: &[u8], segment: u32, count: u64) -> Option<Vec<Part>> {
@@ -133,9 +164,21 @@ fn shards(mut body: &[u8], segment: u32, count: u64) -> Option<Vec<Part>> {
             let at = u32::from_le_bytes(*take(&mut body)?);
             let bytes = u32::from_le_bytes(*take(&mut body)?);
             let checksum = u64::from_le_bytes(*take(&mut body)?);
-            records.push((LogId { term, node, index }, Place { segment, at, bytes, checksum }));
+            records.push((
+                LogId { term, node, index },
+                Place {
+                    segment,
+                    at,
+                    bytes,
+                    checksum,
+                },
+            ));
         }
-        shards.push(Part { shard, head, records });
+        shards.push(Part {
+            shard,
+            head,
+            records,
+        });
     }
     Some(shards)
 }

@@ -11,8 +11,19 @@ use crate::testing::{gone, id, member, record, runner, runtime};
 const ALL: u64 = u64::MAX;
 
 fn open(dir: &Path) -> Result<Log, Error> {
-    let segment = SegmentSize { min_bytes: 64 << 10, max_bytes: 64 << 10 };
-    Log::open(&member(dir), LogOptions { segment, tail_bytes: 0, ..LogOptions::default() }, &runner(false))
+    let segment = SegmentSize {
+        min_bytes: 64 << 10,
+        max_bytes: 64 << 10,
+    };
+    Log::open(
+        &member(dir),
+        LogOptions {
+            segment,
+            tail_bytes: 0,
+            ..LogOptions::default()
+        },
+        &runner(false),
+    )
 }
 
 /// Appends records one by one, with what is older than the last 40 purged now and then.
@@ -20,7 +31,12 @@ async fn write(dir: &Path, indexes: std::ops::Range<u64>) {
     let log = open(dir).unwrap();
     let shard = log.shard(0).unwrap();
     for index in indexes {
-        shard.append(vec![record(1, index, 1000)], Box::new(|result| result.unwrap())).unwrap();
+        shard
+            .append(
+                vec![record(1, index, 1000)],
+                Box::new(|result| result.unwrap()),
+            )
+            .unwrap();
         shard.wait_durable(index).await.unwrap();
         if index % 20 == 0 && index > 60 {
             shard.purge(id(1, index - 40)).unwrap();
@@ -43,8 +59,13 @@ fn read(dir: &Path) -> Result<Vec<Record>, Error> {
 }
 
 fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
-    let paths = segment::list(&dir.join("log")).unwrap().into_iter().map(|(_, path)| path);
-    paths.map(|path| (path.clone(), fs::read(path).unwrap())).collect()
+    let paths = segment::list(&dir.join("log"))
+        .unwrap()
+        .into_iter()
+        .map(|(_, path)| path);
+    paths
+        .map(|path| (path.clone(), fs::read(path).unwrap()))
+        .collect()
 }
 
 /// Where the summary of so few records is.
@@ -93,13 +114,23 @@ fn startup_skips_batch_checksums_in_segments_with_consistent_summaries() {
     let number = 24;
     let prev = 32;
     let checksum = 40;
-    assert_eq!(with_flip("segment-2", checksum).unwrap(), all, "the batch is not checked");
+    assert_eq!(
+        with_flip("segment-2", checksum).unwrap(),
+        all,
+        "the batch is not checked"
+    );
     for name in ["segment-1", "segment-4"] {
-        assert!(matches!(with_flip(name, checksum), Err(Error::Corrupt { .. })), "{name}");
+        assert!(
+            matches!(with_flip(name, checksum), Err(Error::Corrupt { .. })),
+            "{name}"
+        );
     }
     for at in [segment, segment + 1, number, prev] {
         for name in ["segment-2", "segment-3"] {
-            assert!(matches!(with_flip(name, at), Err(Error::Corrupt { .. })), "{name}, byte {at}");
+            assert!(
+                matches!(with_flip(name, at), Err(Error::Corrupt { .. })),
+                "{name}, byte {at}"
+            );
         }
     }
     assert_eq!(read(tmp.path()).unwrap(), all);
@@ -116,7 +147,9 @@ fn stale_segment_summary_is_ignored() {
     assert_eq!(all.last().unwrap().id, id(1, 299));
     let mut older = 0;
     for (path, mut bytes) in files(tmp.path()) {
-        let Some(past) = past.get(&path) else { continue };
+        let Some(past) = past.get(&path) else {
+            continue;
+        };
         older += usize::from(bytes[end(&bytes)] != past[end(past)]);
         let at = end(&bytes);
         bytes[at].copy_from_slice(&past[end(past)]);
@@ -128,8 +161,15 @@ fn stale_segment_summary_is_ignored() {
 
 /// One segment holds all records, and gets an interim summary after every eighth.
 fn open_long(dir: &Path) -> Result<Log, Error> {
-    let segment = SegmentSize { min_bytes: 1 << 20, max_bytes: 1 << 20 };
-    let options = LogOptions { segment, summary_records: 8, ..LogOptions::default() };
+    let segment = SegmentSize {
+        min_bytes: 1 << 20,
+        max_bytes: 1 << 20,
+    };
+    let options = LogOptions {
+        segment,
+        summary_records: 8,
+        ..LogOptions::default()
+    };
     Log::open(&member(dir), options, &runner(false))
 }
 
@@ -139,7 +179,12 @@ fn write_long(dir: &Path, indexes: std::ops::Range<u64>) {
         let log = open_long(dir).unwrap();
         let shard = log.shard(0).unwrap();
         for index in indexes {
-            shard.append(vec![record(1, index, 1000)], Box::new(|result| result.unwrap())).unwrap();
+            shard
+                .append(
+                    vec![record(1, index, 1000)],
+                    Box::new(|result| result.unwrap()),
+                )
+                .unwrap();
             shard.wait_durable(index).await.unwrap();
         }
         log.close().await;
@@ -165,8 +210,12 @@ fn startup_scans_only_the_log_batches_that_are_not_indexed_yet() {
     let tmp = tempfile::tempdir().unwrap();
     write_long(tmp.path(), 0..20);
     let batch_of = |index: usize| (index + 1) * BLOCK as usize;
-    let is_damaged =
-        |flips: &[usize]| matches!(count_with_flips(tmp.path(), flips), Err(Error::Corrupt { .. }));
+    let is_damaged = |flips: &[usize]| {
+        matches!(
+            count_with_flips(tmp.path(), flips),
+            Err(Error::Corrupt { .. })
+        )
+    };
     let summary = (1 << 20) - 9;
     assert_eq!(count_with_flips(tmp.path(), &[batch_of(15)]).unwrap(), 20);
     assert_eq!(count_with_flips(tmp.path(), &[summary]).unwrap(), 20);

@@ -27,7 +27,9 @@ pub(crate) struct Used {
 impl Used {
     /// Whether its summary ends where a segment `begins`.
     pub fn leads_to(&self, begins: Link) -> bool {
-        self.summary.as_ref().is_some_and(|summary| summary.next.link() == begins)
+        self.summary
+            .as_ref()
+            .is_some_and(|summary| summary.next.link() == begins)
     }
 }
 
@@ -54,7 +56,14 @@ pub(crate) fn survey(dir: &Path, seed: u64, open: &OpenFiles) -> Result<Survey, 
         match Window::new(&segment).claim()? {
             Some((number, begins)) => {
                 let summary = summary::read(&segment, number, seed)?;
-                claims.push((number, Used { segment, begins, summary }));
+                claims.push((
+                    number,
+                    Used {
+                        segment,
+                        begins,
+                        summary,
+                    },
+                ));
             }
             None => survey.free.push(segment),
         }
@@ -62,16 +71,23 @@ pub(crate) fn survey(dir: &Path, seed: u64, open: &OpenFiles) -> Result<Survey, 
     claims.sort_by_key(|(number, _)| *number);
     let mut claims = claims.into_iter().peekable();
     while let Some((number, used)) = claims.next() {
-        let before = number.checked_sub(1).and_then(|before| survey.used.get(&before));
+        let before = number
+            .checked_sub(1)
+            .and_then(|before| survey.used.get(&before));
         let is_vouched = before.is_some_and(|before| before.leads_to(used.begins))
-            && claims.peek().is_some_and(|(_, after)| used.leads_to(after.begins));
+            && claims
+                .peek()
+                .is_some_and(|(_, after)| used.leads_to(after.begins));
         if !is_vouched && Window::new(&used.segment).batch(0, seed)?.is_none() {
             survey.free.push(used.segment);
             continue;
         }
         let path = used.segment.path().display().to_string();
         if let Some(other) = survey.used.insert(number, used) {
-            let what = format!("log segment {} has the same segment number", other.segment.path().display());
+            let what = format!(
+                "log segment {} has the same segment number",
+                other.segment.path().display()
+            );
             return Err(Error::corrupt(path, what));
         }
     }

@@ -20,12 +20,30 @@ fn ok() -> Done {
 
 #[derive(Debug, Clone)]
 enum Op {
-    Append { shard: u32, count: u64, bytes: usize },
-    Truncate { shard: u32, keep: u64 },
-    Purge { shard: u32, upto: u64, beyond: bool },
-    Vote { shard: u32, term: u64 },
-    Commit { shard: u32 },
-    Reopen { close: bool },
+    Append {
+        shard: u32,
+        count: u64,
+        bytes: usize,
+    },
+    Truncate {
+        shard: u32,
+        keep: u64,
+    },
+    Purge {
+        shard: u32,
+        upto: u64,
+        beyond: bool,
+    },
+    Vote {
+        shard: u32,
+        term: u64,
+    },
+    Commit {
+        shard: u32,
+    },
+    Reopen {
+        close: bool,
+    },
 }
 
 fn ops() -> impl Strategy<Value = Vec<Op>> {
@@ -60,17 +78,31 @@ impl Model {
         assert_eq!(log.purged(), self.purged);
         assert_eq!(log.vote(), self.vote);
         let bytes: u64 = self.records.iter().map(record::encoded_bytes).sum();
-        assert!(log.bytes() >= bytes && (log.bytes() > 0) == (bytes > 0), "{} of {bytes}", log.bytes());
-        let first =
-            self.records.first().map_or_else(|| self.purged.map_or(0, |id| id.index + 1), |r| r.id.index);
+        assert!(
+            log.bytes() >= bytes && (log.bytes() > 0) == (bytes > 0),
+            "{} of {bytes}",
+            log.bytes()
+        );
+        let first = self
+            .records
+            .first()
+            .map_or_else(|| self.purged.map_or(0, |id| id.index + 1), |r| r.id.index);
         assert_eq!(log.read(first, ALL, ALL).unwrap(), self.records);
         let half = self.records.len() / 2;
         assert_eq!(
             log.read(first + half as u64, ALL, 0).unwrap(),
-            self.records.iter().skip(half).take(1).cloned().collect::<Vec<_>>()
+            self.records
+                .iter()
+                .skip(half)
+                .take(1)
+                .cloned()
+                .collect::<Vec<_>>()
         );
         if let Some(purged) = self.purged {
-            assert!(matches!(log.read(purged.index, ALL, ALL), Err(Error::Purged { .. })));
+            assert!(matches!(
+                log.read(purged.index, ALL, ALL),
+                Err(Error::Purged { .. })
+            ));
         }
     }
 }
@@ -78,30 +110,52 @@ impl Model {
 async fn run_model(threads: bool, tail_bytes: u64, ops: Vec<Op>) {
     let tmp = tempfile::tempdir().unwrap();
     let dir = member(tmp.path());
-    let segment = SegmentSize { min_bytes: 16 << 10, max_bytes: 64 << 10 };
-    let options =
-        LogOptions { tail_bytes, batch_jobs: 3, segment, summary_records: 2, ..LogOptions::default() };
+    let segment = SegmentSize {
+        min_bytes: 16 << 10,
+        max_bytes: 64 << 10,
+    };
+    let options = LogOptions {
+        tail_bytes,
+        batch_jobs: 3,
+        segment,
+        summary_records: 2,
+        ..LogOptions::default()
+    };
     let mut log = Log::open(&dir, options.clone(), &runner(threads)).unwrap();
     let mut models: BTreeMap<u32, Model> = (0..3).map(|shard| (shard, Model::default())).collect();
     let mut shards: Vec<ShardLog> = (0..3).map(|shard| log.shard(shard).unwrap()).collect();
     let mut term = 1;
     for op in ops {
         match op {
-            Op::Append { shard, count, bytes } => {
+            Op::Append {
+                shard,
+                count,
+                bytes,
+            } => {
                 let model = models.get_mut(&shard).unwrap();
                 let next = model.last().map_or(0, |id| id.index + 1);
-                let records: Vec<_> =
-                    (next..next + count).map(|i| record(term, i, bytes + i as usize)).collect();
-                shards[shard as usize].append(records.clone(), ok()).unwrap();
+                let records: Vec<_> = (next..next + count)
+                    .map(|i| record(term, i, bytes + i as usize))
+                    .collect();
+                shards[shard as usize]
+                    .append(records.clone(), ok())
+                    .unwrap();
                 model.records.extend(records);
             }
             Op::Truncate { shard, keep } => {
                 let model = models.get_mut(&shard).unwrap();
                 model.records.truncate(keep as usize);
-                shards[shard as usize].truncate_after(model.last()).await.unwrap();
+                shards[shard as usize]
+                    .truncate_after(model.last())
+                    .await
+                    .unwrap();
                 term += 1;
             }
-            Op::Purge { shard, upto, beyond } => {
+            Op::Purge {
+                shard,
+                upto,
+                beyond,
+            } => {
                 let model = models.get_mut(&shard).unwrap();
                 let target = if beyond {
                     id(term, model.last().map_or(5, |last| last.index + 5))
@@ -115,7 +169,11 @@ async fn run_model(threads: bool, tail_bytes: u64, ops: Vec<Op>) {
                 model.purged = Some(target);
             }
             Op::Vote { shard, term } => {
-                let vote = Vote { term, node: 2, committed: term % 2 == 0 };
+                let vote = Vote {
+                    term,
+                    node: 2,
+                    committed: term % 2 == 0,
+                };
                 shards[shard as usize].save_vote(vote).await.unwrap();
                 models.get_mut(&shard).unwrap().vote = Some(vote);
             }
@@ -141,7 +199,10 @@ async fn run_model(threads: bool, tail_bytes: u64, ops: Vec<Op>) {
                 }
             }
         }
-        shards.iter().zip(models.values()).for_each(|(shard, model)| model.check(shard));
+        shards
+            .iter()
+            .zip(models.values())
+            .for_each(|(shard, model)| model.check(shard));
     }
     log.close().await;
 }
@@ -167,7 +228,15 @@ fn append_callbacks_run_in_order_and_only_once_the_write_is_durable() {
         let dir = member(tmp.path());
         let held = Arc::new(Held(watch::Sender::new(false)));
         let runner: Arc<dyn DiskRunner> = held.clone();
-        let log = Log::open(&dir, LogOptions { batch_jobs: 7, ..LogOptions::default() }, &runner).unwrap();
+        let log = Log::open(
+            &dir,
+            LogOptions {
+                batch_jobs: 7,
+                ..LogOptions::default()
+            },
+            &runner,
+        )
+        .unwrap();
         let shards: Vec<_> = (0..3).map(|s| log.shard(s).unwrap()).collect();
         let order = Arc::new(Mutex::new(Vec::new()));
         for index in 0..20 {
@@ -193,7 +262,10 @@ fn append_callbacks_run_in_order_and_only_once_the_write_is_durable() {
         log.close().await;
         let expected: Vec<_> = (0..20).flat_map(|i| (0..3).map(move |n| (i, n))).collect();
         assert_eq!(*order.lock(), expected);
-        assert_eq!(shards[0].append(vec![record(1, 20, 1)], ok()), Err(Error::Closed));
+        assert_eq!(
+            shards[0].append(vec![record(1, 20, 1)], ok()),
+            Err(Error::Closed)
+        );
         assert_eq!(shards[0].wait_durable(99).await, Err(Error::Closed));
     });
 }
@@ -204,11 +276,16 @@ fn append_with_an_index_gap_is_rejected_without_effect() {
         let tmp = tempfile::tempdir().unwrap();
         let log = open_log(&member(tmp.path()), true);
         let shard = log.shard(0).unwrap();
-        shard.append(vec![record(1, 4, 10), record(1, 5, 10)], ok()).unwrap();
+        shard
+            .append(vec![record(1, 4, 10), record(1, 5, 10)], ok())
+            .unwrap();
         assert_eq!(shard.first(), 4);
         let gap = vec![record(1, 6, 10), record(1, 8, 10)];
         assert!(matches!(shard.append(gap, ok()), Err(Error::Misuse { .. })));
-        assert!(matches!(shard.append(vec![record(1, 5, 10)], ok()), Err(Error::Misuse { .. })));
+        assert!(matches!(
+            shard.append(vec![record(1, 5, 10)], ok()),
+            Err(Error::Misuse { .. })
+        ));
         assert!(matches!(shard.purge(id(9, 5)), Err(Error::Misuse { .. })));
         assert_eq!(shard.last(), Some(id(1, 5)));
         shard.append(vec![record(1, 6, 10)], ok()).unwrap();
@@ -222,8 +299,15 @@ fn size_based_purge_retains_the_requested_bytes_rounded_up_to_whole_entries() {
     runtime().block_on(async {
         let tmp = tempfile::tempdir().unwrap();
         let dir = member(tmp.path());
-        let log =
-            Log::open(&dir, LogOptions { tail_bytes: 0, ..LogOptions::default() }, &runner(true)).unwrap();
+        let log = Log::open(
+            &dir,
+            LogOptions {
+                tail_bytes: 0,
+                ..LogOptions::default()
+            },
+            &runner(true),
+        )
+        .unwrap();
         let shard = log.shard(0).unwrap();
         for index in 0..100 {
             shard.append(vec![record(1, index, 1000)], ok()).unwrap();
@@ -247,15 +331,27 @@ fn size_based_purge_retains_the_requested_bytes_rounded_up_to_whole_entries() {
 }
 
 fn small(max_bytes: u64, fatal: crate::OnFatal) -> LogOptions {
-    let segment = SegmentSize { min_bytes: 64 << 10, max_bytes: 256 << 10 };
+    let segment = SegmentSize {
+        min_bytes: 64 << 10,
+        max_bytes: 256 << 10,
+    };
     let tail_bytes = 0;
     let batch_bytes = 1 << 15;
-    LogOptions { max_bytes, segment, tail_bytes, batch_bytes, on_fatal: fatal, ..LogOptions::default() }
+    LogOptions {
+        max_bytes,
+        segment,
+        tail_bytes,
+        batch_bytes,
+        on_fatal: fatal,
+        ..LogOptions::default()
+    }
 }
 
 fn files(dir: &DataDir) -> u64 {
     let names = std::fs::read_dir(dir.log_path()).unwrap();
-    names.map(|entry| entry.unwrap().metadata().unwrap().len()).sum()
+    names
+        .map(|entry| entry.unwrap().metadata().unwrap().len())
+        .sum()
 }
 
 #[test]
@@ -287,7 +383,10 @@ fn purged_segments_are_reused_and_surplus_ones_deleted() {
         drop(shard);
         let log = Log::open(&dir, small(1 << 30, counting().0), &runner(true)).unwrap();
         let records = log.shard(0).unwrap().read(2801, ALL, ALL).unwrap();
-        assert_eq!((records.len(), records[0].clone()), (199, record(1, 2801, 10_000)));
+        assert_eq!(
+            (records.len(), records[0].clone()),
+            (199, record(1, 2801, 10_000))
+        );
         assert_eq!(count.load(Ordering::SeqCst), 0);
     });
 }
@@ -330,7 +429,10 @@ fn all_operations_fail_after_a_fatal_error() {
     runtime().block_on(async {
         let tmp = tempfile::tempdir().unwrap();
         let (on_fatal, count) = counting();
-        let options = LogOptions { on_fatal, ..LogOptions::default() };
+        let options = LogOptions {
+            on_fatal,
+            ..LogOptions::default()
+        };
         let log = Log::open(&member(tmp.path()), options, &runner(true)).unwrap();
         let shard = log.shard(0).unwrap();
         shard.append(vec![record(1, 0, 10)], ok()).unwrap();
@@ -342,15 +444,32 @@ fn all_operations_fail_after_a_fatal_error() {
         let done = Box::new(move |result| tell.send(result).unwrap());
         assert!(
             log.jobs
-                .send(Job::Append { shard: inner, records: vec![record(1, 7, 1)], bytes: 65, done })
+                .send(Job::Append {
+                    shard: inner,
+                    records: vec![record(1, 7, 1)],
+                    bytes: 65,
+                    done
+                })
                 .is_ok()
         );
-        let failed = shard.save_vote(Vote { term: 2, node: 1, committed: false }).await;
+        let failed = shard
+            .save_vote(Vote {
+                term: 2,
+                node: 1,
+                committed: false,
+            })
+            .await;
         assert!(matches!(failed, Err(Error::Poisoned(_))));
         assert!(matches!(told.recv().unwrap(), Err(Error::Poisoned(_))));
         assert_eq!(count.load(Ordering::SeqCst), 1);
-        assert!(matches!(shard.append(vec![record(1, 1, 1)], ok()), Err(Error::Poisoned(_))));
-        assert!(matches!(shard.wait_durable(5).await, Err(Error::Poisoned(_))));
+        assert!(matches!(
+            shard.append(vec![record(1, 1, 1)], ok()),
+            Err(Error::Poisoned(_))
+        ));
+        assert!(matches!(
+            shard.wait_durable(5).await,
+            Err(Error::Poisoned(_))
+        ));
         shard.ready().await;
         assert_eq!(shard.durable(), Some(id(1, 0)));
     });

@@ -30,7 +30,9 @@ pub enum Kind {
 
 impl Kind {
     pub(super) fn from_byte(byte: u8) -> Option<Kind> {
-        [Kind::Blank, Kind::Commands, Kind::Membership].into_iter().find(|k| *k as u8 == byte)
+        [Kind::Blank, Kind::Commands, Kind::Membership]
+            .into_iter()
+            .find(|k| *k as u8 == byte)
     }
 }
 

@@ -67,7 +67,10 @@ impl<'a> Work<'a> {
             let head = &mut touched.head;
             let index = record.id.index;
             if head.next().is_some_and(|next| next != index) {
-                let what = format!("it does not directly follow the last entry, {:?}", head.last);
+                let what = format!(
+                    "it does not directly follow the last entry, {:?}",
+                    head.last
+                );
                 return Err(damaged(shard.id, index, what));
             }
             if !head.has_records() {
@@ -85,7 +88,10 @@ impl<'a> Work<'a> {
 
     /// Bytes of all records.
     pub fn record_bytes(&self) -> u64 {
-        self.records.iter().map(|(_, record)| record::encoded_bytes(record)).sum()
+        self.records
+            .iter()
+            .map(|(_, record)| record::encoded_bytes(record))
+            .sum()
     }
 
     /// The heads as they are to be on disk.
@@ -106,14 +112,18 @@ impl Touched {
         }
         let memory = self.shard.memory.read();
         let found = memory.index.id(id.index).zip(memory.index.get(id.index));
-        let (found, place) =
-            found.ok_or_else(|| damaged(self.shard.id, id.index, "it is indexed but not on disk"))?;
+        let (found, place) = found
+            .ok_or_else(|| damaged(self.shard.id, id.index, "it is indexed but not on disk"))?;
         self.same(found, id).map(|()| place.checksum)
     }
 
     fn same(&self, found: LogId, id: LogId) -> Result<(), Error> {
         let what = || format!("{id:?} does not match {found:?} in the log");
-        if found == id { Ok(()) } else { Err(Error::misuse(self.shard.id, what())) }
+        if found == id {
+            Ok(())
+        } else {
+            Err(Error::misuse(self.shard.id, what()))
+        }
     }
 
     fn truncate(&mut self, last: Option<LogId>) -> Result<(), Error> {
@@ -123,7 +133,8 @@ impl Touched {
             Some(id) => self.sum_of(id)?,
         };
         self.head.last = last;
-        self.new.retain(|(new, _)| Some(new.index) <= last.map(|last| last.index));
+        self.new
+            .retain(|(new, _)| Some(new.index) <= last.map(|last| last.index));
         Ok(())
     }
 
@@ -153,6 +164,8 @@ impl Touched {
         let committed = self.shard.memory.read().committed;
         let head = &mut self.head;
         let within = |c: &LogId| Some(c.index) <= head.last.map(|l| l.index);
-        head.committed = committed.filter(within).or_else(|| head.committed.filter(within));
+        head.committed = committed
+            .filter(within)
+            .or_else(|| head.committed.filter(within));
     }
 }

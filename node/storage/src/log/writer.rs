@@ -61,7 +61,10 @@ pub(crate) async fn run(mut writer: Writer) {
     while let Some(job) = unconstrained(writer.queue.recv()).await {
         writer.waiting.push_back(job);
     }
-    writer.waiting.drain(..).for_each(|job| job.finish(Err(end.clone())));
+    writer
+        .waiting
+        .drain(..)
+        .for_each(|job| job.finish(Err(end.clone())));
 }
 
 impl Writer {
@@ -76,7 +79,19 @@ impl Writer {
         let (buffer, waiting, summary) = Default::default();
         // A node that starts again and again would otherwise never get to an interim summary.
         let unsummed = core.options.summary_records * u64::from(files.live.read().at() > 0);
-        Writer { node, core, files, chain, buffer, summary, unsummed, sealed: false, queue, waiting, runner }
+        Writer {
+            node,
+            core,
+            files,
+            chain,
+            buffer,
+            summary,
+            unsummed,
+            sealed: false,
+            queue,
+            waiting,
+            runner,
+        }
     }
 
     /// Writes the first batch of a new log.
@@ -84,12 +99,15 @@ impl Writer {
     /// # Errors
     /// [`Error::Disk`], also if there is no room for it.
     pub fn begin(&mut self) -> Result<(), Error> {
-        self.put(&mut Work::default()).map_err(|failure| match failure {
-            Failure::Fatal(error) => error,
-            Failure::Full | Failure::DiskFull => {
-                Error::io("making", &self.files.dir, &std::io::ErrorKind::StorageFull.into())
-            }
-        })
+        self.put(&mut Work::default())
+            .map_err(|failure| match failure {
+                Failure::Fatal(error) => error,
+                Failure::Full | Failure::DiskFull => Error::io(
+                    "making",
+                    &self.files.dir,
+                    &std::io::ErrorKind::StorageFull.into(),
+                ),
+            })
     }
 
     /// Returns why it ended.
@@ -125,8 +143,11 @@ impl Writer {
     fn next_batch(&mut self) -> Vec<Job> {
         let mut batch = Vec::new();
         let mut bytes = 0;
-        let jobs_max =
-            if buggify("storage/writer/one_job") { 1 } else { self.core.options.batch_jobs.max(1) };
+        let jobs_max = if buggify("storage/writer/one_job") {
+            1
+        } else {
+            self.core.options.batch_jobs.max(1)
+        };
         while batch.len() < jobs_max
             && bytes < self.core.options.batch_bytes
             && !matches!(batch.last(), Some(Job::Close))
@@ -160,7 +181,9 @@ impl Writer {
             }
             if let Err(error) = result {
                 let end = self.end(error);
-                batch.into_iter().for_each(|job| job.finish(Err(end.clone())));
+                batch
+                    .into_iter()
+                    .for_each(|job| job.finish(Err(end.clone())));
                 return Err(end);
             }
         }
@@ -230,7 +253,11 @@ impl Writer {
         let before = self.end_of_log();
         let within = |shard: &Arc<Shard>| shard.memory.read().index.count_within(before.0);
         let records = shards.iter().map(within).sum::<u64>() + work.records.len() as u64;
-        self.files.place(bytes, summary::bytes(shards.len(), records), work.records.is_empty())?;
+        self.files.place(
+            bytes,
+            summary::bytes(shards.len(), records),
+            work.records.is_empty(),
+        )?;
         let (segment, at) = self.end_of_log();
         if segment > before.0 {
             self.sum_up(before, &shards, true);
@@ -239,17 +266,30 @@ impl Writer {
         if at == 0 {
             shards.iter().for_each(|shard| _ = work.touch(shard));
         }
-        let (places, checksum) = self.buffer.fill(segment, self.chain, &work.heads(), &work.records);
+        let (places, checksum) =
+            self.buffer
+                .fill(segment, self.chain, &work.heads(), &work.records);
         self.files.write(self.buffer.bytes(), self.cache(work))?;
         self.buffer.shrink();
         self.unsummed += work.records.len() as u64;
-        self.chain = Chain { number: self.chain.number + 1, prev: checksum, ..self.chain };
+        self.chain = Chain {
+            number: self.chain.number + 1,
+            prev: checksum,
+            ..self.chain
+        };
         self.core.room.retry.relieved(&self.files.dir);
         let mut written: BTreeMap<ShardId, Vec<(LogId, Place)>> = BTreeMap::new();
-        for ((offset, (shard, checksum)), (_, record)) in places.iter().zip(&work.of).zip(&work.records) {
+        for ((offset, (shard, checksum)), (_, record)) in
+            places.iter().zip(&work.of).zip(&work.records)
+        {
             let at = at as u32 + *offset as u32;
             let bytes = record::encoded_bytes(record) as u32;
-            let place = Place { segment, at, bytes, checksum: *checksum };
+            let place = Place {
+                segment,
+                at,
+                bytes,
+                checksum: *checksum,
+            };
             written.entry(*shard).or_default().push((record.id, place));
         }
         for (id, touched) in &work.touched {
@@ -257,7 +297,10 @@ impl Writer {
             let head = touched.head;
             let new = written.remove(id).unwrap_or_default();
             *shard.head.lock() = head;
-            shard.memory.write().flushed(&head, new, self.core.options.tail_bytes);
+            shard
+                .memory
+                .write()
+                .flushed(&head, new, self.core.options.tail_bytes);
             shard.durable.send_replace(head.last.map(|id| id.index));
         }
         if work.frees {
@@ -268,28 +311,45 @@ impl Writer {
 
     /// Consumers read a backlog from the leader, so only its own records are worth a copy in the page cache.
     fn cache(&self, work: &Work) -> Cache {
-        let leads = work.records.iter().any(|(_, record)| record.id.node == self.node);
-        if leads && work.record_bytes() > QUIET_BYTES_MAX { Cache::Keep } else { Cache::Bypass }
+        let leads = work
+            .records
+            .iter()
+            .any(|(_, record)| record.id.node == self.node);
+        if leads && work.record_bytes() > QUIET_BYTES_MAX {
+            Cache::Keep
+        } else {
+            Cache::Bypass
+        }
     }
 
     /// Makes the summary of the segment with this number, whose batches end there.
     fn sum_up(&mut self, (number, end): (u32, u64), shards: &[Arc<Shard>], is_final: bool) {
         self.unsummed = 0;
-        let Some(segment) = self.core.live.read().get(number).cloned() else { return };
+        let Some(segment) = self.core.live.read().get(number).cloned() else {
+            return;
+        };
         let part = |shard: &Arc<Shard>| Part {
             shard: shard.id,
             head: *shard.head.lock(),
             records: shard.memory.read().index.within(number).collect(),
         };
         let shards = shards.iter().map(part).collect();
-        let summary = Summary { is_final, end, next: self.chain, shards }.encode();
-        self.summary =
-            Some((segment, summary)).filter(|(segment, summary)| end + summary.len() as u64 <= segment.len);
+        let summary = Summary {
+            is_final,
+            end,
+            next: self.chain,
+            shards,
+        }
+        .encode();
+        self.summary = Some((segment, summary))
+            .filter(|(segment, summary)| end + summary.len() as u64 <= segment.len);
     }
 
     /// Sums up the last segment so far, if that is due.
     fn write_interim_summary(&mut self) {
-        if self.unsummed >= self.core.options.summary_records || buggify("storage/writer/early_summary") {
+        if self.unsummed >= self.core.options.summary_records
+            || buggify("storage/writer/early_summary")
+        {
             self.sum_up(self.end_of_log(), &self.shards(), false);
             self.write_summary();
         }
@@ -297,7 +357,9 @@ impl Writer {
 
     /// Writes the summary that was made, while nobody waits for it.
     fn write_summary(&mut self) {
-        let Some((segment, summary)) = self.summary.take() else { return };
+        let Some((segment, summary)) = self.summary.take() else {
+            return;
+        };
         match segment.write_end(&summary) {
             Ok(()) => self.core.room.note_chore(),
             // Its batches are read instead.
@@ -309,7 +371,14 @@ impl Writer {
 
     /// Lets go of the segments before the first that somebody needs.
     fn release(&mut self, shards: &[Arc<Shard>]) -> Result<(), Failure> {
-        let first = |shard: &Arc<Shard>| shard.memory.read().index.first().map(|(_, place)| place.segment);
+        let first = |shard: &Arc<Shard>| {
+            shard
+                .memory
+                .read()
+                .index
+                .first()
+                .map(|(_, place)| place.segment)
+        };
         let last = self.core.live.read().last_number();
         let needed = shards.iter().filter_map(first).min().unwrap_or(last);
         let needed = needed + u32::from(planted(Bug::NeededSegmentReleased) && needed < last);
@@ -320,10 +389,15 @@ impl Writer {
     /// would ever make room. A purge within what is on disk does not care about the appends before it.
     fn relieve(&mut self) -> Result<(), Error> {
         self.take_arrived();
-        let (purges, rest): (Vec<Job>, Vec<Job>) = self.waiting.drain(..).partition(|job| match job {
-            Job::Purge { shard, upto } => shard.head.lock().last.is_some_and(|last| upto.index <= last.index),
-            _ => false,
-        });
+        let (purges, rest): (Vec<Job>, Vec<Job>) =
+            self.waiting.drain(..).partition(|job| match job {
+                Job::Purge { shard, upto } => shard
+                    .head
+                    .lock()
+                    .last
+                    .is_some_and(|last| upto.index <= last.index),
+                _ => false,
+            });
         self.waiting.extend(rest);
         let mut jobs = purges;
         while !jobs.is_empty() {

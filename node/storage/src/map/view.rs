@@ -15,7 +15,10 @@ impl Map {
     pub fn view(&self) -> Result<View<'_>, Error> {
         // Recursive, so that a thread that has a view already does not wait for somebody who waits for it.
         let gate = self.gate.read_recursive();
-        let txn = self.env.read_txn().map_err(|e| Error::lmdb("reading", &self.path, &e))?;
+        let txn = self
+            .env
+            .read_txn()
+            .map_err(|e| Error::lmdb("reading", &self.path, &e))?;
         Ok(View { txn, _gate: gate })
     }
 
@@ -23,7 +26,9 @@ impl Map {
     /// instead of the gate.
     pub fn held_view(&self) -> Result<HeldView, Error> {
         let txn = self.env.clone().static_read_txn();
-        Ok(HeldView(txn.map_err(|e| Error::lmdb("reading", &self.path, &e))?))
+        Ok(HeldView(
+            txn.map_err(|e| Error::lmdb("reading", &self.path, &e))?,
+        ))
     }
 
     /// Shows `each` the rows of a table that follow the key `after`, until they have `bytes_max`, and moves
@@ -38,12 +43,22 @@ impl Map {
         let view = self.view()?;
         let start = after.clone();
         let failed = |e: heed::Error| Error::lmdb("reading", &self.path, &e);
-        let from = if start.is_empty() { Unbounded } else { Excluded(&start[..]) };
+        let from = if start.is_empty() {
+            Unbounded
+        } else {
+            Excluded(&start[..])
+        };
         let mut bytes = 0;
-        for row in table.range(view.txn(), &(from, Unbounded)).map_err(failed)? {
+        for row in table
+            .range(view.txn(), &(from, Unbounded))
+            .map_err(failed)?
+        {
             let (key, value) = row.map_err(failed)?;
             if key <= &after[..] {
-                return Err(Error::corrupt(self.path.display().to_string(), "its keys are not in order"));
+                return Err(Error::corrupt(
+                    self.path.display().to_string(),
+                    "its keys are not in order",
+                ));
             }
             each(key, value)?;
             key.clone_into(after);
@@ -59,13 +74,22 @@ impl Map {
     pub fn long_view(self: &Arc<Self>) -> Result<LongView, Error> {
         while self
             .long
-            .fetch_update(Ordering::AcqRel, Ordering::Acquire, |n| (n >= 0).then_some(n + 1))
+            .fetch_update(Ordering::AcqRel, Ordering::Acquire, |n| {
+                (n >= 0).then_some(n + 1)
+            })
             .is_err()
         {
             drop(self.gate.read_recursive());
         }
-        let mut view = LongView { txn: None, map: Arc::clone(self) };
-        let txn = self.env.clone().static_read_txn().map_err(|e| Error::lmdb("reading", &self.path, &e))?;
+        let mut view = LongView {
+            txn: None,
+            map: Arc::clone(self),
+        };
+        let txn = self
+            .env
+            .clone()
+            .static_read_txn()
+            .map_err(|e| Error::lmdb("reading", &self.path, &e))?;
         view.txn = Some(txn);
         Ok(view)
     }
@@ -101,7 +125,9 @@ pub(crate) struct LongView {
 
 impl LongView {
     pub fn txn(&self) -> &RoTxn<'_, AnyTls> {
-        self.txn.as_ref().expect("it is set before a view is given out and taken only when it is dropped")
+        self.txn
+            .as_ref()
+            .expect("it is set before a view is given out and taken only when it is dropped")
     }
 }
 

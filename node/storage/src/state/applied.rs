@@ -29,7 +29,11 @@ pub struct Applied {
 
 /// What is on disk; nothing if nothing was ever flushed.
 pub(crate) fn load(map: &Map, txn: &RoTxn) -> Result<Applied, Error> {
-    match map.meta.get(txn, KEY).map_err(|e| Error::lmdb("reading", map.path(), &e))? {
+    match map
+        .meta
+        .get(txn, KEY)
+        .map_err(|e| Error::lmdb("reading", map.path(), &e))?
+    {
         None => Ok(Applied::default()),
         Some(row) => decode(row, &map.path().display().to_string()),
     }
@@ -59,18 +63,36 @@ pub(crate) fn encode(applied: &Applied) -> Vec<u8> {
 pub(crate) fn decode(row: &[u8], path: &str) -> Result<Applied, Error> {
     let place = || format!("the record of the last applied log entry in {path}");
     let bad = |what: &str| Error::corrupt(place(), what);
-    let Some((row, sum)) = row.split_last_chunk::<8>() else { return Err(bad("it is too short")) };
+    let Some((row, sum)) = row.split_last_chunk::<8>() else {
+        return Err(bad("it is too short"));
+    };
     if row.len() < 6 || &row[..4] != MAGIC || XxHash3_64::oneshot(row).to_le_bytes() != *sum {
         return Err(bad("checksum mismatch"));
     }
     let version = u16::from_le_bytes([row[4], row[5]]);
     if version > VERSION {
-        return Err(Error::NewerFormat { what: place(), found: version, supported: VERSION });
+        return Err(Error::NewerFormat {
+            what: place(),
+            found: version,
+            supported: VERSION,
+        });
     }
     if row.len() < FIXED || row[32..36] != ((row.len() - FIXED) as u32).to_le_bytes() {
         return Err(bad("length mismatch"));
     }
-    let word = |i: usize| row[i..i + 8].iter().rev().fold(0u64, |n, b| n << 8 | u64::from(*b));
-    let last = (row[6] & 1 == 1).then(|| LogId { term: word(8), node: word(16), index: word(24) });
-    Ok(Applied { last, membership: Bytes::copy_from_slice(&row[FIXED..]) })
+    let word = |i: usize| {
+        row[i..i + 8]
+            .iter()
+            .rev()
+            .fold(0u64, |n, b| n << 8 | u64::from(*b))
+    };
+    let last = (row[6] & 1 == 1).then(|| LogId {
+        term: word(8),
+        node: word(16),
+        index: word(24),
+    });
+    Ok(Applied {
+        last,
+        membership: Bytes::copy_from_slice(&row[FIXED..]),
+    })
 }

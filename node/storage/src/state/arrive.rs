@@ -22,7 +22,9 @@ impl Flusher {
     /// the first, unless all of that has arrived.
     pub(super) fn begin(&mut self, number: u64, bytes: u64) -> Result<(), Error> {
         if self.is_kept {
-            return Err(Error::SnapshotWaits { shard: self.core.shard });
+            return Err(Error::SnapshotWaits {
+                shard: self.core.shard,
+            });
         }
         if let Some(before) = self.fresh.take() {
             before.discard();
@@ -35,7 +37,10 @@ impl Flusher {
     pub(super) async fn rows(&mut self, number: u64, group: &[Bytes]) -> Result<(), Error> {
         let mut fresh = self.take(number)?;
         let shard = self.core.shard;
-        match self.write(&mut fresh, false, |fresh| fresh.put(shard, group)).await {
+        match self
+            .write(&mut fresh, false, |fresh| fresh.put(shard, group))
+            .await
+        {
             Ok(()) => {
                 self.fresh = Some(fresh);
                 Ok(())
@@ -69,9 +74,13 @@ impl Flusher {
         // Raft's own task waits for this, and an error would be its end.
         let written = async {
             if !early {
-                self.write(&mut fresh, true, |fresh| fresh.put(shard, &last.group)).await?;
+                self.write(&mut fresh, true, |fresh| fresh.put(shard, &last.group))
+                    .await?;
             }
-            self.write(&mut fresh, true, |fresh| fresh.complete(shard, &last, early)).await
+            self.write(&mut fresh, true, |fresh| {
+                fresh.complete(shard, &last, early)
+            })
+            .await
         };
         if let Err(error) = written.await {
             fresh.discard();
@@ -92,7 +101,8 @@ impl Flusher {
     /// Removes the environment that another one has replaced.
     pub(super) fn remove_former(&self) {
         let generation = self.core.dir.state_generation(self.core.shard);
-        let removed = generation.and_then(|now| self.core.dir.remove_other_states(self.core.shard, now));
+        let removed =
+            generation.and_then(|now| self.core.dir.remove_other_states(self.core.shard, now));
         if let Err(error) = removed {
             tracing::warn!(%error, "failed to remove the old state; will retry at next start");
         }
@@ -104,13 +114,23 @@ impl Flusher {
         let flushed = applied.last;
         let mut levels = self.core.levels.write();
         self.core.gaps.lock().forget();
-        *levels = Levels { applied, flushed, disk_rows, ..Levels::new(Arc::new(map)) };
+        *levels = Levels {
+            applied,
+            flushed,
+            disk_rows,
+            ..Levels::new(Arc::new(map))
+        };
         self.core.note_owed(&levels);
     }
 
     fn take(&mut self, number: u64) -> Result<Fresh, Error> {
-        let replaced = Error::SnapshotReplaced { shard: self.core.shard };
-        let fresh = self.fresh.take_if(|fresh| fresh.number == number).ok_or(replaced)?;
+        let replaced = Error::SnapshotReplaced {
+            shard: self.core.shard,
+        };
+        let fresh = self
+            .fresh
+            .take_if(|fresh| fresh.number == number)
+            .ok_or(replaced)?;
         self.is_kept = false;
         Ok(fresh)
     }
@@ -132,7 +152,10 @@ impl Flusher {
                 // By the map in use, which says that it waits, and for whose sake the wait ends when the node
                 // is to end.
                 Failure::Full | Failure::DiskFull if at_the_end => {
-                    self.core.map().recover(Failure::DiskFull, &*self.runner, || ()).await?;
+                    self.core
+                        .map()
+                        .recover(Failure::DiskFull, &*self.runner, || ())
+                        .await?;
                 }
                 failure => return Err(self.no_space(fresh, failure)),
             }

@@ -29,7 +29,10 @@ struct Cache {
 
 impl Bodies {
     pub fn new(log: ShardLog) -> Bodies {
-        Bodies { log, cache: Mutex::default() }
+        Bodies {
+            log,
+            cache: Mutex::default(),
+        }
     }
 
     /// The value.
@@ -54,7 +57,10 @@ impl Bodies {
         let record = self.log.read(index, index + 1, u64::MAX)?.pop();
         let payload = record.map(|record| record.payload).ok_or_else(|| {
             let place = format!("the state of shard {}", self.log.id());
-            Error::corrupt(place, format!("it needs a message body from missing log entry {index}"))
+            Error::corrupt(
+                place,
+                format!("it needs a message body from missing log entry {index}"),
+            )
         })?;
         self.cache.lock().keep(index, payload.clone());
         Ok(payload)

@@ -39,11 +39,16 @@ impl Flusher {
         let old = self.core.map();
         let refused = |why: String| Error::NotCompacted { why };
         if self.fresh.is_some() {
-            return Err(refused("it is receiving a snapshot, which also compacts the state".into()));
+            return Err(refused(
+                "it is receiving a snapshot, which also compacts the state".into(),
+            ));
         }
         // The copy must not take what the log keeps for settles.
         let needed = old.quota(0).used_bytes;
-        let free = old.look().free_bytes.saturating_sub(self.core.log.reserve_bytes());
+        let free = old
+            .look()
+            .free_bytes
+            .saturating_sub(self.core.log.reserve_bytes());
         let no_space = || {
             refused(format!(
                 "the copy needs about {needed} bytes, but the disk has only {free} above the reserve"
@@ -55,7 +60,11 @@ impl Flusher {
         let mut fresh = Fresh::begin(&self.core, 0, 0)?;
         if let Err(error) = self.copy(&old, &mut fresh).await {
             fresh.discard();
-            return Err(if matches!(error, Error::NoSpaceForSnapshot { .. }) { no_space() } else { error });
+            return Err(if matches!(error, Error::NoSpaceForSnapshot { .. }) {
+                no_space()
+            } else {
+                error
+            });
         }
         let (map, _) = fresh.settle(&self.core).map_err(|error| self.fail(error))?;
         self.core.levels.write().map = Arc::new(map);
@@ -75,7 +84,11 @@ impl Flusher {
         let applied = applied::load(old, old.view()?.txn()).map_err(|e| self.core.met(e))?;
         let complete = |fresh: &mut Fresh| {
             fresh.write(0, &mut |map, txn| Ok(applied::save(map, txn, &applied)?))?;
-            if planted(Bug::CompactionWithoutSync) { Ok(()) } else { fresh.map().sync() }
+            if planted(Bug::CompactionWithoutSync) {
+                Ok(())
+            } else {
+                fresh.map().sync()
+            }
         };
         self.write(fresh, false, complete).await
     }
@@ -100,7 +113,8 @@ impl Flusher {
             let append = |fresh: &mut Fresh| {
                 fresh.write(bytes, &mut |map, txn| {
                     for (key, value) in &group {
-                        part.of(map).put_with_flags(txn, PutFlags::APPEND, key, value)?;
+                        part.of(map)
+                            .put_with_flags(txn, PutFlags::APPEND, key, value)?;
                     }
                     Ok(())
                 })

@@ -17,9 +17,16 @@ const BLOCKS_MAX: usize = 64;
 pub(crate) struct Decompressed(Mutex<VecDeque<(Box<[u8]>, Bytes)>>);
 
 impl Decompressed {
-    pub fn get<E>(&self, block: &[u8], decompress: impl Fn() -> Result<Bytes, E>) -> Result<Bytes, E> {
+    pub fn get<E>(
+        &self,
+        block: &[u8],
+        decompress: impl Fn() -> Result<Bytes, E>,
+    ) -> Result<Bytes, E> {
         let mut all = self.0.lock();
-        let known = all.iter().rposition(|(stored, _)| **stored == *block).and_then(|at| all.remove(at));
+        let known = all
+            .iter()
+            .rposition(|(stored, _)| **stored == *block)
+            .and_then(|at| all.remove(at));
         if let Some((stored, plain)) = known {
             all.push_back((stored, plain.clone()));
             return Ok(plain);
@@ -29,7 +36,11 @@ impl Decompressed {
         let mut all = self.0.lock();
         all.push_back((block.into(), plain.clone()));
         while all.len() > BLOCKS_MAX
-            || all.iter().map(|(stored, plain)| stored.len() + plain.len()).sum::<usize>() > BYTES_MAX
+            || all
+                .iter()
+                .map(|(stored, plain)| stored.len() + plain.len())
+                .sum::<usize>()
+                > BYTES_MAX
         {
             all.pop_front();
         }
@@ -55,6 +66,9 @@ mod tests {
             assert_eq!(cache.get(&[block], decompress).unwrap()[0], block);
             calls.get()
         };
-        assert_eq!([1, 1, 2, 1, 3, 1, 2].map(calls_after), [1, 1, 2, 2, 3, 3, 4]);
+        assert_eq!(
+            [1, 1, 2, 1, 3, 1, 2].map(calls_after),
+            [1, 1, 2, 2, 3, 3, 4]
+        );
     }
 }

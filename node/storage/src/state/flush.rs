@@ -41,7 +41,12 @@ pub(crate) async fn run(
     mut queue: mpsc::UnboundedReceiver<Job>,
     runner: Arc<dyn DiskRunner>,
 ) {
-    let mut flusher = Flusher { core, runner, fresh: None, is_kept: false };
+    let mut flusher = Flusher {
+        core,
+        runner,
+        fresh: None,
+        is_kept: false,
+    };
     while let Some(job) = queue.recv().await {
         match job {
             Job::Flush(done) => {
@@ -51,10 +56,20 @@ pub(crate) async fn run(
                 }
             }
             Job::BringIn { upto, done } => drop(done.send(flusher.bring_in(upto).await)),
-            Job::Begin { number, bytes, done } => drop(done.send(flusher.begin(number, bytes))),
-            Job::Rows { number, group, done } => drop(done.send(flusher.rows(number, &group).await)),
+            Job::Begin {
+                number,
+                bytes,
+                done,
+            } => drop(done.send(flusher.begin(number, bytes))),
+            Job::Rows {
+                number,
+                group,
+                done,
+            } => drop(done.send(flusher.rows(number, &group).await)),
             Job::Keep { number, done } => drop(done.send(flusher.keep(number))),
-            Job::Install { number, last, done } => drop(done.send(flusher.install(number, last).await)),
+            Job::Install { number, last, done } => {
+                drop(done.send(flusher.install(number, last).await))
+            }
             Job::GiveUp { number } => flusher.give_up(number),
             Job::Compact(done) => drop(done.send(flusher.compact().await)),
             Job::Scrub { so_far, done } => drop(done.send(so_far.step(&flusher.core))),
@@ -83,7 +98,11 @@ impl Flusher {
             && !planted(Bug::FlushAheadOfLog)
         {
             // The log has said why by itself; the overlay stays frozen, so reads go on.
-            self.core.log.wait_durable(last.index).await.inspect_err(|e| self.core.stop(e.clone()))?;
+            self.core
+                .log
+                .wait_durable(last.index)
+                .await
+                .inspect_err(|e| self.core.stop(e.clone()))?;
         }
         if buggify("storage/flush/late") {
             self.runner.pause(LATE).await;
@@ -150,8 +169,11 @@ impl Flusher {
         let mut fill = |map: &Map, txn: &mut heed::RwTxn| {
             needed.bytes = before;
             for (index, key) in in_log::oldest(map, txn, upto, bytes_max)? {
-                let stored =
-                    map.rows.get(txn, &key)?.map(|row| row::read(core.shard, &key, row)).transpose()?;
+                let stored = map
+                    .rows
+                    .get(txn, &key)?
+                    .map(|row| row::read(core.shard, &key, row))
+                    .transpose()?;
                 let place = match stored {
                     Some(Stored::InLog(place)) if place.index == index => place,
                     _ => {
@@ -191,7 +213,9 @@ impl Flusher {
 
     pub(super) async fn recover(&self, failure: Failure) -> Result<(), Error> {
         let alone = || self.core.levels.write();
-        let Err(error) = self.core.map().recover(failure, &*self.runner, alone).await else { return Ok(()) };
+        let Err(error) = self.core.map().recover(failure, &*self.runner, alone).await else {
+            return Ok(());
+        };
         if error == Error::Closed {
             self.core.stop(Error::Closed); // it was to wait for room, and is closed: nothing has failed
             return Err(error);
@@ -243,14 +267,19 @@ fn put_row(map: &Map, txn: &mut heed::RwTxn, key: &[u8], value: &Value) -> Resul
     match value {
         Value::Inline(value) => {
             let header = row::inline_header(key, value);
-            map.rows.put_reserved(txn, key, header.len() + value.len(), |space| {
-                space.write_all(&header)?;
-                space.write_all(value)
-            })
+            map.rows
+                .put_reserved(txn, key, header.len() + value.len(), |space| {
+                    space.write_all(&header)?;
+                    space.write_all(value)
+                })
         }
         Value::InLog(place) => {
             let place = place.encode();
-            map.rows.put(txn, key, &[&row::place_header(key, &place)[..], &place].concat())
+            map.rows.put(
+                txn,
+                key,
+                &[&row::place_header(key, &place)[..], &place].concat(),
+            )
         }
     }
 }
@@ -263,7 +292,10 @@ impl Levels {
         if self.flushed == self.applied.last {
             return None;
         }
-        let frozen = (Arc::new(std::mem::take(&mut self.active)), self.applied.clone());
+        let frozen = (
+            Arc::new(std::mem::take(&mut self.active)),
+            self.applied.clone(),
+        );
         self.frozen = Some(frozen.clone());
         Some(frozen)
     }

@@ -41,7 +41,10 @@ impl Fresh {
     /// Begins a snapshot that takes about so many bytes, if there is room for it beside the state.
     pub fn begin(core: &Core, number: u64, bytes: u64) -> Result<Fresh, Error> {
         let generation = core.dir.state_generation(core.shard)? + 1;
-        let path = PathBuf::from(format!("{}.new", core.dir.state_path(core.shard, generation).display()));
+        let path = PathBuf::from(format!(
+            "{}.new",
+            core.dir.state_path(core.shard, generation).display()
+        ));
         let free_bytes = core.map().disk_free_bytes().min(core.options.map.max_bytes);
         if bytes > free_bytes {
             return Err(Error::NoSpaceForSnapshot {
@@ -52,7 +55,14 @@ impl Fresh {
             });
         }
         let map = Map::begin(&path, &core.dir.owner()?, core.options.map, &core.runner)?;
-        Ok(Fresh { number, generation, map, announced_bytes: bytes, rows: 0, unsynced_bytes: 0 })
+        Ok(Fresh {
+            number,
+            generation,
+            map,
+            announced_bytes: bytes,
+            rows: 0,
+            unsynced_bytes: 0,
+        })
     }
 
     /// What is said of a snapshot that met the end of the room on its way.
@@ -62,7 +72,10 @@ impl Fresh {
             shard,
             path: self.map.path().to_owned(),
             needed_bytes: self.announced_bytes.saturating_sub(quota.used_bytes),
-            free_bytes: self.map.disk_free_bytes().min(quota.limit_bytes.saturating_sub(quota.used_bytes)),
+            free_bytes: self
+                .map
+                .disk_free_bytes()
+                .min(quota.limit_bytes.saturating_sub(quota.used_bytes)),
         }
     }
 
@@ -76,9 +89,9 @@ impl Fresh {
         let bytes = group.iter().map(|chunk| chunk.len() as u64).sum();
         let mut rows = 0;
         let mut fill = |map: &Map, txn: &mut RwTxn| {
-            rows = group
-                .iter()
-                .try_fold(0, |sum, chunk| Ok::<_, Fault>(sum + put_rows(shard, map, txn, chunk)?))?;
+            rows = group.iter().try_fold(0, |sum, chunk| {
+                Ok::<_, Fault>(sum + put_rows(shard, map, txn, chunk)?)
+            })?;
             Ok(())
         };
         self.write(bytes, &mut fill)?;
@@ -108,8 +121,16 @@ impl Fresh {
             let what = format!("wrote {} records, expected {}", self.rows, last.rows);
             return Err(Failure::Fatal(Error::BadChunk { shard, what }));
         }
-        self.map.write(None, &mut |map, txn| Ok(applied::save(map, txn, &last.applied)?), || ())?;
-        if planted(Bug::SwitchWithoutSync) { Ok(()) } else { self.map.sync() }
+        self.map.write(
+            None,
+            &mut |map, txn| Ok(applied::save(map, txn, &last.applied)?),
+            || (),
+        )?;
+        if planted(Bug::SwitchWithoutSync) {
+            Ok(())
+        } else {
+            self.map.sync()
+        }
     }
 
     /// The switch on disk. Returns the environment as it is used from then on, and how many rows it has.
@@ -118,16 +139,19 @@ impl Fresh {
         let to = core.dir.state_path(core.shard, self.generation);
         drop(self.map);
         map::give_name(&from, &to)?;
-        Ok((Map::open(&to, &core.dir.owner()?, core.options.map, &core.runner)?, self.rows))
+        Ok((
+            Map::open(&to, &core.dir.owner()?, core.options.map, &core.runner)?,
+            self.rows,
+        ))
     }
 
     /// [`Bug::SwitchBeforeRows`]: the last rows, written to the state that is in use already.
     pub fn late(map: &Map, shard: ShardId, group: &[Bytes]) -> u64 {
         let mut rows = 0;
         let mut fill = |map: &Map, txn: &mut RwTxn| {
-            rows = group
-                .iter()
-                .try_fold(0, |sum, chunk| Ok::<_, Fault>(sum + put_rows(shard, map, txn, chunk)?))?;
+            rows = group.iter().try_fold(0, |sum, chunk| {
+                Ok::<_, Fault>(sum + put_rows(shard, map, txn, chunk)?)
+            })?;
             Ok(())
         };
         let _ = map.write(None, &mut fill, || ());
@@ -155,11 +179,13 @@ fn put_rows(shard: ShardId, map: &Map, txn: &mut RwTxn, chunk: &[u8]) -> Result<
         stored.clear();
         stored.extend_from_slice(&row::inline_header(key, value));
         stored.extend_from_slice(value);
-        map.rows.put_with_flags(txn, PutFlags::APPEND, key, &stored).map_err(|e| {
-            let error = Error::lmdb("writing", map.path(), &e);
-            lmdb = Some(e); // the map may be full, which only this error says
-            error
-        })
+        map.rows
+            .put_with_flags(txn, PutFlags::APPEND, key, &stored)
+            .map_err(|e| {
+                let error = Error::lmdb("writing", map.path(), &e);
+                lmdb = Some(e); // the map may be full, which only this error says
+                error
+            })
     });
     match lmdb {
         Some(error) => Err(error.into()),

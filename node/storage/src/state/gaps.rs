@@ -57,7 +57,14 @@ impl Gaps {
     /// A row is put at `key`.
     pub fn end_at(&mut self, key: &[u8]) {
         let key = Key::new(key);
-        let Some((from, to)) = self.0.range(..=&key).next_back().filter(|(_, to)| key < **to) else { return };
+        let Some((from, to)) = self
+            .0
+            .range(..=&key)
+            .next_back()
+            .filter(|(_, to)| key < **to)
+        else {
+            return;
+        };
         let from = from.clone();
         let to = to.clone();
         self.0.remove(&from);
@@ -112,7 +119,11 @@ mod tests {
     /// apart.
     fn holds(gaps: &Gaps, rows: &BTreeSet<u8>) -> bool {
         let covered = |row: &u8| gaps.after(&[*row]).is_some();
-        let apart = gaps.0.iter().zip(gaps.0.iter().skip(1)).all(|((_, end), (next, _))| end < next);
+        let apart = gaps
+            .0
+            .iter()
+            .zip(gaps.0.iter().skip(1))
+            .all(|((_, end), (next, _))| end < next);
         !rows.iter().any(covered) && apart && gaps.0.iter().all(|(from, to)| from < to)
     }
 

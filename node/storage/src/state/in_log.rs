@@ -44,7 +44,11 @@ impl Place {
         let (index, rest) = bytes.split_first_chunk()?;
         let (offset, len) = rest.split_first_chunk()?;
         let len = u32::from_le_bytes(len.try_into().ok()?);
-        Some(Place { index: u64::from_le_bytes(*index), offset: u32::from_le_bytes(*offset), len })
+        Some(Place {
+            index: u64::from_le_bytes(*index),
+            offset: u32::from_le_bytes(*offset),
+            len,
+        })
     }
 
     /// The value in its record's payload.
@@ -68,9 +72,14 @@ impl Entry {
         let inside = offset + value.len() <= self.payload.len();
         let offset = u32::try_from(offset).ok()?;
         let len = u32::try_from(value.len()).ok()?;
-        let stays =
-            inside && is_body(key) && (value.len() >= BYTES_MIN || buggify("storage/in_log/short_too"));
-        stays.then_some(Place { index: self.index, offset, len })
+        let stays = inside
+            && is_body(key)
+            && (value.len() >= BYTES_MIN || buggify("storage/in_log/short_too"));
+        stays.then_some(Place {
+            index: self.index,
+            offset,
+            len,
+        })
     }
 }
 
@@ -102,8 +111,10 @@ pub(crate) fn load(map: &Map, txn: &RoTxn, log: &ShardLog) -> Result<Needed, Err
     let first = log.first();
     let end = log.last().map_or(0, |id| id.index + 1);
     if needed.from.is_some_and(|from| from < first) || last.is_some_and(|last| last >= end) {
-        let what =
-            format!("it needs log entries {:?} to {last:?}, but the log has {first} to {end}", needed.from);
+        let what = format!(
+            "it needs log entries {:?} to {last:?}, but the log has {first} to {end}",
+            needed.from
+        );
         return Err(Error::corrupt(map.path().display().to_string(), what));
     }
     Ok(needed)
@@ -112,7 +123,8 @@ pub(crate) fn load(map: &Map, txn: &RoTxn, log: &ShardLog) -> Result<Needed, Err
 /// The first record that is needed.
 pub(crate) fn first(map: &Map, txn: &RoTxn) -> Result<Option<u64>, Error> {
     let row = map.in_log.first(txn).map_err(|e| failed(map, &e))?;
-    row.map(|(key, value)| parse(map, key, value).map(|(index, ..)| index)).transpose()
+    row.map(|(key, value)| parse(map, key, value).map(|(index, ..)| index))
+        .transpose()
 }
 
 /// The first rows whose values are in records up to `upto`, as many as have `max_bytes` together but at least
@@ -138,7 +150,12 @@ pub(crate) fn oldest(
 }
 
 /// Notes that the row at `key` needs the record.
-pub(crate) fn note(map: &Map, txn: &mut RwTxn, key: &[u8], place: Place) -> Result<(), heed::Error> {
+pub(crate) fn note(
+    map: &Map,
+    txn: &mut RwTxn,
+    key: &[u8],
+    place: Place,
+) -> Result<(), heed::Error> {
     let key = row_key(place.index, key);
     map.in_log.put(txn, &key, &value(&key, place.len))
 }
@@ -148,7 +165,10 @@ pub(crate) fn forget(map: &Map, txn: &mut RwTxn, key: &[u8], index: u64) -> Resu
     if map.in_log.delete(txn, &row_key(index, key))? {
         return Ok(());
     }
-    let what = format!("the reference from record {} to log record {index} is missing", key.escape_ascii());
+    let what = format!(
+        "the reference from record {} to log record {index} is missing",
+        key.escape_ascii()
+    );
     Err(Error::corrupt(map.path().display().to_string(), what).into())
 }
 
@@ -172,7 +192,11 @@ fn parse<'a>(map: &Map, key: &'a [u8], stored: &[u8]) -> Result<(u64, &'a [u8], 
             Ok((u64::from_be_bytes(*index), row, u32::from_le_bytes(*len)))
         }
         _ => {
-            let place = format!("the log reference {} of {}", key.escape_ascii(), map.path().display());
+            let place = format!(
+                "the log reference {} of {}",
+                key.escape_ascii(),
+                map.path().display()
+            );
             Err(Error::corrupt(place, "checksum mismatch"))
         }
     }

@@ -45,16 +45,31 @@ pub struct Installer {
 impl Drop for Installer {
     fn drop(&mut self) {
         // An actor that has ended leaves what there is to the next start.
-        let _ = self.state.jobs.send(Job::GiveUp { number: self.number });
+        let _ = self.state.jobs.send(Job::GiveUp {
+            number: self.number,
+        });
     }
 }
 
 impl Installer {
     pub(crate) async fn new(state: State, number: u64, bytes: u64) -> Result<Installer, Error> {
         let (group, last_key) = Default::default();
-        let mut installer =
-            Installer { state, number, group, group_bytes: 0, rows: 0, last_key, pending: None };
-        installer.ask(|done| Job::Begin { number, bytes, done }).await?;
+        let mut installer = Installer {
+            state,
+            number,
+            group,
+            group_bytes: 0,
+            rows: 0,
+            last_key,
+            pending: None,
+        };
+        installer
+            .ask(|done| Job::Begin {
+                number,
+                bytes,
+                done,
+            })
+            .await?;
         Ok(installer)
     }
 
@@ -71,7 +86,10 @@ impl Installer {
         let last_key = &mut self.last_key;
         let rows = chunk::rows(shard, &bytes, |key, _| {
             if key <= last_key.as_slice() || key.len() > KEY_BYTES_MAX {
-                return Err(Error::BadChunk { shard, what: "its keys are not in order".into() });
+                return Err(Error::BadChunk {
+                    shard,
+                    what: "its keys are not in order".into(),
+                });
             }
             last_key.clear();
             last_key.extend_from_slice(key);
@@ -85,12 +103,19 @@ impl Installer {
         }
         let number = self.number;
         let group = self.take_group();
-        self.ask(|done| Job::Rows { number, group, done }).await
+        self.ask(|done| Job::Rows {
+            number,
+            group,
+            done,
+        })
+        .await
     }
 
     /// Waits for the write that a dropped [`chunk`](Installer::chunk) has begun, if any. Cancel safe.
     async fn written(&mut self) -> Result<(), Error> {
-        let Some(pending) = &mut self.pending else { return Ok(()) };
+        let Some(pending) = &mut self.pending else {
+            return Ok(());
+        };
         let outcome = pending.await;
         self.pending = None;
         outcome.unwrap_or_else(|_| Err(self.state.closed()))
@@ -105,7 +130,10 @@ impl Installer {
         self.written().await?;
         if rows != self.rows {
             let what = format!("received {} records, expected {rows}", self.rows);
-            return Err(Error::BadChunk { shard: self.state.core.shard, what });
+            return Err(Error::BadChunk {
+                shard: self.state.core.shard,
+                what,
+            });
         }
         let number = self.number;
         self.ask(|done| Job::Keep { number, done }).await?;
@@ -140,10 +168,19 @@ impl Arrived {
     /// Why the state stopped.
     pub async fn install(self, applied: LogId, membership: Bytes) -> Result<(), Error> {
         let Self(mut installer) = self;
-        let applied = Applied { last: Some(applied), membership };
+        let applied = Applied {
+            last: Some(applied),
+            membership,
+        };
         let number = installer.number;
         let rows = installer.rows;
-        let last = Last { group: installer.take_group(), rows, applied };
-        installer.ask(|done| Job::Install { number, last, done }).await
+        let last = Last {
+            group: installer.take_group(),
+            rows,
+            applied,
+        };
+        installer
+            .ask(|done| Job::Install { number, last, done })
+            .await
     }
 }

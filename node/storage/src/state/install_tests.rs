@@ -28,10 +28,18 @@ impl Node {
         let shard = log.shard(0).unwrap();
         let state = State::open(&dir, &shard, options, runner).unwrap();
         for index in 0..rows {
-            shard.append(vec![record(1, index, 10)], Box::new(|r| r.unwrap())).unwrap();
+            shard
+                .append(vec![record(1, index, 10)], Box::new(|r| r.unwrap()))
+                .unwrap();
             put(&state, index, &index.to_be_bytes(), 20_000);
         }
-        Node { _tmp: tmp, dir, _log: log, shard, state }
+        Node {
+            _tmp: tmp,
+            dir,
+            _log: log,
+            shard,
+            state,
+        }
     }
 
     fn of(rows: u64) -> Node {
@@ -93,7 +101,12 @@ fn snapshot_install_is_atomic_across_crashes() {
         let before = all(&to.state.read());
         let after = all(&from.state.read());
         let crash = |name: &str| {
-            let copied = to.dir.path().parent().unwrap().join(format!("{name}-{}", std::process::id()));
+            let copied = to
+                .dir
+                .path()
+                .parent()
+                .unwrap()
+                .join(format!("{name}-{}", std::process::id()));
             copy(to.dir.path(), &copied);
             copied
         };
@@ -101,23 +114,48 @@ fn snapshot_install_is_atomic_across_crashes() {
         let (installer, rows, last) = arrived(&from.state, &to.state).await;
         assert_eq!(to.states(), ["state-0", "state-0.1.new"]);
         let arriving = crash("arriving");
-        assert!(fs::metadata(arriving.join("state-0.1.new/data.mdb")).unwrap().len() > 4 << 20);
+        assert!(
+            fs::metadata(arriving.join("state-0.1.new/data.mdb"))
+                .unwrap()
+                .len()
+                > 4 << 20
+        );
         assert_eq!(all(&to.state.read()), before, "it is read meanwhile");
-        let old = to.dir.path().parent().unwrap().join(format!("old-{}", std::process::id()));
+        let old = to
+            .dir
+            .path()
+            .parent()
+            .unwrap()
+            .join(format!("old-{}", std::process::id()));
         copy(&to.dir.path().join("state-0"), &old);
-        installer.end(rows).await.unwrap().install(last, Bytes::new()).await.unwrap();
-        assert_eq!((to.states(), all(&to.state.read())), (vec!["state-0.1".to_owned()], after.clone()));
+        installer
+            .end(rows)
+            .await
+            .unwrap()
+            .install(last, Bytes::new())
+            .await
+            .unwrap();
+        assert_eq!(
+            (to.states(), all(&to.state.read())),
+            (vec!["state-0.1".to_owned()], after.clone())
+        );
         let done = crash("done");
         // It has its name, and the one before it is still there, or a part of that.
         let both = crash("both");
         let half = crash("half");
         copy(&old, &both.join("state-0"));
         fs::create_dir(half.join("state-0")).unwrap();
-        assert_eq!(found_in(&arriving).await, (before, Some(id(1, 2)), vec!["state-0".into()]));
+        assert_eq!(
+            found_in(&arriving).await,
+            (before, Some(id(1, 2)), vec!["state-0".into()])
+        );
         for dir in [&both, &half, &done] {
             let (rows, applied, states) = found_in(dir).await;
             assert!(rows == after, "{}", dir.display());
-            assert_eq!((applied, states), (Some(id(1, 399)), vec!["state-0.1".to_owned()]));
+            assert_eq!(
+                (applied, states),
+                (Some(id(1, 399)), vec!["state-0.1".to_owned()])
+            );
         }
         for dir in [&arriving, &old, &done, &both, &half] {
             fs::remove_dir_all(dir).unwrap();
@@ -133,7 +171,9 @@ fn outgoing_snapshot_is_unaffected_by_snapshots_installed_meanwhile() {
         let mut sent = to.state.snapshot().await.unwrap();
         for generation in 1..4 {
             let next = 30 + generation;
-            from.shard.append(vec![record(1, next - 1, 10)], Box::new(|r| r.unwrap())).unwrap();
+            from.shard
+                .append(vec![record(1, next - 1, 10)], Box::new(|r| r.unwrap()))
+                .unwrap();
             put(&from.state, next - 1, &[9, generation as u8], 500);
             transfer(&from.state, &to.state).await;
             assert_eq!(to.states(), [format!("state-0.{generation}")]);
@@ -147,7 +187,9 @@ fn outgoing_snapshot_is_unaffected_by_snapshots_installed_meanwhile() {
         drop(sent);
         // The state goes on in its new environment, and is found there.
         to.shard.purge(id(1, 32)).unwrap();
-        to.shard.append(vec![record(1, 33, 10)], Box::new(|r| r.unwrap())).unwrap();
+        to.shard
+            .append(vec![record(1, 33, 10)], Box::new(|r| r.unwrap()))
+            .unwrap();
         put(&to.state, 33, b"later", 100);
         assert_eq!(to.state.flush().await.unwrap(), Some(id(1, 33)));
         let expected = all(&to.state.read());
@@ -168,9 +210,18 @@ fn abandoned_or_superseded_incoming_snapshot_is_cleaned_up() {
         assert_eq!(to.states(), ["state-0"]);
         let (first, rows, last) = arrived(&from.state, &to.state).await;
         let (second, ..) = arrived(&from.state, &to.state).await;
-        assert_eq!(first.end(rows).await.err(), Some(Error::SnapshotReplaced { shard: 0 }));
+        assert_eq!(
+            first.end(rows).await.err(),
+            Some(Error::SnapshotReplaced { shard: 0 })
+        );
         to.settled().await;
-        second.end(rows).await.unwrap().install(last, Bytes::new()).await.unwrap();
+        second
+            .end(rows)
+            .await
+            .unwrap()
+            .install(last, Bytes::new())
+            .await
+            .unwrap();
         assert_eq!(all(&to.state.read()), all(&from.state.read()));
         assert_eq!(to.states(), ["state-0.1"]);
     });
@@ -186,12 +237,26 @@ fn incoming_snapshot_is_rejected_while_another_snapshot_awaits_installation() {
         let (installer, rows, last) = arrived(&from.state, &to.state).await;
         let ignored = installer.end(rows).await.unwrap();
         drop(replaced);
-        assert_eq!(to.state.install(0).await.err(), Some(Error::SnapshotWaits { shard: 0 }));
+        assert_eq!(
+            to.state.install(0).await.err(),
+            Some(Error::SnapshotWaits { shard: 0 })
+        );
 
         drop(ignored);
-        let waiting = arrived(&from.state, &to.state).await.0.end(rows).await.unwrap();
-        assert_eq!(to.state.install(0).await.err(), Some(Error::SnapshotWaits { shard: 0 }));
-        assert!(matches!(to.state.compact().await, Err(Error::NotCompacted { .. })));
+        let waiting = arrived(&from.state, &to.state)
+            .await
+            .0
+            .end(rows)
+            .await
+            .unwrap();
+        assert_eq!(
+            to.state.install(0).await.err(),
+            Some(Error::SnapshotWaits { shard: 0 })
+        );
+        assert!(matches!(
+            to.state.compact().await,
+            Err(Error::NotCompacted { .. })
+        ));
         waiting.install(last, Bytes::new()).await.unwrap();
         assert_eq!(all(&to.state.read()), all(&from.state.read()));
         drop(to.state.install(0).await.unwrap());
@@ -207,9 +272,14 @@ fn finishing_an_incoming_snapshot_reports_earlier_background_write_errors() {
         let _other = to.state.install(0).await.unwrap();
         let mut snapshot = from.state.snapshot().await.unwrap();
         while let Some(chunk) = snapshot.next_chunk().unwrap() {
-            futures::FutureExt::now_or_never(replaced.chunk(chunk.bytes)).transpose().unwrap();
+            futures::FutureExt::now_or_never(replaced.chunk(chunk.bytes))
+                .transpose()
+                .unwrap();
         }
-        assert_eq!(replaced.end(0).await.err(), Some(Error::SnapshotReplaced { shard: 0 }));
+        assert_eq!(
+            replaced.end(0).await.err(),
+            Some(Error::SnapshotReplaced { shard: 0 })
+        );
     });
 }
 
@@ -254,8 +324,14 @@ fn snapshot_without_disk_space_is_rejected_and_the_state_stays_usable() {
 #[test]
 fn memory_map_grows_while_receiving_a_snapshot() {
     runtime().block_on(async {
-        let map = MapSize { initial_bytes: 1 << 17, max_bytes: 1 << 27 };
-        let options = StateOptions { map, ..StateOptions::default() };
+        let map = MapSize {
+            initial_bytes: 1 << 17,
+            max_bytes: 1 << 27,
+        };
+        let options = StateOptions {
+            map,
+            ..StateOptions::default()
+        };
         let from = Node::of(1000);
         let to = Node::new(3, options, &runner(true));
         transfer(&from.state, &to.state).await;

@@ -29,7 +29,11 @@ impl Key {
         head[..len].copy_from_slice(&bytes[..len]);
         Self {
             head,
-            whole: if len == bytes.len() { Whole::Short(len as u8) } else { Whole::Long(bytes.into()) },
+            whole: if len == bytes.len() {
+                Whole::Short(len as u8)
+            } else {
+                Whole::Long(bytes.into())
+            },
         }
     }
 }

@@ -28,7 +28,10 @@ pub(crate) struct Search {
 }
 
 impl Search {
-    const NOTHING: Self = Self { found: None, dead: 0 };
+    const NOTHING: Self = Self {
+        found: None,
+        dead: 0,
+    };
 }
 
 /// The lowest level. Its transaction is opened by the first read that gets there.
@@ -45,7 +48,12 @@ impl<'a> Disk<'a> {
     /// The caller holds `levels` as long as it has this, so what is on disk under them cannot be told from
     /// what was when it took them.
     pub fn new(core: &'a Core, levels: &Levels) -> Disk<'a> {
-        Disk { core, view: OnceCell::new(), map: Arc::clone(&levels.map), empty: levels.disk_rows == 0 }
+        Disk {
+            core,
+            view: OnceCell::new(),
+            map: Arc::clone(&levels.map),
+            empty: levels.disk_rows == 0,
+        }
     }
 
     fn view(&self) -> Result<&HeldView, Error> {
@@ -59,7 +67,8 @@ impl<'a> Disk<'a> {
     }
 
     fn value(&self, key: &[u8], stored: &[u8]) -> Result<Bytes, Error> {
-        let stored = row::read(self.core.shard, key, stored).map_err(|error| self.core.met(error))?;
+        let stored =
+            row::read(self.core.shard, key, stored).map_err(|error| self.core.met(error))?;
         match stored {
             Stored::Inline(bytes) => Ok(Bytes::copy_from_slice(bytes)),
             Stored::InLog(place) => self.core.body(place),
@@ -89,7 +98,11 @@ pub(crate) fn get(overlays: &[&Overlay], disk: &Disk, key: &[u8]) -> Result<Opti
     if disk.empty || key.is_empty() {
         return Ok(None);
     }
-    let stored = disk.map.rows.get(disk.view()?.txn(), key).map_err(|e| disk.failed(&e))?;
+    let stored = disk
+        .map
+        .rows
+        .get(disk.view()?.txn(), key)
+        .map_err(|e| disk.failed(&e))?;
     stored.map(|stored| disk.value(key, stored)).transpose()
 }
 
@@ -98,37 +111,62 @@ pub(crate) fn next_on_disk<'d>(disk: &'d Disk, key: &[u8]) -> Result<Option<&'d 
     if disk.empty {
         return Ok(None);
     }
-    let next = disk.map.rows.get_greater_than_or_equal_to(disk.view()?.txn(), key);
+    let next = disk
+        .map
+        .rows
+        .get_greater_than_or_equal_to(disk.view()?.txn(), key);
     Ok(next.map_err(|e| disk.failed(&e))?.map(|(key, _)| key))
 }
 
 /// The first row with `from <= key < to`.
-pub(crate) fn first(overlays: &[&Overlay], disk: &Disk, from: &[u8], to: &[u8]) -> Result<Search, Error> {
+pub(crate) fn first(
+    overlays: &[&Overlay],
+    disk: &Disk,
+    from: &[u8],
+    to: &[u8],
+) -> Result<Search, Error> {
     if from >= to {
         return Ok(Search::NOTHING);
     }
     let start = Key::new(from);
-    let levels = levels(overlays, |overlay| overlay.from(&start).take_while(|(key, _)| key[..] < *to));
+    let levels = levels(overlays, |overlay| {
+        overlay.from(&start).take_while(|(key, _)| key[..] < *to)
+    });
     if disk.empty {
         return merge(levels, std::iter::empty(), disk, |a, b| a < b);
     }
     let bounds = (Included(from), Excluded(to));
-    let rows = disk.map.rows.range(disk.view()?.txn(), &bounds).map_err(|e| disk.failed(&e))?;
+    let rows = disk
+        .map
+        .rows
+        .range(disk.view()?.txn(), &bounds)
+        .map_err(|e| disk.failed(&e))?;
     merge(levels, rows, disk, |a, b| a < b)
 }
 
 /// The last row with `from <= key < to`.
-pub(crate) fn last(overlays: &[&Overlay], disk: &Disk, from: &[u8], to: &[u8]) -> Result<Search, Error> {
+pub(crate) fn last(
+    overlays: &[&Overlay],
+    disk: &Disk,
+    from: &[u8],
+    to: &[u8],
+) -> Result<Search, Error> {
     if from >= to {
         return Ok(Search::NOTHING);
     }
     let end = Key::new(to);
-    let levels = levels(overlays, |overlay| overlay.below(&end).take_while(|(key, _)| key[..] >= *from));
+    let levels = levels(overlays, |overlay| {
+        overlay.below(&end).take_while(|(key, _)| key[..] >= *from)
+    });
     if disk.empty {
         return merge(levels, std::iter::empty(), disk, |a, b| a > b);
     }
     let bounds = (Included(from), Excluded(to));
-    let rows = disk.map.rows.rev_range(disk.view()?.txn(), &bounds).map_err(|e| disk.failed(&e))?;
+    let rows = disk
+        .map
+        .rows
+        .rev_range(disk.view()?.txn(), &bounds)
+        .map_err(|e| disk.failed(&e))?;
     merge(levels, rows, disk, |a, b| a > b)
 }
 
@@ -169,7 +207,10 @@ where
             (Some(key), Some((below, _))) if key[..] == *below => (key, true),
             (_, Some((key, stored))) => {
                 let value = disk.value(key, stored)?;
-                return Ok(Search { found: Some((Bytes::copy_from_slice(key), value)), dead });
+                return Ok(Search {
+                    found: Some((Bytes::copy_from_slice(key), value)),
+                    dead,
+                });
             }
         };
         let mut decided: Option<&Option<Value>> = None;
@@ -179,7 +220,10 @@ where
             }
         }
         if let Some(Some(value)) = decided {
-            return Ok(Search { found: Some((Bytes::copy_from_slice(key), disk.of(value)?)), dead });
+            return Ok(Search {
+                found: Some((Bytes::copy_from_slice(key), disk.of(value)?)),
+                dead,
+            });
         }
         dead += 1;
         if on_disk {

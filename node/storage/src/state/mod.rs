@@ -94,8 +94,15 @@ impl State {
         let map = Arc::new(Map::open(&path, &dir.owner()?, options.map, runner)?);
         let (applied, needed, disk_rows) = {
             let view = map.view()?;
-            let rows = map.rows.len(view.txn()).map_err(|e| Error::lmdb("reading", &path, &e))?;
-            (applied::load(&map, view.txn())?, in_log::load(&map, view.txn(), log)?, rows)
+            let rows = map
+                .rows
+                .len(view.txn())
+                .map_err(|e| Error::lmdb("reading", &path, &e))?;
+            (
+                applied::load(&map, view.txn())?,
+                in_log::load(&map, view.txn(), log)?,
+                rows,
+            )
         };
         if log.purged().map(|id| id.index) > applied.last.map(|id| id.index) {
             let what = format!(
@@ -135,7 +142,11 @@ impl State {
         let (jobs, queue) = mpsc::unbounded_channel();
         let actor = flush::run(Arc::clone(&core), queue, Arc::clone(runner));
         let actor = runner.run(&format!("quorate-state-{shard}"), Box::pin(actor));
-        Ok(State { core, jobs, actor: Arc::new(Mutex::new(Some(actor))) })
+        Ok(State {
+            core,
+            jobs,
+            actor: Arc::new(Mutex::new(Some(actor))),
+        })
     }
 
     /// What was applied last, in memory.
@@ -154,7 +165,10 @@ impl State {
         let held = self.core.held.lock();
         let levels = self.core.levels.read_recursive();
         let unflushed = levels.flushed.map_or(0, |id| id.index + 1);
-        let rows = levels.needed.from.filter(|_| !planted(Bug::PurgeIgnoresBodies));
+        let rows = levels
+            .needed
+            .from
+            .filter(|_| !planted(Bug::PurgeIgnoresBodies));
         let others = rows.into_iter().chain(held.keys().copied());
         others.fold(unflushed, u64::min)
     }
@@ -162,7 +176,11 @@ impl State {
     /// Rows that are on disk in the log only, as they count towards a flush.
     pub fn unflushed_bytes(&self) -> u64 {
         let levels = self.core.levels.read_recursive();
-        levels.active.cost() + levels.frozen.as_ref().map_or(0, |(frozen, _)| frozen.cost())
+        levels.active.cost()
+            + levels
+                .frozen
+                .as_ref()
+                .map_or(0, |(frozen, _)| frozen.cost())
     }
 
     /// Length of the bodies that the rows on disk have in the log, in bytes.
@@ -256,7 +274,9 @@ impl State {
     /// How full the shard's environment is. It owes what is in memory and every body that it has in the log,
     /// since the log may have to forget it.
     pub fn quota(&self) -> Quota {
-        self.core.map().quota(self.core.owed.load(Ordering::Relaxed))
+        self.core
+            .map()
+            .quota(self.core.owed.load(Ordering::Relaxed))
     }
 
     /// How much room the shard's state has, as of the last [`look`](State::look).

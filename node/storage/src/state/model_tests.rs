@@ -56,7 +56,9 @@ async fn apply(
     let before = shard.last();
     let mut next = now.clone();
     let entry = entry(index, &changes);
-    shard.append(vec![entry.clone()], Box::new(|r| r.unwrap())).unwrap();
+    shard
+        .append(vec![entry.clone()], Box::new(|r| r.unwrap()))
+        .unwrap();
     let mut writer = state.write_entry(index, &entry.payload);
     let mut from = 0;
     for (key, length) in changes {
@@ -73,7 +75,9 @@ async fn apply(
         check(&writer, &next);
     }
     if commit {
-        writer.commit(id(1, index), Some(Bytes::from(format!("members {index}")))).unwrap();
+        writer
+            .commit(id(1, index), Some(Bytes::from(format!("members {index}"))))
+            .unwrap();
         return Some(next);
     }
     drop(writer);
@@ -93,7 +97,9 @@ async fn run_model(threads: bool, flush_bytes: u64, ops: Vec<Op>) {
     for op in ops {
         match op {
             Op::Entry { changes, commit } => {
-                if let Some(next) = apply(&state, &shard, &now, history.len() as u64, changes, commit).await {
+                if let Some(next) =
+                    apply(&state, &shard, &now, history.len() as u64, changes, commit).await
+                {
                     history.push(next.clone());
                     now = next;
                 }
@@ -105,7 +111,11 @@ async fn run_model(threads: bool, flush_bytes: u64, ops: Vec<Op>) {
                 assert!(state.needed_from() >= flushed.min(upto + 1));
             }
             Op::Purge => {
-                if let Some(upto) = state.needed_from().checked_sub(1).filter(|upto| *upto >= shard.first()) {
+                if let Some(upto) = state
+                    .needed_from()
+                    .checked_sub(1)
+                    .filter(|upto| *upto >= shard.first())
+                {
                     shard.purge(id(1, upto)).unwrap();
                 }
             }
@@ -132,9 +142,12 @@ async fn run_model(threads: bool, flush_bytes: u64, ops: Vec<Op>) {
                 let kept = back.last.map_or(0, |l| l.index as usize + 1);
                 assert_eq!(
                     back.membership,
-                    back.last.map_or(String::new(), |l| format!("members {}", l.index))
+                    back.last
+                        .map_or(String::new(), |l| format!("members {}", l.index))
                 );
-                now = kept.checked_sub(1).map_or(Rows::new(), |i| history[i].clone());
+                now = kept
+                    .checked_sub(1)
+                    .map_or(Rows::new(), |i| history[i].clone());
                 history.truncate(kept);
                 let last = back.last;
                 shard.truncate_after(last).await.unwrap();

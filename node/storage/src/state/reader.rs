@@ -33,7 +33,12 @@ impl<'a> StateReader<'a> {
         // Recursive, so that a reader beside a writer of the same thread does not wait for the flush behind
         // both.
         let levels = core.levels.read_recursive();
-        StateReader { disk: Disk::new(core, &levels), levels, core, _blocking }
+        StateReader {
+            disk: Disk::new(core, &levels),
+            levels,
+            core,
+            _blocking,
+        }
     }
 
     /// What the rows stand for.
@@ -55,11 +60,15 @@ impl Read for StateReader<'_> {
     }
 
     fn first(&self, from: &[u8], to: &[u8]) -> Result<Option<(Bytes, Bytes)>, StoreError> {
-        Ok(self.with(|overlays| merge::first(overlays, &self.disk, from, to))?.found)
+        Ok(self
+            .with(|overlays| merge::first(overlays, &self.disk, from, to))?
+            .found)
     }
 
     fn last(&self, from: &[u8], to: &[u8]) -> Result<Option<(Bytes, Bytes)>, StoreError> {
-        Ok(self.with(|overlays| merge::last(overlays, &self.disk, from, to))?.found)
+        Ok(self
+            .with(|overlays| merge::last(overlays, &self.disk, from, to))?
+            .found)
     }
 
     fn decompressed(

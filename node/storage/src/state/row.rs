@@ -40,7 +40,10 @@ pub(crate) fn place_header(key: &[u8], place: &[u8]) -> [u8; HEADER_BYTES] {
 }
 
 fn header(key: &[u8], kind: u8, value: &[u8]) -> [u8; HEADER_BYTES] {
-    let sum = XxHash3_64::oneshot_with_seed(XxHash3_64::oneshot(key).wrapping_add(u64::from(kind)), value);
+    let sum = XxHash3_64::oneshot_with_seed(
+        XxHash3_64::oneshot(key).wrapping_add(u64::from(kind)),
+        value,
+    );
     let mut header = [kind; HEADER_BYTES];
     header[..8].copy_from_slice(&sum.to_le_bytes());
     header
@@ -49,17 +52,24 @@ fn header(key: &[u8], kind: u8, value: &[u8]) -> [u8; HEADER_BYTES] {
 /// What the stored `row` says, checked.
 pub(crate) fn read<'a>(shard: u32, key: &[u8], row: &'a [u8]) -> Result<Stored<'a>, Error> {
     let bad = |what: &str| {
-        let place = format!("the record {} of the state of shard {shard}", key.escape_ascii());
+        let place = format!(
+            "the record {} of the state of shard {shard}",
+            key.escape_ascii()
+        );
         Error::corrupt(place, what)
     };
-    let (found, value) = row.split_first_chunk::<HEADER_BYTES>().ok_or_else(|| bad("it is too short"))?;
+    let (found, value) = row
+        .split_first_chunk::<HEADER_BYTES>()
+        .ok_or_else(|| bad("it is too short"))?;
     let kind = found[HEADER_BYTES - 1];
     if *found != header(key, kind, value) && !planted(Bug::ChecksumIgnored) {
         return Err(bad("checksum mismatch"));
     }
     match kind {
         INLINE => Ok(Stored::Inline(value)),
-        IN_LOG => Place::decode(value).map(Stored::InLog).ok_or_else(|| bad("invalid log offset")),
+        IN_LOG => Place::decode(value)
+            .map(Stored::InLog)
+            .ok_or_else(|| bad("invalid log offset")),
         _ => Err(bad("unknown record kind")),
     }
 }
@@ -72,14 +82,24 @@ mod tests {
     #[test]
     fn row_encoding_is_stable() {
         assert_eq!(inline_header(b"key", b"value"), INLINE_HEADER);
-        let place = Place { index: 0x0102_0304, offset: 5, len: 0x0607 };
+        let place = Place {
+            index: 0x0102_0304,
+            offset: 5,
+            len: 0x0607,
+        };
         let encoded = place.encode();
         assert_eq!(encoded, [4, 3, 2, 1, 0, 0, 0, 0, 5, 0, 0, 0, 7, 6, 0, 0]);
         assert_eq!(place_header(b"key", &encoded), PLACE_HEADER);
         let row = [&INLINE_HEADER[..], b"value"].concat();
-        assert_eq!(read(0, b"key", &row).expect("it is whole"), Stored::Inline(b"value"));
+        assert_eq!(
+            read(0, b"key", &row).expect("it is whole"),
+            Stored::Inline(b"value")
+        );
         let row = [&PLACE_HEADER[..], &encoded].concat();
-        assert_eq!(read(0, b"key", &row).expect("it is whole"), Stored::InLog(place));
+        assert_eq!(
+            read(0, b"key", &row).expect("it is whole"),
+            Stored::InLog(place)
+        );
         assert!(read(0, b"kez", &row).is_err());
     }
 

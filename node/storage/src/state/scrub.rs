@@ -39,20 +39,41 @@ impl Scrub {
 
     pub(super) fn step(self, core: &Core) -> Result<Scrub, Error> {
         let (at, bytes) = match self.at {
-            At::Beginning => (At::Log { next: 0, end: core.log.durable().map_or(0, |id| id.index + 1) }, 0),
+            At::Beginning => (
+                At::Log {
+                    next: 0,
+                    end: core.log.durable().map_or(0, |id| id.index + 1),
+                },
+                0,
+            ),
             At::Log { next, end } if next < end => {
-                let (next, bytes) = core.log.check(next, end, STEP_BYTES).map_err(|e| core.met(e))?;
+                let (next, bytes) = core
+                    .log
+                    .check(next, end, STEP_BYTES)
+                    .map_err(|e| core.met(e))?;
                 (At::Log { next, end }, bytes)
             }
             At::Log { .. } => (At::Rows { after: Vec::new() }, 0),
             At::Rows { mut after } => {
                 let map = core.map();
                 let check = |key: &[u8], value: &[u8]| row::read(core.shard, key, value).map(drop);
-                let bytes = map.walk(map.rows, &mut after, STEP_BYTES, check).map_err(|e| core.met(e))?;
-                (if bytes == 0 { At::End } else { At::Rows { after } }, bytes)
+                let bytes = map
+                    .walk(map.rows, &mut after, STEP_BYTES, check)
+                    .map_err(|e| core.met(e))?;
+                (
+                    if bytes == 0 {
+                        At::End
+                    } else {
+                        At::Rows { after }
+                    },
+                    bytes,
+                )
             }
             At::End => (At::End, 0),
         };
-        Ok(Scrub { bytes: self.bytes + bytes, at })
+        Ok(Scrub {
+            bytes: self.bytes + bytes,
+            at,
+        })
     }
 }

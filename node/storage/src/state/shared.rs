@@ -53,7 +53,9 @@ impl Core {
     }
 
     pub fn check(&self) -> Result<(), Error> {
-        self.stopped.get().map_or(Ok(()), |error| Err(error.clone()))
+        self.stopped
+            .get()
+            .map_or(Ok(()), |error| Err(error.clone()))
     }
 
     /// An error of a read. Damage ends the store for good, whoever met it: a leader that went on would refuse
@@ -70,11 +72,20 @@ impl Core {
     /// Keeps what is owed in step with the levels.
     pub fn note_owed(&self, levels: &Levels) {
         let frozen = levels.frozen.as_ref().map(|(overlay, _)| overlay.as_ref());
-        let unflushed: u64 = frozen.into_iter().chain([&levels.active]).map(Overlay::cost).sum();
-        let in_log: u64 = frozen.into_iter().chain([&levels.active]).map(|o| in_map(o.in_log())).sum();
+        let unflushed: u64 = frozen
+            .into_iter()
+            .chain([&levels.active])
+            .map(Overlay::cost)
+            .sum();
+        let in_log: u64 = frozen
+            .into_iter()
+            .chain([&levels.active])
+            .map(|o| in_map(o.in_log()))
+            .sum();
         let overlays = unflushed + in_log;
         self.unflushed.store(unflushed, Ordering::Relaxed);
-        self.owed.store(overlays + in_map(levels.needed.bytes), Ordering::Relaxed);
+        self.owed
+            .store(overlays + in_map(levels.needed.bytes), Ordering::Relaxed);
     }
 
     /// A value that is in the log.

@@ -88,7 +88,14 @@ impl Snapshot {
             *held.entry(index).or_default() += 1;
         }
         drop(held);
-        Ok(Snapshot { core: Arc::clone(core), view, applied, bytes, holds, at: Cursor::default() })
+        Ok(Snapshot {
+            core: Arc::clone(core),
+            view,
+            applied,
+            bytes,
+            holds,
+            at: Cursor::default(),
+        })
     }
 
     /// The last entry in it; `None` if nothing was ever applied.
@@ -120,9 +127,14 @@ impl Snapshot {
         let mut filling = Filling::new(CHUNK_BYTES + CHUNK_BYTES / 4);
         let mut after = None;
         self.at.ended = true;
-        for stored in map.rows.range(self.view.txn(), &(from, Unbounded)).map_err(failed)? {
+        for stored in map
+            .rows
+            .range(self.view.txn(), &(from, Unbounded))
+            .map_err(failed)?
+        {
             let (key, stored) = stored.map_err(failed)?;
-            let lost = planted(Bug::SnapshotMissesRows) && stored.first().is_some_and(|sum| sum % 16 == 0);
+            let lost =
+                planted(Bug::SnapshotMissesRows) && stored.first().is_some_and(|sum| sum % 16 == 0);
             if !lost {
                 match row::read(self.core.shard, key, stored).map_err(|e| self.core.met(e))? {
                     Stored::Inline(value) => filling.push(key, value),
@@ -137,7 +149,11 @@ impl Snapshot {
         }
         self.at.after = after;
         let (bytes, rows) = filling.finish();
-        Ok((rows > 0).then(|| Chunk { bytes: bytes.into(), rows: u64::from(rows), next: self.at.clone() }))
+        Ok((rows > 0).then(|| Chunk {
+            bytes: bytes.into(),
+            rows: u64::from(rows),
+            next: self.at.clone(),
+        }))
     }
 
     /// Has a disk actor read the chunks, one ahead of whoever takes them: cold pages hold up no other task.
@@ -152,7 +168,11 @@ impl Snapshot {
                 self.read_into(sender).await;
             }
         };
-        Chunks { read, passes, _actor: runner.run("quorate-snapshot", Box::pin(actor)) }
+        Chunks {
+            read,
+            passes,
+            _actor: runner.run("quorate-snapshot", Box::pin(actor)),
+        }
     }
 
     async fn read_into(&mut self, sender: mpsc::Sender<Next>) {
@@ -167,9 +187,14 @@ impl Snapshot {
     }
 
     /// The row that LMDB has found, checked.
-    fn row(&self, found: heed::Result<Option<(&[u8], &[u8])>>) -> Result<Option<(Bytes, Bytes)>, StoreError> {
+    fn row(
+        &self,
+        found: heed::Result<Option<(&[u8], &[u8])>>,
+    ) -> Result<Option<(Bytes, Bytes)>, StoreError> {
         let found = found.map_err(|e| Error::lmdb("reading", self.view.map.path(), &e))?;
-        let Some((key, stored)) = found else { return Ok(None) };
+        let Some((key, stored)) = found else {
+            return Ok(None);
+        };
         let value = match row::read(self.core.shard, key, stored).map_err(|e| self.core.met(e))? {
             Stored::Inline(value) => Bytes::copy_from_slice(value),
             Stored::InLog(place) => self.core.body(place)?,
@@ -181,16 +206,26 @@ impl Snapshot {
 impl Read for Snapshot {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
         let found = self.view.map.rows.get(self.view.txn(), key);
-        Ok(self.row(found.map(|found| Some(key).zip(found)))?.map(|(_, value)| value))
+        Ok(self
+            .row(found.map(|found| Some(key).zip(found)))?
+            .map(|(_, value)| value))
     }
 
     fn first(&self, from: &[u8], to: &[u8]) -> Result<Option<(Bytes, Bytes)>, StoreError> {
-        let rows = self.view.map.rows.range(self.view.txn(), &(Included(from), Excluded(to)));
+        let rows = self
+            .view
+            .map
+            .rows
+            .range(self.view.txn(), &(Included(from), Excluded(to)));
         self.row(rows.and_then(|mut rows| rows.next().transpose()))
     }
 
     fn last(&self, from: &[u8], to: &[u8]) -> Result<Option<(Bytes, Bytes)>, StoreError> {
-        let rows = self.view.map.rows.rev_range(self.view.txn(), &(Included(from), Excluded(to)));
+        let rows = self
+            .view
+            .map
+            .rows
+            .rev_range(self.view.txn(), &(Included(from), Excluded(to)));
         self.row(rows.and_then(|mut rows| rows.next().transpose()))
     }
 }
@@ -212,7 +247,10 @@ impl Chunks {
     pub async fn rewind(&mut self, to: Cursor) -> Result<(), Error> {
         let (sender, read) = mpsc::channel(1);
         self.read = read;
-        self.passes.send((to, sender)).await.map_err(|_| Error::Closed)
+        self.passes
+            .send((to, sender))
+            .await
+            .map_err(|_| Error::Closed)
     }
 
     /// The next rows, or once `None` after the last. Cancel safe.

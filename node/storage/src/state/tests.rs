@@ -20,7 +20,16 @@ pub(super) type Rows = BTreeMap<Vec<u8>, Bytes>;
 const END: &[u8] = &[0xff; 8];
 
 pub(super) fn open(dir: &DataDir, log: &ShardLog, threads: bool, flush_bytes: u64) -> State {
-    State::open(dir, log, StateOptions { flush_bytes, ..StateOptions::default() }, &runner(threads)).unwrap()
+    State::open(
+        dir,
+        log,
+        StateOptions {
+            flush_bytes,
+            ..StateOptions::default()
+        },
+        &runner(threads),
+    )
+    .unwrap()
 }
 
 /// All rows, by the reads that a machine has.
@@ -38,14 +47,18 @@ pub(super) fn all(reader: &impl Read) -> Rows {
 pub(super) fn check(reader: &impl Read, model: &Rows) {
     assert_eq!(&all(reader), model);
     let first = |from: &[u8], to: &[u8]| model.range(from.to_vec()..to.to_vec()).next().map(own);
-    let last = |from: &[u8], to: &[u8]| model.range(from.to_vec()..to.to_vec()).next_back().map(own);
+    let last =
+        |from: &[u8], to: &[u8]| model.range(from.to_vec()..to.to_vec()).next_back().map(own);
     for at in 0..12u8 {
         let from = vec![at];
         let to = vec![at + at % 5];
         assert_eq!(reader.first(&from, &to).unwrap(), first(&from, &to));
         assert_eq!(reader.last(&from, &to).unwrap(), last(&from, &to));
         assert_eq!(reader.last(&[0], &to).unwrap(), last(&[0], &to));
-        assert_eq!(reader.get(&key_of(at)).unwrap().as_ref(), model.get(&key_of(at)));
+        assert_eq!(
+            reader.get(&key_of(at)).unwrap().as_ref(),
+            model.get(&key_of(at))
+        );
     }
     assert_eq!(reader.first(&[9], &[1]).unwrap(), None);
     assert_eq!(reader.last(&[9], &[1]).unwrap(), None);
@@ -64,7 +77,10 @@ fn own((key, value): (&Vec<u8>, &Bytes)) -> (Bytes, Bytes) {
 pub(super) fn entry(index: u64, changes: &[(u8, Option<usize>)]) -> Record {
     let value = |(key, length): &(u8, Option<usize>)| vec![key ^ index as u8; length.unwrap_or(0)];
     let payload: Vec<u8> = changes.iter().flat_map(value).collect();
-    Record { payload: payload.into(), ..record(1, index, 0) }
+    Record {
+        payload: payload.into(),
+        ..record(1, index, 0)
+    }
 }
 
 pub(super) async fn transfer(from: &State, to: &State) {
@@ -100,13 +116,18 @@ pub(super) async fn transfer_to_a_new_one(state: &State, now: &Rows, threads: bo
     check(&other.read(), now);
     assert_eq!(other.applied(), state.applied());
     assert_eq!(other.flushed(), state.applied().last);
-    assert_eq!(states(tmp.path()), ["state-3.1"], "and nothing is beside it");
+    assert_eq!(
+        states(tmp.path()),
+        ["state-3.1"],
+        "and nothing is beside it"
+    );
 }
 
 /// The names of the environments of states.
 pub(super) fn states(dir: &std::path::Path) -> Vec<String> {
-    let names =
-        std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
+    let names = std::fs::read_dir(dir)
+        .unwrap()
+        .map(|entry| entry.unwrap().file_name().into_string().unwrap());
     let mut names: Vec<String> = names.filter(|name| name.starts_with("state-")).collect();
     names.sort();
     names
@@ -114,7 +135,9 @@ pub(super) fn states(dir: &std::path::Path) -> Vec<String> {
 
 pub(super) fn put(state: &State, index: u64, key: &[u8], bytes: usize) {
     let mut writer = state.write();
-    writer.put(key, Bytes::from(vec![index as u8; bytes])).unwrap();
+    writer
+        .put(key, Bytes::from(vec![index as u8; bytes]))
+        .unwrap();
     writer.commit(id(1, index), None).unwrap();
 }
 
@@ -128,15 +151,25 @@ fn the_state_on_disk_is_never_ahead_of_the_log_on_disk() {
         let log = Log::open(&dir, LogOptions::default(), &slow).unwrap();
         let shard = log.shard(0).unwrap();
         let state = open(&dir, &shard, false, 1);
-        shard.append(vec![record(1, 0, 10)], Box::new(|r| r.unwrap())).unwrap();
+        shard
+            .append(vec![record(1, 0, 10)], Box::new(|r| r.unwrap()))
+            .unwrap();
         put(&state, 0, b"k", 10);
-        assert!(tokio::time::timeout(Duration::from_millis(20), state.flush()).await.is_err());
+        assert!(
+            tokio::time::timeout(Duration::from_millis(20), state.flush())
+                .await
+                .is_err()
+        );
         assert_eq!(state.flushed(), None);
         // Meanwhile what is frozen can be read, and the next overlay fills.
         put(&state, 1, b"l", 10);
-        assert!(state.read().get(b"k").unwrap().is_some() && state.read().get(b"l").unwrap().is_some());
+        assert!(
+            state.read().get(b"k").unwrap().is_some() && state.read().get(b"l").unwrap().is_some()
+        );
         held.0.send_replace(true);
-        shard.append(vec![record(1, 1, 10)], Box::new(|r| r.unwrap())).unwrap();
+        shard
+            .append(vec![record(1, 1, 10)], Box::new(|r| r.unwrap()))
+            .unwrap();
         assert_eq!(state.flush().await.unwrap(), Some(id(1, 1)));
     });
 }
@@ -158,7 +191,9 @@ fn delete_writes_a_tombstone_only_if_it_shadows_a_row() {
         };
         let rows_in_memory = || state.core.levels.read().active.iter().count();
         for index in 1..=4 {
-            shard.append(vec![record(1, index, 10)], Box::new(|r| r.unwrap())).unwrap();
+            shard
+                .append(vec![record(1, index, 10)], Box::new(|r| r.unwrap()))
+                .unwrap();
         }
         put(&state, 1, b"came and went", 10);
         remove(2, b"came and went");
@@ -166,7 +201,11 @@ fn delete_writes_a_tombstone_only_if_it_shadows_a_row() {
         put(&state, 3, b"flushed", 10);
         state.flush().await.unwrap();
         remove(4, b"flushed");
-        assert_eq!(rows_in_memory(), 1, "without it the row on the disk would show again");
+        assert_eq!(
+            rows_in_memory(),
+            1,
+            "without it the row on the disk would show again"
+        );
         assert!(all(&state.read()).is_empty());
     });
 }
@@ -182,14 +221,21 @@ fn state_writes_wait_for_a_flush_when_the_write_buffers_are_full() {
         let shard = log.shard(0).unwrap();
         let state = open(&dir, &shard, false, 10_000);
         for index in 0..2 {
-            shard.append(vec![record(1, index, 10)], Box::new(|r| r.unwrap())).unwrap();
+            shard
+                .append(vec![record(1, index, 10)], Box::new(|r| r.unwrap()))
+                .unwrap();
             state.ready().await;
             put(&state, index, &[b'k', index as u8], 15_000);
         }
         let wait = tokio::time::timeout(Duration::from_millis(20), state.ready()).await;
-        assert!(wait.is_err(), "two overlays are full and the disk stands still");
+        assert!(
+            wait.is_err(),
+            "two overlays are full and the disk stands still"
+        );
         held.0.send_replace(true);
-        tokio::time::timeout(Duration::from_secs(10), state.ready()).await.unwrap();
+        tokio::time::timeout(Duration::from_secs(10), state.ready())
+            .await
+            .unwrap();
     });
 }
 
@@ -206,7 +252,9 @@ fn a_damaged_or_incomplete_snapshot_changes_nothing() {
         let from = open(&from_dir, &from_shard, true, 1 << 20);
         let to = open(&to_dir, &to_log.shard(0).unwrap(), true, 1 << 20);
         for index in 0..40 {
-            from_shard.append(vec![record(1, index, 10)], Box::new(|r| r.unwrap())).unwrap();
+            from_shard
+                .append(vec![record(1, index, 10)], Box::new(|r| r.unwrap()))
+                .unwrap();
             put(&from, index, &[1, index as u8], 20_000);
         }
         put(&to, 0, b"mine", 5);
@@ -225,7 +273,10 @@ fn a_damaged_or_incomplete_snapshot_changes_nothing() {
         }
         let mut disordered = to.install(0).await.unwrap();
         disordered.chunk(chunks[1].bytes.clone()).await.unwrap();
-        assert!(matches!(disordered.chunk(chunks[0].bytes.clone()).await, Err(Error::BadChunk { .. })));
+        assert!(matches!(
+            disordered.chunk(chunks[0].bytes.clone()).await,
+            Err(Error::BadChunk { .. })
+        ));
         let mut short = to.install(0).await.unwrap();
         short.chunk(chunks[0].bytes.clone()).await.unwrap();
         let finished = short.end(40).await.map(drop);
@@ -244,9 +295,14 @@ fn reading_a_corrupt_row_is_a_fatal_error() {
         let log = open_log(&dir, true);
         let (on_fatal, count) = counting();
         let shard = log.shard(0).unwrap();
-        let options = StateOptions { on_fatal, ..StateOptions::default() };
+        let options = StateOptions {
+            on_fatal,
+            ..StateOptions::default()
+        };
         let state = State::open(&dir, &shard, options, &runner(true)).unwrap();
-        shard.append(vec![record(1, 0, 10)], Box::new(|r| r.unwrap())).unwrap();
+        shard
+            .append(vec![record(1, 0, 10)], Box::new(|r| r.unwrap()))
+            .unwrap();
         put(&state, 0, b"key", 100);
         state.flush().await.unwrap();
         let mut damage = |map: &Map, txn: &mut heed::RwTxn| {
@@ -268,7 +324,10 @@ fn reading_a_corrupt_row_is_a_fatal_error() {
         log.close().await;
         drop(dir);
         let again = DataDir::open(tmp.path());
-        assert!(matches!(&again, Err(Error::Corrupt { what, .. }) if what.contains("checksum")), "{again:?}");
+        assert!(
+            matches!(&again, Err(Error::Corrupt { what, .. }) if what.contains("checksum")),
+            "{again:?}"
+        );
         DataDir::set_aside(tmp.path()).unwrap();
         assert!(DataDir::open(tmp.path()).is_ok());
     });
@@ -294,17 +353,25 @@ fn many_small_entries_trigger_a_flush() {
         let dir = member(tmp.path());
         let log = open_log(&dir, false);
         let shard = log.shard(0).unwrap();
-        let options = StateOptions { flush_entries: 3, ..StateOptions::default() };
+        let options = StateOptions {
+            flush_entries: 3,
+            ..StateOptions::default()
+        };
         let state = State::open(&dir, &shard, options, &runner(false)).unwrap();
         let mut flushed = Vec::new();
         for index in 0..7 {
-            shard.append(vec![record(1, index, 10)], Box::new(|r| r.unwrap())).unwrap();
+            shard
+                .append(vec![record(1, index, 10)], Box::new(|r| r.unwrap()))
+                .unwrap();
             shard.wait_durable(index).await.unwrap();
             put(&state, index, b"key", 10);
             tokio::time::sleep(std::time::Duration::from_millis(5)).await;
             flushed.push(state.flushed().map(|id| id.index));
         }
-        assert_eq!(flushed, [None, None, Some(2), Some(2), Some(2), Some(5), Some(5)]);
+        assert_eq!(
+            flushed,
+            [None, None, Some(2), Some(2), Some(2), Some(5), Some(5)]
+        );
     });
 }
 
@@ -315,12 +382,21 @@ fn memory_map_grows_when_full_without_disturbing_an_open_snapshot() {
         let dir = member(tmp.path());
         let log = open_log(&dir, true);
         let shard = log.shard(0).unwrap();
-        let map = MapSize { initial_bytes: 1 << 17, max_bytes: 1 << 27 };
-        let options = StateOptions { map, flush_bytes: 1 << 20, ..StateOptions::default() };
+        let map = MapSize {
+            initial_bytes: 1 << 17,
+            max_bytes: 1 << 27,
+        };
+        let options = StateOptions {
+            map,
+            flush_bytes: 1 << 20,
+            ..StateOptions::default()
+        };
         let state = State::open(&dir, &shard, options, &runner(true)).unwrap();
         let mut snapshot = None;
         for index in 0..400 {
-            shard.append(vec![record(1, index, 10)], Box::new(|r| r.unwrap())).unwrap();
+            shard
+                .append(vec![record(1, index, 10)], Box::new(|r| r.unwrap()))
+                .unwrap();
             state.ready().await;
             put(&state, index, &index.to_be_bytes(), 20_000);
             if index == 20 {
@@ -344,7 +420,10 @@ fn memory_map_grows_when_full_without_disturbing_an_open_snapshot() {
 
 #[test]
 fn last_applied_row_encoding_is_stable() {
-    let applied = Applied { last: Some(id(3, 7)), membership: Bytes::from_static(b"abc") };
+    let applied = Applied {
+        last: Some(id(3, 7)),
+        membership: Bytes::from_static(b"abc"),
+    };
     let row = super::applied::encode(&applied);
     let fixed = [
         &b"QAPP\x01\0\x01\0"[..],
@@ -391,26 +470,42 @@ fn message_body_stays_in_the_log_until_copied_into_the_state_database() {
         let body = |index: u64| vec![Table::Body as u8, index as u8];
         for index in 0..4 {
             let entry = entry(index, &[(8, Some(100_000))]);
-            shard.append(vec![entry.clone()], Box::new(|r| r.unwrap())).unwrap();
+            shard
+                .append(vec![entry.clone()], Box::new(|r| r.unwrap()))
+                .unwrap();
             let mut writer = state.write_entry(index, &entry.payload);
             writer.put(&body(index), entry.payload.clone()).unwrap();
-            writer.put(&[1, index as u8], entry.payload.slice(..10)).unwrap();
+            writer
+                .put(&[1, index as u8], entry.payload.slice(..10))
+                .unwrap();
             writer.commit(id(1, index), None).unwrap();
         }
-        assert!(state.core.levels.read().active.cost() < 2000, "bodies take no room in memory");
+        assert!(
+            state.core.levels.read().active.cost() < 2000,
+            "bodies take no room in memory"
+        );
         state.flush().await.unwrap();
         assert_eq!((state.needed_from(), state.bytes_in_log()), (0, 400_000));
         let quota = state.quota();
-        assert!(quota.used_bytes < 100_000 && (800_000..900_000).contains(&quota.owed_bytes), "{quota:?}");
+        assert!(
+            quota.used_bytes < 100_000 && (800_000..900_000).contains(&quota.owed_bytes),
+            "{quota:?}"
+        );
 
         let snapshot = state.snapshot().await.unwrap();
         state.bring_in(1).await.unwrap();
-        assert_eq!((state.needed_from(), state.bytes_in_log()), (0, 200_000), "the snapshot needs them");
+        assert_eq!(
+            (state.needed_from(), state.bytes_in_log()),
+            (0, 200_000),
+            "the snapshot needs them"
+        );
         drop(snapshot);
         assert_eq!(state.needed_from(), 2);
         shard.purge(id(1, 1)).unwrap();
         let mut writer = state.write_entry(4, &Bytes::new());
-        shard.append(vec![record(1, 4, 0)], Box::new(|r| r.unwrap())).unwrap();
+        shard
+            .append(vec![record(1, 4, 0)], Box::new(|r| r.unwrap()))
+            .unwrap();
         (0..3).for_each(|index| writer.delete(&body(index)).unwrap());
         writer.commit(id(1, 4), None).unwrap();
         assert_eq!(state.needed_from(), 2, "what is on disk needs it still");
@@ -421,7 +516,9 @@ fn message_body_stays_in_the_log_until_copied_into_the_state_database() {
         state.close().await.unwrap();
         gone(&dir.state_path(0, 0)).await;
         shard.truncate_after(Some(id(1, 2))).await.unwrap();
-        let error = State::open(&dir, &shard, StateOptions::default(), &runner(false)).err().unwrap();
+        let error = State::open(&dir, &shard, StateOptions::default(), &runner(false))
+            .err()
+            .unwrap();
         assert!(error.to_string().contains("needs log entries"), "{error}");
     });
 }
@@ -433,12 +530,20 @@ fn message_bodies_stay_in_the_log_while_the_state_database_is_full() {
         let dir = member(tmp.path());
         let log = open_log(&dir, true);
         let shard = log.shard(0).unwrap();
-        let map = MapSize { initial_bytes: 1 << 21, max_bytes: 1 << 21 };
-        let options = StateOptions { map, ..StateOptions::default() };
+        let map = MapSize {
+            initial_bytes: 1 << 21,
+            max_bytes: 1 << 21,
+        };
+        let options = StateOptions {
+            map,
+            ..StateOptions::default()
+        };
         let state = State::open(&dir, &shard, options, &runner(true)).unwrap();
         let body = |index: u64| vec![Table::Body as u8, index as u8];
         let ends = |index: u64| {
-            shard.append(vec![record(1, index, 50_000)], Box::new(|r| r.unwrap())).unwrap();
+            shard
+                .append(vec![record(1, index, 50_000)], Box::new(|r| r.unwrap()))
+                .unwrap();
             let entry = shard.read(index, index + 1, u64::MAX).unwrap().remove(0);
             (state.write_entry(index, &entry.payload), entry.payload)
         };
@@ -451,7 +556,10 @@ fn message_bodies_stay_in_the_log_while_the_state_database_is_full() {
         let quota = state.quota();
         assert!(owed > 16_000_000 && !quota.admits(0), "{quota:?}");
         state.flush().await.unwrap();
-        tokio::time::timeout(Duration::from_secs(20), state.bring_in(159)).await.unwrap().unwrap();
+        tokio::time::timeout(Duration::from_secs(20), state.bring_in(159))
+            .await
+            .unwrap()
+            .unwrap();
         assert!(
             state.needed_from() > 10 && state.bytes_in_log() > 1_000_000,
             "some found room, some did not"

@@ -18,9 +18,21 @@ const ROW: u8 = Table::Queue as u8;
 fn apply(log: &ShardLog, state: &State, key: &[u8], payload: &[u8]) {
     let index = log.last().map_or(0, |id| id.index + 1);
     let payload = Bytes::copy_from_slice(payload);
-    log.append(vec![Record { payload: payload.clone(), ..record(1, index, 0) }], Box::new(drop)).unwrap();
+    log.append(
+        vec![Record {
+            payload: payload.clone(),
+            ..record(1, index, 0)
+        }],
+        Box::new(drop),
+    )
+    .unwrap();
     let mut writer = state.write_entry(index, &payload);
-    if payload.is_empty() { writer.delete(key) } else { writer.put(key, payload) }.unwrap();
+    if payload.is_empty() {
+        writer.delete(key)
+    } else {
+        writer.put(key, payload)
+    }
+    .unwrap();
     writer.commit(id(1, index), None).unwrap();
 }
 
@@ -40,16 +52,26 @@ fn compaction_releases_free_pages_and_preserves_data() {
         let before = state.file_bytes();
         let mut snapshot = state.snapshot().await.unwrap();
         state.compact().await.unwrap();
-        assert!(state.file_bytes() < before / 3, "{} of {before}", state.file_bytes());
+        assert!(
+            state.file_bytes() < before / 3,
+            "{} of {before}",
+            state.file_bytes()
+        );
         assert_eq!(states(tmp.path()), ["state-0.1"]);
         assert!(all(&state.read()) == rows);
-        assert!(snapshot.next_chunk().unwrap().is_some(), "whoever reads the old file goes on");
+        assert!(
+            snapshot.next_chunk().unwrap().is_some(),
+            "whoever reads the old file goes on"
+        );
         drop(snapshot);
         let applied = state.applied();
         state.close().await.unwrap();
         let state = open(&dir, &shard, true, 1 << 30);
         assert!(all(&state.read()) == rows);
-        assert_eq!((state.applied(), state.needed_from(), state.bytes_in_log()), (applied, 0, 50_000));
+        assert_eq!(
+            (state.applied(), state.needed_from(), state.bytes_in_log()),
+            (applied, 0, 50_000)
+        );
     });
 }
 
@@ -58,10 +80,16 @@ fn compaction_does_not_use_reserved_space() {
     runtime().block_on(async {
         let tmp = tempfile::tempdir().unwrap();
         let dir = member(tmp.path());
-        let options = LogOptions { reserve_bytes: 1 << 50, ..LogOptions::default() };
+        let options = LogOptions {
+            reserve_bytes: 1 << 50,
+            ..LogOptions::default()
+        };
         let log = Log::open(&dir, options, &runner(true)).unwrap();
         let state = open(&dir, &log.shard(0).unwrap(), true, 1 << 20);
-        assert!(matches!(state.compact().await, Err(Error::NotCompacted { .. })));
+        assert!(matches!(
+            state.compact().await,
+            Err(Error::NotCompacted { .. })
+        ));
         assert_eq!(states(tmp.path()), ["state-0"]);
     });
 }
@@ -76,10 +104,18 @@ async fn scrub(state: &State) -> Result<u64, Error> {
 
 /// Changes a byte where the files of a directory have these.
 fn damage(dir: &Path, bytes: &[u8]) {
-    for path in std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()) {
+    for path in std::fs::read_dir(dir)
+        .unwrap()
+        .map(|entry| entry.unwrap().path())
+    {
         let content = std::fs::read(&path).unwrap_or_default();
         if let Some(at) = content.windows(bytes.len()).position(|here| here == bytes) {
-            std::fs::File::options().write(true).open(path).unwrap().write_all_at(b"?", at as u64).unwrap();
+            std::fs::File::options()
+                .write(true)
+                .open(path)
+                .unwrap()
+                .write_all_at(b"?", at as u64)
+                .unwrap();
         }
     }
 }
@@ -93,15 +129,25 @@ fn scrub_finds_corruption_in_unread_data() {
             let log = open_log(&dir, true);
             let shard = log.shard(0).unwrap();
             let (on_fatal, ended) = counting();
-            let options = StateOptions { on_fatal, ..StateOptions::default() };
+            let options = StateOptions {
+                on_fatal,
+                ..StateOptions::default()
+            };
             let state = State::open(&dir, &shard, options, &runner(true)).unwrap();
             (0..30).for_each(|n| apply(&shard, &state, &[ROW, n], &vec![n; 100_000]));
             apply(&shard, &state, &[ROW, 30], b"the last of all");
             state.flush().await.unwrap();
-            assert_eq!(scrub(&state).await.unwrap() / 100_000, 60, "each value in the log and in its row");
+            assert_eq!(
+                scrub(&state).await.unwrap() / 100_000,
+                60,
+                "each value in the log and in its row"
+            );
             damage(&tmp.path().join(part), b"the last of all");
             let found = scrub(&state).await.unwrap_err();
-            assert!(matches!(&found, Error::Corrupt { place, .. } if place.contains(named)), "{found}");
+            assert!(
+                matches!(&found, Error::Corrupt { place, .. } if place.contains(named)),
+                "{found}"
+            );
             assert_eq!(ended.load(Ordering::SeqCst), 1);
             assert!(DataDir::damage(tmp.path()).is_some());
         });

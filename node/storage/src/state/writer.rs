@@ -31,7 +31,13 @@ impl State {
 
     /// Begins the entry that the log has at `index`. Bodies that are parts of its payload stay there.
     pub fn write_entry(&self, index: u64, payload: &Bytes) -> StateWriter<'_> {
-        StateWriter::new(self, Some(Entry { index, payload: payload.clone() }))
+        StateWriter::new(
+            self,
+            Some(Entry {
+                index,
+                payload: payload.clone(),
+            }),
+        )
     }
 }
 
@@ -85,14 +91,31 @@ impl<'a> StateWriter<'a> {
     /// Why the state stopped, or [`Error::Misuse`] for an entry that is not newer than the last; nothing was
     /// published.
     pub fn commit(self, applied: LogId, membership: Option<Bytes>) -> Result<(), Error> {
-        let StateWriter { state, mine, gaps, disk, levels, .. } = self;
+        let StateWriter {
+            state,
+            mine,
+            gaps,
+            disk,
+            levels,
+            ..
+        } = self;
         state.core.check()?;
-        if levels.applied.last.is_some_and(|last| applied.index <= last.index) {
-            let what = format!("entry {applied:?} was applied out of order, after {:?}", levels.applied.last);
+        if levels
+            .applied
+            .last
+            .is_some_and(|last| applied.index <= last.index)
+        {
+            let what = format!(
+                "entry {applied:?} was applied out of order, after {:?}",
+                levels.applied.last
+            );
             return Err(Error::misuse(state.core.shard, what));
         }
-        let hides_nothing =
-            needless(&mine, levels.frozen.as_ref().map(|(frozen, _)| frozen.as_ref()), &disk)?;
+        let hides_nothing = needless(
+            &mine,
+            levels.frozen.as_ref().map(|(frozen, _)| frozen.as_ref()),
+            &disk,
+        )?;
         // The transaction ends first: whoever waits for it may hold what the upgrade waits for.
         drop(disk);
         let mut levels = RwLockUpgradableReadGuard::upgrade(levels);
@@ -112,7 +135,11 @@ impl<'a> StateWriter<'a> {
         let full = over && !now.flush_asked;
         now.flush_asked |= full;
         RwLockWriteGuard::unlock_fair(levels);
-        if full { state.send(Job::Flush(None)) } else { Ok(()) }
+        if full {
+            state.send(Job::Flush(None))
+        } else {
+            Ok(())
+        }
     }
 
     fn with<T>(&self, read: impl FnOnce(&[&Overlay]) -> T) -> T {
@@ -137,7 +164,9 @@ fn needless(mine: &Overlay, frozen: Option<&Overlay>, disk: &Disk) -> Result<Vec
         }
         Ok::<_, Error>(stored == Some(&key[..]))
     };
-    mine.iter().map(|(key, value)| Ok(value.is_none() && !is_below(key)?)).collect()
+    mine.iter()
+        .map(|(key, value)| Ok(value.is_none() && !is_below(key)?))
+        .collect()
 }
 
 impl Read for StateWriter<'_> {
@@ -171,7 +200,9 @@ impl Read for StateWriter<'_> {
         let search = self.with(|overlays| merge::last(overlays, &self.disk, from, to))?;
         if search.dead > 0 {
             let begin = search.found.as_ref().map(|(key, _)| next_to(key));
-            self.gaps.borrow_mut().note(search.dead, begin.as_deref().unwrap_or(from), to);
+            self.gaps
+                .borrow_mut()
+                .note(search.dead, begin.as_deref().unwrap_or(from), to);
         }
         Ok(search.found)
     }
@@ -188,8 +219,12 @@ impl Store for StateWriter<'_> {
         touched(1, key.len() + value.len());
         self.gaps.borrow_mut().end_at(key);
         self.last_read.take();
-        let place = self.entry.as_ref().and_then(|entry| entry.place(key, &value));
-        self.mine.set(key, Some(place.map_or(Value::Inline(value), Value::InLog)));
+        let place = self
+            .entry
+            .as_ref()
+            .and_then(|entry| entry.place(key, &value));
+        self.mine
+            .set(key, Some(place.map_or(Value::Inline(value), Value::InLog)));
         Ok(())
     }
 
@@ -220,11 +255,21 @@ mod tests {
             let state = open(&dir, &shard, false, 1 << 25);
             let key = |number: u8| [7, number];
             let mut writer = state.write();
-            (0..100).for_each(|number| writer.put(&key(number), Bytes::from_static(b"row")).unwrap());
+            (0..100).for_each(|number| {
+                writer
+                    .put(&key(number), Bytes::from_static(b"row"))
+                    .unwrap()
+            });
             for number in 0..50 {
-                assert_eq!(writer.first(&[7], &[8]).unwrap().unwrap().0, key(number)[..]);
+                assert_eq!(
+                    writer.first(&[7], &[8]).unwrap().unwrap().0,
+                    key(number)[..]
+                );
                 writer.delete(&key(number)).unwrap();
-                assert_eq!(writer.last(&[7], &[8]).unwrap().unwrap().0, key(99 - number)[..]);
+                assert_eq!(
+                    writer.last(&[7], &[8]).unwrap().unwrap().0,
+                    key(99 - number)[..]
+                );
                 writer.delete(&key(99 - number)).unwrap();
             }
             assert_eq!(writer.first(&[7], &[8]).unwrap(), None);
@@ -238,7 +283,10 @@ mod tests {
             assert_eq!(writer.last(&[7], &[8]).unwrap().unwrap().0, key(50)[..]);
             writer.commit(id(1, 0), None).unwrap();
             // The next entry knows of it, and one that leaves nothing leaves none.
-            assert_eq!(state.write().gaps.borrow().after(&[7]).as_deref(), Some(&key(50)[..]));
+            assert_eq!(
+                state.write().gaps.borrow().after(&[7]).as_deref(),
+                Some(&key(50)[..])
+            );
             assert_eq!(state.write().gaps.borrow().after(&[7]), None);
         });
     }

@@ -10,7 +10,12 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 #[tokio::test]
 async fn concurrent_test_clusters_are_isolated() {
     let (first, second) = tokio::join!(TestCluster::start(), TestCluster::start());
-    first.client().queues().create("orders", QueueSettings::default()).await.unwrap();
+    first
+        .client()
+        .queues()
+        .create("orders", QueueSettings::default())
+        .await
+        .unwrap();
     assert_eq!(first.client().queues().list().await.unwrap().len(), 1);
     assert!(second.client().queues().list().await.unwrap().is_empty());
 }
@@ -19,11 +24,18 @@ async fn concurrent_test_clusters_are_isolated() {
 async fn test_can_advance_the_clock_by_days() {
     let cluster = TestCluster::of(3).await;
     let client = cluster.client();
-    client.queues().create("reminders", QueueSettings::default()).await.unwrap();
+    client
+        .queues()
+        .create("reminders", QueueSettings::default())
+        .await
+        .unwrap();
     let reminders = client.queue::<String>("reminders");
     let producer = reminders.producer().open().await.unwrap();
     for days in 1..=3 {
-        producer.publish(Message::new(&*format!("day {days}")).delay(days * DAY)).await.unwrap();
+        producer
+            .publish(Message::new(&*format!("day {days}")).delay(days * DAY))
+            .await
+            .unwrap();
     }
     for days in 1..=3 {
         cluster.advance(DAY).await;
@@ -42,9 +54,20 @@ async fn test_can_advance_the_clock_by_days() {
 async fn advancing_the_clock_expires_leases() {
     let cluster = TestCluster::start().await;
     let client = cluster.client();
-    client.queues().create("orders", QueueSettings::default()).await.unwrap();
+    client
+        .queues()
+        .create("orders", QueueSettings::default())
+        .await
+        .unwrap();
     let orders = client.queue::<String>("orders");
-    orders.producer().open().await.unwrap().publish("one").await.unwrap();
+    orders
+        .producer()
+        .open()
+        .await
+        .unwrap()
+        .publish("one")
+        .await
+        .unwrap();
     let mut first = orders.consumer().attach().await.unwrap();
     let held = first.next().await.unwrap().unwrap();
     let mut second = orders.consumer().attach().await.unwrap();
@@ -56,7 +79,10 @@ async fn advancing_the_clock_expires_leases() {
     };
     let next = next.unwrap().unwrap();
     assert!(next.token > held.token, "leased anew");
-    assert!(held.settle(Outcome::Ack).await.is_err(), "the old lease is over");
+    assert!(
+        held.settle(Outcome::Ack).await.is_err(),
+        "the old lease is over"
+    );
     next.ack().await.unwrap();
 }
 
@@ -69,14 +95,26 @@ async fn test_cluster_works_while_tokio_time_is_paused() {
 
 #[test]
 fn test_cluster_cleans_up_without_blocking_the_test() {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .unwrap();
     let cluster = runtime.block_on(TestCluster::start());
     let client = cluster.client();
-    runtime.block_on(client.queues().create("orders", QueueSettings::default())).unwrap();
-    let consumer = runtime.block_on(client.queue::<String>("orders").consumer().attach()).unwrap();
+    runtime
+        .block_on(client.queues().create("orders", QueueSettings::default()))
+        .unwrap();
+    let consumer = runtime
+        .block_on(client.queue::<String>("orders").consumer().attach())
+        .unwrap();
     drop(cluster); // its consumer is attached, and on this very thread
-    let listed =
-        runtime.block_on(async { client.with_timeout(Duration::from_millis(500)).queues().list().await });
+    let listed = runtime.block_on(async {
+        client
+            .with_timeout(Duration::from_millis(500))
+            .queues()
+            .list()
+            .await
+    });
     assert!(listed.is_err(), "the node has stopped");
     drop(consumer);
 }

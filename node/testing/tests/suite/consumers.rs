@@ -11,8 +11,16 @@ async fn an_idle_consumer_learns_that_its_subscription_was_deleted() -> Outcome 
     let client = cluster.client();
     let settings = SubscriptionSettings::default();
     client.queues().create("q", settings.clone()).await?;
-    client.subscriptions("q").create("s", &settings, Start::Earliest).await?;
-    let mut consumer = client.queue::<u32>("q").consumer().subscription("s").attach().await?;
+    client
+        .subscriptions("q")
+        .create("s", &settings, Start::Earliest)
+        .await?;
+    let mut consumer = client
+        .queue::<u32>("q")
+        .consumer()
+        .subscription("s")
+        .attach()
+        .await?;
     client.subscriptions("q").delete("s").await?;
     let next = tokio::time::timeout(Duration::from_secs(20), consumer.next()).await?;
     let error = Error::from(next.and_then(Result::err).ok_or("no error")?);
@@ -24,9 +32,23 @@ async fn an_idle_consumer_learns_that_its_subscription_was_deleted() -> Outcome 
 async fn auto_ack_consumer_can_detach_while_it_has_unread_messages() -> Outcome {
     let cluster = TestCluster::start().await;
     let client = cluster.client();
-    client.queues().create("q", SubscriptionSettings { auto_ack: true, ..Default::default() }).await?;
+    client
+        .queues()
+        .create(
+            "q",
+            SubscriptionSettings {
+                auto_ack: true,
+                ..Default::default()
+            },
+        )
+        .await?;
     let queue = client.queue::<u32>("q");
-    (0..100_u32).fold(client.transaction(), |all, number| all.publish(&queue, number)).commit().await?;
+    (0..100_u32)
+        .fold(client.transaction(), |all, number| {
+            all.publish(&queue, number)
+        })
+        .commit()
+        .await?;
     let mut consumer = queue.consumer().attach().await?;
     assert_eq!(consumer.next().await.ok_or("no message")??.value, 0);
     consumer.detach().await?;

@@ -6,7 +6,11 @@ use quorate_client::{Client, QueueSettings};
 use quorate_testing::TestCluster;
 
 async fn publish(client: &Client, value: u32) {
-    client.queues().create("orders", QueueSettings::default()).await.expect("the cluster works");
+    client
+        .queues()
+        .create("orders", QueueSettings::default())
+        .await
+        .expect("the cluster works");
     client
         .queue::<u32>("orders")
         .producer()
@@ -19,7 +23,12 @@ async fn publish(client: &Client, value: u32) {
 }
 
 async fn length(client: &Client) -> u64 {
-    client.queues().stat("orders", "default").await.expect("the cluster works").length
+    client
+        .queues()
+        .stat("orders", "default")
+        .await
+        .expect("the cluster works")
+        .length
 }
 
 #[tokio::test]
@@ -49,9 +58,12 @@ async fn advanced_test_clock_survives_a_node_restart() {
     let mut consumer = orders.consumer().attach().await.unwrap();
     let first = consumer.next().await.unwrap().unwrap();
     let second = consumer.next().await.unwrap().unwrap();
-    let days =
-        Duration::from_millis(second.published_at_ms - first.published_at_ms).as_secs() / day.as_secs();
-    assert!(days == 1 && cluster.now() >= before + day, "{first:?} {second:?}");
+    let days = Duration::from_millis(second.published_at_ms - first.published_at_ms).as_secs()
+        / day.as_secs();
+    assert!(
+        days == 1 && cluster.now() >= before + day,
+        "{first:?} {second:?}"
+    );
 }
 
 #[tokio::test]
@@ -74,7 +86,12 @@ async fn ack_after_lease_expiry_fails_and_the_message_is_redelivered() {
     let cluster = TestCluster::start().await;
     let client = cluster.client();
     publish(&client, 7).await;
-    let mut consumer = client.queue::<u32>("orders").consumer().attach().await.unwrap();
+    let mut consumer = client
+        .queue::<u32>("orders")
+        .consumer()
+        .attach()
+        .await
+        .unwrap();
     let stale = consumer.next().await.unwrap().unwrap();
     cluster.expire_leases().await;
     assert!(stale.ack().await.is_err());
@@ -94,7 +111,12 @@ async fn open_producer_keeps_working_after_the_clock_advances_by_minutes_or_a_ye
     let cluster = TestCluster::start().await;
     let client = cluster.client();
     publish(&client, 0).await;
-    let producer = client.queue::<u32>("orders").producer().open().await.unwrap();
+    let producer = client
+        .queue::<u32>("orders")
+        .producer()
+        .open()
+        .await
+        .unwrap();
     for (times, minutes) in [(12, 10), (1, 24 * 60), (1, 365 * 24 * 60)] {
         for _ in 0..times {
             cluster.advance(Duration::from_secs(60 * minutes)).await;

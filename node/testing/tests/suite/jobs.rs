@@ -18,14 +18,30 @@ const PATIENCE: Duration = Duration::from_secs(60);
 async fn start(partitions: u32) -> (TestCluster, Client) {
     let cluster = TestCluster::start().await;
     let client = cluster.client();
-    let by_key = SubscriptionSettings { order: DeliveryOrder::Key, ..SubscriptionSettings::default() };
-    client.queues().create_partitioned("q", partitions, 1, by_key, QueueSettings::default()).await.unwrap();
-    client.queues().create("next", QueueSettings::default()).await.unwrap();
+    let by_key = SubscriptionSettings {
+        order: DeliveryOrder::Key,
+        ..SubscriptionSettings::default()
+    };
+    client
+        .queues()
+        .create_partitioned("q", partitions, 1, by_key, QueueSettings::default())
+        .await
+        .unwrap();
+    client
+        .queues()
+        .create("next", QueueSettings::default())
+        .await
+        .unwrap();
     (cluster, client)
 }
 
 async fn publish(client: &Client, message: Message<u32>) {
-    client.transaction().publish(&client.queue::<u32>("q"), message).commit().await.unwrap();
+    client
+        .transaction()
+        .publish(&client.queue::<u32>("q"), message)
+        .commit()
+        .await
+        .unwrap();
 }
 
 /// Its handlers never return, and pass their jobs on, as to a thread that cannot be cancelled.
@@ -48,7 +64,15 @@ async fn transaction_of_a_job_commits_only_while_the_job_has_its_lease() {
         let (cluster, client) = start(partitions).await;
         let (_worker, mut jobs) = passing_on(client.queue("q").worker());
         let message = Message::new(1).id("order");
-        publish(&client, if partitions > 0 { message.partition(2) } else { message }).await;
+        publish(
+            &client,
+            if partitions > 0 {
+                message.partition(2)
+            } else {
+                message
+            },
+        )
+        .await;
         let job = next(&mut jobs).await;
         let steps = || {
             [
@@ -60,17 +84,28 @@ async fn transaction_of_a_job_commits_only_while_the_job_has_its_lease() {
         for step in steps() {
             step.commit().await.unwrap();
         }
-        let shared = client.kv().get("shared").await.unwrap().expect("it is in partition 0");
+        let shared = client
+            .kv()
+            .get("shared")
+            .await
+            .unwrap()
+            .expect("it is in partition 0");
         match is_cancelled {
             true => assert!(client.queue::<u32>("q").cancel("order").await.unwrap()),
             false => cluster.expire_leases().await,
         }
         for step in steps() {
             let result = step.commit().await;
-            assert!(matches!(result, Err(Error::StaleLease { position: 1 })), "{result:?}");
+            assert!(
+                matches!(result, Err(Error::StaleLease { position: 1 })),
+                "{result:?}"
+            );
         }
         assert_eq!(client.queues().stat("next", "").await.unwrap().length, 1);
-        assert_eq!(client.kv().get("shared").await.unwrap().unwrap().version, shared.version);
+        assert_eq!(
+            client.kv().get("shared").await.unwrap().unwrap().version,
+            shared.version
+        );
     }
 }
 
@@ -88,7 +123,11 @@ async fn handler_may_commit_after_it_has_acknowledged_its_own_message() {
 async fn cancelled_handler_holds_its_key_until_it_ends_or_the_grace_period_does() {
     for ends in [true, false] {
         let (_cluster, client) = start(0).await;
-        let grace = if ends { 2 * PATIENCE } else { Duration::from_millis(100) };
+        let grace = if ends {
+            2 * PATIENCE
+        } else {
+            Duration::from_millis(100)
+        };
         let (_worker, mut jobs) = passing_on(client.queue("q").worker().grace(grace));
         publish(&client, Message::new(1).key("anna").id("charge")).await;
         let charge = next(&mut jobs).await;
@@ -123,23 +162,37 @@ async fn with_conflicts(client: &Client, worker: Worker<u32, Json>, conflicts: u
 async fn limit_rate(client: &Client) {
     let mut options = SubscriptionOptions::default();
     options.rate = 1000;
-    client.subscriptions("q").set_options("default", &options).await.unwrap();
+    client
+        .subscriptions("q")
+        .set_options("default", &options)
+        .await
+        .unwrap();
 }
 
 #[tokio::test]
 async fn each_rerun_takes_a_token_of_the_workers_rate_limit() {
     let (_cluster, client) = start(0).await;
     let began = Instant::now();
-    assert_eq!(with_conflicts(&client, client.queue("q").worker().rate_limit(1), 2).await, (1, 1));
+    assert_eq!(
+        with_conflicts(&client, client.queue("q").worker().rate_limit(1), 2).await,
+        (1, 1)
+    );
     // A lower bound, which a slow machine cannot break.
-    assert!(began.elapsed() >= Duration::from_millis(1900), "{:?}", began.elapsed());
+    assert!(
+        began.elapsed() >= Duration::from_millis(1900),
+        "{:?}",
+        began.elapsed()
+    );
 }
 
 #[tokio::test]
 async fn each_rerun_is_a_new_lease_if_the_subscription_has_a_rate() {
     let (_cluster, client) = start(0).await;
     limit_rate(&client).await;
-    assert_eq!(with_conflicts(&client, client.queue("q").worker(), 3).await, (4, 1));
+    assert_eq!(
+        with_conflicts(&client, client.queue("q").worker(), 3).await,
+        (4, 1)
+    );
 }
 
 #[tokio::test]
@@ -166,15 +219,27 @@ async fn messages_of_a_failed_batch_are_leased_again_if_the_subscription_has_a_r
     }
     let tokens = parking_lot::Mutex::new(Vec::new());
     let handler = |jobs: Vec<Job<u32>>| {
-        tokens.lock().push(Vec::from_iter(jobs.iter().map(|job| job.token)));
-        std::future::ready(if jobs.len() > 1 { Handled::conflict("together") } else { ().into() })
+        tokens
+            .lock()
+            .push(Vec::from_iter(jobs.iter().map(|job| job.token)));
+        std::future::ready(if jobs.len() > 1 {
+            Handled::conflict("together")
+        } else {
+            ().into()
+        })
     };
     let is_done = async {
         while client.queues().stat("q", "").await.unwrap().length > 0 {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    let worker = client.queue("q").worker().batches(2, Duration::from_secs(5));
-    timeout(PATIENCE, Box::pin(worker.run_until(is_done, handler))).await.unwrap().unwrap();
+    let worker = client
+        .queue("q")
+        .worker()
+        .batches(2, Duration::from_secs(5));
+    timeout(PATIENCE, Box::pin(worker.run_until(is_done, handler)))
+        .await
+        .unwrap()
+        .unwrap();
     assert_eq!(*tokens.lock(), [vec![1, 2], vec![3], vec![4]]);
 }

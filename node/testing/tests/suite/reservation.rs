@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use quorate_client::{Client, Delivery, Error, Handled, Job, KvEntry, Message, Outcome, QueueSettings};
+use quorate_client::{
+    Client, Delivery, Error, Handled, Job, KvEntry, Message, Outcome, QueueSettings,
+};
 use quorate_testing::TestCluster;
 use serde::{Deserialize, Serialize};
 
@@ -15,8 +17,14 @@ struct Order {
 }
 
 async fn set_up(client: &Client) -> Result<(), Error> {
-    client.queues().create("orders", QueueSettings::default()).await?;
-    client.queues().create("released", QueueSettings::default()).await?;
+    client
+        .queues()
+        .create("orders", QueueSettings::default())
+        .await?;
+    client
+        .queues()
+        .create("released", QueueSettings::default())
+        .await?;
     Ok(())
 }
 
@@ -28,7 +36,9 @@ async fn reserve(job: Job<Order>) -> Handled {
     }
     let released = job.client().queue::<u64>("released");
     let reservation = job.transaction().put(&format!("order/{id}"), "reserved");
-    reservation.publish(&released, Message::new(id).delay(DAY)).into()
+    reservation
+        .publish(&released, Message::new(id).delay(DAY))
+        .into()
 }
 
 #[tokio::test]
@@ -47,13 +57,27 @@ async fn example_handler_releases_a_stock_reservation_after_a_day() {
     set_up(&client).await.unwrap();
     let worker = client.queue::<Order>("orders").worker().start(reserve);
 
-    let orders = client.queue::<Order>("orders").producer().open().await.unwrap();
+    let orders = client
+        .queue::<Order>("orders")
+        .producer()
+        .open()
+        .await
+        .unwrap();
     orders.publish(Order { id: 7, items: 2 }).await.unwrap();
     let is_there = |entry: Option<&KvEntry>| entry.is_some();
-    client.kv().wait_until("order/7", Duration::from_secs(10), is_there).await.unwrap();
+    client
+        .kv()
+        .wait_until("order/7", Duration::from_secs(10), is_there)
+        .await
+        .unwrap();
 
     cluster.advance(DAY).await; // in no time
-    let mut released = client.queue::<u64>("released").consumer().attach().await.unwrap();
+    let mut released = client
+        .queue::<u64>("released")
+        .consumer()
+        .attach()
+        .await
+        .unwrap();
     assert_eq!(released.next().await.unwrap().unwrap().value, 7);
     worker.stop().await.unwrap();
 }

@@ -13,7 +13,10 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 async fn past(client: &Client, name: &str, time: SystemTime) -> Schedule {
     for _ in 0..100 {
         let all = client.schedules().list().await.unwrap();
-        let found = all.into_iter().find(|schedule| schedule.name == name).unwrap();
+        let found = all
+            .into_iter()
+            .find(|schedule| schedule.name == name)
+            .unwrap();
         if found.next.unwrap() > time {
             return found;
         }
@@ -31,17 +34,39 @@ async fn nightly_schedule_fires_daily_also_when_the_clock_advances_by_days() {
     let cluster = TestCluster::start().await;
     let client = cluster.client();
     for queue in ["all", "fresh"] {
-        client.queues().create(queue, QueueSettings::default()).await.unwrap();
+        client
+            .queues()
+            .create(queue, QueueSettings::default())
+            .await
+            .unwrap();
     }
     let all = client.queue::<String>("all");
     let fresh = client.queue::<String>("fresh");
     let nightly = Cron::new("0 2 * * *").time_zone("Europe/Berlin");
-    let mut next = client.schedules().put("all", &nightly, &all, "report").await.unwrap().next.unwrap();
-    client.schedules().put("fresh", &nightly.clone().skip_missed(), &fresh, "report").await.unwrap();
+    let mut next = client
+        .schedules()
+        .put("all", &nightly, &all, "report")
+        .await
+        .unwrap()
+        .next
+        .unwrap();
+    client
+        .schedules()
+        .put("fresh", &nightly.clone().skip_missed(), &fresh, "report")
+        .await
+        .unwrap();
     for nights in 1..=3 {
-        let left = next.duration_since(SystemTime::now() + (nights - 1) * DAY).unwrap_or_default();
+        let left = next
+            .duration_since(SystemTime::now() + (nights - 1) * DAY)
+            .unwrap_or_default();
         // To the second after it: the clocks of the test and of the cluster are days apart by now.
-        cluster.advance(if nights == 1 { left + Duration::from_secs(1) } else { DAY }).await;
+        cluster
+            .advance(if nights == 1 {
+                left + Duration::from_secs(1)
+            } else {
+                DAY
+            })
+            .await;
         let now = past(&client, "all", next).await;
         past(&client, "fresh", next).await;
         assert_eq!(now.last, Some(next));
@@ -69,9 +94,15 @@ async fn schedule_that_could_not_publish_catches_up_once_unless_it_skips_missed_
             .next
             .unwrap();
     }
-    cluster.advance(next.duration_since(cluster.now()).unwrap() + 400 * DAY).await;
+    cluster
+        .advance(next.duration_since(cluster.now()).unwrap() + 400 * DAY)
+        .await;
     for (name, runs) in [("all", 1), ("fresh", 0)] {
-        client.queues().create(name, QueueSettings::default()).await.unwrap();
+        client
+            .queues()
+            .create(name, QueueSettings::default())
+            .await
+            .unwrap();
         past(&client, name, cluster.now()).await;
         assert_eq!(published(&client, name).await, runs);
     }
@@ -82,10 +113,18 @@ async fn scheduled_message_is_published_once_its_queue_exists() {
     let cluster = TestCluster::start().await;
     let client = cluster.client();
     let later = client.queue::<String>("later");
-    client.schedules().put("early", &Cron::new("0 0 * * *"), &later, "x").await.unwrap();
+    client
+        .schedules()
+        .put("early", &Cron::new("0 0 * * *"), &later, "x")
+        .await
+        .unwrap();
     cluster.advance(DAY).await;
     tokio::time::sleep(Duration::from_secs(2)).await;
-    client.queues().create("later", QueueSettings::default()).await.unwrap();
+    client
+        .queues()
+        .create("later", QueueSettings::default())
+        .await
+        .unwrap();
     past(&client, "early", SystemTime::now() + DAY).await;
     assert_eq!(published(&client, "later").await, 1);
 }
@@ -94,21 +133,39 @@ async fn scheduled_message_is_published_once_its_queue_exists() {
 async fn schedule_fires_once_per_due_time_across_leader_changes() {
     let cluster = TestCluster::of(3).await;
     let client = cluster.client();
-    client.queues().create("q", QueueSettings::default()).await.unwrap();
+    client
+        .queues()
+        .create("q", QueueSettings::default())
+        .await
+        .unwrap();
     let schedules = client.schedules();
     let queue = client.queue::<String>("q");
     let yearly = Cron::new("0 0 1 1 *");
     for years in 1..=3 {
         // A program that restarts puts its schedule again, which changes nothing.
-        let next = schedules.put("report", &yearly, &queue, "x").await.unwrap().next.unwrap();
-        cluster.advance(next.duration_since(cluster.now()).unwrap() + DAY).await;
+        let next = schedules
+            .put("report", &yearly, &queue, "x")
+            .await
+            .unwrap()
+            .next
+            .unwrap();
+        cluster
+            .advance(next.duration_since(cluster.now()).unwrap() + DAY)
+            .await;
         past(&client, "report", next).await;
         client.cluster().transfer_leader(None).await.unwrap();
         assert_eq!(published(&client, "q").await, years);
     }
     schedules.delete("report").await.unwrap();
-    client.queues().create("other", QueueSettings::default()).await.unwrap();
-    let other = schedules.put("witness", &yearly, &client.queue::<String>("other"), "x").await.unwrap();
+    client
+        .queues()
+        .create("other", QueueSettings::default())
+        .await
+        .unwrap();
+    let other = schedules
+        .put("witness", &yearly, &client.queue::<String>("other"), "x")
+        .await
+        .unwrap();
     cluster.advance(366 * DAY).await;
     past(&client, "witness", other.next.unwrap()).await;
     assert_eq!(published(&client, "q").await, 3);

@@ -31,7 +31,9 @@ pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
         let last = before.filter(|before| before.position == delivery.position);
         let (low, high) = match last {
             None => (1, 1 + tokens.unseen(0, delivery.token)),
-            Some(last) if last.token == delivery.token => (u64::from(last.attempt), u64::from(last.attempt)),
+            Some(last) if last.token == delivery.token => {
+                (u64::from(last.attempt), u64::from(last.attempt))
+            }
             Some(last) if parked.ends_with(delivery.position, delivery.token) => {
                 (1, 1 + tokens.unseen(last.token, delivery.token))
             }
@@ -42,7 +44,10 @@ pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
                     Some(How::Release(_)) => (0, 0),
                     _ => (0, 1),
                 };
-                (u64::from(last.attempt) + low, u64::from(last.attempt) + high + unseen)
+                (
+                    u64::from(last.attempt) + low,
+                    u64::from(last.attempt) + high + unseen,
+                )
             }
         };
         if !(low..=high).contains(&u64::from(delivery.attempt)) {
@@ -68,7 +73,9 @@ mod tests {
     use crate::history::{Answer, How};
 
     fn check(past: &Past<'_>, report: &mut Report) {
-        past.queues().iter().for_each(|queue| super::check(queue, report));
+        past.queues()
+            .iter()
+            .for_each(|queue| super::check(queue, report));
     }
 
     #[test]
@@ -85,7 +92,12 @@ mod tests {
 
     #[test]
     fn attempt_count_resets_only_on_redrive() {
-        let cases = [(true, true, 1, 0), (true, true, 2, 1), (true, false, 1, 1), (false, true, 1, 1)];
+        let cases = [
+            (true, true, 1, 0),
+            (true, true, 2, 1),
+            (true, false, 1, 1),
+            (false, true, 1, 1),
+        ];
         for (parked, redriven, attempt, found) in cases {
             let mut story = Story::default();
             story.delivered(5, 1, 2, 2, 7);
@@ -94,7 +106,11 @@ mod tests {
                 story.redriven();
             }
             story.delivered(5, 1, 3, attempt, 7);
-            assert_eq!(story.found(check).len(), found, "{parked} {redriven} {attempt}");
+            assert_eq!(
+                story.found(check).len(),
+                found,
+                "{parked} {redriven} {attempt}"
+            );
         }
     }
 

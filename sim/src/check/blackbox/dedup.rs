@@ -9,19 +9,31 @@ use crate::check::report::Report;
 const CHECK: &str = "B3-dedup";
 
 pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
-    let of_sends = queue.sends.iter().filter_map(|send| Some((send.body, send.position?, send.at)));
-    let of_deliveries = queue.deliveries.iter().map(|row| (row.body, row.position, row.at));
+    let of_sends = queue
+        .sends
+        .iter()
+        .filter_map(|send| Some((send.body, send.position?, send.at)));
+    let of_deliveries = queue
+        .deliveries
+        .iter()
+        .map(|row| (row.body, row.position, row.at));
     let mut positions = BTreeMap::new();
     let mut bodies = BTreeMap::new();
     for (body, position, at) in of_sends.chain(of_deliveries) {
         let known = *positions.entry(body).or_insert(position);
         if known != position {
-            let what = format!("{}: body {body} is at {known} and at {position}", queue.name);
+            let what = format!(
+                "{}: body {body} is at {known} and at {position}",
+                queue.name
+            );
             report.safety("P5", CHECK, at, what);
         }
         let known = *bodies.entry(position).or_insert(body);
         if known != body {
-            let what = format!("{}: at {position} are the bodies {known} and {body}", queue.name);
+            let what = format!(
+                "{}: at {position} are the bodies {known} and {body}",
+                queue.name
+            );
             report.safety("P2", CHECK, at, what);
         }
     }
@@ -34,7 +46,9 @@ mod tests {
     use crate::check::report::Report;
 
     fn check(past: &Past<'_>, report: &mut Report) {
-        past.queues().iter().for_each(|queue| super::check(queue, report));
+        past.queues()
+            .iter()
+            .for_each(|queue| super::check(queue, report));
     }
 
     #[test]
@@ -48,6 +62,11 @@ mod tests {
         story.delivered(5, 3, 10, 1, 7);
         assert!(story.found(check)[0].contains("body 7 is at 1 and at 3"));
         story.published(2, 9, 2);
-        assert!(story.found(check).iter().any(|found| found.contains("at 2 are the bodies 8 and 9")));
+        assert!(
+            story
+                .found(check)
+                .iter()
+                .any(|found| found.contains("at 2 are the bodies 8 and 9"))
+        );
     }
 }

@@ -19,7 +19,10 @@ pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
     let tokens = Tokens::of(queue);
     let mut deliveries: Vec<_> = queue.deliveries.iter().collect();
     deliveries.sort_by_key(|delivery| (delivery.token, delivery.event));
-    let positions: BTreeSet<u64> = deliveries.iter().map(|delivery| delivery.position).collect();
+    let positions: BTreeSet<u64> = deliveries
+        .iter()
+        .map(|delivery| delivery.position)
+        .collect();
     let positions: Vec<u64> = positions.into_iter().collect();
     let mut leased = Counts::new(positions.len());
     let mut seen = BTreeSet::new();
@@ -75,7 +78,9 @@ mod tests {
     use crate::check::report::Report;
 
     fn check(past: &Past<'_>, report: &mut Report) {
-        past.queues().iter().for_each(|queue| super::check(queue, report));
+        past.queues()
+            .iter()
+            .for_each(|queue| super::check(queue, report));
     }
 
     #[test]

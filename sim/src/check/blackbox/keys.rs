@@ -29,10 +29,13 @@ pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
     for (_, seen) in events(queue) {
         match seen {
             Seen::Asked(position) => {
-                open.values_mut().for_each(|places| places.retain(|at, _| *at != position));
+                open.values_mut()
+                    .for_each(|places| places.retain(|at, _| *at != position));
             }
             Seen::Back(position, token) => {
-                handed.values_mut().for_each(|mine| mine.retain(|at, by| (*at, *by) != (position, token)));
+                handed
+                    .values_mut()
+                    .for_each(|mine| mine.retain(|at, by| (*at, *by) != (position, token)));
             }
             Seen::Detached(who) => drop(handed.remove(&who)),
             Seen::Delivered(nth) => {
@@ -40,7 +43,8 @@ pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
                 let mine = handed.entry(delivery.who).or_default();
                 let earlier = open.get(&key(delivery.body)).and_then(|places| {
                     let waits = |(position, sent): &(&u64, &usize)| {
-                        !mine.contains_key(position) && !went_with_its_queue(queue, **sent, delivery.event)
+                        !mine.contains_key(position)
+                            && !went_with_its_queue(queue, **sent, delivery.event)
                     };
                     places.range(..delivery.position).find(waits)
                 });
@@ -55,11 +59,18 @@ pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
 
 /// Where the messages of each key are, as far as that was seen, and when they were sent.
 fn places(queue: &QueuePast<'_>) -> BTreeMap<u64, BTreeMap<u64, usize>> {
-    let delivered: BTreeMap<u64, u64> = queue.deliveries.iter().map(|row| (row.body, row.position)).collect();
+    let delivered: BTreeMap<u64, u64> = queue
+        .deliveries
+        .iter()
+        .map(|row| (row.body, row.position))
+        .collect();
     let mut places: BTreeMap<u64, BTreeMap<u64, usize>> = BTreeMap::new();
     for send in queue.sends.iter().rev() {
         if let Some(position) = send.position.or_else(|| delivered.get(&send.body).copied()) {
-            places.entry(key(send.body)).or_default().insert(position, send.invoked);
+            places
+                .entry(key(send.body))
+                .or_default()
+                .insert(position, send.invoked);
         }
     }
     places
@@ -80,15 +91,29 @@ fn events(queue: &QueuePast<'_>) -> Vec<(usize, Seen)> {
             _ => {}
         }
     }
-    events.extend(queue.deliveries.iter().enumerate().map(|(nth, row)| (row.event, Seen::Delivered(nth))));
-    events.extend(queue.detached.iter().map(|(place, who)| (*place, Seen::Detached(*who))));
+    events.extend(
+        queue
+            .deliveries
+            .iter()
+            .enumerate()
+            .map(|(nth, row)| (row.event, Seen::Delivered(nth))),
+    );
+    events.extend(
+        queue
+            .detached
+            .iter()
+            .map(|(place, who)| (*place, Seen::Detached(*who))),
+    );
     events.sort_by_key(|(place, _)| *place);
     events
 }
 
 /// Whether the queue of the name may have been deleted between two events.
 fn went_with_its_queue(queue: &QueuePast<'_>, from: usize, to: usize) -> bool {
-    queue.deletes.iter().any(|(begun, over)| *begun < to && *over > from)
+    queue
+        .deletes
+        .iter()
+        .any(|(begun, over)| *begun < to && *over > from)
 }
 
 fn overtakes(queue: &QueuePast<'_>, delivery: &Delivery<'_>, earlier: u64, report: &mut Report) {
@@ -107,7 +132,9 @@ mod tests {
     use crate::history::{Answer, Call, How};
 
     fn check(past: &Past<'_>, report: &mut Report) {
-        past.queues().iter().for_each(|queue| super::check(queue, report));
+        past.queues()
+            .iter()
+            .for_each(|queue| super::check(queue, report));
     }
 
     /// The bodies 1, 4 and 7 have the same key, 2 has another; and 1 is in somebody's hands.
@@ -154,7 +181,13 @@ mod tests {
             assert_eq!(story.found(check).len(), found);
         }
         let mut story = story();
-        story.did(5, Call::Detach { queue: "keyed-1".into() }, Answer::Done);
+        story.did(
+            5,
+            Call::Detach {
+                queue: "keyed-1".into(),
+            },
+            Answer::Done,
+        );
         story.delivered(5, 3, 2, 1, 4);
         assert_eq!(story.found(check).len(), 1);
     }

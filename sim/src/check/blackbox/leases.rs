@@ -29,7 +29,10 @@ pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
         }
         let newest = newest.entry((delivery.who, position)).or_insert(token);
         if *newest > token {
-            let what = format!("{} {position} came with token {token} after {newest}", queue.name);
+            let what = format!(
+                "{} {position} came with token {token} after {newest}",
+                queue.name
+            );
             report.safety("P4", CHECK, delivery.at, what);
         }
         *newest = token.max(*newest);
@@ -46,10 +49,23 @@ struct Span {
 
 fn overlaps(queue: &QueuePast<'_>, report: &mut Report) {
     let mut spans: BTreeMap<(u64, u64), Span> = BTreeMap::new();
-    for Delivery { position, token, event, .. } in &queue.deliveries {
-        spans.entry((*position, *token)).or_insert(Span { from: *event, until: None });
+    for Delivery {
+        position,
+        token,
+        event,
+        ..
+    } in &queue.deliveries
+    {
+        spans.entry((*position, *token)).or_insert(Span {
+            from: *event,
+            until: None,
+        });
     }
-    for settle in queue.settles.iter().filter(|settle| settle.fate == Fate::Happened) {
+    for settle in queue
+        .settles
+        .iter()
+        .filter(|settle| settle.fate == Fate::Happened)
+    {
         if let Some(span) = spans.get_mut(&(settle.position, settle.token)) {
             span.until = span.until.max(Some((settle.invoked, settle.op)));
         }
@@ -61,7 +77,11 @@ fn overlaps(queue: &QueuePast<'_>, report: &mut Report) {
         if let (Some((_, later, from)), Some((until, op))) = (later, span.until)
             && from < until
         {
-            let at = queue.settles.iter().find(|settle| settle.op == op).map_or(Duration::ZERO, |row| row.at);
+            let at = queue
+                .settles
+                .iter()
+                .find(|settle| settle.op == op)
+                .map_or(Duration::ZERO, |row| row.at);
             let what = format!(
                 "{} {position}: the lease under token {token} lasted when #{} settled it, and one under {later} had been seen",
                 queue.name, op.0
@@ -77,14 +97,21 @@ fn overlaps(queue: &QueuePast<'_>, report: &mut Report) {
 
 fn grows(queue: &QueuePast<'_>, report: &mut Report) {
     // The first time counts: a message may be sent again when it is known not to be stored.
-    let sent: BTreeMap<u64, usize> = queue.sends.iter().rev().map(|send| (send.body, send.invoked)).collect();
+    let sent: BTreeMap<u64, usize> = queue
+        .sends
+        .iter()
+        .rev()
+        .map(|send| (send.body, send.invoked))
+        .collect();
     let mut highest: Vec<(usize, u64)> = Vec::new();
     for delivery in &queue.deliveries {
         let before = highest.last().map_or(0, |(_, token)| *token);
         highest.push((delivery.event, before.max(delivery.token)));
     }
     for delivery in &queue.deliveries {
-        let Some(sent) = sent.get(&delivery.body) else { continue };
+        let Some(sent) = sent.get(&delivery.body) else {
+            continue;
+        };
         let seen = highest.partition_point(|(event, _)| event < sent);
         let out = seen.checked_sub(1).map_or(0, |at| highest[at].1);
         if out >= delivery.token {
@@ -105,7 +132,9 @@ mod tests {
     use crate::history::{Answer, How};
 
     fn check(past: &Past<'_>, report: &mut Report) {
-        past.queues().iter().for_each(|queue| super::check(queue, report));
+        past.queues()
+            .iter()
+            .for_each(|queue| super::check(queue, report));
     }
 
     #[test]
@@ -139,7 +168,11 @@ mod tests {
             story.delivered(5, 2, 2, 1, 8);
             story.delivered(6, 1, 3, 1, 7);
             // It may not know yet that it has lost it. But then it cannot extend it.
-            let answer = if settled { Answer::Done } else { Answer::Refused("STALE_LEASE".into()) };
+            let answer = if settled {
+                Answer::Done
+            } else {
+                Answer::Refused("STALE_LEASE".into())
+            };
             story.settled(5, 1, 1, How::Extend(None), answer);
             story.acked(5, 2, 2);
             story.acked(6, 1, 3);

@@ -10,7 +10,9 @@ use crate::history::How;
 const CHECK: &str = "B2-loss";
 
 pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
-    let Some(drained) = queue.drained() else { return };
+    let Some(drained) = queue.drained() else {
+        return;
+    };
     let delivered: BTreeSet<u64> = queue
         .deliveries
         .iter()
@@ -20,18 +22,32 @@ pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
     let acked: BTreeSet<u64> = queue
         .settles
         .iter()
-        .filter(|settle| settle.how == How::Ack && settle.fate != Fate::Absent && settle.invoked < drained)
+        .filter(|settle| {
+            settle.how == How::Ack && settle.fate != Fate::Absent && settle.invoked < drained
+        })
         .map(|settle| settle.position)
         .collect();
-    let receipts: Vec<_> = queue.sends.iter().filter_map(|send| Some((send.position?, send))).collect();
-    let last = receipts.iter().map(|(position, _)| *position).max().unwrap_or(0);
+    let receipts: Vec<_> = queue
+        .sends
+        .iter()
+        .filter_map(|send| Some((send.position?, send)))
+        .collect();
+    let last = receipts
+        .iter()
+        .map(|(position, _)| *position)
+        .max()
+        .unwrap_or(0);
     let all = receipts.len();
     let lost: Vec<_> = receipts
         .into_iter()
         .filter(|(position, _)| !(delivered.contains(position) && acked.contains(position)))
         .collect();
     for (position, send) in &lost {
-        let how = if delivered.contains(position) { "delivered and never acked" } else { "never delivered" };
+        let how = if delivered.contains(position) {
+            "delivered and never acked"
+        } else {
+            "never delivered"
+        };
         let what = format!(
             "{} {position} (#{} body {}) has a receipt, is {how} and is gone: {} of {all} are, up to {last}",
             queue.name,
@@ -51,7 +67,9 @@ mod tests {
     use crate::history::{Answer, How};
 
     fn check(past: &Past<'_>, report: &mut Report) {
-        past.queues().iter().for_each(|queue| super::check(queue, report));
+        past.queues()
+            .iter()
+            .for_each(|queue| super::check(queue, report));
     }
 
     #[test]
@@ -64,12 +82,18 @@ mod tests {
         assert!(story.found(check).is_empty(), "not drained yet");
         story.empty(2);
         let found = story.found(check);
-        assert!(found.len() == 1 && found[0].contains("q 2 (#1 body 8)"), "{found:?}");
+        assert!(
+            found.len() == 1 && found[0].contains("q 2 (#1 body 8)"),
+            "{found:?}"
+        );
     }
 
     #[test]
     fn ack_with_a_lost_response_is_not_message_loss() {
-        for (answer, lost) in [(Answer::Unknown("…".into()), 0), (Answer::NotDone("…".into()), 1)] {
+        for (answer, lost) in [
+            (Answer::Unknown("…".into()), 0),
+            (Answer::NotDone("…".into()), 1),
+        ] {
             let mut story = Story::default();
             story.published(1, 7, 1);
             story.delivered(5, 1, 1, 1, 7);

@@ -113,7 +113,13 @@ mod tests {
         let mut story = made_again();
         story.published(1, 6, 6);
         story.delivered(6, 6, 7, 1, 6);
-        story.settled(5, 4, 6, How::Ack, crate::history::Answer::Refused("STALE_LEASE".into()));
+        story.settled(
+            5,
+            4,
+            6,
+            How::Ack,
+            crate::history::Answer::Refused("STALE_LEASE".into()),
+        );
         story.acked(6, 6, 7);
         story.empty(6);
         assert_eq!(story.found(super::check), Vec::<String>::new());
@@ -124,14 +130,32 @@ mod tests {
         let mut story = made_again();
         story.published(1, 6, 1);
         let found = story.found(super::check);
-        assert!(found.iter().any(|found| found.contains("at 1 are the bodies 1 and 6")), "{found:?}");
-        assert!(found.iter().any(|found| found.contains("of the same session")), "{found:?}");
+        assert!(
+            found
+                .iter()
+                .any(|found| found.contains("at 1 are the bodies 1 and 6")),
+            "{found:?}"
+        );
+        assert!(
+            found
+                .iter()
+                .any(|found| found.contains("of the same session")),
+            "{found:?}"
+        );
 
         let mut story = made_again();
         story.published(1, 6, 6);
         story.delivered(6, 6, 1, 1, 6);
         let found = story.found(super::check);
-        assert!(found.iter().any(|found| found.contains("token 1 is 1 for")), "{found:?}");
-        assert!(found.iter().any(|found| found.contains("published when token 6 was out")), "{found:?}");
+        assert!(
+            found.iter().any(|found| found.contains("token 1 is 1 for")),
+            "{found:?}"
+        );
+        assert!(
+            found
+                .iter()
+                .any(|found| found.contains("published when token 6 was out")),
+            "{found:?}"
+        );
     }
 }

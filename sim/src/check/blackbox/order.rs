@@ -46,10 +46,24 @@ pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
         return;
     }
     let mut events: Vec<(usize, Seen)> = Vec::new();
-    let acks = queue.settles.iter().filter(|row| row.how == How::Ack && row.fate != Fate::Absent);
+    let acks = queue
+        .settles
+        .iter()
+        .filter(|row| row.how == How::Ack && row.fate != Fate::Absent);
     events.extend(acks.map(|settle| (settle.invoked, Seen::Acked(settle.position))));
-    events.extend(queue.deliveries.iter().enumerate().map(|(nth, row)| (row.event, Seen::Delivered(nth))));
-    events.extend(queue.detached.iter().map(|(place, who)| (*place, Seen::Detached(*who))));
+    events.extend(
+        queue
+            .deliveries
+            .iter()
+            .enumerate()
+            .map(|(nth, row)| (row.event, Seen::Delivered(nth))),
+    );
+    events.extend(
+        queue
+            .detached
+            .iter()
+            .map(|(place, who)| (*place, Seen::Detached(*who))),
+    );
     events.sort_by_key(|(place, _)| *place);
 
     let mut acked = Covered::default();
@@ -75,7 +89,8 @@ pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
         while is_covered(*without_gap + 1) {
             *without_gap += 1;
         }
-        let is_due = |position: &u64| !is_covered(*position) && !parked.at(*position, delivery.token);
+        let is_due =
+            |position: &u64| !is_covered(*position) && !parked.at(*position, delivery.token);
         if let Some(earlier) = (*without_gap + 1..delivery.position).find(is_due) {
             let what = format!(
                 "{} {} (token {}) came to {:?} before {earlier}, which nobody had asked to have done",
@@ -94,7 +109,9 @@ mod tests {
     use crate::history::{Answer, Call};
 
     fn check(past: &Past<'_>, report: &mut Report) {
-        past.queues().iter().for_each(|queue| super::check(queue, report));
+        past.queues()
+            .iter()
+            .for_each(|queue| super::check(queue, report));
     }
 
     fn story(total: bool) -> Story {

@@ -18,11 +18,30 @@ impl Parked {
     pub(super) fn of(queue: &QueuePast<'_>) -> Self {
         let mut spells: BTreeMap<u64, Vec<Range<u64>>> = BTreeMap::new();
         for (seen, position) in &queue.parked {
-            let redriven = queue.redrives.iter().copied().find(|place| place > seen).unwrap_or(usize::MAX);
-            let leases = || queue.deliveries.iter().filter(|row| row.position == *position);
-            let last = leases().filter(|row| row.event < redriven).map(|row| row.token).max();
-            let next = leases().filter(|row| row.event > redriven).map(|row| row.token).min();
-            spells.entry(*position).or_default().push(last.unwrap_or(0)..next.unwrap_or(u64::MAX));
+            let redriven = queue
+                .redrives
+                .iter()
+                .copied()
+                .find(|place| place > seen)
+                .unwrap_or(usize::MAX);
+            let leases = || {
+                queue
+                    .deliveries
+                    .iter()
+                    .filter(|row| row.position == *position)
+            };
+            let last = leases()
+                .filter(|row| row.event < redriven)
+                .map(|row| row.token)
+                .max();
+            let next = leases()
+                .filter(|row| row.event > redriven)
+                .map(|row| row.token)
+                .min();
+            spells
+                .entry(*position)
+                .or_default()
+                .push(last.unwrap_or(0)..next.unwrap_or(u64::MAX));
         }
         Parked(spells)
     }

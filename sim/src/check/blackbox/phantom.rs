@@ -9,16 +9,28 @@ const CHECK: &str = "B1-phantom";
 
 pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
     // The first operation of a body counts: it may be sent again when it is known not to be stored.
-    let sends: BTreeMap<u64, _> = queue.sends.iter().rev().map(|send| (send.body, send)).collect();
+    let sends: BTreeMap<u64, _> = queue
+        .sends
+        .iter()
+        .rev()
+        .map(|send| (send.body, send))
+        .collect();
     for delivery in &queue.deliveries {
-        let at =
-            format!("{} {} (token {}) body {}", queue.name, delivery.position, delivery.token, delivery.body);
+        let at = format!(
+            "{} {} (token {}) body {}",
+            queue.name, delivery.position, delivery.token, delivery.body
+        );
         let wrong = match sends.get(&delivery.body) {
             _ if delivery.bytes == 0 => format!("{at} is not what a publisher sends"),
             None => format!("{at} was never published"),
-            Some(send) if send.invoked > delivery.event => format!("{at} came before #{} sent it", send.op.0),
+            Some(send) if send.invoked > delivery.event => {
+                format!("{at} came before #{} sent it", send.op.0)
+            }
             Some(send) if send.bytes != delivery.bytes => {
-                format!("{at} has {} bytes, #{} sent {}", delivery.bytes, send.op.0, send.bytes)
+                format!(
+                    "{at} has {} bytes, #{} sent {}",
+                    delivery.bytes, send.op.0, send.bytes
+                )
             }
             Some(_) => continue,
         };
@@ -33,7 +45,9 @@ mod tests {
     use crate::check::report::Report;
 
     fn check(past: &Past<'_>, report: &mut Report) {
-        past.queues().iter().for_each(|queue| super::check(queue, report));
+        past.queues()
+            .iter()
+            .for_each(|queue| super::check(queue, report));
     }
 
     #[test]

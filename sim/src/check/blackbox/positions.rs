@@ -19,11 +19,24 @@ struct Placed<'a> {
 }
 
 pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
-    let delivered: BTreeMap<u64, u64> = queue.deliveries.iter().map(|row| (row.body, row.position)).collect();
+    let delivered: BTreeMap<u64, u64> = queue
+        .deliveries
+        .iter()
+        .map(|row| (row.body, row.position))
+        .collect();
     let mut placed: BTreeMap<u64, Placed<'_>> = BTreeMap::new();
     for send in &queue.sends {
-        let Some(position) = send.position.or_else(|| delivered.get(&send.body).copied()) else { continue };
-        placed.entry(send.body).or_insert(Placed { first: send, last: send, position }).last = send;
+        let Some(position) = send.position.or_else(|| delivered.get(&send.body).copied()) else {
+            continue;
+        };
+        placed
+            .entry(send.body)
+            .or_insert(Placed {
+                first: send,
+                last: send,
+                position,
+            })
+            .last = send;
     }
     let mut placed: Vec<Placed<'_>> = placed.into_values().collect();
     placed.sort_by_key(|row| row.last.op);
@@ -37,24 +50,42 @@ fn gaps(queue: &QueuePast<'_>, placed: &[Placed<'_>], report: &mut Report) {
     let mut seen: BTreeSet<u64> = placed.iter().map(|row| row.position).collect();
     seen.extend(queue.deliveries.iter().map(|delivery| delivery.position));
     let placed: BTreeSet<u64> = placed.iter().map(|row| row.last.body).collect();
-    let open =
-        queue.sends.iter().filter(|send| send.fate == Fate::Unknown && !placed.contains(&send.body)).count();
+    let open = queue
+        .sends
+        .iter()
+        .filter(|send| send.fate == Fate::Unknown && !placed.contains(&send.body))
+        .count();
     let last = seen.last().copied().unwrap_or(0);
     let missing = last - seen.len() as u64;
     if missing > open as u64 || seen.first() == Some(&0) {
-        let gap = (1..=last).find(|position| !seen.contains(position)).unwrap_or(0);
+        let gap = (1..=last)
+            .find(|position| !seen.contains(position))
+            .unwrap_or(0);
         let what = format!(
             "{}: of the positions up to {last} {missing} are missing, {gap} first, and only {open} sends are unknown",
             queue.name
         );
-        report.safety("P2", CHECK, queue.sends.last().map_or_else(Default::default, |send| send.at), what);
+        report.safety(
+            "P2",
+            CHECK,
+            queue
+                .sends
+                .last()
+                .map_or_else(Default::default, |send| send.at),
+            what,
+        );
     }
 }
 
 /// A session's sends keep their order, whenever they return.
 fn in_session(queue: &QueuePast<'_>, placed: &[Placed<'_>], report: &mut Report) {
     let mut last: BTreeMap<_, (u64, &Send<'_>)> = BTreeMap::new();
-    for Placed { last: send, position, .. } in placed.iter().filter(|row| !row.last.session.is_empty()) {
+    for Placed {
+        last: send,
+        position,
+        ..
+    } in placed.iter().filter(|row| !row.last.session.is_empty())
+    {
         if let Some((before, earlier)) = last.insert((send.who, send.session), (*position, send))
             && before >= *position
         {
@@ -71,7 +102,12 @@ fn in_session(queue: &QueuePast<'_>, placed: &[Placed<'_>], report: &mut Report)
 fn in_time(queue: &QueuePast<'_>, placed: &[Placed<'_>], report: &mut Report) {
     // At its invocation a send looks how far the queue was known to be; a return says how far it is.
     let mut events: Vec<(usize, bool, &Send<'_>, u64)> = Vec::new();
-    for Placed { first, last, position } in placed {
+    for Placed {
+        first,
+        last,
+        position,
+    } in placed
+    {
         events.push((first.invoked, false, first, *position));
         if let (Some(returned), Some(_)) = (last.returned, last.position) {
             events.push((returned, true, last, *position));
@@ -100,7 +136,9 @@ mod tests {
     use crate::history::Answer;
 
     fn check(past: &Past<'_>, report: &mut Report) {
-        past.queues().iter().for_each(|queue| super::check(queue, report));
+        past.queues()
+            .iter()
+            .for_each(|queue| super::check(queue, report));
     }
 
     #[test]
@@ -111,7 +149,11 @@ mod tests {
         let c = story.send(3, 9);
         story.receipt(1, a, 3);
         story.receipt(2, b, 1);
-        assert_eq!(story.found(check), Vec::<String>::new(), "2 may be the send that has no answer");
+        assert_eq!(
+            story.found(check),
+            Vec::<String>::new(),
+            "2 may be the send that has no answer"
+        );
         story.answer(3, c, Answer::NotDone("…".into()));
         assert!(story.found(check)[0].contains("only 0 sends are unknown"));
     }

@@ -24,12 +24,23 @@ fn sorted(places: impl Iterator<Item = usize>) -> Vec<usize> {
 }
 
 pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
-    let received = queue.sends.iter().filter(|send| send.fate == Fate::Happened);
+    let received = queue
+        .sends
+        .iter()
+        .filter(|send| send.fate == Fate::Happened);
     let stored_surely = sorted(received.filter_map(|send| send.returned));
-    let stored_maybe = queue.sends.iter().filter(|send| send.fate != Fate::Absent).map(|send| send.invoked);
+    let stored_maybe = queue
+        .sends
+        .iter()
+        .filter(|send| send.fate != Fate::Absent)
+        .map(|send| send.invoked);
     let stored_maybe = sorted(stored_maybe);
     let acks = || queue.settles.iter().filter(|settle| settle.how == How::Ack);
-    let done_surely = sorted(acks().filter(|ack| ack.fate == Fate::Happened).filter_map(|ack| ack.returned));
+    let done_surely = sorted(
+        acks()
+            .filter(|ack| ack.fate == Fate::Happened)
+            .filter_map(|ack| ack.returned),
+    );
     let mut first_asked = std::collections::BTreeMap::new();
     for ack in acks().filter(|ack| ack.fate != Fate::Absent) {
         first_asked.entry(ack.position).or_insert(ack.invoked);
@@ -37,10 +48,13 @@ pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
     let done_maybe = sorted(first_asked.into_values());
 
     for (op, stat) in &queue.stats {
-        let Some((returned, ..)) = op.returned else { continue };
+        let Some((returned, ..)) = op.returned else {
+            continue;
+        };
         let stored = below(&stored_surely, op.invoked)..=below(&stored_maybe, returned);
         let done = below(&done_surely, op.invoked)..=below(&done_maybe, returned);
-        let length = stored.start().saturating_sub(*done.end())..=stored.end().saturating_sub(*done.start());
+        let length =
+            stored.start().saturating_sub(*done.end())..=stored.end().saturating_sub(*done.start());
         judge(op, stat, stored, length, report);
     }
 }
@@ -53,25 +67,50 @@ pub(super) fn judge(
     length: RangeInclusive<u64>,
     report: &mut Report,
 ) {
-    let (Some(name), Some((_, at, _))) = (queue_of(op.call), op.returned) else { return };
+    let (Some(name), Some((_, at, _))) = (queue_of(op.call), op.returned) else {
+        return;
+    };
     let of_states = stat.ready + stat.leased + stat.delayed + stat.retrying + stat.parked;
     let wrong = if !stored.contains(&stat.last_position) {
-        format!("last position {}, not within {stored:?}", stat.last_position)
+        format!(
+            "last position {}, not within {stored:?}",
+            stat.last_position
+        )
     } else if !length.contains(&(stat.length + stat.unseen)) {
-        format!("length {} and {} unseen, not within {length:?}", stat.length, stat.unseen)
+        format!(
+            "length {} and {} unseen, not within {length:?}",
+            stat.length, stat.unseen
+        )
     } else if stat.length != of_states {
-        format!("length {}, and the states add up to {of_states}", stat.length)
+        format!(
+            "length {}, and the states add up to {of_states}",
+            stat.length
+        )
     } else if stat.delayed > 0 {
         // Parked may be what several consumers in a row died with.
         format!("{} delayed, and nothing delays", stat.delayed)
-    } else if (stat.length == 0) != (stat.first_position == 0) || stat.first_position > stat.last_position {
-        format!("length {} and first position {}", stat.length, stat.first_position)
-    } else if stat.first_position != 0 && stat.last_position - stat.first_position + 1 < stat.length {
-        format!("length {} from {} to {}", stat.length, stat.first_position, stat.last_position)
+    } else if (stat.length == 0) != (stat.first_position == 0)
+        || stat.first_position > stat.last_position
+    {
+        format!(
+            "length {} and first position {}",
+            stat.length, stat.first_position
+        )
+    } else if stat.first_position != 0 && stat.last_position - stat.first_position + 1 < stat.length
+    {
+        format!(
+            "length {} from {} to {}",
+            stat.length, stat.first_position, stat.last_position
+        )
     } else {
         return;
     };
-    report.safety("P7", CHECK, at, format!("#{} says of {name}: {wrong}", op.id.0));
+    report.safety(
+        "P7",
+        CHECK,
+        at,
+        format!("#{} says of {name}: {wrong}", op.id.0),
+    );
 }
 
 #[cfg(test)]
@@ -83,11 +122,19 @@ mod tests {
     use crate::check::report::Report;
 
     fn check(past: &Past<'_>, report: &mut Report) {
-        past.queues().iter().for_each(|queue| super::check(queue, report));
+        past.queues()
+            .iter()
+            .for_each(|queue| super::check(queue, report));
     }
 
     fn stat(length: u64, first_position: u64, last_position: u64) -> QueueStat {
-        QueueStat { length, ready: length, first_position, last_position, ..Default::default() }
+        QueueStat {
+            length,
+            ready: length,
+            first_position,
+            last_position,
+            ..Default::default()
+        }
     }
 
     fn story() -> Story {
@@ -103,8 +150,15 @@ mod tests {
 
     #[test]
     fn accepts_stats_consistent_with_the_history() {
-        let parked = QueueStat { ready: 1, parked: 1, ..stat(2, 2, 3) };
-        let behind = QueueStat { unseen: 2, ..stat(0, 0, 3) };
+        let parked = QueueStat {
+            ready: 1,
+            parked: 1,
+            ..stat(2, 2, 3)
+        };
+        let behind = QueueStat {
+            unseen: 2,
+            ..stat(0, 0, 3)
+        };
         for good in [stat(2, 2, 3), stat(3, 2, 4), parked, behind] {
             let mut story = story();
             story.stat(good);
@@ -114,8 +168,15 @@ mod tests {
 
     #[test]
     fn detects_impossible_stats() {
-        let uneven = QueueStat { ready: 1, ..stat(2, 2, 3) };
-        let delayed = QueueStat { ready: 1, delayed: 1, ..stat(2, 2, 3) };
+        let uneven = QueueStat {
+            ready: 1,
+            ..stat(2, 2, 3)
+        };
+        let delayed = QueueStat {
+            ready: 1,
+            delayed: 1,
+            ..stat(2, 2, 3)
+        };
         let bad = [
             stat(2, 2, 2),
             stat(4, 1, 5),
@@ -123,7 +184,10 @@ mod tests {
             stat(4, 1, 4),
             stat(2, 0, 3),
             stat(3, 3, 4),
-            QueueStat { unseen: 2, ..stat(2, 2, 3) },
+            QueueStat {
+                unseen: 2,
+                ..stat(2, 2, 3)
+            },
             uneven,
             delayed,
         ];

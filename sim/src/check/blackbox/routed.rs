@@ -28,22 +28,28 @@ pub(super) fn check(past: &Past<'_>, report: &mut Report) {
         // By position: the event that confirmed it.
         let mut confirmed = BTreeMap::new();
         for op in past.ops.values() {
-            let Some((returned, at, answer)) = op.returned else { continue };
+            let Some((returned, at, answer)) = op.returned else {
+                continue;
+            };
             let before = confirmed.iter().rfind(|(_, event)| **event < op.invoked);
             let last = before.map_or(0, |(position, _)| *position);
             match (op.call, answer) {
                 (_, Answer::Routed(copies)) => {
                     for (_, position) in copies.iter().filter(|(name, _)| name == queue) {
                         if confirmed.insert(*position, returned).is_some() || *position <= last {
-                            let what =
-                                format!("#{} got position {position} of {queue} again or late", op.id.0);
+                            let what = format!(
+                                "#{} got position {position} of {queue} again or late",
+                                op.id.0
+                            );
                             report.safety("P2", "B5-positions", at, what);
                         }
                     }
                 }
                 (Call::Stat { queue: name }, Answer::Stat(stat)) if name == queue => {
                     let begun = past.ops.values().take_while(|op| op.invoked < returned);
-                    let most = begun.map(|op| copies_max(op, queue, queues.len() as u64)).sum();
+                    let most = begun
+                        .map(|op| copies_max(op, queue, queues.len() as u64))
+                        .sum();
                     // Any message may have expired.
                     queue_stats::judge(op, stat, last..=most, 0..=stat.last_position, report);
                 }
@@ -60,8 +66,13 @@ fn copies_max(op: &Op<'_>, queue: &str, queues: u64) -> u64 {
     let through_any = 1 + (queues - 1) * paths;
     match (op.call, op.returned.map(|(_, _, answer)| answer)) {
         // With a small work budget, later entries store copies that the response does not list.
-        (_, Some(Answer::Routed(copies))) if quorate_simpoint::entry_rows(ENTRY_ROWS) == ENTRY_ROWS => {
-            copies.iter().map(|(name, _)| if name == queue { 1 } else { paths }).sum()
+        (_, Some(Answer::Routed(copies)))
+            if quorate_simpoint::entry_rows(ENTRY_ROWS) == ENTRY_ROWS =>
+        {
+            copies
+                .iter()
+                .map(|(name, _)| if name == queue { 1 } else { paths })
+                .sum()
         }
         (Call::PublishVia { .. }, Some(Answer::Refused(_) | Answer::NotDone(_))) => 0,
         (Call::PublishVia { messages, .. } | Call::ConsumeRouted { messages, .. }, _) => {
@@ -77,14 +88,27 @@ mod tests {
     use crate::check::fixtures::Story;
 
     fn publish() -> Call {
-        Call::PublishVia { exchange: "x".into(), messages: 1 }
+        Call::PublishVia {
+            exchange: "x".into(),
+            messages: 1,
+        }
     }
 
     fn confirmed(copies: &[(&str, u64)]) -> Story {
         let mut story = Story::default();
         for (queue, position) in copies {
-            story.did(1, Call::DeclareQueue { queue: (*queue).into() }, Answer::Done);
-            story.did(1, publish(), Answer::Routed(vec![((*queue).into(), *position)]));
+            story.did(
+                1,
+                Call::DeclareQueue {
+                    queue: (*queue).into(),
+                },
+                Answer::Done,
+            );
+            story.did(
+                1,
+                publish(),
+                Answer::Routed(vec![((*queue).into(), *position)]),
+            );
         }
         story
     }
@@ -100,7 +124,10 @@ mod tests {
 
     #[test]
     fn last_position_in_queue_stats_must_count_messages_routed_by_exchanges() {
-        assert_eq!(accepted_last_positions(|| confirmed(&[("q", 1), ("q", 2)])), [2]);
+        assert_eq!(
+            accepted_last_positions(|| confirmed(&[("q", 1), ("q", 2)])),
+            [2]
+        );
     }
 
     #[test]
@@ -111,7 +138,10 @@ mod tests {
             story
         };
         assert_eq!(accepted_last_positions(unanswered), [1, 2]);
-        assert_eq!(accepted_last_positions(|| confirmed(&[("q", 1), ("other", 1)])), [1, 2]);
+        assert_eq!(
+            accepted_last_positions(|| confirmed(&[("q", 1), ("other", 1)])),
+            [1, 2]
+        );
     }
 
     #[test]

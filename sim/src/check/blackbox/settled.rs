@@ -10,8 +10,11 @@ use crate::history::How;
 const CHECK: &str = "B7-settled";
 
 pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
-    let happened: Vec<&Settle> =
-        queue.settles.iter().filter(|settle| settle.fate == Fate::Happened).collect();
+    let happened: Vec<&Settle> = queue
+        .settles
+        .iter()
+        .filter(|settle| settle.fate == Fate::Happened)
+        .collect();
     let mut acked: BTreeMap<u64, &Settle> = BTreeMap::new();
     let mut ended: BTreeMap<(u64, u64), &Settle> = BTreeMap::new();
     for settle in &happened {
@@ -29,8 +32,10 @@ pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
         if settle.how == How::Ack
             && let Some(first) = acked.insert(position, settle)
         {
-            let what =
-                format!("{} {position} was done by #{} and by #{}", queue.name, first.op.0, settle.op.0);
+            let what = format!(
+                "{} {position} was done by #{} and by #{}",
+                queue.name, first.op.0, settle.op.0
+            );
             report.safety("P4", CHECK, settle.at, what);
         }
     }
@@ -60,11 +65,18 @@ fn stale(
         Token(u64, u64),
         Begins(&'a Settle),
     }
-    let mut events: Vec<(usize, Seen<'_>)> =
-        queue.deliveries.iter().map(|row| (row.event, Seen::Token(row.position, row.token))).collect();
+    let mut events: Vec<(usize, Seen<'_>)> = queue
+        .deliveries
+        .iter()
+        .map(|row| (row.event, Seen::Token(row.position, row.token)))
+        .collect();
     for settle in happened {
         events.push((settle.invoked, Seen::Begins(settle)));
-        events.extend(settle.returned.map(|place| (place, Seen::Token(settle.position, settle.token))));
+        events.extend(
+            settle
+                .returned
+                .map(|place| (place, Seen::Token(settle.position, settle.token))),
+        );
     }
     events.sort_by_key(|(place, _)| *place);
     let mut newest: BTreeMap<u64, u64> = BTreeMap::new();
@@ -77,7 +89,10 @@ fn stale(
             }
             Seen::Begins(settle) => settle,
         };
-        if let Some(newest) = newest.get(&settle.position).filter(|newest| **newest > settle.token) {
+        if let Some(newest) = newest
+            .get(&settle.position)
+            .filter(|newest| **newest > settle.token)
+        {
             let what = format!(
                 "{} {}: #{} settled token {} when token {newest} was already out",
                 queue.name, settle.position, settle.op.0, settle.token
@@ -85,7 +100,9 @@ fn stale(
             report.safety("P4", CHECK, settle.at, what);
         }
         let over = ended.get(&(settle.position, settle.token));
-        if let Some(over) = over.filter(|over| over.returned.is_some_and(|place| place < settle.invoked)) {
+        if let Some(over) =
+            over.filter(|over| over.returned.is_some_and(|place| place < settle.invoked))
+        {
             let what = format!(
                 "{} {}: #{} settled token {}, which #{} had ended",
                 queue.name, settle.position, settle.op.0, settle.token, over.op.0
@@ -103,7 +120,9 @@ mod tests {
     use crate::history::{Answer, How};
 
     fn check(past: &Past<'_>, report: &mut Report) {
-        past.queues().iter().for_each(|queue| super::check(queue, report));
+        past.queues()
+            .iter()
+            .for_each(|queue| super::check(queue, report));
     }
 
     fn story() -> Story {
@@ -144,7 +163,10 @@ mod tests {
         let mut story = story();
         story.settled(5, 1, 1, How::Extend(None), Answer::Done);
         let found = story.found(check);
-        assert!(found[0].contains("when token 2 was already out"), "{found:?}");
+        assert!(
+            found[0].contains("when token 2 was already out"),
+            "{found:?}"
+        );
         assert!(found[1].contains("which #1 had ended"), "{found:?}");
     }
 }

@@ -8,7 +8,11 @@ pub(super) struct Tokens(Vec<u64>);
 
 impl Tokens {
     pub(super) fn of(queue: &QueuePast<'_>) -> Self {
-        let mut tokens: Vec<u64> = queue.deliveries.iter().map(|delivery| delivery.token).collect();
+        let mut tokens: Vec<u64> = queue
+            .deliveries
+            .iter()
+            .map(|delivery| delivery.token)
+            .collect();
         tokens.sort_unstable();
         tokens.dedup();
         Tokens(tokens)
@@ -30,7 +34,12 @@ mod tests {
     fn counts_unobserved_lease_tokens() {
         let tokens = Tokens(vec![2, 3, 7]);
         assert_eq!(
-            (tokens.unseen(0, 2), tokens.unseen(0, 8), tokens.unseen(2, 3), tokens.unseen(3, 7)),
+            (
+                tokens.unseen(0, 2),
+                tokens.unseen(0, 8),
+                tokens.unseen(2, 3),
+                tokens.unseen(3, 7)
+            ),
             (1, 4, 0, 3)
         );
     }

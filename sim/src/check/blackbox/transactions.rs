@@ -19,7 +19,12 @@ pub(super) fn check(past: &Past<'_>, queues: &[QueuePast<'_>], report: &mut Repo
     let mut known: Queues<'_, '_> = BTreeMap::new();
     for queue in queues {
         // The first delivery of a message counts.
-        let bodies = queue.deliveries.iter().rev().map(|delivery| (delivery.body, delivery)).collect();
+        let bodies = queue
+            .deliveries
+            .iter()
+            .rev()
+            .map(|delivery| (delivery.body, delivery))
+            .collect();
         known.insert(queue.name, (queue, bodies));
     }
     for transaction in past.transactions() {
@@ -59,7 +64,9 @@ fn undone(transaction: &Transaction<'_>, known: &Queues<'_, '_>) -> Option<Strin
         Some(answer @ (Answer::Refused(_) | Answer::NotDone(_))) => {
             return Some(format!("it was answered {answer:?}"));
         }
-        Some(Answer::Transacted { positions, .. }) if positions.len() != transaction.sends.len() => {
+        Some(Answer::Transacted { positions, .. })
+            if positions.len() != transaction.sends.len() =>
+        {
             return Some(format!("its answer has the positions {positions:?}"));
         }
         _ => {}
@@ -70,9 +77,14 @@ fn undone(transaction: &Transaction<'_>, known: &Queues<'_, '_>) -> Option<Strin
 /// A message that it was to acknowledge, and that was not done, or by somebody else.
 fn not_acknowledged(transaction: &Transaction<'_>, known: &Queues<'_, '_>) -> Option<String> {
     for ack in transaction.acks {
-        let Some((queue, _)) = known.get(ack.queue.as_str()) else { continue };
+        let Some((queue, _)) = known.get(ack.queue.as_str()) else {
+            continue;
+        };
         let at = format!("{} {} (token {})", ack.queue, ack.position, ack.token);
-        let later = queue.deliveries.iter().find(|row| row.position == ack.position && row.token > ack.token);
+        let later = queue
+            .deliveries
+            .iter()
+            .find(|row| row.position == ack.position && row.token > ack.token);
         if let Some(later) = later {
             return Some(format!("{at} was leased again under token {}", later.token));
         }
@@ -81,7 +93,10 @@ fn not_acknowledged(transaction: &Transaction<'_>, known: &Queues<'_, '_>) -> Op
             is_ack && row.position == ack.position && row.op != transaction.op
         });
         if let Some(other) = other {
-            return Some(format!("{at} was done by #{} under token {}", other.op.0, other.token));
+            return Some(format!(
+                "{at} was done by #{} under token {}",
+                other.op.0, other.token
+            ));
         }
     }
     None
@@ -92,16 +107,23 @@ fn not_acknowledged(transaction: &Transaction<'_>, known: &Queues<'_, '_>) -> Op
 fn not_published(transaction: &Transaction<'_>, known: &Queues<'_, '_>) -> Option<String> {
     let (first, _) = first_delivered(transaction, known)?;
     for sent in transaction.sends {
-        let Some((queue, bodies)) = known.get(sent.queue.as_str()) else { continue };
+        let Some((queue, bodies)) = known.get(sent.queue.as_str()) else {
+            continue;
+        };
         if bodies.contains_key(&sent.body) || queue.was_deleted() {
             continue;
         }
-        let empty =
-            queue.stats.iter().find(|(op, stat)| stat.length + stat.unseen == 0 && op.invoked > first.event);
+        let empty = queue
+            .stats
+            .iter()
+            .find(|(op, stat)| stat.length + stat.unseen == 0 && op.invoked > first.event);
         if let Some((op, _)) = empty {
             let name = &sent.queue;
             let body = sent.body;
-            return Some(format!("{name} was empty at #{} and body {body} had not come", op.id.0));
+            return Some(format!(
+                "{name} was empty at #{} and body {body} had not come",
+                op.id.0
+            ));
         }
     }
     None
@@ -127,14 +149,33 @@ mod tests {
         let mut story = Story::default();
         story.published(1, 7, 1);
         story.delivered(5, 1, 1, 1, 7);
-        let acks = vec![Acked { queue: "q".into(), position: 1, token: 1 }];
-        let sent = |body| Sent { queue: "q".into(), body, bytes: crate::check::fixtures::BYTES };
-        story.did(5, Call::Transact { number: 3, acks, sends: vec![sent(8), sent(9)] }, answer);
+        let acks = vec![Acked {
+            queue: "q".into(),
+            position: 1,
+            token: 1,
+        }];
+        let sent = |body| Sent {
+            queue: "q".into(),
+            body,
+            bytes: crate::check::fixtures::BYTES,
+        };
+        story.did(
+            5,
+            Call::Transact {
+                number: 3,
+                acks,
+                sends: vec![sent(8), sent(9)],
+            },
+            answer,
+        );
         story
     }
 
     fn answered(positions: &[u64]) -> Answer {
-        Answer::Transacted { version: 1, positions: positions.to_vec() }
+        Answer::Transacted {
+            version: 1,
+            positions: positions.to_vec(),
+        }
     }
 
     #[test]
@@ -165,7 +206,11 @@ mod tests {
                 |story| story.delivered(6, 1, 2, 1, 7),
                 "it was answered, and q 1 (token 1) was leased again under token 2",
             ),
-            (answered(&[2, 3]), |story| story.acked(6, 1, 2), "q 1 (token 1) was done by #2 under token 2"),
+            (
+                answered(&[2, 3]),
+                |story| story.acked(6, 1, 2),
+                "q 1 (token 1) was done by #2 under token 2",
+            ),
             (
                 Answer::Refused("UNKNOWN_QUEUE".into()),
                 |story| story.delivered(6, 2, 2, 1, 8),
@@ -192,7 +237,10 @@ mod tests {
             let mut story = story(answer);
             act(&mut story);
             let found = story.found(check);
-            assert!(found.len() == 1 && found[0].contains(says), "{found:?}, not {says}");
+            assert!(
+                found.len() == 1 && found[0].contains(says),
+                "{found:?}, not {says}"
+            );
         }
     }
 }

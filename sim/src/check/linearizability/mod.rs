@@ -84,7 +84,12 @@ pub(super) fn check<'a>(
 }
 
 /// Answers the contents of the reads from a replay of the log.
-pub(super) fn compare_reads(log: &CommittedLog, replay: &Replay, asked: Vec<Asked<'_>>, report: &mut Report) {
+pub(super) fn compare_reads(
+    log: &CommittedLog,
+    replay: &Replay,
+    asked: Vec<Asked<'_>>,
+    report: &mut Report,
+) {
     reads::compare(log, replay, asked, report);
 }
 
@@ -142,24 +147,42 @@ impl<'a> Witness<'a, '_> {
         self.checked.reads += 1;
         let floor = self.floor(op);
         if index < floor {
-            let what = format!("#{} saw the state after {index}: {floor} was over before it began", op.id.0);
+            let what = format!(
+                "#{} saw the state after {index}: {floor} was over before it began",
+                op.id.0
+            );
             self.report.safety("P7", READ, at, what);
         }
         // A barrier asks for more than real time does: who leads knows of all that was committed before, also
         // of what nobody was told.
-        let known = op.invoked_at.checked_sub(Duration::from_nanos(1)).and_then(|at| self.log.last_at(at));
+        let known = op
+            .invoked_at
+            .checked_sub(Duration::from_nanos(1))
+            .and_then(|at| self.log.last_at(at));
         if let Some(known) = known.filter(|known| index < *known) {
-            let what =
-                format!("#{} saw the state after {index}: {known} was applied before it began", op.id.0);
+            let what = format!(
+                "#{} saw the state after {index}: {known} was applied before it began",
+                op.id.0
+            );
             self.report.safety("P7", BARRIER, at, what);
         }
         if self.log.last_at(at).is_none_or(|last| index > last) {
-            let what = format!("#{} saw the state after {index}, which nobody had applied", op.id.0);
+            let what = format!(
+                "#{} saw the state after {index}, which nobody had applied",
+                op.id.0
+            );
             self.report.safety("P7", READ, at, what);
             return None;
         }
         let namespace = &self.facts.namespace;
-        self.asked.push(Asked { namespace, index, op: op.id, at, call: op.call, answer });
+        self.asked.push(Asked {
+            namespace,
+            index,
+            op: op.id,
+            at,
+            call: op.call,
+            answer,
+        });
         Some(index)
     }
 
@@ -171,17 +194,29 @@ impl<'a> Witness<'a, '_> {
     fn unknown_queue(&mut self, op: &Op<'_>, queue: &str, at: Duration) {
         self.checked.reads += 1;
         let (from, to) = self.window(op, at);
-        if !self.facts.listed(from, to, |queues| !queues.contains_key(queue)) {
-            let what = format!("#{}: {queue} was there from {from} to {to}, and is not known", op.id.0);
+        if !self
+            .facts
+            .listed(from, to, |queues| !queues.contains_key(queue))
+        {
+            let what = format!(
+                "#{}: {queue} was there from {from} to {to}, and is not known",
+                op.id.0
+            );
             self.report.safety("P7", READ, at, what);
         }
     }
 
     fn listed(&mut self, op: &Op<'_>, given: &[QueueInfo], at: Duration) {
         let (from, to) = self.window(op, at);
-        if !self.facts.listed(from, to, |queues| reads::same_listing(given, queues)) {
+        if !self
+            .facts
+            .listed(from, to, |queues| reads::same_listing(given, queues))
+        {
             let names: Vec<&str> = given.iter().map(|queue| queue.name.as_str()).collect();
-            let what = format!("#{}: the queues were never {names:?} from {from} to {to}", op.id.0);
+            let what = format!(
+                "#{}: the queues were never {names:?} from {from} to {to}",
+                op.id.0
+            );
             self.report.safety("P7", READ, at, what);
         }
     }
@@ -192,23 +227,39 @@ impl<'a> Witness<'a, '_> {
         let queue = delivery.queue;
         let token = delivery.token;
         let at = format!("{queue} {} (token {token})", delivery.position);
-        let leases = self.facts.leases.get(&(queue.to_owned(), token)).map_or(&[][..], Vec::as_slice);
+        let leases = self
+            .facts
+            .leases
+            .get(&(queue.to_owned(), token))
+            .map_or(&[][..], Vec::as_slice);
         let same = leases.iter().find(|lease| {
             (lease.position, lease.attempt) == (delivery.position, delivery.attempt)
                 && lease.body.is_none_or(|body| body == delivery.body)
         });
         let Some(lease) = same else {
-            let what =
-                format!("{at} attempt {} body {}: the log has {leases:?}", delivery.attempt, delivery.body);
+            let what = format!(
+                "{at} attempt {} body {}: the log has {leases:?}",
+                delivery.attempt, delivery.body
+            );
             return self.report.safety("P4", DELIVERY, delivery.at, what);
         };
-        if self.log.get(lease.index).is_none_or(|entry| entry.at > delivery.at) {
-            let what = format!("{at} came before entry {}, which leases it, was applied", lease.index);
+        if self
+            .log
+            .get(lease.index)
+            .is_none_or(|entry| entry.at > delivery.at)
+        {
+            let what = format!(
+                "{at} came before entry {}, which leases it, was applied",
+                lease.index
+            );
             self.report.safety("P1", DELIVERY, delivery.at, what);
         }
         let holder = *self.consumers.entry(lease.consumer).or_insert(delivery.who);
         if holder != delivery.who {
-            let what = format!("{at} is of {holder:?}'s session, and came to {:?}", delivery.who);
+            let what = format!(
+                "{at} is of {holder:?}'s session, and came to {:?}",
+                delivery.who
+            );
             self.report.safety("P4", DELIVERY, delivery.at, what);
         }
     }

@@ -5,8 +5,8 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use prost::Message as _;
 use quorate_client::{
-    DeliveryOrder, Forward, MessageState, OnExhausted, OnFull, PeekedMessage, QueueInfo, QueueStat, Snapshot,
-    SubscriptionSettings,
+    DeliveryOrder, Forward, MessageState, OnExhausted, OnFull, PeekedMessage, QueueInfo, QueueStat,
+    Snapshot, SubscriptionSettings,
 };
 use quorate_machine::command::{self, Settings};
 use quorate_machine::message::Message;
@@ -54,10 +54,17 @@ pub(super) fn applied_index(answer: &Answer) -> Option<u64> {
 }
 
 /// Replays the log and compares each read at its place.
-pub(super) fn compare(log: &CommittedLog, replay: &Replay, mut asked: Vec<Asked<'_>>, report: &mut Report) {
+pub(super) fn compare(
+    log: &CommittedLog,
+    replay: &Replay,
+    mut asked: Vec<Asked<'_>>,
+    report: &mut Report,
+) {
     asked.sort_by_key(|asked| (asked.index, asked.op));
     let mut naive = Naive::default();
-    naive.entry_rows = Some(quorate_simpoint::entry_rows(quorate_machine::limits::ENTRY_ROWS));
+    naive.entry_rows = Some(quorate_simpoint::entry_rows(
+        quorate_machine::limits::ENTRY_ROWS,
+    ));
     let mut next = log.first();
     for asked in asked {
         while next <= asked.index {
@@ -69,7 +76,10 @@ pub(super) fn compare(log: &CommittedLog, replay: &Replay, mut asked: Vec<Asked<
             next += 1;
         }
         if let Err(problem) = same(&asked, &naive) {
-            let what = format!("#{} {:?} after {}: {problem}", asked.op.0, asked.call, asked.index);
+            let what = format!(
+                "#{} {:?} after {}: {problem}",
+                asked.op.0, asked.call, asked.index
+            );
             report.safety("P7", CHECK, asked.at, what);
         }
     }
@@ -81,46 +91,76 @@ fn same(asked: &Asked<'_>, naive: &Naive) -> Result<(), String> {
             .queues
             .get(&path(asked.namespace, name))
             .ok_or_else(|| format!("there was no queue {name}"))?;
-        let sub = queue.subs.get("default").ok_or_else(|| format!("{name} had no default subscription"))?;
+        let sub = queue
+            .subs
+            .get("default")
+            .ok_or_else(|| format!("{name} had no default subscription"))?;
         Ok((queue, sub))
     };
     match (asked.call, asked.answer) {
         (Call::Backup, _) => Ok(()), // by its digest: see `check/backups.rs`
-        (Call::GetKv { key }, Answer::Kv(given)) => same_kv(given, naive.kv.get(&path(asked.namespace, key))),
+        (Call::GetKv { key }, Answer::Kv(given)) => {
+            same_kv(given, naive.kv.get(&path(asked.namespace, key)))
+        }
         (Call::Stat { queue }, Answer::Stat(given)) => {
             let (queue, sub) = find(queue)?;
             same_stat(given, &view::stat(queue, sub, naive))
         }
-        (Call::Peek { queue, from, count, state }, Answer::Peeked(given)) => {
-            same_peek(given, naive, find(queue)?, *from, *count, *state)
-        }
+        (
+            Call::Peek {
+                queue,
+                from,
+                count,
+                state,
+            },
+            Answer::Peeked(given),
+        ) => same_peek(given, naive, find(queue)?, *from, *count, *state),
         (Call::ShowQueue { queue }, Answer::Shown(given)) => {
             let (row, sub) = find(queue)?;
             if given.name != *queue
                 || given.created_at_ms != row.created_at_ms
                 || !same_settings(given, Some(&sub.settings))
             {
-                return Err(format!("shown as {given:?}, it is {:?} of {}", sub.settings, row.created_at_ms));
+                return Err(format!(
+                    "shown as {given:?}, it is {:?} of {}",
+                    sub.settings, row.created_at_ms
+                ));
             }
-            same_stat(given.stat.as_ref().ok_or("no stat is shown")?, &view::stat(row, sub, naive))
+            same_stat(
+                given.stat.as_ref().ok_or("no stat is shown")?,
+                &view::stat(row, sub, naive),
+            )
         }
         (call, answer) => Err(format!("{call:?} was answered {answer:?}")),
     }
 }
 
 fn same_kv(given: &Snapshot, expected: Option<&Kept>) -> Result<(), String> {
-    let given = given.entries.iter().map(|entry| (entry.version, &entry.value, entry.expires_ms));
-    let expected = expected.iter().map(|kept| (kept.version, &kept.value, kept.expires_ms.unwrap_or(0)));
+    let given = given
+        .entries
+        .iter()
+        .map(|entry| (entry.version, &entry.value, entry.expires_ms));
+    let expected = expected
+        .iter()
+        .map(|kept| (kept.version, &kept.value, kept.expires_ms.unwrap_or(0)));
     let given: Vec<_> = given.collect();
     let expected: Vec<_> = expected.collect();
-    if given == expected { Ok(()) } else { Err(format!("{given:?}, the model says {expected:?}")) }
+    if given == expected {
+        Ok(())
+    } else {
+        Err(format!("{given:?}, the model says {expected:?}"))
+    }
 }
 
 fn same_stat(given: &QueueStat, expected: &Stat) -> Result<(), String> {
     let oldest_age_ms = u64::try_from(given.oldest_age.as_millis()).map_err(|e| e.to_string())?;
     // Time passes between two entries, too; a leader lets no long time pass without one.
     let age = expected.oldest_age_ms..=expected.oldest_age_ms + AGE_MS_MAX;
-    let aged = if given.first_position == 0 { oldest_age_ms == 0 } else { age.contains(&oldest_age_ms) };
+    let aged = if given.first_position == 0 {
+        oldest_age_ms == 0
+    } else {
+        age.contains(&oldest_age_ms)
+    };
     let given = Stat {
         length: given.length,
         ready: given.ready,
@@ -131,7 +171,11 @@ fn same_stat(given: &QueueStat, expected: &Stat) -> Result<(), String> {
         bytes: given.bytes,
         first_position: given.first_position,
         last_position: given.last_position,
-        oldest_age_ms: if aged { expected.oldest_age_ms } else { oldest_age_ms },
+        oldest_age_ms: if aged {
+            expected.oldest_age_ms
+        } else {
+            oldest_age_ms
+        },
         consumers: given.consumers,
         counts: Counts {
             acknowledged: given.acknowledged,
@@ -149,7 +193,11 @@ fn same_stat(given: &QueueStat, expected: &Stat) -> Result<(), String> {
         // The model stores plain messages.
         saved_bytes: expected.saved_bytes,
     };
-    if given == *expected { Ok(()) } else { Err(format!("{given:?}, the model says {expected:?}")) }
+    if given == *expected {
+        Ok(())
+    } else {
+        Err(format!("{given:?}, the model says {expected:?}"))
+    }
 }
 
 /// A page may end early, but not leave anything out before its end.
@@ -171,7 +219,11 @@ fn same_peek(
         Some(MessageState::Done) => return Ok(()), // of what is done, nothing says how long it stays
         Some(other) => return Err(format!("nobody asks for {other:?}")),
     };
-    let count = if count == 0 { PEEK_DEFAULT } else { count as usize };
+    let count = if count == 0 {
+        PEEK_DEFAULT
+    } else {
+        count as usize
+    };
     let all = view::peek(naive, (queue, sub), from, state);
     let end = match given.next_position {
         0 => all.len(),
@@ -180,13 +232,23 @@ fn same_peek(
     if given.messages.len() != end || end > count {
         let found = given.messages.len();
         let next = given.next_position;
-        return Err(format!("{found} messages and next {next}, the model has {end} of {} there", all.len()));
+        return Err(format!(
+            "{found} messages and next {next}, the model has {end} of {} there",
+            all.len()
+        ));
     }
     for (given, expected) in given.messages.iter().zip(&all) {
         if !same_message(given, expected)? {
             let position = expected.position;
-            let about = (expected.state, expected.attempt, expected.token, expected.due_at_ms);
-            return Err(format!("{position} is {about:?} in the model, and was answered as {given:?}"));
+            let about = (
+                expected.state,
+                expected.attempt,
+                expected.token,
+                expected.due_at_ms,
+            );
+            return Err(format!(
+                "{position} is {about:?} in the model, and was answered as {given:?}"
+            ));
         }
     }
     Ok(())
@@ -203,8 +265,14 @@ fn same_message(given: &PeekedMessage, expected: &Peeked) -> Result<bool, String
     };
     let stored = Message::decode(expected.message.clone()).map_err(|e| e.to_string())?;
     let meta = &given.meta;
-    let failures = given.failures.iter().map(|one| (one.failed_at_ms, one.attempt, &one.reason));
-    let headers = stored.headers.into_iter().map(|header| (header.name, header.value));
+    let failures = given
+        .failures
+        .iter()
+        .map(|one| (one.failed_at_ms, one.attempt, &one.reason));
+    let headers = stored
+        .headers
+        .into_iter()
+        .map(|header| (header.name, header.value));
     Ok(given.position == expected.position
         && given.state == state
         && given.with_key == expected.with_key
@@ -217,8 +285,16 @@ fn same_message(given: &PeekedMessage, expected: &Peeked) -> Result<bool, String
         && (meta.delay, meta.ttl) == (told_ms(stored.delay_ms), told_ms(stored.ttl_ms))
         && meta.deliver_at == told_ms(stored.deliver_at_ms).map(|since| UNIX_EPOCH + since)
         && u32::from(meta.priority) == stored.priority
-        && failures.eq(expected.failures.iter().map(|one| (one.time_ms, one.attempt, &one.reason)))
-        && meta.headers.iter().filter(|(name, _)| name != "quorate-partition").cloned().eq(headers))
+        && failures.eq(expected
+            .failures
+            .iter()
+            .map(|one| (one.time_ms, one.attempt, &one.reason)))
+        && meta
+            .headers
+            .iter()
+            .filter(|(name, _)| name != "quorate-partition")
+            .cloned()
+            .eq(headers))
 }
 
 /// A zero stands for nothing in the machine, as it does on the wire.
@@ -234,8 +310,11 @@ fn told_ms(ms: u64) -> Option<Duration> {
 /// out.
 pub(super) fn same_settings(given: &QueueInfo, expected: Option<&Settings>) -> bool {
     let given = given.default_subscription.clone();
-    let given =
-        given.map(|settings| SubscriptionSettings { filter: None, forward: Forward::default(), ..settings });
+    let given = given.map(|settings| SubscriptionSettings {
+        filter: None,
+        forward: Forward::default(),
+        ..settings
+    });
     given == expected.map(as_told)
 }
 
@@ -262,7 +341,9 @@ fn as_told(settings: &Settings) -> SubscriptionSettings {
         order,
         lease: told_ms(settings.lease_ms),
         backoff: told_ms(settings.backoff_first_ms).zip(told_ms(settings.backoff_last_ms)),
-        jitter_percent: settings.jitter_percent.and_then(|percent| u8::try_from(percent).ok()),
+        jitter_percent: settings
+            .jitter_percent
+            .and_then(|percent| u8::try_from(percent).ok()),
         max_attempts: told(settings.max_attempts),
         on_exhausted,
         max_deaths: told(settings.max_deaths),
@@ -277,9 +358,12 @@ fn as_told(settings: &Settings) -> SubscriptionSettings {
 
 pub(super) fn same_listing(given: &[QueueInfo], expected: &Listing) -> bool {
     given.len() == expected.len()
-        && given.iter().zip(expected).all(|(given, (name, (settings, created_at_ms)))| {
-            given.name == *name
-                && given.created_at_ms == *created_at_ms
-                && same_settings(given, settings.as_ref())
-        })
+        && given
+            .iter()
+            .zip(expected)
+            .all(|(given, (name, (settings, created_at_ms)))| {
+                given.name == *name
+                    && given.created_at_ms == *created_at_ms
+                    && same_settings(given, settings.as_ref())
+            })
 }

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use prost::Message as _;
 use quorate_client::{
-    CreatedQueue, DeliveryOrder as Told, MessageState, Meta, Peeked, PeekedMessage, QueueInfo, QueueStat,
-    SubscriptionSettings,
+    CreatedQueue, DeliveryOrder as Told, MessageState, Meta, Peeked, PeekedMessage, QueueInfo,
+    QueueStat, SubscriptionSettings,
 };
 use quorate_machine::command::{
-    Attach, CloseProducer, CreateQueue, DeleteQueue, Op, OpenProducer, Order, Outcome as Settling, Publish,
-    Settings, Settle, SettleRange,
+    Attach, CloseProducer, CreateQueue, DeleteQueue, Op, OpenProducer, Order, Outcome as Settling,
+    Publish, Settings, Settle, SettleRange,
 };
 use quorate_machine::read;
 use quorate_machine::reply::{Outcome, Reply};
@@ -36,7 +36,13 @@ impl Day {
     }
 
     /// Begins a call, commits its entry, and lets it be over.
-    fn carry_out(&mut self, actor: u32, call: Call, command: Op, answer: impl Fn(&Outcome) -> Answer) {
+    fn carry_out(
+        &mut self,
+        actor: u32,
+        call: Call,
+        command: Op,
+        answer: impl Fn(&Outcome) -> Answer,
+    ) {
         let op = self.story.invoke(actor, call);
         let at = self.now();
         let answers = self.written.entry(at, vec![command]);
@@ -56,11 +62,17 @@ impl Day {
             messages,
             attributes: 0,
         };
-        let call = Call::Publish { session: "s".into(), queue: "q".into(), body, bytes: BYTES };
+        let call = Call::Publish {
+            session: "s".into(),
+            queue: "q".into(),
+            body,
+            bytes: BYTES,
+        };
         self.carry_out(1, call, Op::Publish(publish), |outcome| match outcome {
-            Ok(Reply::Published { positions }) => {
-                Answer::Receipt { position: positions[0].first_position, duplicate: positions[0].duplicate }
-            }
+            Ok(Reply::Published { positions }) => Answer::Receipt {
+                position: positions[0].first_position,
+                duplicate: positions[0].duplicate,
+            },
             other => panic!("{other:?}"),
         });
     }
@@ -74,8 +86,17 @@ impl Day {
             delay_ms: 0,
             reason: 0,
         };
-        let call = Call::Settle { queue: "q".into(), position, token, how };
-        let op = Op::Settle(Settle { consumer: 1, ranges: vec![range], reasons: Vec::new() });
+        let call = Call::Settle {
+            queue: "q".into(),
+            position,
+            token,
+            how,
+        };
+        let op = Op::Settle(Settle {
+            consumer: 1,
+            ranges: vec![range],
+            reasons: Vec::new(),
+        });
         self.carry_out(5, call, op, |outcome| match outcome {
             Ok(Reply::Settled(settled)) if settled.refused.is_empty() => Answer::Done,
             Ok(Reply::Settled(_)) => Answer::Refused("STALE_LEASE".into()),
@@ -125,7 +146,11 @@ impl Day {
             body: message(2).body,
             failures: Vec::new(),
         });
-        Peeked { messages: messages.collect(), next_position, applied_index: self.index() }
+        Peeked {
+            messages: messages.collect(),
+            next_position,
+            applied_index: self.index(),
+        }
     }
 
     fn queue(&self, created_at_ms: u64) -> QueueInfo {
@@ -149,7 +174,12 @@ impl Day {
     fn create(&mut self) {
         let lease_ms = 300;
         let backoff_ms = BACKOFF_MS;
-        let call = Call::CreateQueue { queue: "q".into(), total: true, lease_ms, backoff_ms };
+        let call = Call::CreateQueue {
+            queue: "q".into(),
+            total: true,
+            lease_ms,
+            backoff_ms,
+        };
         let settings = Settings {
             order: Order::Total.into(),
             lease_ms,
@@ -157,10 +187,18 @@ impl Day {
             backoff_last_ms: backoff_ms.1,
             ..Default::default()
         };
-        let op = CreateQueue { namespace: DEFAULT.into(), name: "q".into(), settings, ..Default::default() };
+        let op = CreateQueue {
+            namespace: DEFAULT.into(),
+            name: "q".into(),
+            settings,
+            ..Default::default()
+        };
         let queue = self.queue(1_000_001);
         self.carry_out(0, call, Op::CreateQueue(op), |_| {
-            let answer = CreatedQueue { queue: queue.clone(), created: true };
+            let answer = CreatedQueue {
+                queue: queue.clone(),
+                created: true,
+            };
             Answer::Created(Box::new(answer))
         });
     }
@@ -175,16 +213,29 @@ impl Day {
         replay.advance(&self.written.log, &mut report);
         assert_eq!(report.violations(), [], "the log itself is good");
         let past = Past::of(&self.story.events);
-        let (asked, _) = super::check(&past, &self.written.log, &replay.facts["default"], &mut report);
+        let (asked, _) = super::check(
+            &past,
+            &self.written.log,
+            &replay.facts["default"],
+            &mut report,
+        );
         super::compare_reads(&self.written.log, &replay, asked, &mut report);
-        report.violations().iter().map(ToString::to_string).collect()
+        report
+            .violations()
+            .iter()
+            .map(ToString::to_string)
+            .collect()
     }
 
     fn answer_of(&mut self, op: u64) -> &mut Answer {
-        let returns = self.story.events.iter_mut().find_map(|event| match &mut event.what {
-            What::Return(id, answer) if *id == OpId(op) => Some(answer),
-            _ => None,
-        });
+        let returns = self
+            .story
+            .events
+            .iter_mut()
+            .find_map(|event| match &mut event.what {
+                What::Return(id, answer) if *id == OpId(op) => Some(answer),
+                _ => None,
+            });
         returns.expect("it returned")
     }
 }
@@ -200,8 +251,13 @@ fn day() -> Day {
         holder: bytes::Bytes::from_static(&[1; 16]),
         ..OpenProducer::default()
     };
-    let call = Call::OpenProducer { session: "s".into(), ttl_ms: 0 };
-    day.carry_out(1, call, Op::OpenProducer(open), |_| Answer::Opened { last_seq: 0 });
+    let call = Call::OpenProducer {
+        session: "s".into(),
+        ttl_ms: 0,
+    };
+    day.carry_out(1, call, Op::OpenProducer(open), |_| Answer::Opened {
+        last_seq: 0,
+    });
     day.publish(1, 1);
     day.publish(2, 2);
     let attach = Attach {
@@ -218,12 +274,21 @@ fn day() -> Day {
         once: false,
         credit_bytes: 0,
     };
-    let call = Call::Attach { queue: "q".into(), credit: 2, session_timeout_ms: 0 };
+    let call = Call::Attach {
+        queue: "q".into(),
+        credit: 2,
+        session_timeout_ms: 0,
+    };
     day.carry_out(5, call, Op::Attach(attach), |_| Answer::Done);
     day.deliver(1, 1, 1);
     day.deliver(2, 2, 2);
     day.settle(1, 1, How::Ack, Settling::Ack);
-    let credit = quorate_machine::command::Credit { consumer: 1, generation: 1, credit: 0, away: 0 };
+    let credit = quorate_machine::command::Credit {
+        consumer: 1,
+        generation: 1,
+        credit: 0,
+        away: 0,
+    };
     let at = day.now();
     day.written.entry(at, vec![Op::Credit(credit)]);
     day.settle(2, 2, How::Release(None), Settling::Release);
@@ -231,13 +296,43 @@ fn day() -> Day {
     let peek = day.peek();
     let shown = day.queue(1_000_001);
     day.story.stat(stat);
-    day.story.did(9, Call::Peek { queue: "q".into(), from: 0, count: 1, state: None }, Answer::Peeked(peek));
-    let show = QueueInfo { stat: Some(stat), ..shown.clone() };
-    day.story.did(9, Call::ShowQueue { queue: "q".into() }, Answer::Shown(Box::new(show)));
-    day.story.did(9, Call::ListQueues, Answer::Listed(vec![shown]));
-    let close = Op::CloseProducer(CloseProducer { producer: 1, epoch: 1 });
-    day.carry_out(1, Call::CloseProducer { session: "s".into() }, close, |_| Answer::Done);
-    let delete = DeleteQueue { namespace: DEFAULT.into(), name: "q".into() };
+    day.story.did(
+        9,
+        Call::Peek {
+            queue: "q".into(),
+            from: 0,
+            count: 1,
+            state: None,
+        },
+        Answer::Peeked(peek),
+    );
+    let show = QueueInfo {
+        stat: Some(stat),
+        ..shown.clone()
+    };
+    day.story.did(
+        9,
+        Call::ShowQueue { queue: "q".into() },
+        Answer::Shown(Box::new(show)),
+    );
+    day.story
+        .did(9, Call::ListQueues, Answer::Listed(vec![shown]));
+    let close = Op::CloseProducer(CloseProducer {
+        producer: 1,
+        epoch: 1,
+    });
+    day.carry_out(
+        1,
+        Call::CloseProducer {
+            session: "s".into(),
+        },
+        close,
+        |_| Answer::Done,
+    );
+    let delete = DeleteQueue {
+        namespace: DEFAULT.into(),
+        name: "q".into(),
+    };
     let call = Call::DeleteQueue { queue: "q".into() };
     day.carry_out(0, call, Op::DeleteQueue(delete), |_| Answer::Done);
     day
@@ -255,7 +350,12 @@ fn detects_a_response_that_contradicts_the_log() {
         (0, |answer| *answer = Answer::Created(Box::default())),
         (0, |answer| *answer = Answer::Refused("QUEUE_EXISTS".into())),
         (1, |answer| *answer = Answer::Opened { last_seq: 4 }),
-        (2, |answer| *answer = Answer::Receipt { position: 2, duplicate: false }),
+        (2, |answer| {
+            *answer = Answer::Receipt {
+                position: 2,
+                duplicate: false,
+            }
+        }),
         (2, |answer| *answer = Answer::NotDone("…".into())),
         (2, |answer| *answer = Answer::Refused("NO_SPACE".into())),
         (5, |answer| *answer = Answer::Refused("STALE_LEASE".into())),
@@ -286,7 +386,10 @@ fn detects_a_response_that_contradicts_the_log() {
         let mut day = day();
         change(day.answer_of(op));
         let found = day.violations();
-        assert!(!found.is_empty() && found[0].contains(&format!("#{op}")), "#{op}: {found:?}");
+        assert!(
+            !found.is_empty() && found[0].contains(&format!("#{op}")),
+            "#{op}: {found:?}"
+        );
     }
 }
 
@@ -306,7 +409,10 @@ fn detects_a_stale_read() {
         stat.applied_index -= 1; // the state before the release, which was over
     }
     let found = day.violations();
-    assert!(found.iter().any(|found| found.contains("[read-order]")), "{found:?}");
+    assert!(
+        found.iter().any(|found| found.contains("[read-order]")),
+        "{found:?}"
+    );
 }
 
 #[test]
@@ -317,16 +423,25 @@ fn detects_a_read_that_misses_a_committed_write_whose_response_was_lost() {
         stat.applied_index -= 1;
     }
     let found = day.violations();
-    assert!(found.iter().any(|found| found.contains("[read-barrier]")), "{found:?}");
-    assert!(!found.iter().any(|found| found.contains("[read-order]")), "{found:?}");
+    assert!(
+        found.iter().any(|found| found.contains("[read-barrier]")),
+        "{found:?}"
+    );
+    assert!(
+        !found.iter().any(|found| found.contains("[read-order]")),
+        "{found:?}"
+    );
 }
 
 #[test]
 fn detects_a_write_that_no_client_requested() {
     let mut day = day();
-    day.story
-        .events
-        .retain(|event| !matches!(event.what, What::Invoke(OpId(2), _) | What::Return(OpId(2), _)));
+    day.story.events.retain(|event| {
+        !matches!(
+            event.what,
+            What::Invoke(OpId(2), _) | What::Return(OpId(2), _)
+        )
+    });
     assert!(day.violations()[0].contains("nobody sent body 1"));
 }
 
@@ -334,7 +449,10 @@ fn detects_a_write_that_no_client_requested() {
 fn detects_an_entry_committed_before_its_request() {
     let mut day = day();
     for event in &mut day.story.events {
-        if matches!(event.what, What::Invoke(OpId(3), _) | What::Return(OpId(3), _)) {
+        if matches!(
+            event.what,
+            What::Invoke(OpId(3), _) | What::Return(OpId(3), _)
+        ) {
             event.at += Duration::from_secs(1);
         }
     }
@@ -347,14 +465,22 @@ fn detects_a_message_stored_twice() {
     day.create();
     day.publish_again();
     let found = day.violations();
-    assert!(found.iter().any(|found| found.contains("[once]")), "{found:?}");
+    assert!(
+        found.iter().any(|found| found.contains("[once]")),
+        "{found:?}"
+    );
 }
 
 impl Day {
     /// The same message under another session: nothing tells the machine that it is the same.
     fn publish_again(&mut self) {
         let (lengths, messages) = Publish::pack(&[message(1).encode_to_vec()]);
-        let publish = Publish { queue: "q".into(), lengths, messages, ..Publish::default() };
+        let publish = Publish {
+            queue: "q".into(),
+            lengths,
+            messages,
+            ..Publish::default()
+        };
         let at = self.now();
         self.written.entry(at, vec![Op::Publish(publish)]);
     }
@@ -385,7 +511,12 @@ fn enforces_real_time_order() {
     day.create();
     let late = day.story.invoke(
         2,
-        Call::CreateQueue { queue: "r".into(), total: false, lease_ms: 300, backoff_ms: BACKOFF_MS },
+        Call::CreateQueue {
+            queue: "r".into(),
+            total: false,
+            lease_ms: 300,
+            backoff_ms: BACKOFF_MS,
+        },
     );
     let settings = Settings {
         order: Order::None.into(),
@@ -395,17 +526,30 @@ fn enforces_real_time_order() {
         ..Default::default()
     };
     let at = day.now();
-    let op = CreateQueue { namespace: DEFAULT.into(), name: "r".into(), settings, ..Default::default() };
+    let op = CreateQueue {
+        namespace: DEFAULT.into(),
+        name: "r".into(),
+        settings,
+        ..Default::default()
+    };
     day.written.entry(at, vec![Op::CreateQueue(op)]);
-    let stat = QueueStat { applied_index: day.index() + 1, ..day.stat() };
-    day.written.entry(at, vec![Op::Tick(quorate_machine::command::Tick {})]);
+    let stat = QueueStat {
+        applied_index: day.index() + 1,
+        ..day.stat()
+    };
+    day.written
+        .entry(at, vec![Op::Tick(quorate_machine::command::Tick {})]);
     let mut queue = day.queue(1_000_000 + at.as_millis() as u64);
     queue.name = "r".into();
     if let Some(settings) = &mut queue.default_subscription {
         settings.order = Told::None;
     }
-    let created = CreatedQueue { queue, created: true };
-    day.story.answer(2, late, Answer::Created(Box::new(created)));
+    let created = CreatedQueue {
+        queue,
+        created: true,
+    };
+    day.story
+        .answer(2, late, Answer::Created(Box::new(created)));
     assert_eq!(day.violations(), Vec::<String>::new());
 
     // A read of a later state, over before the call began.
@@ -423,8 +567,15 @@ fn enforces_real_time_order() {
         },
     ];
     let events = &mut day.story.events;
-    let place = events.iter().position(|event| matches!(event.what, What::Invoke(id, _) if id == late));
+    let place = events
+        .iter()
+        .position(|event| matches!(event.what, What::Invoke(id, _) if id == late));
     events.splice(place.unwrap_or(0)..place.unwrap_or(0), read);
     let found = day.violations();
-    assert!(found.iter().any(|found| found.contains("[real-time-order]")), "{found:?}");
+    assert!(
+        found
+            .iter()
+            .any(|found| found.contains("[real-time-order]")),
+        "{found:?}"
+    );
 }

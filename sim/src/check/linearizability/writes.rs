@@ -33,13 +33,23 @@ impl<'a> Witness<'a, '_> {
                 let rows = facts.publishes.get(body).map_or(&[][..], Vec::as_slice);
                 rows.iter()
                     .map(|row| {
-                        let there = row.outcome.is_ok_and(|at| at.position == *position && at.is_there);
+                        let there = row
+                            .outcome
+                            .is_ok_and(|at| at.position == *position && at.is_there);
                         (row.index, row.queue == *queue && there)
                     })
                     .collect()
             }
             (Call::Transact { number, .. }, _) => return self.transacted(*number, answer),
-            (Call::Settle { queue, position, token, how }, Answer::Done | Answer::Refused(_)) => {
+            (
+                Call::Settle {
+                    queue,
+                    position,
+                    token,
+                    how,
+                },
+                Answer::Done | Answer::Refused(_),
+            ) => {
                 let refused = match answer {
                     Answer::Refused(reason) if is_of_lease(reason) => Some(reason.as_str()),
                     Answer::Refused(_) => return None,
@@ -49,13 +59,28 @@ impl<'a> Witness<'a, '_> {
                 rows.map_or(&[][..], Vec::as_slice)
                     .iter()
                     .filter(|row| is_as_asked(row, wire_of(*how)))
-                    .map(|row| (row.index, row.refusal.is_none_or(|refusal| refusal == refused)))
+                    .map(|row| {
+                        (
+                            row.index,
+                            row.refusal.is_none_or(|refusal| refusal == refused),
+                        )
+                    })
                     .collect()
             }
-            (Call::CreateQueue { queue, total, lease_ms, backoff_ms }, _) => {
+            (
+                Call::CreateQueue {
+                    queue,
+                    total,
+                    lease_ms,
+                    backoff_ms,
+                },
+                _,
+            ) => {
                 let meant = (*total, *lease_ms, *backoff_ms);
                 let rows = facts.creates.get(queue).map_or(&[][..], Vec::as_slice);
-                let of_it = rows.iter().filter(|row| asked_for(&row.command.settings) == meant);
+                let of_it = rows
+                    .iter()
+                    .filter(|row| asked_for(&row.command.settings) == meant);
                 let rows = of_it.map(|row| (row.index, created(row, answer)));
                 match answer {
                     Answer::Created(_) => rows.collect(),
@@ -64,9 +89,11 @@ impl<'a> Witness<'a, '_> {
                 }
             }
             // A repeated delete that finds the queue gone is a delete.
-            (Call::DeleteQueue { queue }, Answer::Done) => plain(&facts.deletes, queue, |outcome| {
-                matches!(outcome, Ok(_) | Err(Refusal::UnknownQueue(_)))
-            }),
+            (Call::DeleteQueue { queue }, Answer::Done) => {
+                plain(&facts.deletes, queue, |outcome| {
+                    matches!(outcome, Ok(_) | Err(Refusal::UnknownQueue(_)))
+                })
+            }
             (Call::OpenProducer { session, .. }, Answer::Opened { last_seq }) => plain(
                 &facts.opens,
                 session,
@@ -76,7 +103,10 @@ impl<'a> Witness<'a, '_> {
             // cannot be resumed, which is how a client asks when the answer to its close was lost.
             (Call::CloseProducer { session }, Answer::Done) => {
                 let mut candidates = plain(&facts.closes, session, |outcome| {
-                    matches!(outcome, Ok(_) | Err(Refusal::UnknownProducer | Refusal::ProducerFenced { .. }))
+                    matches!(
+                        outcome,
+                        Ok(_) | Err(Refusal::UnknownProducer | Refusal::ProducerFenced { .. })
+                    )
                 });
                 candidates.extend(plain(&facts.opens, session, |outcome| {
                     *outcome == Err(Refusal::UnknownProducer)
@@ -84,7 +114,9 @@ impl<'a> Witness<'a, '_> {
                 candidates.sort_unstable();
                 candidates
             }
-            (Call::Attach { queue, .. }, Answer::Done) => plain(&facts.attaches, queue, Result::is_ok),
+            (Call::Attach { queue, .. }, Answer::Done) => {
+                plain(&facts.attaches, queue, Result::is_ok)
+            }
             _ => return None,
         })
     }
@@ -95,23 +127,41 @@ impl<'a> Witness<'a, '_> {
                 Some(row.outcome.is_ok_and(|done| done.version == *version))
             }
             // A full disk is told by the server, before anything is in the log.
-            Answer::Refused(reason) if reason != "NO_SPACE" => Some(row.outcome == Err(reason.as_str())),
+            Answer::Refused(reason) if reason != "NO_SPACE" => {
+                Some(row.outcome == Err(reason.as_str()))
+            }
             _ => None,
         };
-        let rows = self.facts.transacts.get(&number).map_or(&[][..], Vec::as_slice);
+        let rows = self
+            .facts
+            .transacts
+            .get(&number)
+            .map_or(&[][..], Vec::as_slice);
         if let (true, Answer::Transacted { .. }) = (rows.is_empty(), answer) {
             return Some(Vec::new()); // done, and nowhere in the log
         }
-        let found = rows.iter().filter_map(|row| Some((row.index, fits(row)?))).collect::<Vec<_>>();
+        let found = rows
+            .iter()
+            .filter_map(|row| Some((row.index, fits(row)?)))
+            .collect::<Vec<_>>();
         (!found.is_empty()).then_some(found)
     }
 
     /// The earliest entry that fits: applied while the operation was under way, answered like it, and later
     /// than what was over before it began.
-    fn pick(&mut self, op: &Op<'_>, at: Duration, answer: &Answer, candidates: &[Candidate]) -> Option<u64> {
+    fn pick(
+        &mut self,
+        op: &Op<'_>,
+        at: Duration,
+        answer: &Answer,
+        candidates: &[Candidate],
+    ) -> Option<u64> {
         let floor = self.floor(op);
-        let during =
-            |index: &u64| self.log.get(*index).is_some_and(|entry| (op.invoked_at..=at).contains(&entry.at));
+        let during = |index: &u64| {
+            self.log
+                .get(*index)
+                .is_some_and(|entry| (op.invoked_at..=at).contains(&entry.at))
+        };
         let fitting: Vec<u64> = candidates
             .iter()
             .filter(|(index, fits)| *fits && during(index))
@@ -123,7 +173,8 @@ impl<'a> Witness<'a, '_> {
         let id = op.id.0;
         let call = op.call;
         if let Some(index) = fitting.first() {
-            let what = format!("#{id} {call:?} is entry {index}, and {floor} was over before it began");
+            let what =
+                format!("#{id} {call:?} is entry {index}, and {floor} was over before it began");
             self.report.safety("P2", ORDER, at, what);
             return Some(*index);
         }
@@ -132,8 +183,9 @@ impl<'a> Witness<'a, '_> {
             .take(8)
             .map(|(index, fits)| format!("{index}{}", if *fits { " at another time" } else { "" }))
             .collect();
-        let what =
-            format!("#{id} {call:?} was answered {answer:?}, and the log says otherwise at {entries:?}");
+        let what = format!(
+            "#{id} {call:?} was answered {answer:?}, and the log says otherwise at {entries:?}"
+        );
         self.report.safety("P1", CHECK, at, what);
         None
     }
@@ -162,14 +214,19 @@ impl<'a> Witness<'a, '_> {
                 .map(|row| row.index)
                 .collect();
             let Some(op) = asked.get(number) else {
-                let what = format!("nobody asked for transaction {number} of the entries {fresh:?}");
+                let what =
+                    format!("nobody asked for transaction {number} of the entries {fresh:?}");
                 self.report.safety("P6", CHECK, Duration::ZERO, what);
                 continue;
             };
-            let (answer, at) =
-                op.returned.map_or((None, op.invoked_at), |(_, at, answer)| (Some(answer), at));
+            let (answer, at) = op
+                .returned
+                .map_or((None, op.invoked_at), |(_, at, answer)| (Some(answer), at));
             if fresh.len() > 1 {
-                let what = format!("#{} transaction {number} happened in the entries {fresh:?}", op.id.0);
+                let what = format!(
+                    "#{} transaction {number} happened in the entries {fresh:?}",
+                    op.id.0
+                );
                 self.report.safety("P6", ONCE, at, what);
             }
             let absent = matches!(answer, Some(Answer::Refused(_) | Answer::NotDone(_)));
@@ -187,17 +244,26 @@ impl<'a> Witness<'a, '_> {
                 .filter(|row| row.outcome.is_ok_and(|at| !at.duplicate))
                 .map(|row| row.index)
                 .collect();
-            let strange = rows.iter().find(|row| row.outcome.is_ok_and(|at| !at.is_there));
-            let at =
-                rows.last().and_then(|row| self.log.get(row.index)).map_or(Duration::ZERO, |entry| entry.at);
+            let strange = rows
+                .iter()
+                .find(|row| row.outcome.is_ok_and(|at| !at.is_there));
+            let at = rows
+                .last()
+                .and_then(|row| self.log.get(row.index))
+                .map_or(Duration::ZERO, |entry| entry.at);
             if fresh.len() > 1 {
-                let what = format!("body {body} entered {} by the entries {fresh:?}", rows[0].queue);
+                let what = format!(
+                    "body {body} entered {} by the entries {fresh:?}",
+                    rows[0].queue
+                );
                 self.report.safety("P5", ONCE, at, what);
             }
             if let Some(row) = strange {
                 let index = row.index;
                 let outcome = row.outcome;
-                let what = format!("entry {index} says {outcome:?} of body {body}: another message is there");
+                let what = format!(
+                    "entry {index} says {outcome:?} of body {body}: another message is there"
+                );
                 self.report.safety("P5", ONCE, at, what);
             }
         }
@@ -207,8 +273,16 @@ impl<'a> Witness<'a, '_> {
         // A body may be sent again when it is known not to be stored: it is absent if it is after every time.
         let mut asked = BTreeMap::new();
         for op in self.past.ops.values() {
-            if let Call::Publish { body, session, queue, bytes } = op.call {
-                let slot = asked.entry(*body).or_insert((op, session, queue, *bytes, true));
+            if let Call::Publish {
+                body,
+                session,
+                queue,
+                bytes,
+            } = op.call
+            {
+                let slot = asked
+                    .entry(*body)
+                    .or_insert((op, session, queue, *bytes, true));
                 slot.4 &= fate_of_send(op.returned.map(|(_, _, answer)| answer)) == Fate::Absent;
             }
         }
@@ -226,15 +300,18 @@ impl<'a> Witness<'a, '_> {
                 let what = format!("#{} {:?} is in the log as {row:?}", op.id.0, op.call);
                 self.report.safety("P2", CHECK, op.invoked_at, what);
             }
-            let (answer, at) =
-                op.returned.map_or((None, op.invoked_at), |(_, at, answer)| (Some(answer), at));
+            let (answer, at) = op
+                .returned
+                .map_or((None, op.invoked_at), |(_, at, answer)| (Some(answer), at));
             let stored = rows.iter().find(|row| row.outcome.is_ok());
             if *absent
                 && !(self.past.deleted.contains(queue.as_str()) && is_of_another_life(answer))
                 && let Some(row) = stored
             {
-                let what =
-                    format!("#{} body {body} was answered {answer:?}, and is entry {}", op.id.0, row.index);
+                let what = format!(
+                    "#{} body {body} was answered {answer:?}, and is entry {}",
+                    op.id.0, row.index
+                );
                 self.report.safety("P11", ABSENT, at, what);
             }
         }
@@ -244,7 +321,15 @@ impl<'a> Witness<'a, '_> {
     fn settles_absent(&mut self) {
         let mut asked: BTreeMap<_, (bool, &Op<'_>)> = BTreeMap::new();
         for op in self.past.ops.values() {
-            let Call::Settle { queue, position, token, how } = op.call else { continue };
+            let Call::Settle {
+                queue,
+                position,
+                token,
+                how,
+            } = op.call
+            else {
+                continue;
+            };
             let absent = fate_of_settle(op.returned.map(|(_, _, answer)| answer)) == Fate::Absent;
             let key = (queue.clone(), *position, *token, wire_of(*how));
             let slot = asked.entry(key).or_insert((true, op));
@@ -252,11 +337,15 @@ impl<'a> Witness<'a, '_> {
         }
         for ((queue, position, token, how), (absent, op)) in asked {
             let rows = self.facts.settles.get(&(queue, position, token));
-            let done =
-                rows.into_iter().flatten().find(|row| is_as_asked(row, how) && row.refusal == Some(None));
+            let done = rows
+                .into_iter()
+                .flatten()
+                .find(|row| is_as_asked(row, how) && row.refusal == Some(None));
             if let (true, Some(row), Some((_, at, answer))) = (absent, done, op.returned) {
-                let what =
-                    format!("#{} {:?} was answered {answer:?}, and is entry {}", op.id.0, op.call, row.index);
+                let what = format!(
+                    "#{} {:?} was answered {answer:?}, and is entry {}",
+                    op.id.0, op.call, row.index
+                );
                 self.report.safety("P11", ABSENT, at, what);
             }
         }
@@ -279,7 +368,11 @@ fn plain(
     key: &str,
     fits: impl Fn(&quorate_machine::reply::Outcome) -> bool,
 ) -> Vec<Candidate> {
-    rows.get(key).into_iter().flatten().map(|row| (row.index, fits(&row.outcome))).collect()
+    rows.get(key)
+        .into_iter()
+        .flatten()
+        .map(|row| (row.index, fits(&row.outcome)))
+        .collect()
 }
 
 /// Outcome and delay as the client sends them: on the wire a zero means the subscription's own. For an
@@ -305,7 +398,15 @@ fn asked_for(settings: &Settings) -> (bool, u64, (u64, u64)) {
 
 fn created(row: &Done<quorate_machine::command::CreateQueue>, answer: &Answer) -> bool {
     match (&row.outcome, answer) {
-        (Ok(Reply::QueueCreated { settings, created, created_at_ms, .. }), Answer::Created(given)) => {
+        (
+            Ok(Reply::QueueCreated {
+                settings,
+                created,
+                created_at_ms,
+                ..
+            }),
+            Answer::Created(given),
+        ) => {
             *created == given.created
                 && given.queue.created_at_ms == *created_at_ms
                 && super::reads::same_settings(&given.queue, Some(settings))

@@ -40,7 +40,9 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
     let advance = |stage: &mut Stage, ahead: u64| {
         let wanted = progress.goal.get() + 10;
         progress.goal.set(wanted + ahead);
-        stage.until("AMQP messages are moved", |_| progress.moved.get() >= wanted)?;
+        stage.until("AMQP messages are moved", |_| {
+            progress.moved.get() >= wanted
+        })?;
         let pause = ms(stage.rng.below(40));
         stage.wait(pause)
     };
@@ -71,12 +73,17 @@ fn start(stage: &mut Stage, progress: &Rc<Progress>) {
     let books = Rc::clone(&stage.books);
     let progress = Rc::clone(progress);
     stage.assign(OPERATOR, move |_| {
-        let gateway = Gateway::new(Config::default(), Arc::new(Seeded::new(host.rng())), host.builders());
+        let gateway = Gateway::new(
+            Config::default(),
+            Arc::new(Seeded::new(host.rng())),
+            host.builders(),
+        );
         let books = Rc::clone(&books);
         let progress = Rc::clone(&progress);
         async move {
             let ended =
-                futures::future::try_join(publish(&gateway, &progress), relay(&gateway, &progress)).await;
+                futures::future::try_join(publish(&gateway, &progress), relay(&gateway, &progress))
+                    .await;
             books.broken.replace(ended.err());
         }
     });
@@ -91,18 +98,34 @@ async fn connect(gateway: &Gateway) -> Outcome<Peer> {
     ];
     for (name, arguments) in [(IN, &ordered[..]), (OUT, &[]), (DEAD, &[])] {
         let arguments = table::of(arguments.iter().map(|(name, value)| (*name, string(value))));
-        peer.call(&method!(Queue, queue::Declare { queue: name.into(), arguments, ..Default::default() }))
-            .await?;
+        peer.call(&method!(
+            Queue,
+            queue::Declare {
+                queue: name.into(),
+                arguments,
+                ..Default::default()
+            }
+        ))
+        .await?;
         let [queue, exchange, routing_key] = [name, "amq.topic", name].map(Into::into);
-        peer.call(&method!(Queue, queue::Bind { queue, exchange, routing_key, ..Default::default() }))
-            .await?;
+        peer.call(&method!(
+            Queue,
+            queue::Bind {
+                queue,
+                exchange,
+                routing_key,
+                ..Default::default()
+            }
+        ))
+        .await?;
     }
     Ok(peer)
 }
 
 async fn publish(gateway: &Gateway, progress: &Progress) -> Outcome {
     let mut peer = connect(gateway).await?;
-    peer.call(&method!(Confirm, confirm::Select { nowait: false })).await?;
+    peer.call(&method!(Confirm, confirm::Select { nowait: false }))
+        .await?;
     let before = progress.sent.get();
     let mut answered = progress.sent.get();
     loop {
@@ -110,11 +133,16 @@ async fn publish(gateway: &Gateway, progress: &Progress) -> Outcome {
             progress.sent.update(|sent| sent + 1);
             peer.publish(IN, progress.sent.get());
         }
-        let Ok(frame) = tokio::time::timeout(ms(20), peer.next()).await else { continue };
+        let Ok(frame) = tokio::time::timeout(ms(20), peer.next()).await else {
+            continue;
+        };
         let Frame::Method(AMQPClass::Basic(basic::AMQPMethod::Ack(ack)), _) = frame? else {
             return Err("a publish was not confirmed".into());
         };
-        progress.confirmed.borrow_mut().extend(answered + 1..=before + ack.delivery_tag);
+        progress
+            .confirmed
+            .borrow_mut()
+            .extend(answered + 1..=before + ack.delivery_tag);
         answered = before + ack.delivery_tag;
     }
 }
@@ -125,9 +153,23 @@ fn destination(number: u64) -> &'static str {
 
 async fn relay(gateway: &Gateway, progress: &Progress) -> Outcome {
     let mut peer = connect(gateway).await?;
-    peer.call(&method!(Basic, basic::Qos { prefetch_count: 4, global: false })).await?;
+    peer.call(&method!(
+        Basic,
+        basic::Qos {
+            prefetch_count: 4,
+            global: false
+        }
+    ))
+    .await?;
     peer.call(&method!(Tx, tx::Select {})).await?;
-    peer.call(&method!(Basic, basic::Consume { queue: IN.into(), ..Default::default() })).await?;
+    peer.call(&method!(
+        Basic,
+        basic::Consume {
+            queue: IN.into(),
+            ..Default::default()
+        }
+    ))
+    .await?;
     let mut delivery_tag = 0;
     let mut committing = Vec::new();
     loop {
@@ -140,9 +182,21 @@ async fn relay(gateway: &Gateway, progress: &Progress) -> Outcome {
                 let number = body.get_u64();
                 if destination(number) == OUT {
                     peer.publish(OUT, number);
-                    peer.send(&method!(Basic, basic::Ack { delivery_tag, multiple: false }));
+                    peer.send(&method!(
+                        Basic,
+                        basic::Ack {
+                            delivery_tag,
+                            multiple: false
+                        }
+                    ));
                 } else {
-                    peer.send(&method!(Basic, basic::Reject { delivery_tag, requeue: false }));
+                    peer.send(&method!(
+                        Basic,
+                        basic::Reject {
+                            delivery_tag,
+                            requeue: false
+                        }
+                    ));
                 }
                 peer.send(&method!(Tx, tx::Commit {}));
                 committing.push(number);
@@ -154,14 +208,32 @@ async fn relay(gateway: &Gateway, progress: &Progress) -> Outcome {
 
 fn check(stage: &mut Stage, confirmed: &BTreeSet<u64>) -> Outcome {
     for queue in [OUT, DEAD] {
-        let stored = stage.ask("read a queue", move |client| async move { bodies(&client, queue).await })?;
+        let stored = stage.ask("read a queue", move |client| async move {
+            bodies(&client, queue).await
+        })?;
         let stored: Vec<u64> = stored.into_iter().map(|mut body| body.get_u64()).collect();
-        let expected: Vec<&u64> = confirmed.iter().filter(|number| destination(**number) == queue).collect();
+        let expected: Vec<&u64> = confirmed
+            .iter()
+            .filter(|number| destination(**number) == queue)
+            .collect();
         let is_unique = stored.iter().collect::<BTreeSet<_>>().len() == stored.len();
-        if !is_unique || !stored.iter().filter(|number| confirmed.contains(number)).eq(expected.clone()) {
-            return Err(format!("{queue} has {stored:?}, but confirmed were {expected:?}"));
+        if !is_unique
+            || !stored
+                .iter()
+                .filter(|number| confirmed.contains(number))
+                .eq(expected.clone())
+        {
+            return Err(format!(
+                "{queue} has {stored:?}, but confirmed were {expected:?}"
+            ));
         }
     }
-    let left = stage.ask("count what is left", async |client| client.queues().stat(IN, "").await)?;
-    if left.length + left.parked == 0 { Ok(()) } else { Err(format!("{IN} is not empty: {left:?}")) }
+    let left = stage.ask("count what is left", async |client| {
+        client.queues().stat(IN, "").await
+    })?;
+    if left.length + left.parked == 0 {
+        Ok(())
+    } else {
+        Err(format!("{IN} is not empty: {left:?}"))
+    }
 }

@@ -20,13 +20,36 @@ impl Peer {
     pub(super) async fn open(gateway: &Gateway) -> Outcome<Self> {
         let (io, served) = tokio::io::duplex(1 << 16);
         gateway.serve(Box::new(served));
-        let mut peer = Self { io, received: BytesMut::new(), unsent: frame::PROTOCOL_HEADER.into() };
+        let mut peer = Self {
+            io,
+            received: BytesMut::new(),
+            unsent: frame::PROTOCOL_HEADER.into(),
+        };
         let mechanism = "PLAIN".into();
         let response = "\0guest\0guest".into();
         for method in [
-            method!(Connection, connection::StartOk { mechanism, response, ..Default::default() }),
-            method!(Connection, connection::TuneOk { channel_max: 0, frame_max: 0, heartbeat: 0 }),
-            method!(Connection, connection::Open { virtual_host: "/".into() }),
+            method!(
+                Connection,
+                connection::StartOk {
+                    mechanism,
+                    response,
+                    ..Default::default()
+                }
+            ),
+            method!(
+                Connection,
+                connection::TuneOk {
+                    channel_max: 0,
+                    frame_max: 0,
+                    heartbeat: 0
+                }
+            ),
+            method!(
+                Connection,
+                connection::Open {
+                    virtual_host: "/".into()
+                }
+            ),
         ] {
             frame::put_method(&mut peer.unsent, 0, &method);
             peer.next().await?;
@@ -49,20 +72,42 @@ impl Peer {
         let routing_key = key.into();
         self.send(&method!(
             Basic,
-            basic::Publish { exchange, routing_key, mandatory: false, immediate: false }
+            basic::Publish {
+                exchange,
+                routing_key,
+                mandatory: false,
+                immediate: false
+            }
         ));
-        frame::put_content(&mut self.unsent, 1, &[0, 0], &number.to_be_bytes(), FRAME_BYTES_MAX);
+        frame::put_content(
+            &mut self.unsent,
+            1,
+            &[0, 0],
+            &number.to_be_bytes(),
+            FRAME_BYTES_MAX,
+        );
     }
 
     /// Fails if the gateway closes the channel or the connection.
     pub(super) async fn next(&mut self) -> Outcome<Frame> {
-        self.io.write_all(&std::mem::take(&mut self.unsent)).await.map_err(|error| error.to_string())?;
+        self.io
+            .write_all(&std::mem::take(&mut self.unsent))
+            .await
+            .map_err(|error| error.to_string())?;
         loop {
-            match frame::decode(&mut self.received, FRAME_BYTES_MAX).map_err(|error| error.to_string())? {
-                Some((_, Frame::Method(AMQPClass::Connection(connection::AMQPMethod::Close(why)), _))) => {
+            match frame::decode(&mut self.received, FRAME_BYTES_MAX)
+                .map_err(|error| error.to_string())?
+            {
+                Some((
+                    _,
+                    Frame::Method(AMQPClass::Connection(connection::AMQPMethod::Close(why)), _),
+                )) => {
                     return Err(format!("{why:?}"));
                 }
-                Some((_, Frame::Method(AMQPClass::Channel(channel::AMQPMethod::Close(why)), _))) => {
+                Some((
+                    _,
+                    Frame::Method(AMQPClass::Channel(channel::AMQPMethod::Close(why)), _),
+                )) => {
                     return Err(format!("{why:?}"));
                 }
                 Some((_, frame)) => return Ok(frame),

@@ -27,30 +27,54 @@ fn grant() -> Grant {
 }
 
 pub(super) fn message(number: u64) -> Message<Bytes> {
-    Message::new(Bytes::copy_from_slice(&number.to_be_bytes())).subject([EVEN, ODD][number as usize % 2])
+    Message::new(Bytes::copy_from_slice(&number.to_be_bytes()))
+        .subject([EVEN, ODD][number as usize % 2])
 }
 
 pub(super) fn declare(stage: &mut Stage) -> Outcome {
     stage.ask("create the watcher", async |root| {
         let token = Some(("known".into(), token_of(WATCHER)));
-        root.users().create(WATCHER, NewUser { password: None, token, grants: vec![grant()] }).await
+        root.users()
+            .create(
+                WATCHER,
+                NewUser {
+                    password: None,
+                    token,
+                    grants: vec![grant()],
+                },
+            )
+            .await
     })?;
     let host = Rc::clone(&stage.world.clients[OPERATOR]);
     stage.ask("declare the routes by key", move |root| {
-        let watcher = host.connect_with(ms(5000), Seeded::new(host.rng()), WATCHER).expect("valid settings");
+        let watcher = host
+            .connect_with(ms(5000), Seeded::new(host.rng()), WATCHER)
+            .expect("valid settings");
         async move {
             let topology = root.topology();
             let mut options = QueueOptions::default();
-            options.dead_letter = Some(DeadLetter { exchange: "amq.topic".into(), routing_key: None });
-            topology.declare_queue(SOURCE, limited(1, OnFull::DropOldest), options).await?;
+            options.dead_letter = Some(DeadLetter {
+                exchange: "amq.topic".into(),
+                routing_key: None,
+            });
+            topology
+                .declare_queue(SOURCE, limited(1, OnFull::DropOldest), options)
+                .await?;
             for queue in [EVEN, ODD, WATCHER] {
-                topology.declare_queue(queue, NewQueue::default(), QueueOptions::default()).await?;
+                topology
+                    .declare_queue(queue, NewQueue::default(), QueueOptions::default())
+                    .await?;
             }
             for key in [EVEN, ODD] {
-                topology.bind(Binding::new("amq.direct", SOURCE, key)).await?;
+                topology
+                    .bind(Binding::new("amq.direct", SOURCE, key))
+                    .await?;
             }
             topology.bind(Binding::new("amq.topic", EVEN, EVEN)).await?;
-            watcher.topology().bind(Binding::new("amq.topic", WATCHER, EVEN)).await
+            watcher
+                .topology()
+                .bind(Binding::new("amq.topic", WATCHER, EVEN))
+                .await
         }
     })
 }
@@ -59,17 +83,25 @@ pub(super) fn set_granted(stage: &mut Stage, is_granted: bool) -> Outcome {
     stage.ask("change the watcher's grant", move |root| async move {
         let users = root.users();
         users.grant(WATCHER, grant()).await?;
-        if is_granted { Ok(()) } else { users.revoke(WATCHER, grant()).await }
+        if is_granted {
+            Ok(())
+        } else {
+            users.revoke(WATCHER, grant()).await
+        }
     })
 }
 
 /// The working binding must not have waited for the others, which must catch up once they work.
 pub(super) fn finish(stage: &mut Stage, confirmed: &BTreeSet<u64>) -> Outcome {
-    let (even, odd) = confirmed.iter().partition(|number| number.is_multiple_of(2));
+    let (even, odd) = confirmed
+        .iter()
+        .partition(|number| number.is_multiple_of(2));
     check(stage, EVEN, &even)?;
     set_granted(stage, true)?;
     stage.ask("bind the odd key", async |root| {
-        root.topology().bind(Binding::new("amq.topic", ODD, ODD)).await
+        root.topology()
+            .bind(Binding::new("amq.topic", ODD, ODD))
+            .await
     })?;
     stage.wait(ms(6000))?;
     check(stage, WATCHER, &even)?;

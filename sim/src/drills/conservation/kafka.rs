@@ -29,27 +29,55 @@ pub(super) fn listen(stage: &mut Stage) -> Outcome {
 
 pub(super) fn declare(stage: &mut Stage) -> Outcome<Producer> {
     stage.ask("create the queues for Kafka", async |root| {
-        root.queues().create(TARGET, limited(2, OnFull::Reject)).await?;
-        let forward = Forward { dropped: Some(TARGET.into()), ..Forward::default() };
-        let default_subscription = SubscriptionSettings { forward, ..SubscriptionSettings::default() };
+        root.queues()
+            .create(TARGET, limited(2, OnFull::Reject))
+            .await?;
+        let forward = Forward {
+            dropped: Some(TARGET.into()),
+            ..Forward::default()
+        };
+        let default_subscription = SubscriptionSettings {
+            forward,
+            ..SubscriptionSettings::default()
+        };
         let settings = limited(1, OnFull::DropOldest);
-        root.queues().create(SOURCE, NewQueue { settings, default_subscription }).await.map(drop)
+        root.queues()
+            .create(
+                SOURCE,
+                NewQueue {
+                    settings,
+                    default_subscription,
+                },
+            )
+            .await
+            .map(drop)
     })?;
-    ask(stage, "get a producer id", async |peer| as_root(peer).init(None).await.map_err(told))
+    ask(stage, "get a producer id", async |peer| {
+        as_root(peer).init(None).await.map_err(told)
+    })
 }
 
 /// Writes the producer's next number. It retries until that is confirmed.
 pub(super) fn produce(stage: &mut Stage, by: Producer, number: u64) -> Outcome {
     ask(stage, "produce", move |peer| async move {
-        as_root(peer).produce((SOURCE, 0), by, number as i32, number).await.map_err(told)
+        as_root(peer)
+            .produce((SOURCE, 0), by, number as i32, number)
+            .await
+            .map_err(told)
     })
 }
 
 /// Each number below `end` must have arrived once, in order.
 pub(super) fn check(stage: &mut Stage, end: u64) -> Outcome {
     let stored = stage.ask("read a queue", async |client| bodies(&client, TARGET).await)?;
-    if stored.iter().cloned().eq((0..end).map(|number| number.to_string())) {
+    if stored
+        .iter()
+        .cloned()
+        .eq((0..end).map(|number| number.to_string()))
+    {
         return Ok(());
     }
-    Err(format!("{TARGET} has {stored:?}, but confirmed were the numbers below {end}"))
+    Err(format!(
+        "{TARGET} has {stored:?}, but confirmed were the numbers below {end}"
+    ))
 }

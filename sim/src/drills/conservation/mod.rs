@@ -15,8 +15,8 @@ use std::rc::Rc;
 
 use bytes::{Buf as _, Bytes};
 use quorate_client::{
-    Binding, Client, DeadLetter, Error, Exchange, ExchangeKind, Forward, Grant, Message, NewQueue, NewUser,
-    OnFull, Permission, QueueOptions, QueueSettings, Reason, SubscriptionSettings,
+    Binding, Client, DeadLetter, Error, Exchange, ExchangeKind, Forward, Grant, Message, NewQueue,
+    NewUser, OnFull, Permission, QueueOptions, QueueSettings, Reason, SubscriptionSettings,
 };
 
 use super::harness::{LOAD, OPERATOR, Outcome, Stage, ms};
@@ -41,9 +41,11 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
     let ledger = prepare(stage)?;
     let producer = kafka::declare(stage)?;
     let owner_leaves = stage.rng.below(ROUNDS / 2);
-    stage.ask("delete a target", async |client| match client.queues().delete(FORWARDED).await {
-        Err(error) if error.reason() == Some(&Reason::UnknownQueue) => Ok(()),
-        deleted => deleted,
+    stage.ask("delete a target", async |client| {
+        match client.queues().delete(FORWARDED).await {
+            Err(error) if error.reason() == Some(&Reason::UnknownQueue) => Ok(()),
+            deleted => deleted,
+        }
     })?;
     let next = Rc::new(Cell::new(0));
     let mut confirmed = BTreeSet::new();
@@ -91,11 +93,17 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
     kafka::produce(stage, producer, ROUNDS)?;
     ledger.close();
     set_bound(stage, true)?;
-    TARGETS.into_iter().chain([kafka::TARGET]).try_for_each(|queue| set_limit(stage, queue, 10_000))?;
+    TARGETS
+        .into_iter()
+        .chain([kafka::TARGET])
+        .try_for_each(|queue| set_limit(stage, queue, 10_000))?;
     stage.heal()?;
     // Two of the longest retry intervals: one for the exchange, one for its queues.
     stage.wait(ms(12_000))?;
-    TARGETS.into_iter().chain(DIRECT).try_for_each(|queue| check(stage, queue, &confirmed))?;
+    TARGETS
+        .into_iter()
+        .chain(DIRECT)
+        .try_for_each(|queue| check(stage, queue, &confirmed))?;
     by_key::finish(stage, &confirmed)?;
     kafka::check(stage, ROUNDS)?;
     ledger.check(stage)
@@ -103,10 +111,16 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
 
 /// Creates users and topology, and starts the one-shot calls.
 fn prepare(stage: &mut Stage) -> Outcome<Rc<one_shot::Ledger>> {
-    let application = Grant::queue("*", [Permission::Manage, Permission::Publish, Permission::Consume]);
+    let application = Grant::queue(
+        "*",
+        [Permission::Manage, Permission::Publish, Permission::Consume],
+    );
     for (name, grant) in [(ROOT, Grant::admin()), (GUEST, application)] {
-        let user =
-            NewUser { password: None, token: Some(("known".into(), token_of(name))), grants: vec![grant] };
+        let user = NewUser {
+            password: None,
+            token: Some(("known".into(), token_of(name))),
+            grants: vec![grant],
+        };
         stage.ask("create a user", move |client| {
             let user = user.clone();
             async move { client.users().create(name, user).await }
@@ -114,7 +128,11 @@ fn prepare(stage: &mut Stage) -> Outcome<Rc<one_shot::Ledger>> {
     }
     let host = Rc::clone(&stage.world.clients[OPERATOR]);
     stage.ask("declare the topology", move |root| {
-        declare(root, host.connect_with(ms(5000), Seeded::new(host.rng()), GUEST).expect("valid settings"))
+        declare(
+            root,
+            host.connect_with(ms(5000), Seeded::new(host.rng()), GUEST)
+                .expect("valid settings"),
+        )
     })?;
     by_key::declare(stage)?;
     stage.ask("create the queue for requests", one_shot::declare)?;
@@ -126,13 +144,20 @@ fn prepare(stage: &mut Stage) -> Outcome<Rc<one_shot::Ledger>> {
     stage.world.kill_client(LOAD);
     stage.assign(LOAD, move |client| {
         let requests = Rc::clone(&own).work(nodes.clone(), host.rng());
-        futures::FutureExt::map(futures::future::join(Rc::clone(&books).work(client), requests), drop)
+        futures::FutureExt::map(
+            futures::future::join(Rc::clone(&books).work(client), requests),
+            drop,
+        )
     });
     Ok(ledger)
 }
 
 fn limited(max_length: u64, on_full: OnFull) -> QueueSettings {
-    QueueSettings { max_length: Some(max_length), on_full: Some(on_full), ..QueueSettings::default() }
+    QueueSettings {
+        max_length: Some(max_length),
+        on_full: Some(on_full),
+        ..QueueSettings::default()
+    }
 }
 
 fn gate() -> Binding {
@@ -145,23 +170,47 @@ fn gate() -> Binding {
 async fn declare(root: Client, owner: Client) -> Result<(), Error> {
     let topology = owner.topology();
     for queue in DIRECT {
-        topology.declare_queue(queue, NewQueue::default(), QueueOptions::default()).await?;
-        topology.bind(Binding::new("amq.direct", queue, "all")).await?;
+        topology
+            .declare_queue(queue, NewQueue::default(), QueueOptions::default())
+            .await?;
+        topology
+            .bind(Binding::new("amq.direct", queue, "all"))
+            .await?;
     }
     for queue in TARGETS {
-        topology.declare_queue(queue, limited(2, OnFull::Reject), QueueOptions::default()).await?;
+        topology
+            .declare_queue(queue, limited(2, OnFull::Reject), QueueOptions::default())
+            .await?;
     }
     for queue in FAN_OUT {
         topology.bind(Binding::new("amq.fanout", queue, "")).await?;
     }
-    topology.declare_exchange(Exchange::new(GATE, ExchangeKind::Fanout)).await?;
+    topology
+        .declare_exchange(Exchange::new(GATE, ExchangeKind::Fanout))
+        .await?;
     let mut options = QueueOptions::default();
-    options.dead_letter = Some(DeadLetter { exchange: GATE.into(), routing_key: None });
-    topology.declare_queue(WITH_EXCHANGE, limited(1, OnFull::DropOldest), options).await?;
-    let forward = Forward { dropped: Some(FORWARDED.into()), ..Forward::default() };
-    let default_subscription = SubscriptionSettings { forward, ..SubscriptionSettings::default() };
-    let new = NewQueue { settings: limited(1, OnFull::DropOldest), default_subscription };
-    root.topology().declare_queue(WITH_RULE, new, QueueOptions::default()).await
+    options.dead_letter = Some(DeadLetter {
+        exchange: GATE.into(),
+        routing_key: None,
+    });
+    topology
+        .declare_queue(WITH_EXCHANGE, limited(1, OnFull::DropOldest), options)
+        .await?;
+    let forward = Forward {
+        dropped: Some(FORWARDED.into()),
+        ..Forward::default()
+    };
+    let default_subscription = SubscriptionSettings {
+        forward,
+        ..SubscriptionSettings::default()
+    };
+    let new = NewQueue {
+        settings: limited(1, OnFull::DropOldest),
+        default_subscription,
+    };
+    root.topology()
+        .declare_queue(WITH_RULE, new, QueueOptions::default())
+        .await
 }
 
 /// Returns the confirmed numbers. An attempt with an unknown outcome is repeated with new ones.
@@ -179,11 +228,18 @@ fn publish(stage: &mut Stage, next: &Rc<Cell<u64>>) -> Outcome<Range<u64>> {
                 }
                 transaction = transaction.publish_via("amq.direct", by_key::message(number), "");
                 // Some are large enough for the queues to share one copy.
-                let body = number.to_be_bytes().repeat(if number % 16 == 0 { 2100 } else { 1 });
-                transaction =
-                    transaction.publish_via("amq.direct", Message::new(body.into()).subject("all"), "");
+                let body = number
+                    .to_be_bytes()
+                    .repeat(if number % 16 == 0 { 2100 } else { 1 });
+                transaction = transaction.publish_via(
+                    "amq.direct",
+                    Message::new(body.into()).subject("all"),
+                    "",
+                );
             }
-            Box::pin(transaction.commit()).await.map(|_| first..first + count)
+            Box::pin(transaction.commit())
+                .await
+                .map(|_| first..first + count)
         }
     })
 }
@@ -194,27 +250,48 @@ fn set_limit(stage: &mut Stage, queue: &'static str, limit: u64) -> Outcome {
         let settings = limited(limit, OnFull::Reject);
         client
             .topology()
-            .declare_queue(queue, limited(limit, OnFull::Reject), QueueOptions::default())
+            .declare_queue(
+                queue,
+                limited(limit, OnFull::Reject),
+                QueueOptions::default(),
+            )
             .await?;
         let revision = client.queues().show(queue).await?.revision;
-        client.queues().update(queue, &settings, revision).await.map(drop)
+        client
+            .queues()
+            .update(queue, &settings, revision)
+            .await
+            .map(drop)
     })
 }
 
 fn set_bound(stage: &mut Stage, is_bound: bool) -> Outcome {
     stage.ask("change a binding", move |client| async move {
         let topology = client.topology();
-        if is_bound { topology.bind(gate()).await } else { topology.unbind(gate()).await }
+        if is_bound {
+            topology.bind(gate()).await
+        } else {
+            topology.unbind(gate()).await
+        }
     })
 }
 
 /// The queue must hold each confirmed message, in order, and no message twice.
 fn check(stage: &mut Stage, queue: &'static str, confirmed: &BTreeSet<u64>) -> Outcome {
-    let stored = stage.ask("read a queue", move |client| async move { bodies(&client, queue).await })?;
+    let stored = stage.ask("read a queue", move |client| async move {
+        bodies(&client, queue).await
+    })?;
     let stored: Vec<u64> = stored.into_iter().map(|mut body| body.get_u64()).collect();
     let is_unique = stored.iter().collect::<BTreeSet<_>>().len() == stored.len();
-    if is_unique && stored.iter().filter(|number| confirmed.contains(number)).eq(confirmed) {
+    if is_unique
+        && stored
+            .iter()
+            .filter(|number| confirmed.contains(number))
+            .eq(confirmed)
+    {
         return Ok(());
     }
-    Err(format!("{queue} has {stored:?}, but confirmed were {confirmed:?}"))
+    Err(format!(
+        "{queue} has {stored:?}, but confirmed were {confirmed:?}"
+    ))
 }

@@ -35,7 +35,10 @@ pub(super) struct Ledger {
 }
 
 pub(super) async fn declare(client: Client) -> Result<(), Error> {
-    let settings = SubscriptionSettings { lease: Some(ms(500)), ..SubscriptionSettings::default() };
+    let settings = SubscriptionSettings {
+        lease: Some(ms(500)),
+        ..SubscriptionSettings::default()
+    };
     client.queues().create(QUEUE, settings).await.map(drop)
 }
 
@@ -70,29 +73,62 @@ impl Ledger {
     }
 
     async fn publish(&self, node: &NodeHost, number: u64) -> Option<()> {
-        let once = Idempotency { key: number.to_string(), fingerprint: [0; 32], window_ms: 3_600_000 };
-        let message = Message { body: Bytes::copy_from_slice(&number.to_be_bytes()), ..Message::default() };
+        let once = Idempotency {
+            key: number.to_string(),
+            fingerprint: [0; 32],
+            window_ms: 3_600_000,
+        };
+        let message = Message {
+            body: Bytes::copy_from_slice(&number.to_be_bytes()),
+            ..Message::default()
+        };
         let done = call(node, |service, context| async move {
             service
-                .publish(&context, QUEUE.into(), vec![message.encode_to_vec().into()], Some(&once))
+                .publish(
+                    &context,
+                    QUEUE.into(),
+                    vec![message.encode_to_vec().into()],
+                    Some(&once),
+                )
                 .await
                 .ok()
         });
-        self.saw(number, done.await?.published.first()?.positions.first()?.first_position);
+        self.saw(
+            number,
+            done.await?
+                .published
+                .first()?
+                .positions
+                .first()?
+                .first_position,
+        );
         Some(())
     }
 
     async fn receive(&self, node: &NodeHost, acknowledges: bool) -> Option<()> {
-        let wanted = Receive { queue: QUEUE.into(), count: 2, wait_ms: 50, ..Receive::default() };
+        let wanted = Receive {
+            queue: QUEUE.into(),
+            count: 2,
+            wait_ms: 50,
+            ..Receive::default()
+        };
         let encode = |received: &Received| {
             let fields = received.deliveries.iter().flat_map(|one| {
-                let mut body = Message::decode(one.message.clone()).expect("a stored message").body;
+                let mut body = Message::decode(one.message.clone())
+                    .expect("a stored message")
+                    .body;
                 [body.get_u64(), one.position, one.token]
             });
             Ok(fields.flat_map(u64::to_be_bytes).collect())
         };
         let response = call(node, move |service, context| async move {
-            Some(service.receive(&context, wanted, Box::new(encode)).await.ok()?.0)
+            Some(
+                service
+                    .receive(&context, wanted, Box::new(encode))
+                    .await
+                    .ok()?
+                    .0,
+            )
         });
         let mut response = response.await?;
         while response.has_remaining() {
@@ -103,12 +139,21 @@ impl Ledger {
             if !acknowledges {
                 continue;
             }
-            let lease =
-                Range { first_position, first_token, count: 1, outcome: Settle::Ack, ..Range::default() };
+            let lease = Range {
+                first_position,
+                first_token,
+                count: 1,
+                outcome: Settle::Ack,
+                ..Range::default()
+            };
             let was_known = self.acknowledged.borrow().contains_key(&number);
             self.acknowledged.borrow_mut().entry(number).or_default();
             let results = call(node, |service, context| async move {
-                service.settle_leases(&context, (QUEUE, "default"), vec![lease]).await.ok()?.pop()
+                service
+                    .settle_leases(&context, (QUEUE, "default"), vec![lease])
+                    .await
+                    .ok()?
+                    .pop()
             });
             match results.await {
                 Some(Ok(_)) => drop(self.acknowledged.borrow_mut().insert(number, true)),
@@ -120,7 +165,11 @@ impl Ledger {
     }
 
     fn saw(&self, number: u64, position: u64) {
-        self.positions.borrow_mut().entry(number).or_default().insert(position);
+        self.positions
+            .borrow_mut()
+            .entry(number)
+            .or_default()
+            .insert(position);
     }
 
     pub(super) fn close(&self) {
@@ -130,7 +179,16 @@ impl Ledger {
     /// Call a while after [`Self::close`].
     pub(super) fn check(&self, stage: &mut Stage) -> Outcome {
         let peeked = stage.ask("peek at the requests", async |client| {
-            client.queues().peek(QUEUE, &Peek { count: 1000, ..Peek::default() }).await
+            client
+                .queues()
+                .peek(
+                    QUEUE,
+                    &Peek {
+                        count: 1000,
+                        ..Peek::default()
+                    },
+                )
+                .await
         })?;
         let mut stored = BTreeSet::new();
         for one in peeked.messages {
@@ -140,15 +198,28 @@ impl Ledger {
         }
         let confirmed = self.confirmed.borrow();
         let acknowledged = self.acknowledged.borrow();
-        if let Some(lost) = confirmed.iter().find(|it| !stored.contains(it) && !acknowledged.contains_key(it))
+        if let Some(lost) = confirmed
+            .iter()
+            .find(|it| !stored.contains(it) && !acknowledged.contains_key(it))
         {
-            return Err(format!("request {lost} was confirmed, and is neither stored nor acknowledged"));
+            return Err(format!(
+                "request {lost} was confirmed, and is neither stored nor acknowledged"
+            ));
         }
         if let Some(back) = stored.iter().find(|it| acknowledged.get(it) == Some(&true)) {
-            return Err(format!("request {back} was acknowledged, and is still stored"));
+            return Err(format!(
+                "request {back} was acknowledged, and is still stored"
+            ));
         }
-        if let Some((number, all)) = self.positions.borrow().iter().find(|(_, all)| all.len() > 1) {
-            return Err(format!("request {number} was stored at each of the positions {all:?}"));
+        if let Some((number, all)) = self
+            .positions
+            .borrow()
+            .iter()
+            .find(|(_, all)| all.len() > 1)
+        {
+            return Err(format!(
+                "request {number} was stored at each of the positions {all:?}"
+            ));
         }
         match acknowledged.values().any(|is_confirmed| *is_confirmed) {
             true => Ok(()),

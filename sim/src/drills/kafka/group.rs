@@ -7,7 +7,8 @@ use kafka_protocol::messages::offset_commit_request::{
 };
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
 use kafka_protocol::messages::{
-    GroupId, HeartbeatRequest, JoinGroupRequest, OffsetCommitRequest, OffsetFetchRequest, SyncGroupRequest,
+    GroupId, HeartbeatRequest, JoinGroupRequest, OffsetCommitRequest, OffsetFetchRequest,
+    SyncGroupRequest,
 };
 use kafka_protocol::protocol::StrBytes;
 
@@ -29,7 +30,10 @@ pub(super) fn group(name: &str) -> GroupId {
 impl Member {
     /// A client that commits without joining.
     pub(super) fn outside() -> Self {
-        Self { generation: -1, ..Self::default() }
+        Self {
+            generation: -1,
+            ..Self::default()
+        }
     }
 
     /// Joins, or joins again, and so starts a generation.
@@ -40,19 +44,29 @@ impl Member {
             .with_session_timeout_ms(600_000)
             .with_rebalance_timeout_ms(2000)
             .with_protocol_type("drill".into())
-            .with_protocols(vec![JoinGroupRequestProtocol::default().with_name("only".into())]);
+            .with_protocols(vec![
+                JoinGroupRequestProtocol::default().with_name("only".into()),
+            ]);
         let joined = peer.call(&join, 3, |it| it.error_code).await?;
         let id = joined.member_id;
         let generation = joined.generation_id;
-        let sync = SyncGroupRequest::default().with_group_id(group(GROUP)).with_member_id(id.clone());
+        let sync = SyncGroupRequest::default()
+            .with_group_id(group(GROUP))
+            .with_member_id(id.clone());
         peer.call(&sync.with_generation_id(generation), 2, |it| it.error_code)
             .await
             .map(|_| Self { id, generation })
     }
 
     pub(super) async fn heartbeat(&self, peer: &mut Peer) -> Result<(), Code> {
-        let beat = HeartbeatRequest::default().with_group_id(group(GROUP)).with_member_id(self.id.clone());
-        peer.call(&beat.with_generation_id(self.generation), 2, |it| it.error_code).await.map(drop)
+        let beat = HeartbeatRequest::default()
+            .with_group_id(group(GROUP))
+            .with_member_id(self.id.clone());
+        peer.call(&beat.with_generation_id(self.generation), 2, |it| {
+            it.error_code
+        })
+        .await
+        .map(drop)
     }
 
     pub(super) async fn commit(&self, peer: &mut Peer, offset: i64) -> Result<(), Code> {
@@ -62,21 +76,31 @@ impl Member {
             .with_member_id(self.id.clone())
             .with_generation_id_or_member_epoch(self.generation)
             .with_topics(vec![
-                OffsetCommitRequestTopic::default().with_name(topic(EVENTS)).with_partitions(vec![offset]),
+                OffsetCommitRequestTopic::default()
+                    .with_name(topic(EVENTS))
+                    .with_partitions(vec![offset]),
             ]);
-        peer.call(&commit, 7, |it| it.topics[0].partitions[0].error_code).await.map(drop)
+        peer.call(&commit, 7, |it| it.topics[0].partitions[0].error_code)
+            .await
+            .map(drop)
     }
 }
 
 /// A group's offset in partition 0, once no transaction has one pending.
 pub(super) async fn committed(peer: &mut Peer, name: &str) -> Result<i64, Code> {
-    let wanted = OffsetFetchRequestTopic::default().with_name(topic(EVENTS)).with_partition_indexes(vec![0]);
+    let wanted = OffsetFetchRequestTopic::default()
+        .with_name(topic(EVENTS))
+        .with_partition_indexes(vec![0]);
     let fetch = OffsetFetchRequest::default()
         .with_group_id(group(name))
         .with_require_stable(true)
         .with_topics(Some(vec![wanted]));
     let found = peer
-        .call(&fetch, 7, |it| it.topics.first().map_or(it.error_code, |topic| topic.partitions[0].error_code))
+        .call(&fetch, 7, |it| {
+            it.topics
+                .first()
+                .map_or(it.error_code, |topic| topic.partitions[0].error_code)
+        })
         .await?;
     Ok(found.topics[0].partitions[0].committed_offset)
 }

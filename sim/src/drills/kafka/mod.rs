@@ -26,7 +26,10 @@ use group::Member;
 use peer::{Peer, Place, topic};
 use writer::Writer;
 
-pub(super) const SHAPE: Shape = Shape { is_sharded: true, ..Shape::ONE_SHARD };
+pub(super) const SHAPE: Shape = Shape {
+    is_sharded: true,
+    ..Shape::ONE_SHARD
+};
 const EVENTS: &str = "events";
 const COMPACTED: Place = ("state", 1);
 const PLAIN: Place = ("plain", 2);
@@ -38,7 +41,11 @@ const ABORTS: usize = 2;
 
 /// Only backups are delayed.
 pub(super) fn hooks() -> Profile {
-    Profile { plain: true, hooks: vec![("node/backup_cut/late".into(), 100)], ..Profile::default() }
+    Profile {
+        plain: true,
+        hooks: vec![("node/backup_cut/late".into(), 100)],
+        ..Profile::default()
+    }
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -91,9 +98,13 @@ impl History {
     }
 
     fn check_visible(&self, numbers: &[u64]) -> Outcome {
-        let hidden = numbers.iter().find(|it| self.transactions.borrow()[**it as usize].1 == Fate::Hidden);
+        let hidden = numbers
+            .iter()
+            .find(|it| self.transactions.borrow()[**it as usize].1 == Fate::Hidden);
         hidden.map_or(Ok(()), |number| {
-            Err(format!("a record of the open or aborted transaction {number} was read"))
+            Err(format!(
+                "a record of the open or aborted transaction {number} was read"
+            ))
         })
     }
 }
@@ -120,8 +131,9 @@ pub(super) fn ask<T: 'static, F: Future<Output = Outcome<T>> + 'static>(
 
 pub(super) fn run(stage: &mut Stage) -> Outcome {
     set_up(stage, 3)?;
-    let first =
-        ask(stage, "join the group", async |mut peer| Member::default().join(&mut peer).await.map_err(told))?;
+    let first = ask(stage, "join the group", async |mut peer| {
+        Member::default().join(&mut peer).await.map_err(told)
+    })?;
     let history = start_load(stage);
     let compacts_from = stage.rng.below(3);
     for round in 0..3 {
@@ -141,9 +153,13 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
             start_compaction(stage)?;
         }
         trim(stage, &history)?;
-        stage.until("transactions commit", |_| history.with(Fate::Committed).len() >= goal)?;
+        stage.until("transactions commit", |_| {
+            history.with(Fate::Committed).len() >= goal
+        })?;
     }
-    stage.until("the operator aborts transactions", |_| history.aborted.borrow().len() >= ABORTS)?;
+    stage.until("the operator aborts transactions", |_| {
+        history.aborted.borrow().len() >= ABORTS
+    })?;
     settle(stage)?;
     let backup = loss::back_up(stage)?;
     history.is_closed.set(true);
@@ -160,13 +176,20 @@ fn set_up(stage: &mut Stage, shards: u32) -> Outcome {
         stage.world.crash(node, Loss::Nothing);
     }
     stage.ask("add shards", move |client| async move {
-        client.with_timeout(SLOW).namespaces().add_partitions("default", 3, shards).await
+        client
+            .with_timeout(SLOW)
+            .namespaces()
+            .add_partitions("default", 3, shards)
+            .await
     })?;
     settle(stage)?;
     ask(stage, "create the topics", async |mut peer| {
         for name in [EVENTS, PLAIN.0, COMPACTED.0] {
-            let one = CreatableTopic::default().with_name(topic(name)).with_num_partitions(3);
-            let request = CreateTopicsRequest::default().with_topics(vec![one.with_replication_factor(-1)]);
+            let one = CreatableTopic::default()
+                .with_name(topic(name))
+                .with_num_partitions(3);
+            let request =
+                CreateTopicsRequest::default().with_topics(vec![one.with_replication_factor(-1)]);
             match peer.call(&request, 5, |it| it.topics[0].error_code).await {
                 Ok(_) | Err(Code::TopicAlreadyExists) => {}
                 Err(code) => return Err(told(code)),
@@ -179,13 +202,24 @@ fn set_up(stage: &mut Stage, shards: u32) -> Outcome {
 fn start_compaction(stage: &mut Stage) -> Outcome {
     ask(stage, "start compaction", async |mut peer| {
         let config = |(name, value): (&'static str, &'static str)| {
-            AlterableConfig::default().with_name(name.into()).with_value(Some(value.into()))
+            AlterableConfig::default()
+                .with_name(name.into())
+                .with_value(Some(value.into()))
         };
-        let configs = [("cleanup.policy", "compact"), ("max.compaction.lag.ms", "1")].map(config);
-        let one =
-            AlterConfigsResource::default().with_resource_type(2).with_resource_name(COMPACTED.0.into());
-        let request = AlterConfigsRequest::default().with_resources(vec![one.with_configs(configs.into())]);
-        peer.call(&request, 2, |it| it.responses[0].error_code).await.map(drop).map_err(told)
+        let configs = [
+            ("cleanup.policy", "compact"),
+            ("max.compaction.lag.ms", "1"),
+        ]
+        .map(config);
+        let one = AlterConfigsResource::default()
+            .with_resource_type(2)
+            .with_resource_name(COMPACTED.0.into());
+        let request =
+            AlterConfigsRequest::default().with_resources(vec![one.with_configs(configs.into())]);
+        peer.call(&request, 2, |it| it.responses[0].error_code)
+            .await
+            .map(drop)
+            .map_err(told)
     })
 }
 
@@ -193,7 +227,8 @@ fn start_compaction(stage: &mut Stage) -> Outcome {
 fn trim(stage: &mut Stage, history: &History) -> Outcome {
     let offset = history.plain.get() / 2;
     history.trimmed.set(offset);
-    let trim = move |mut peer: Peer| async move { peer.trim(PLAIN, offset as i64).await.map_err(told) };
+    let trim =
+        move |mut peer: Peer| async move { peer.trim(PLAIN, offset as i64).await.map_err(told) };
     ask(stage, "delete records", trim).map(drop)
 }
 
@@ -217,13 +252,26 @@ fn start_load(stage: &mut Stage) -> Rc<History> {
         let books = Rc::clone(&books);
         async move {
             let history = &*history;
-            let report =
-                |done: Outcome| done.err().into_iter().for_each(|why| drop(books.broken.replace(Some(why))));
+            let report = |done: Outcome| {
+                done.err()
+                    .into_iter()
+                    .for_each(|why| drop(books.broken.replace(Some(why))))
+            };
             let choose = || (!history.is_closed.get()).then(|| history.below(4) > 0);
-            let writer = |nth| Writer { peer: Peer::new(&host), operator: &operator, history, nth };
+            let writer = |nth| Writer {
+                peer: Peer::new(&host),
+                operator: &operator,
+                history,
+                nth,
+            };
             let transact = async |nth| report(writer(nth).run(choose).await.map_err(told));
-            let write =
-                async { report(writer::write_plainly(&mut Peer::new(&host), history).await.map_err(told)) };
+            let write = async {
+                report(
+                    writer::write_plainly(&mut Peer::new(&host), history)
+                        .await
+                        .map_err(told),
+                )
+            };
             let read = async { report(follow(Peer::new(&host), history).await) };
             Box::pin(join3(join_all((0..WRITERS).map(transact)), write, read)).await;
             // The last record of the compacted key is an aborted one.
@@ -240,7 +288,9 @@ async fn follow(mut peer: Peer, history: &History) -> Outcome {
     let mut offset = 0;
     while !history.is_closed.get() {
         let mut numbers = Vec::new();
-        peer.fetch(PLACES[1], &mut offset, &mut numbers).await.map_err(told)?;
+        peer.fetch(PLACES[1], &mut offset, &mut numbers)
+            .await
+            .map_err(told)?;
         history.check_visible(&numbers)?;
     }
     Ok(())
@@ -252,8 +302,17 @@ fn check_group(stage: &mut Stage, first: Member) -> Outcome {
         let first = first.clone();
         async move {
             first.heartbeat(&mut peer).await.map_err(told)?;
-            first.join(&mut peer).await.map_err(told)?.commit(&mut peer, 2).await.map_err(told)?;
-            match (first.commit(&mut peer, 1).await, group::committed(&mut peer, group::GROUP).await) {
+            first
+                .join(&mut peer)
+                .await
+                .map_err(told)?
+                .commit(&mut peer, 2)
+                .await
+                .map_err(told)?;
+            match (
+                first.commit(&mut peer, 1).await,
+                group::committed(&mut peer, group::GROUP).await,
+            ) {
                 (Err(Code::IllegalGeneration), Ok(2)) => Ok(()),
                 other => Err(format!("an earlier generation has committed: {other:?}")),
             }
@@ -271,10 +330,21 @@ fn check(stage: &mut Stage, history: &Rc<History>, is_whole: bool) -> Outcome {
             logs.push(peer.read_all(place, 0).await.map_err(told)?);
         }
         for nth in 0..WRITERS {
-            offsets.push(group::committed(&mut peer, &writer::name(nth)).await.map_err(told)?);
+            offsets.push(
+                group::committed(&mut peer, &writer::name(nth))
+                    .await
+                    .map_err(told)?,
+            );
         }
         let start = peer.trim(PLAIN, 0).await.map_err(told)?;
-        Ok((logs, (start as u64, peer.read_all(PLAIN, start).await.map_err(told)?), offsets))
+        Ok((
+            logs,
+            (
+                start as u64,
+                peer.read_all(PLAIN, start).await.map_err(told)?,
+            ),
+            offsets,
+        ))
     })?;
     logs.iter().try_for_each(|log| history.check_visible(log))?;
     let found = BTreeSet::from_iter(logs[0].iter().copied());
@@ -284,25 +354,48 @@ fn check(stage: &mut Stage, history: &Rc<History>, is_whole: bool) -> Outcome {
             .rfind(|it| history.transactions.borrow()[**it as usize].0 == nth)
             .map_or(-1, |it| *it as i64)
     };
-    let is_same =
-        |log: &Vec<u64>| log.len() == found.len() && log.iter().all(|number| found.contains(number));
+    let is_same = |log: &Vec<u64>| {
+        log.len() == found.len() && log.iter().all(|number| found.contains(number))
+    };
     let end = start + plain.len() as u64;
     let demands = [
-        (logs[..3].iter().all(is_same), "the partitions have different transactions"),
-        ((0..WRITERS).map(last_of).eq(offsets.iter().copied()), "the offsets do not match the records"),
         (
-            logs[3].last().is_some_and(|last| !is_whole || Some(last) == found.last()),
+            logs[..3].iter().all(is_same),
+            "the partitions have different transactions",
+        ),
+        (
+            (0..WRITERS).map(last_of).eq(offsets.iter().copied()),
+            "the offsets do not match the records",
+        ),
+        (
+            logs[3]
+                .last()
+                .is_some_and(|last| !is_whole || Some(last) == found.last()),
             "compaction has lost the latest value",
         ),
-        (found.is_disjoint(&history.aborted.borrow()), "a transaction that the operator aborted is visible"),
+        (
+            found.is_disjoint(&history.aborted.borrow()),
+            "a transaction that the operator aborted is visible",
+        ),
         (logs[3].len() < found.len(), "nothing was compacted"),
-        (start == history.trimmed.get(), "the log does not start where it was trimmed"),
-        (plain.iter().copied().eq(start..end), "the idempotent producer has a gap or a duplicate"),
-        (!is_whole || found.is_superset(&history.with(Fate::Committed)), "a committed transaction is lost"),
-        (!is_whole || end == history.plain.get(), "a confirmed record is lost"),
+        (
+            start == history.trimmed.get(),
+            "the log does not start where it was trimmed",
+        ),
+        (
+            plain.iter().copied().eq(start..end),
+            "the idempotent producer has a gap or a duplicate",
+        ),
+        (
+            !is_whole || found.is_superset(&history.with(Fate::Committed)),
+            "a committed transaction is lost",
+        ),
+        (
+            !is_whole || end == history.plain.get(),
+            "a confirmed record is lost",
+        ),
     ];
-    demands
-        .iter()
-        .find(|it| !it.0)
-        .map_or(Ok(()), |(_, why)| Err(format!("{why}: {logs:?}, offsets {offsets:?}")))
+    demands.iter().find(|it| !it.0).map_or(Ok(()), |(_, why)| {
+        Err(format!("{why}: {logs:?}, offsets {offsets:?}"))
+    })
 }

@@ -6,13 +6,15 @@ use std::rc::Rc;
 use bytes::{BufMut as _, Bytes, BytesMut};
 use kafka_protocol::ResponseError as Code;
 use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
-use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use kafka_protocol::messages::delete_records_request::{
+    DeleteRecordsPartition, DeleteRecordsTopic,
+};
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{
-    AddPartitionsToTxnRequest, DeleteRecordsRequest, EndTxnRequest, FetchRequest, InitProducerIdRequest,
-    ProduceRequest, RequestHeader, ResponseHeader, SaslAuthenticateRequest, SaslHandshakeRequest, TopicName,
-    TransactionalId,
+    AddPartitionsToTxnRequest, DeleteRecordsRequest, EndTxnRequest, FetchRequest,
+    InitProducerIdRequest, ProduceRequest, RequestHeader, ResponseHeader, SaslAuthenticateRequest,
+    SaslHandshakeRequest, TopicName, TransactionalId,
 };
 use kafka_protocol::protocol::{Decodable, Encodable as _, HeaderVersion as _, Request};
 use kafka_protocol::records::{
@@ -73,10 +75,15 @@ impl Peer {
         code: impl Fn(&R::Response) -> i16,
     ) -> Result<R::Response, Code> {
         loop {
-            let answer = timeout(ms(5000), self.once(request, version)).await.ok().flatten();
+            let answer = timeout(ms(5000), self.once(request, version))
+                .await
+                .ok()
+                .flatten();
             match answer.map(|answer| (Code::try_from_code(code(&answer)), answer)) {
                 Some((None, answer)) => return Ok(answer),
-                Some((Some(code), _)) if !code.is_retriable() && code != Code::ConcurrentTransactions => {
+                Some((Some(code), _))
+                    if !code.is_retriable() && code != Code::ConcurrentTransactions =>
+                {
                     return Err(code);
                 }
                 Some(_) => {}
@@ -97,9 +104,16 @@ impl Peer {
     async fn connect(&mut self) -> Option<()> {
         let io = self.host.dial_port(self.node, KAFKA_PORT).await.ok()?;
         self.open.insert(self.node, io);
-        let Some(token) = self.token.clone() else { return Some(()) };
-        self.exchange(&SaslHandshakeRequest::default().with_mechanism("PLAIN".into()), 1).await?;
-        let login = SaslAuthenticateRequest::default().with_auth_bytes(format!("\0\0{token}").into());
+        let Some(token) = self.token.clone() else {
+            return Some(());
+        };
+        self.exchange(
+            &SaslHandshakeRequest::default().with_mechanism("PLAIN".into()),
+            1,
+        )
+        .await?;
+        let login =
+            SaslAuthenticateRequest::default().with_auth_bytes(format!("\0\0{token}").into());
         (self.exchange(&login, 1).await?.error_code == 0).then_some(())
     }
 
@@ -107,25 +121,37 @@ impl Peer {
         let io = self.open.get_mut(&self.node)?;
         let mut body = BytesMut::new();
         let mut frame = Vec::new();
-        let header = RequestHeader::default().with_request_api_key(R::KEY).with_request_api_version(version);
-        header.encode(&mut body, R::header_version(version)).expect("a valid header");
+        let header = RequestHeader::default()
+            .with_request_api_key(R::KEY)
+            .with_request_api_version(version);
+        header
+            .encode(&mut body, R::header_version(version))
+            .expect("a valid header");
         request.encode(&mut body, version).expect("a valid request");
         frame.put_u32(body.len() as u32);
         io.write_all(&[&frame[..], &body].concat()).await.ok()?;
         frame.resize(io.read_u32().await.ok()? as usize, 0);
         io.read_exact(&mut frame).await.ok()?;
         let mut frame = Bytes::from(frame);
-        ResponseHeader::decode(&mut frame, R::Response::header_version(version)).expect("a valid header");
+        ResponseHeader::decode(&mut frame, R::Response::header_version(version))
+            .expect("a valid header");
         Some(R::Response::decode(&mut frame, version).expect("a valid response"))
     }
 
-    pub(in crate::drills) async fn init(&mut self, id: Option<TransactionalId>) -> Result<Producer, Code> {
+    pub(in crate::drills) async fn init(
+        &mut self,
+        id: Option<TransactionalId>,
+    ) -> Result<Producer, Code> {
         let is_transactional = id.is_some();
         self.transactional_id.clone_from(&id);
         let request = InitProducerIdRequest::default().with_transactional_id(id);
         let request = request.with_transaction_timeout_ms(TRANSACTION_TIMEOUT_MS);
         let answer = self.call(&request, 4, |it| it.error_code).await?;
-        Ok(Producer { id: answer.producer_id.0, epoch: answer.producer_epoch, is_transactional })
+        Ok(Producer {
+            id: answer.producer_id.0,
+            epoch: answer.producer_epoch,
+            is_transactional,
+        })
     }
 
     pub(super) async fn add_partitions(
@@ -135,7 +161,9 @@ impl Peer {
         places: &[Place],
     ) -> Result<(), Code> {
         let topics = places.iter().map(|&(name, index)| {
-            AddPartitionsToTxnTopic::default().with_name(topic(name)).with_partitions(vec![index])
+            AddPartitionsToTxnTopic::default()
+                .with_name(topic(name))
+                .with_partitions(vec![index])
         });
         let add = AddPartitionsToTxnRequest::default()
             .with_v3_and_below_transactional_id(id)
@@ -149,18 +177,31 @@ impl Peer {
         .map(drop)
     }
 
-    pub(super) async fn end(&mut self, id: TransactionalId, by: Producer, commits: bool) -> Result<(), Code> {
-        let end = EndTxnRequest::default().with_transactional_id(id).with_producer_id(by.id.into());
+    pub(super) async fn end(
+        &mut self,
+        id: TransactionalId,
+        by: Producer,
+        commits: bool,
+    ) -> Result<(), Code> {
+        let end = EndTxnRequest::default()
+            .with_transactional_id(id)
+            .with_producer_id(by.id.into());
         let end = end.with_producer_epoch(by.epoch).with_committed(commits);
         self.call(&end, 3, |it| it.error_code).await.map(drop)
     }
 
     /// Deletes the records below an offset. Returns the first offset.
     pub(super) async fn trim(&mut self, (name, index): Place, offset: i64) -> Result<i64, Code> {
-        let one = DeleteRecordsPartition::default().with_partition_index(index).with_offset(offset);
-        let one = DeleteRecordsTopic::default().with_name(topic(name)).with_partitions(vec![one]);
+        let one = DeleteRecordsPartition::default()
+            .with_partition_index(index)
+            .with_offset(offset);
+        let one = DeleteRecordsTopic::default()
+            .with_name(topic(name))
+            .with_partitions(vec![one]);
         let request = DeleteRecordsRequest::default().with_topics(vec![one]);
-        let answer = self.call(&request, 2, |it| it.topics[0].partitions[0].error_code).await?;
+        let answer = self
+            .call(&request, 2, |it| it.topics[0].partitions[0].error_code)
+            .await?;
         Ok(answer.topics[0].partitions[0].low_watermark)
     }
 
@@ -188,15 +229,26 @@ impl Peer {
             headers: Default::default(),
         };
         let mut batch = BytesMut::new();
-        let options = RecordEncodeOptions { version: 2, compression: Compression::None };
+        let options = RecordEncodeOptions {
+            version: 2,
+            compression: Compression::None,
+        };
         RecordBatchEncoder::encode(&mut batch, [&record], &options).expect("a valid record");
-        let data = PartitionProduceData::default().with_index(index).with_records(Some(batch.freeze()));
-        let data = TopicProduceData::default().with_name(topic(name)).with_partition_data(vec![data]);
+        let data = PartitionProduceData::default()
+            .with_index(index)
+            .with_records(Some(batch.freeze()));
+        let data = TopicProduceData::default()
+            .with_name(topic(name))
+            .with_partition_data(vec![data]);
         let request = ProduceRequest::default()
             .with_transactional_id(self.transactional_id.clone())
             .with_acks(-1)
             .with_topic_data(vec![data]);
-        self.call(&request, 9, |it| it.responses[0].partition_responses[0].error_code).await.map(drop)
+        self.call(&request, 9, |it| {
+            it.responses[0].partition_responses[0].error_code
+        })
+        .await
+        .map(drop)
     }
 
     /// Reads committed numbers from an offset, and advances that. Returns whether the log has nothing more.
@@ -210,20 +262,28 @@ impl Peer {
             .with_partition(index)
             .with_fetch_offset(*offset)
             .with_partition_max_bytes(4096);
-        let wanted = FetchTopic::default().with_topic(topic(name)).with_partitions(vec![wanted]);
+        let wanted = FetchTopic::default()
+            .with_topic(topic(name))
+            .with_partitions(vec![wanted]);
         let request = FetchRequest::default()
             .with_isolation_level(1)
             .with_min_bytes(1)
             .with_max_wait_ms(200)
             .with_topics(vec![wanted]);
-        let mut answer = self.call(&request, 12, |it| it.responses[0].partitions[0].error_code).await?;
+        let mut answer = self
+            .call(&request, 12, |it| it.responses[0].partitions[0].error_code)
+            .await?;
         let data = answer.responses.remove(0).partitions.remove(0);
-        let batches =
-            RecordBatchDecoder::decode_all(&mut data.records.unwrap_or_default()).expect("valid batches");
+        let batches = RecordBatchDecoder::decode_all(&mut data.records.unwrap_or_default())
+            .expect("valid batches");
         for record in batches.into_iter().flat_map(|batch| batch.records) {
             *offset = record.offset + 1;
             let value = record.value.filter(|_| !record.control);
-            numbers.extend(value.map(|it| String::from_utf8_lossy(&it).parse::<u64>().expect("a number")));
+            numbers.extend(value.map(|it| {
+                String::from_utf8_lossy(&it)
+                    .parse::<u64>()
+                    .expect("a number")
+            }));
         }
         Ok(*offset >= data.high_watermark)
     }

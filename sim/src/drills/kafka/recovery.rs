@@ -26,9 +26,13 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
     pause(stage, true)?;
     gather(stage, stage.world.catalogue().shard_of("default@1"))?;
 
-    let producer = ask(stage, "begin", async |mut peer| begin(&mut peer, 1).await.map_err(told))?;
+    let producer = ask(stage, "begin", async |mut peer| {
+        begin(&mut peer, 1).await.map_err(told)
+    })?;
     let others = stop_one_of(stage, DATA_NODES)?;
-    ask(stage, "commit", move |mut peer| async move { peer.end(id(), producer, true).await.map_err(told) })?;
+    ask(stage, "commit", move |mut peer| async move {
+        peer.end(id(), producer, true).await.map_err(told)
+    })?;
     write(stage, PLACE, 2)?;
     recover_from(stage, &others)?;
     expect(stage, 0, &[1])?;
@@ -40,7 +44,9 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
     commit(stage, 0)?;
     let others = stop_one_of(stage, NODES)?;
     commit(stage, 1)?;
-    ask(stage, "begin again", async |mut peer| begin(&mut peer, 4).await.map_err(told))?;
+    ask(stage, "begin again", async |mut peer| {
+        begin(&mut peer, 4).await.map_err(told)
+    })?;
     recover_from(stage, &others)?;
     write(stage, PLACE, 5)?;
     expect(stage, 0, &[1, 3, 5])?;
@@ -49,7 +55,10 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
 
 fn commit(stage: &mut Stage, offset: i64) -> Outcome {
     ask(stage, "commit an offset", move |mut peer| async move {
-        Member::outside().commit(&mut peer, offset).await.map_err(told)
+        Member::outside()
+            .commit(&mut peer, offset)
+            .await
+            .map_err(told)
     })
 }
 
@@ -58,12 +67,21 @@ fn check_restored_commit(stage: &mut Stage) -> Outcome {
     write(stage, READ_BY_GROUP, 7)?;
     let unread = ask(stage, "resume the group", async |mut peer| {
         let start = peer.trim(READ_BY_GROUP, 1).await.map_err(told)?;
-        match group::committed(&mut peer, group::GROUP).await.map_err(told)? {
-            offset if offset < start => Err(format!("the commit {offset} is below the start {start}")),
+        match group::committed(&mut peer, group::GROUP)
+            .await
+            .map_err(told)?
+        {
+            offset if offset < start => {
+                Err(format!("the commit {offset} is below the start {start}"))
+            }
             offset => peer.read_all(READ_BY_GROUP, offset).await.map_err(told),
         }
     })?;
-    if unread == [7] { Ok(()) } else { Err(format!("the group continues with {unread:?}")) }
+    if unread == [7] {
+        Ok(())
+    } else {
+        Err(format!("the group continues with {unread:?}"))
+    }
 }
 
 /// Returns the other nodes.
@@ -96,9 +114,12 @@ fn write(stage: &mut Stage, place: Place, number: u64) -> Outcome {
 }
 
 fn expect(stage: &mut Stage, offset: i64, expected: &[u64]) -> Outcome {
-    let read = move |mut peer: Peer| async move { peer.read_all(PLACE, offset).await.map_err(told) };
+    let read =
+        move |mut peer: Peer| async move { peer.read_all(PLACE, offset).await.map_err(told) };
     match ask(stage, "no transaction is open", read)? {
         found if found == expected => Ok(()),
-        found => Err(format!("from offset {offset}, the partition has {found:?} instead of {expected:?}")),
+        found => Err(format!(
+            "from offset {offset}, the partition has {found:?} instead of {expected:?}"
+        )),
     }
 }

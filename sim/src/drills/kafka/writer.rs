@@ -32,7 +32,10 @@ pub(super) async fn write_plainly(peer: &mut Peer, history: &History) -> Result<
 
 async fn is_listed(operator: &Client, writer: usize) -> bool {
     let listed = operator.queues().kafka_transactions().await;
-    listed.is_ok_and(|(open, _)| open.iter().any(|transaction| transaction.id == name(writer)))
+    listed.is_ok_and(|(open, _)| {
+        open.iter()
+            .any(|transaction| transaction.id == name(writer))
+    })
 }
 
 pub(super) struct Writer<'a> {
@@ -48,12 +51,17 @@ impl Writer<'_> {
     }
 
     /// Runs transactions, with `choose` deciding each, until that says to stop.
-    pub(super) async fn run(mut self, mut choose: impl FnMut() -> Option<bool>) -> Result<(), Code> {
+    pub(super) async fn run(
+        mut self,
+        mut choose: impl FnMut() -> Option<bool>,
+    ) -> Result<(), Code> {
         loop {
             let id = Some(self.id());
             let producer = self.peer.init(id).await?;
             for sequence in 0.. {
-                let Some(commits) = choose() else { return Ok(()) };
+                let Some(commits) = choose() else {
+                    return Ok(());
+                };
                 match self.transact(producer, sequence, commits).await {
                     Err(Code::InvalidProducerEpoch | Code::InvalidTxnState) => break,
                     done => done?,
@@ -72,12 +80,19 @@ impl Writer<'_> {
         for place in PLACES {
             self.peer.produce(place, by, sequence, number).await?;
         }
-        self.history.decide(number, if commits { Fate::Unknown } else { Fate::Hidden });
+        self.history
+            .decide(number, if commits { Fate::Unknown } else { Fate::Hidden });
         let is_contested =
             commits && self.history.wants_an_abort() && is_listed(self.operator, self.nth).await;
         let abort = async {
             is_contested
-                && matches!(self.operator.queues().abort_kafka_transaction(&name(self.nth)).await, Ok(true))
+                && matches!(
+                    self.operator
+                        .queues()
+                        .abort_kafka_transaction(&name(self.nth))
+                        .await,
+                    Ok(true)
+                )
         };
         let finish = async {
             if is_contested {
@@ -90,7 +105,14 @@ impl Writer<'_> {
             self.history.aborted.borrow_mut().insert(number);
         }
         finished?;
-        self.history.decide(number, if commits { Fate::Committed } else { Fate::Hidden });
+        self.history.decide(
+            number,
+            if commits {
+                Fate::Committed
+            } else {
+                Fate::Hidden
+            },
+        );
         // A late batch must not be stored, so its number stays hidden.
         if self.history.below(4) == 0 {
             let again = AddOffsetsToTxnRequest::default()
@@ -98,11 +120,18 @@ impl Writer<'_> {
                 .with_group_id(group(&name(self.nth)));
             // This succeeds only once the last transaction is resolved everywhere.
             self.peer
-                .call(&again.with_producer_id(by.id.into()).with_producer_epoch(by.epoch), 3, |it| {
-                    it.error_code
-                })
+                .call(
+                    &again
+                        .with_producer_id(by.id.into())
+                        .with_producer_epoch(by.epoch),
+                    3,
+                    |it| it.error_code,
+                )
                 .await?;
-            let _ = self.peer.produce(PLACES[0], by, sequence + 1, self.history.begin(self.nth)).await;
+            let _ = self
+                .peer
+                .produce(PLACES[0], by, sequence + 1, self.history.begin(self.nth))
+                .await;
             return Err(Code::InvalidTxnState);
         }
         Ok(())
@@ -112,20 +141,32 @@ impl Writer<'_> {
     async fn send_offset(&mut self, by: Producer, number: u64) -> Result<(), Code> {
         let id = self.id();
         let group = group(&name(self.nth));
-        let add =
-            AddOffsetsToTxnRequest::default().with_transactional_id(id.clone()).with_group_id(group.clone());
+        let add = AddOffsetsToTxnRequest::default()
+            .with_transactional_id(id.clone())
+            .with_group_id(group.clone());
         self.peer
-            .call(&add.with_producer_id(by.id.into()).with_producer_epoch(by.epoch), 3, |it| it.error_code)
+            .call(
+                &add.with_producer_id(by.id.into())
+                    .with_producer_epoch(by.epoch),
+                3,
+                |it| it.error_code,
+            )
             .await?;
-        let offset = TxnOffsetCommitRequestPartition::default().with_committed_offset(number as i64);
+        let offset =
+            TxnOffsetCommitRequestPartition::default().with_committed_offset(number as i64);
         let commit = TxnOffsetCommitRequest::default()
             .with_transactional_id(id)
             .with_group_id(group)
             .with_producer_id(by.id.into())
             .with_producer_epoch(by.epoch)
             .with_topics(vec![
-                TxnOffsetCommitRequestTopic::default().with_name(topic(EVENTS)).with_partitions(vec![offset]),
+                TxnOffsetCommitRequestTopic::default()
+                    .with_name(topic(EVENTS))
+                    .with_partitions(vec![offset]),
             ]);
-        self.peer.call(&commit, 3, |it| it.topics[0].partitions[0].error_code).await.map(drop)
+        self.peer
+            .call(&commit, 3, |it| it.topics[0].partitions[0].error_code)
+            .await
+            .map(drop)
     }
 }

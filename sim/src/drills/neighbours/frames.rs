@@ -42,7 +42,9 @@ pub fn headers(path: &str, more: &[(&str, &str)]) -> Vec<u8> {
 
 /// A length before its text: seven bits, then the rest in sevens.
 fn length(length: usize, block: &mut Vec<u8>) {
-    let Some(mut rest) = length.checked_sub(127) else { return block.push(length as u8) };
+    let Some(mut rest) = length.checked_sub(127) else {
+        return block.push(length as u8);
+    };
     block.push(127);
     while rest >= 0x80 {
         block.push(rest as u8 | 0x80);

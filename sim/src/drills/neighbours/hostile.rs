@@ -46,7 +46,11 @@ impl Abuse {
         };
         let _held = match self {
             Self::UnfinishedRequests => {
-                open(2, &calls("/quorate.v1.Transactions/Transact", 16_000_000, &[0; 99])).await?
+                open(
+                    2,
+                    &calls("/quorate.v1.Transactions/Transact", 16_000_000, &[0; 99]),
+                )
+                .await?
             }
             Self::ByteByByte => {
                 let mut connections = open(500, &[]).await?;
@@ -63,14 +67,23 @@ impl Abuse {
             },
             Self::LongHeaders => {
                 let block = headers(LIST, &[("a", &*"x".repeat(16_000)); 64]);
-                let piece = |(nth, piece)| frame(if nth == 0 { HEADERS } else { CONTINUATION }, 0, 1, piece);
-                let frames = block.chunks(16_384).enumerate().map(piece).collect::<Vec<_>>().concat();
+                let piece = |(nth, piece)| {
+                    frame(if nth == 0 { HEADERS } else { CONTINUATION }, 0, 1, piece)
+                };
+                let frames = block
+                    .chunks(16_384)
+                    .enumerate()
+                    .map(piece)
+                    .collect::<Vec<_>>()
+                    .concat();
                 loop {
                     futures::join!(open(1, &frames), sleep(ms(10))).0?;
                 }
             }
             Self::UnreadStreams => open(20, &reads("/quorate.v1.Queues/Read", "many")).await?,
-            Self::UnreadLargeMessages => open(20, &reads("/quorate.v1.Queues/Peek", "large")).await?,
+            Self::UnreadLargeMessages => {
+                open(20, &reads("/quorate.v1.Queues/Peek", "large")).await?
+            }
         };
         std::future::pending().await
     }
@@ -88,7 +101,10 @@ fn calls(path: &str, length: usize, sent: &[u8]) -> Vec<u8> {
     let body = [&[0][..], &(length as u32).to_be_bytes(), sent].concat();
     let flags = if sent.len() == length { END_STREAM } else { 0 };
     let call = |stream| {
-        [frame(HEADERS, END_HEADERS, stream, &headers(path, &[])), frame(DATA, flags, stream, &body)]
+        [
+            frame(HEADERS, END_HEADERS, stream, &headers(path, &[])),
+            frame(DATA, flags, stream, &body),
+        ]
     };
     (1..100).step_by(2).flat_map(call).flatten().collect()
 }

@@ -38,15 +38,24 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
         })?;
         let took = published.map_err(|problem| format!("beside {abuse:?}: {problem}"))?;
         if took > OFFERED_FOR * 5 / 4 {
-            return Err(format!("beside {abuse:?}, publishing took {took:?} instead of {OFFERED_FOR:?}"));
+            return Err(format!(
+                "beside {abuse:?}, publishing took {took:?} instead of {OFFERED_FOR:?}"
+            ));
         }
     }
     Ok(())
 }
 
 async fn fill(client: Client) -> Result<(), Error> {
-    for (queue, messages, bytes) in [("many", 300, 1000), ("large", 1, 1 << 20), ("neighbour", 0, 0)] {
-        client.queues().create(queue, QueueSettings::default()).await?;
+    for (queue, messages, bytes) in [
+        ("many", 300, 1000),
+        ("large", 1, 1 << 20),
+        ("neighbour", 0, 0),
+    ] {
+        client
+            .queues()
+            .create(queue, QueueSettings::default())
+            .await?;
         let producer = client.raw_queue(queue).producer().open().await?;
         for _ in 0..messages {
             drop(producer.send(Bytes::from(vec![b'x'; bytes])).await?);

@@ -9,20 +9,30 @@ use std::rc::Rc;
 use quorate_client::{Error, Grant, NewUser, Reason};
 use quorate_machine::Versions;
 
-use super::{SLOW, add_tenant, audit, hosts, layout, place, replica, secure, separate, settle, unless, work};
+use super::{
+    SLOW, add_tenant, audit, hosts, layout, place, replica, secure, separate, settle, unless, work,
+};
 use crate::disk::Loss;
 use crate::drills::harness::{LOAD, OPERATOR, Outcome, Shape, Stage, ms};
 use crate::world::{DiskSpeed, GUEST, NEXT, Seeded, token_of};
 
-pub(in crate::drills) const SHAPE: Shape =
-    Shape { data_nodes: 3, format: Versions::OWN.writes, is_sharded: true };
+pub(in crate::drills) const SHAPE: Shape = Shape {
+    data_nodes: 3,
+    format: Versions::OWN.writes,
+    is_sharded: true,
+};
 const MEMBERS: [usize; 3] = [0, 1, 2];
 const DATA_NODES: [usize; 3] = [3, 4, 5];
 
 pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
     stage.kept_down.clear();
     stage.until("the data nodes join", |stage| {
-        layout(stage).nodes.iter().filter(|it| !it.zone.is_empty()).count() == 6
+        layout(stage)
+            .nodes
+            .iter()
+            .filter(|it| !it.zone.is_empty())
+            .count()
+            == 6
     })?;
     let shard = add_tenant(stage)?.shard;
     check_zones(stage)?;
@@ -44,19 +54,24 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
 }
 
 pub(in crate::drills) fn pause(stage: &mut Stage, is_paused: bool) -> Outcome {
-    stage.ask(
-        "set balancing",
-        move |client| async move { client.cluster().set_balancing_paused(is_paused).await },
-    )
+    stage.ask("set balancing", move |client| async move {
+        client.cluster().set_balancing_paused(is_paused).await
+    })
 }
 
 fn check_zones(stage: &Stage) -> Outcome {
     let layout = layout(stage);
     for entry in &layout.shards {
-        let zones: std::collections::BTreeSet<_> =
-            entry.nodes.iter().filter_map(|name| Some(&layout.node(name)?.zone)).collect();
+        let zones: std::collections::BTreeSet<_> = entry
+            .nodes
+            .iter()
+            .filter_map(|name| Some(&layout.node(name)?.zone))
+            .collect();
         if zones.len() < 3 {
-            return Err(format!("one zone has a majority of shard {}: {:?}", entry.id, entry.nodes));
+            return Err(format!(
+                "one zone has a majority of shard {}: {:?}",
+                entry.id, entry.nodes
+            ));
         }
     }
     Ok(())
@@ -76,7 +91,8 @@ pub(in crate::drills) fn gather(stage: &mut Stage, shard: u32) -> Outcome {
     loop {
         let now = hosts(stage, shard);
         let from = now.iter().find(|node| !DATA_NODES.contains(node));
-        let Some((from, to)) = from.zip(DATA_NODES.into_iter().find(|node| !now.contains(node))) else {
+        let Some((from, to)) = from.zip(DATA_NODES.into_iter().find(|node| !now.contains(node)))
+        else {
             return Ok(());
         };
         start_move(stage, shard, *from, to)?;
@@ -93,8 +109,10 @@ fn founder_loses_its_disk(stage: &mut Stage, shard: u32) -> Outcome {
 /// The source has to keep its replica and its vote until the target is back.
 fn move_to_a_node_that_is_down(stage: &mut Stage, shard: u32) -> Outcome {
     let now = hosts(stage, shard);
-    let to =
-        DATA_NODES.into_iter().find(|node| !now.contains(node)).ok_or("all data nodes have a replica")?;
+    let to = DATA_NODES
+        .into_iter()
+        .find(|node| !now.contains(node))
+        .ok_or("all data nodes have a replica")?;
     stage.kept_down.insert(to);
     stage.world.crash(to, Loss::Nothing);
     start_move(stage, shard, now[0], to)?;
@@ -105,18 +123,27 @@ fn move_to_a_node_that_is_down(stage: &mut Stage, shard: u32) -> Outcome {
 
 /// A namespace exists as soon as its creation is confirmed, though its shard is slow to copy that.
 fn new_namespace_on_slow_disks(stage: &mut Stage) -> Outcome {
-    let shard = stage.ask("place a namespace", async |client| place(&client, "trial").await)?;
+    let shard = stage.ask("place a namespace", async |client| {
+        place(&client, "trial").await
+    })?;
     gather(stage, shard)?;
     stage.ask("delete it", async |client| {
-        unless(Reason::UnknownNamespace, client.with_timeout(SLOW).namespaces().delete("trial").await)
+        unless(
+            Reason::UnknownNamespace,
+            client.with_timeout(SLOW).namespaces().delete("trial").await,
+        )
     })?;
-    let slow = DiskSpeed { latency: (ms(80), ms(90)) };
-    let before = DATA_NODES.map(|node| std::mem::replace(&mut *stage.world.nodes[node].speed.lock(), slow));
-    let found =
-        stage.ask("place it again, and use it", async |client| match place(&client, "trial").await {
+    let slow = DiskSpeed {
+        latency: (ms(80), ms(90)),
+    };
+    let before =
+        DATA_NODES.map(|node| std::mem::replace(&mut *stage.world.nodes[node].speed.lock(), slow));
+    let found = stage.ask("place it again, and use it", async |client| {
+        match place(&client, "trial").await {
             Err(error) if error.reason() == Some(&Reason::UnknownNamespace) => Ok(None),
             placed => placed.map(Some),
-        })?;
+        }
+    })?;
     DATA_NODES
         .into_iter()
         .zip(before)
@@ -124,7 +151,9 @@ fn new_namespace_on_slow_disks(stage: &mut Stage) -> Outcome {
     if found == Some(shard) {
         Ok(())
     } else {
-        Err(format!("a new namespace was in {found:?}, not in the empty shard {shard}"))
+        Err(format!(
+            "a new namespace was in {found:?}, not in the empty shard {shard}"
+        ))
     }
 }
 
@@ -140,7 +169,12 @@ fn revoke_while_cut_off(stage: &mut Stage) -> Outcome {
     })?;
     separate(stage, &MEMBERS, &DATA_NODES, true);
     let lagging = stage.ask("revoke", async |client| {
-        match client.with_timeout(SLOW).users().revoke_token(GUEST, "known").await {
+        match client
+            .with_timeout(SLOW)
+            .users()
+            .revoke_token(GUEST, "known")
+            .await
+        {
             Err(error) if error.reason() == Some(&Reason::ShardsLagging) => Ok(true),
             revoked => revoked.map(|()| false),
         }
@@ -150,7 +184,14 @@ fn revoke_while_cut_off(stage: &mut Stage) -> Outcome {
     }
     separate(stage, &MEMBERS, &DATA_NODES, false);
     stage.ask("revoke again", async |client| {
-        unless(Reason::UnknownUser, client.with_timeout(SLOW).users().revoke_token(GUEST, "known").await)
+        unless(
+            Reason::UnknownUser,
+            client
+                .with_timeout(SLOW)
+                .users()
+                .revoke_token(GUEST, "known")
+                .await,
+        )
     })?;
     let host = Rc::clone(&stage.world.clients[OPERATOR]);
     let is_refused = stage.ask("use the revoked token", move |_| {
@@ -162,20 +203,35 @@ fn revoke_while_cut_off(stage: &mut Stage) -> Outcome {
             }
         }
     })?;
-    if is_refused { Ok(()) } else { Err("a revoked token still works".into()) }
+    if is_refused {
+        Ok(())
+    } else {
+        Err("a revoked token still works".into())
+    }
 }
 
 fn leader_with_an_old_catalogue(stage: &mut Stage, shard: u32) -> Outcome {
     let lead = |stage: &mut Stage, node| {
-        stage.ask_about(node, "transfer the leadership", move |client, name| async move {
-            client.cluster().shard(shard).transfer_leader(Some(&name)).await
-        })
+        stage.ask_about(
+            node,
+            "transfer the leadership",
+            move |client, name| async move {
+                client
+                    .cluster()
+                    .shard(shard)
+                    .transfer_leader(Some(&name))
+                    .await
+            },
+        )
     };
     lead(stage, 3)?;
     separate(stage, &MEMBERS, &[5], true);
     stage.ask("delete a user", async |client| {
-        unless(Reason::UnknownUser, client.with_timeout(SLOW).users().delete(GUEST).await)
-            .or_else(|e| unless(Reason::ShardsLagging, Err::<(), Error>(e)))
+        unless(
+            Reason::UnknownUser,
+            client.with_timeout(SLOW).users().delete(GUEST).await,
+        )
+        .or_else(|e| unless(Reason::ShardsLagging, Err::<(), Error>(e)))
     })?;
     lead(stage, 5)?;
     work(stage)?;
@@ -210,7 +266,9 @@ fn upgrade(stage: &mut Stage) -> Outcome {
             }
         })?;
         if is_raised != (node == 5) {
-            return Err(format!("after node {node} of 0 to 5 was upgraded, finalizing gave {is_raised}"));
+            return Err(format!(
+                "after node {node} of 0 to 5 was upgraded, finalizing gave {is_raised}"
+            ));
         }
     }
     if layout(stage).shards != before {

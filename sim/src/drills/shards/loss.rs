@@ -9,8 +9,11 @@ use crate::drills::harness::{Outcome, Shape, Stage, ms};
 use crate::drills::orders::Books;
 use crate::drills::restore;
 
-pub(in crate::drills) const SHAPE: Shape =
-    Shape { data_nodes: 3, format: Versions::OWN.writes, is_sharded: true };
+pub(in crate::drills) const SHAPE: Shape = Shape {
+    data_nodes: 3,
+    format: Versions::OWN.writes,
+    is_sharded: true,
+};
 
 pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
     stage.kept_down.clear();
@@ -23,7 +26,10 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
     lost.remove(stage.rng.below(3) as usize);
     recover_from(stage, &lost)?;
     let survivor = stage.rng.below(3) as usize;
-    recover_from(stage, &Vec::from_iter((0..3).filter(|node| *node != survivor)))?;
+    recover_from(
+        stage,
+        &Vec::from_iter((0..3).filter(|node| *node != survivor)),
+    )?;
     add_tenant(stage)?;
     settle(stage)?;
     let backup = back_up(stage)?;
@@ -35,10 +41,18 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
 /// Loses the disks of these nodes, and recovers each shard that has no majority left.
 pub(in crate::drills) fn recover_from(stage: &mut Stage, lost: &[usize]) -> Outcome {
     // A survivor has every order only if none is under way.
-    let all: Vec<_> = stage.tenants.iter().map(|it| it.books.clone()).chain([stage.books.clone()]).collect();
+    let all: Vec<_> = stage
+        .tenants
+        .iter()
+        .map(|it| it.books.clone())
+        .chain([stage.books.clone()])
+        .collect();
     all.iter().for_each(|books| books.is_closed.set(true));
     stage.wait(ms(3000))?;
-    let shards: Vec<u32> = [0].into_iter().chain(layout(stage).shards.iter().map(|entry| entry.id)).collect();
+    let shards: Vec<u32> = [0]
+        .into_iter()
+        .chain(layout(stage).shards.iter().map(|entry| entry.id))
+        .collect();
     stage.invariants = None;
     for node in lost {
         stage.kept_down.insert(*node);
@@ -53,7 +67,15 @@ pub(in crate::drills) fn recover_from(stage: &mut Stage, lost: &[usize]) -> Outc
             if 2 * voters.iter().filter(|one| one.last.is_some()).count() > voters.len() {
                 return Ok(());
             }
-            match cluster.recover(&all.iter().max_by_key(|one| one.last).expect("a member").name).await {
+            match cluster
+                .recover(
+                    &all.iter()
+                        .max_by_key(|one| one.last)
+                        .expect("a member")
+                        .name,
+                )
+                .await
+            {
                 Err(error) if error.reason() != Some(&Reason::MemberUnfit) => Err(error),
                 _ => Err(Error::Closed("the recovery is under way")),
             }
@@ -73,11 +95,18 @@ pub(in crate::drills) struct Backup(restore::Kept, Vec<(u64, u64)>);
 
 pub(in crate::drills) fn back_up(stage: &mut Stage) -> Outcome<Backup> {
     let counts = |books: &Books| (books.published.get(), books.settled.get());
-    let before: Vec<_> = stage.tenants.iter().map(|tenant| counts(&tenant.books)).collect();
+    let before: Vec<_> = stage
+        .tenants
+        .iter()
+        .map(|tenant| counts(&tenant.books))
+        .collect();
     Ok(Backup(restore::back_up(stage)?, before))
 }
 
-pub(in crate::drills) fn restore_all(stage: &mut Stage, Backup(backup, before): &Backup) -> Outcome {
+pub(in crate::drills) fn restore_all(
+    stage: &mut Stage,
+    Backup(backup, before): &Backup,
+) -> Outcome {
     stage.invariants = None;
     for node in 0..stage.world.nodes.len() {
         stage.kept_down.insert(node);

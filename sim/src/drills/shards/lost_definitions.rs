@@ -18,11 +18,19 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
     stage.ask("create the queue", async |client| {
         let sub = SubscriptionSettings::default();
         let queue = QueueSettings::default();
-        client.with_timeout(SLOW).queues().create_partitioned(QUEUE, 2, 0, sub, queue).await
+        client
+            .with_timeout(SLOW)
+            .queues()
+            .create_partitioned(QUEUE, 2, 0, sub, queue)
+            .await
     })?;
     settle(stage)?;
     pause(stage, true)?;
-    let shard = layout(stage).shards.last().ok_or("the queue has no data shard")?.id;
+    let shard = layout(stage)
+        .shards
+        .last()
+        .ok_or("the queue has no data shard")?
+        .id;
     gather(stage, shard)?;
 
     // The survivor must not miss orders too.
@@ -32,16 +40,31 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
     stage.kept_down.insert(survivor);
     stage.world.crash(survivor, Loss::Nothing);
     stage.ask("subscribe and publish", async |client| {
-        client.subscriptions(QUEUE).create(LATE, &SubscriptionSettings::default(), Start::Latest).await?;
+        client
+            .subscriptions(QUEUE)
+            .create(LATE, &SubscriptionSettings::default(), Start::Latest)
+            .await?;
         let message = Message::new(1).partition(1);
-        client.partition(1).transaction().publish(&client.queue::<u32>(QUEUE), message).commit().await
+        client
+            .partition(1)
+            .transaction()
+            .publish(&client.queue::<u32>(QUEUE), message)
+            .commit()
+            .await
     })?;
-    recover_from(stage, &Vec::from_iter((0..3).filter(|node| *node != survivor)))?;
+    recover_from(
+        stage,
+        &Vec::from_iter((0..3).filter(|node| *node != survivor)),
+    )?;
 
-    stage.ask("change the queue", async |client| client.subscriptions(QUEUE).pause("default").await)?;
+    stage.ask("change the queue", async |client| {
+        client.subscriptions(QUEUE).pause("default").await
+    })?;
     stage.ask("the subscription is back", async |client| {
         let stat = client.queues().stat(QUEUE, LATE).await?;
-        (stat.length > 0).then_some(()).ok_or(Error::Closed("its backlog is gone"))
+        (stat.length > 0)
+            .then_some(())
+            .ok_or(Error::Closed("its backlog is gone"))
     })?;
     pause(stage, false)?;
     audit(stage)

@@ -41,7 +41,10 @@ fn secure(stage: &mut Stage) -> Outcome {
             token: Some(("known".into(), token_of(ROOT))),
             grants: vec![Grant::admin()],
         };
-        unless(Reason::UserExists, client.with_timeout(SLOW).users().create(ROOT, user).await)
+        unless(
+            Reason::UserExists,
+            client.with_timeout(SLOW).users().create(ROOT, user).await,
+        )
     })
 }
 
@@ -55,16 +58,29 @@ fn unless<T>(reason: Reason, result: Result<T, Error>) -> Result<(), Error> {
 
 async fn place(client: &Client, name: &str) -> Result<u32, Error> {
     let namespaces = client.with_timeout(SLOW).namespaces();
-    unless(Reason::NamespaceExists, namespaces.create_partitioned(name, Quotas::default(), 1).await)?;
+    unless(
+        Reason::NamespaceExists,
+        namespaces
+            .create_partitioned(name, Quotas::default(), 1)
+            .await,
+    )?;
     Ok(namespaces.details(name).await?.shard)
 }
 
 /// Creates the next namespace, and starts its workload.
 fn add_tenant(stage: &mut Stage) -> Outcome<Tenant> {
     let name = NAMES[stage.tenants.len()];
-    let shard = stage.ask("place a namespace", move |client| async move { place(&client, name).await })?;
-    stage.ask("create its queues", move |client| orders::open(client.in_namespace(name)))?;
-    let tenant = Tenant { name, shard, books: Rc::default() };
+    let shard = stage.ask("place a namespace", move |client| async move {
+        place(&client, name).await
+    })?;
+    stage.ask("create its queues", move |client| {
+        orders::open(client.in_namespace(name))
+    })?;
+    let tenant = Tenant {
+        name,
+        shard,
+        books: Rc::default(),
+    };
     let books = Rc::clone(&tenant.books);
     stage.add_load(move |client| Rc::clone(&books).work(client.in_namespace(name)));
     stage.tenants.push(tenant.clone());
@@ -82,12 +98,24 @@ fn work(stage: &mut Stage) -> Outcome {
 
 /// The newest layout that a running node knows.
 fn layout(stage: &Stage) -> Layout {
-    let known = stage.world.nodes.iter().filter_map(|node| Some(node.service()?.directory().catalogue()));
-    known.max_by_key(|catalogue| catalogue.revision).map(|it| it.layout.clone()).unwrap_or_default()
+    let known = stage
+        .world
+        .nodes
+        .iter()
+        .filter_map(|node| Some(node.service()?.directory().catalogue()));
+    known
+        .max_by_key(|catalogue| catalogue.revision)
+        .map(|it| it.layout.clone())
+        .unwrap_or_default()
 }
 
 fn index_of(stage: &Stage, name: &str) -> usize {
-    stage.world.nodes.iter().position(|node| node.name() == name).expect("a simulated node")
+    stage
+        .world
+        .nodes
+        .iter()
+        .position(|node| node.name() == name)
+        .expect("a simulated node")
 }
 
 fn replica(stage: &Stage, node: usize, id: u32) -> Option<Shard> {
@@ -114,8 +142,11 @@ fn has_converged(stage: &Stage) -> bool {
         ) {
             (Some(shard), true) => {
                 let membership = shard.replica.membership();
-                let is_whole = membership.committed && membership.members.len() == entry.nodes.len();
-                is_whole && membership.is_voter(shard.replica.node_id()) && shard.replica.is_in_touch()
+                let is_whole =
+                    membership.committed && membership.members.len() == entry.nodes.len();
+                is_whole
+                    && membership.is_voter(shard.replica.node_id())
+                    && shard.replica.is_in_touch()
             }
             (found, is_wanted) => found.is_none() && !is_wanted,
         };
@@ -129,10 +160,17 @@ fn has_converged(stage: &Stage) -> bool {
 
 /// Waits until all shards are whole and the planner has nothing left to do.
 pub(super) fn settle(stage: &mut Stage) -> Outcome {
-    stage.world.nodes.iter().for_each(|node| node.medium().borrow_mut().trouble.failure = None);
+    stage
+        .world
+        .nodes
+        .iter()
+        .for_each(|node| node.medium().borrow_mut().trouble.failure = None);
     stage.ask("the cluster is balanced", async |client| {
         let layout = client.cluster().layout().await?;
-        let is_calm = layout.shards.iter().all(|it| it.leader.is_some() && !it.is_moving());
+        let is_calm = layout
+            .shards
+            .iter()
+            .all(|it| it.leader.is_some() && !it.is_moving());
         (is_calm && (layout.paused || layout.planned.is_empty()))
             .then_some(())
             .ok_or_else(|| Error::Protocol(format!("{layout:?}")))
@@ -161,17 +199,35 @@ fn audit(stage: &mut Stage) -> Outcome {
     }
     for ShardEntry { id: shard, .. } in layout(stage).shards {
         stage.ask("scrub", move |client| async move {
-            for member in client.cluster().shard(shard).members().await?.members.iter().filter(|it| it.voter)
+            for member in client
+                .cluster()
+                .shard(shard)
+                .members()
+                .await?
+                .members
+                .iter()
+                .filter(|it| it.voter)
             {
-                client.cluster().shard(shard).scrub(&member.name, None).await?;
+                client
+                    .cluster()
+                    .shard(shard)
+                    .scrub(&member.name, None)
+                    .await?;
             }
             Ok(())
         })?;
         stage.until("all replicas have the same state", |stage| {
-            let digest =
-                |node: &usize| replica(stage, *node, shard)?.replica.status().ok().map(|it| it.digest);
+            let digest = |node: &usize| {
+                replica(stage, *node, shard)?
+                    .replica
+                    .status()
+                    .ok()
+                    .map(|it| it.digest)
+            };
             let digests: Vec<_> = hosts(stage, shard).iter().map(digest).collect();
-            digests.iter().all(|one| one.is_some() && *one == digests[0])
+            digests
+                .iter()
+                .all(|one| one.is_some() && *one == digests[0])
         })?;
     }
     Ok(())
@@ -180,9 +236,11 @@ fn audit(stage: &mut Stage) -> Outcome {
 /// Cuts or mends all links between two groups of nodes.
 pub(super) fn separate(stage: &mut Stage, some: &[usize], others: &[usize], is_cut: bool) {
     let world = &mut stage.world;
-    for (from, to) in
-        some.iter().flat_map(|one| others.iter().flat_map(move |other| [(*one, *other), (*other, *one)]))
-    {
+    for (from, to) in some.iter().flat_map(|one| {
+        others
+            .iter()
+            .flat_map(move |other| [(*one, *other), (*other, *one)])
+    }) {
         if is_cut {
             world.net.cut(&mut world.sim, from, to)
         } else {

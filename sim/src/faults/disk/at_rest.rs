@@ -18,7 +18,12 @@ pub(in crate::faults) struct AtRest {
 
 impl AtRest {
     pub(in crate::faults) fn new(node: usize, victim: Victim, damage: Damage, loss: Loss) -> Self {
-        AtRest { node, victim, damage, loss }
+        AtRest {
+            node,
+            victim,
+            damage,
+            loss,
+        }
     }
 
     fn spoil(&self, image: &mut Image, replica: &Path, rng: &mut Rng) {
@@ -41,7 +46,10 @@ fn spoil(path: &Path, file: &mut Bytes, damage: Damage, rng: &mut Rng) {
             for _ in 0..rng.between(1, 8).min(parts.len() as u64) {
                 let from = rng.pick(&parts).clone();
                 let to = rng.pick(&parts).start;
-                let len = from.len().min(file.bytes.len() - to).min(parts_len(&parts, to));
+                let len = from
+                    .len()
+                    .min(file.bytes.len() - to)
+                    .min(parts_len(&parts, to));
                 file.bytes.copy_within(from.start..from.start + len, to);
             }
         }
@@ -50,7 +58,10 @@ fn spoil(path: &Path, file: &mut Bytes, damage: Damage, rng: &mut Rng) {
 
 /// Length of the part that begins there.
 fn parts_len(parts: &[std::ops::Range<usize>], start: usize) -> usize {
-    parts.iter().find(|part| part.start == start).map_or(0, |part| part.len())
+    parts
+        .iter()
+        .find(|part| part.start == start)
+        .map_or(0, |part| part.len())
 }
 
 impl Work for AtRest {
@@ -58,7 +69,10 @@ impl Work for AtRest {
         site.ledger.keep_down(self.node);
         site.world.crash(self.node, self.loss);
         let name = site.world.nodes[self.node].name();
-        format!("{name} goes down, losing {:?}; then {:?} in {:?}", self.loss, self.damage, self.victim)
+        format!(
+            "{name} goes down, losing {:?}; then {:?} in {:?}",
+            self.loss, self.damage, self.victim
+        )
     }
 
     fn end(&mut self, site: &mut Site<'_>) {

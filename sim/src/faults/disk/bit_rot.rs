@@ -28,8 +28,12 @@ impl Work for Rot {
         }
         let medium = node.medium();
         let mut medium = medium.borrow_mut();
-        for path in paths(&replica, self.victim, |path| medium.root.join(path).exists()) {
-            let Some(mut file) = medium.look(&path) else { continue };
+        for path in paths(&replica, self.victim, |path| {
+            medium.root.join(path).exists()
+        }) {
+            let Some(mut file) = medium.look(&path) else {
+                continue;
+            };
             let parts = parts(&path, &file);
             for _ in 0..self.bits {
                 if let Some((at, byte)) = flip(&mut file, &parts, site.rng) {

@@ -17,7 +17,11 @@ impl FailSync {
     }
 
     fn set(&self, site: &Site<'_>, fails: bool) {
-        site.world.nodes[self.node].medium().borrow_mut().trouble.fail_sync = fails;
+        site.world.nodes[self.node]
+            .medium()
+            .borrow_mut()
+            .trouble
+            .fail_sync = fails;
     }
 }
 

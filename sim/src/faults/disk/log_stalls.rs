@@ -16,7 +16,11 @@ pub(in crate::faults) struct LogStalls {
 
 impl LogStalls {
     pub(in crate::faults) fn new(whom: Whom, loss: Loss) -> Self {
-        LogStalls { whom, loss, node: 0 }
+        LogStalls {
+            whom,
+            loss,
+            node: 0,
+        }
     }
 }
 

@@ -14,7 +14,11 @@ pub(in crate::faults) struct Lies {
 
 impl Lies {
     pub(in crate::faults) fn new(node: usize, lost: u32, misdirected: u32) -> Self {
-        Lies { node, lost, misdirected }
+        Lies {
+            node,
+            lost,
+            misdirected,
+        }
     }
 
     fn set(&self, site: &Site<'_>, lost: u32, misdirected: u32) {
@@ -30,7 +34,10 @@ impl Work for Lies {
         site.ledger.damage(self.node);
         self.set(site, self.lost, self.misdirected);
         let name = site.world.nodes[self.node].name();
-        format!("{name} loses {} writes and misdirects {}", self.lost, self.misdirected)
+        format!(
+            "{name} loses {} writes and misdirects {}",
+            self.lost, self.misdirected
+        )
     }
 
     fn end(&mut self, site: &mut Site<'_>) {

@@ -21,7 +21,10 @@ impl Work for Scarce {
         for (node, left) in site.world.nodes.iter().zip(&self.left) {
             node.space.leave(*left);
         }
-        format!("{:?} KiB are left", self.left.iter().map(|left| left >> 10).collect::<Vec<_>>())
+        format!(
+            "{:?} KiB are left",
+            self.left.iter().map(|left| left >> 10).collect::<Vec<_>>()
+        )
     }
 
     fn tick(&mut self, site: &mut Site<'_>) {
@@ -31,6 +34,9 @@ impl Work for Scarce {
     fn end(&mut self, site: &mut Site<'_>) {
         // Some may have started since the last tick.
         self.tick(site);
-        site.world.nodes.iter().for_each(|node| node.space.relieve());
+        site.world
+            .nodes
+            .iter()
+            .for_each(|node| node.space.relieve());
     }
 }

@@ -55,8 +55,12 @@ fn paths(replica: &Path, victim: Victim, exists: impl Fn(&Path) -> bool) -> Vec<
             all.filter(|path| exists(path)).collect()
         }
         Victim::State => {
-            let later = (1..GENERATIONS_MAX).rev().map(|number| format!("state-0.{number}/data.mdb"));
-            let mut all = later.chain(["state-0/data.mdb".into()]).map(|path| replica.join(path));
+            let later = (1..GENERATIONS_MAX)
+                .rev()
+                .map(|number| format!("state-0.{number}/data.mdb"));
+            let mut all = later
+                .chain(["state-0/data.mdb".into()])
+                .map(|path| replica.join(path));
             all.find(|path| exists(path)).into_iter().collect()
         }
         Victim::OneIdentity => vec![replica.join("identity.a")],
@@ -72,13 +76,18 @@ fn parts(path: &Path, file: &[u8]) -> Vec<Range<usize>> {
     if path.parent().is_some_and(|dir| dir.ends_with("log")) {
         return batches(file);
     }
-    std::iter::once(0..file.len()).filter(|part| !part.is_empty()).collect()
+    std::iter::once(0..file.len())
+        .filter(|part| !part.is_empty())
+        .collect()
 }
 
 /// The batches of a segment, but for the last: that one cannot be told from a write that was torn, and a
 /// drive reads back what it has just written through.
 fn batches(file: &[u8]) -> Vec<Range<usize>> {
-    let u32_at = |at: usize| file.get(at..at + 4).map(|b| u32::from_le_bytes([b[0], b[1], b[2], b[3]]));
+    let u32_at = |at: usize| {
+        file.get(at..at + 4)
+            .map(|b| u32::from_le_bytes([b[0], b[1], b[2], b[3]]))
+    };
     let mut found = Vec::new();
     let mut at = 0;
     let segment = u32_at(8);

@@ -14,7 +14,11 @@ pub(in crate::faults) struct SlowDisk {
 
 impl SlowDisk {
     pub(in crate::faults) fn new(whom: Whom, latency: Latency) -> Self {
-        SlowDisk { whom, latency, node: 0 }
+        SlowDisk {
+            whom,
+            latency,
+            node: 0,
+        }
     }
 }
 
@@ -22,8 +26,15 @@ impl Work for SlowDisk {
     fn begin(&mut self, site: &mut Site<'_>) -> String {
         self.node = site.find(self.whom);
         let node = &site.world.nodes[self.node];
-        *node.speed.lock() = DiskSpeed { latency: self.latency };
-        format!("{}, {:?} to {:?}", node.name(), self.latency.0, self.latency.1)
+        *node.speed.lock() = DiskSpeed {
+            latency: self.latency,
+        };
+        format!(
+            "{}, {:?} to {:?}",
+            node.name(),
+            self.latency.0,
+            self.latency.1
+        )
     }
 
     fn end(&mut self, site: &mut Site<'_>) {

@@ -28,7 +28,15 @@ impl Lost {
         let since = Duration::ZERO;
         let cuts = Vec::new();
         let down = Vec::new();
-        Lost { node, behind, loss, since, cuts, down, is_lost: false }
+        Lost {
+            node,
+            behind,
+            loss,
+            since,
+            cuts,
+            down,
+            is_lost: false,
+        }
     }
 
     fn lose(&mut self, site: &mut Site<'_>) {
@@ -47,7 +55,9 @@ impl Lost {
 impl Work for Lost {
     fn begin(&mut self, site: &mut Site<'_>) -> String {
         self.since = site.elapsed();
-        let mut others: Vec<usize> = (0..site.world.nodes.len()).filter(|node| *node != self.node).collect();
+        let mut others: Vec<usize> = (0..site.world.nodes.len())
+            .filter(|node| *node != self.node)
+            .collect();
         site.rng.shuffle(&mut others);
         // Who leads stays, or nothing would be committed for a while.
         let leader = crate::faults::leader(site.world);
@@ -57,7 +67,8 @@ impl Work for Lost {
         self.down.truncate(minority);
         for late in &others {
             let rest = (0..site.world.nodes.len()).filter(|node| !others.contains(node));
-            self.cuts.extend(rest.flat_map(|node| [(node, *late), (*late, node)]));
+            self.cuts
+                .extend(rest.flat_map(|node| [(node, *late), (*late, node)]));
         }
         cut(site, &self.cuts);
         let name = |node: &usize| site.world.nodes[*node].name();

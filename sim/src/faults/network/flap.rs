@@ -18,7 +18,12 @@ pub(in crate::faults) struct Flap {
 
 impl Flap {
     pub(in crate::faults) fn new(shape: Shape, every: Duration) -> Self {
-        Flap { shape, every, next: Duration::ZERO, cuts: Vec::new() }
+        Flap {
+            shape,
+            every,
+            next: Duration::ZERO,
+            cuts: Vec::new(),
+        }
     }
 }
 

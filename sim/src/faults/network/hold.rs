@@ -13,7 +13,10 @@ pub(in crate::faults) struct Hold {
 
 impl Hold {
     pub(in crate::faults) fn new(whom: Option<Whom>) -> Self {
-        Hold { whom, pairs: Vec::new() }
+        Hold {
+            whom,
+            pairs: Vec::new(),
+        }
     }
 }
 
@@ -24,7 +27,10 @@ impl Work for Hold {
         for (a, b) in &self.pairs {
             site.world.net.hold(&mut site.world.sim, *a, *b);
         }
-        host.map_or_else(|| "everybody".into(), |host| site.world.net.name(host).into())
+        host.map_or_else(
+            || "everybody".into(),
+            |host| site.world.net.name(host).into(),
+        )
     }
 
     fn end(&mut self, site: &mut Site<'_>) {

@@ -15,7 +15,9 @@ impl Loss {
 
     fn set(&self, site: &mut Site<'_>, rate: Option<u32>) {
         for pair in pairs(site) {
-            site.world.net.lose(&mut site.world.sim, pair, site.number, rate);
+            site.world
+                .net
+                .lose(&mut site.world.sim, pair, site.number, rate);
         }
     }
 }

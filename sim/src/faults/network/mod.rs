@@ -20,12 +20,17 @@ use super::Site;
 /// All pairs of hosts, each once.
 fn pairs(site: &Site<'_>) -> Vec<(usize, usize)> {
     let hosts = site.world.net.hosts();
-    (0..hosts).flat_map(|a| (a + 1..hosts).map(move |b| (a, b))).collect()
+    (0..hosts)
+        .flat_map(|a| (a + 1..hosts).map(move |b| (a, b)))
+        .collect()
 }
 
 /// The links of one host.
 fn pairs_of(site: &Site<'_>, host: usize) -> Vec<(usize, usize)> {
-    (0..site.world.net.hosts()).filter(|other| *other != host).map(|other| (host, other)).collect()
+    (0..site.world.net.hosts())
+        .filter(|other| *other != host)
+        .map(|other| (host, other))
+        .collect()
 }
 
 pub(super) fn cut(site: &mut Site<'_>, cuts: &[(usize, usize)]) {

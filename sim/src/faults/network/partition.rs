@@ -13,7 +13,10 @@ pub(in crate::faults) struct Partition {
 
 impl Partition {
     pub(in crate::faults) fn new(shape: Shape) -> Self {
-        Partition { shape, cuts: Vec::new() }
+        Partition {
+            shape,
+            cuts: Vec::new(),
+        }
     }
 }
 

@@ -7,7 +7,10 @@ use crate::plan::{Shape, Whom};
 type Cuts = Vec<(usize, usize)>;
 
 fn both_ways(pairs: impl IntoIterator<Item = (usize, usize)>) -> Cuts {
-    pairs.into_iter().flat_map(|(a, b)| [(a, b), (b, a)]).collect()
+    pairs
+        .into_iter()
+        .flat_map(|(a, b)| [(a, b), (b, a)])
+        .collect()
 }
 
 /// All pairs of nodes of which this is true.
@@ -33,20 +36,23 @@ pub(super) fn cuts(shape: &Shape, site: &mut Site<'_>) -> (Cuts, String) {
             let mut cuts = among_nodes(nodes, |a, b| half.contains(&a) != half.contains(&b));
             for client in nodes..hosts {
                 let side = site.rng.below(3); // 0 sees both
-                let hidden = (0..nodes).filter(|node| side > 0 && half.contains(node) == (side == 1));
+                let hidden =
+                    (0..nodes).filter(|node| side > 0 && half.contains(node) == (side == 1));
                 cuts.extend(both_ways(hidden.map(|node| (client, node))));
             }
             cuts
         }
         Shape::One { whom, clients } => {
             let alone = find(site, *whom);
-            let others = pairs_of(site, alone).into_iter().filter(|(_, other)| *clients || *other < nodes);
+            let others = pairs_of(site, alone)
+                .into_iter()
+                .filter(|(_, other)| *clients || *other < nodes);
             both_ways(others)
         }
         Shape::Ring => ring(nodes),
-        Shape::Bridge { bridge, half } => {
-            among_nodes(nodes, |a, b| ![a, b].contains(bridge) && half.contains(&a) != half.contains(&b))
-        }
+        Shape::Bridge { bridge, half } => among_nodes(nodes, |a, b| {
+            ![a, b].contains(bridge) && half.contains(&a) != half.contains(&b)
+        }),
         Shape::Star(whom) => {
             let centre = find(site, *whom);
             among_nodes(nodes, |a, b| ![a, b].contains(&centre))
@@ -57,19 +63,26 @@ pub(super) fn cuts(shape: &Shape, site: &mut Site<'_>) -> (Cuts, String) {
         }
         Shape::Deaf(whom) => {
             let deaf = find(site, *whom);
-            pairs_of(site, deaf).into_iter().map(|(deaf, other)| (other, deaf)).collect()
+            pairs_of(site, deaf)
+                .into_iter()
+                .map(|(deaf, other)| (other, deaf))
+                .collect()
         }
         Shape::Clients { percent } => {
             let mut cuts = Vec::new();
             for (client, node) in (nodes..hosts).flat_map(|c| (0..nodes).map(move |n| (c, n))) {
                 cuts.extend(
-                    [(client, node), (node, client)].into_iter().filter(|_| site.rng.percent(*percent)),
+                    [(client, node), (node, client)]
+                        .into_iter()
+                        .filter(|_| site.rng.percent(*percent)),
                 );
             }
             cuts
         }
     };
-    let who = who.map_or_else(String::new, |node| format!(" {}", site.world.net.name(node)));
+    let who = who.map_or_else(String::new, |node| {
+        format!(" {}", site.world.net.name(node))
+    });
     (cuts, format!("{shape:?}{who}"))
 }
 
@@ -87,7 +100,10 @@ mod tests {
             let cuts = ring(nodes);
             let seen: Vec<_> = (0..nodes).map(|a| sees(nodes, &cuts, a)).collect();
             assert!(seen.iter().all(|s| s.len() > nodes / 2), "{seen:?}");
-            assert!((0..nodes).all(|a| (0..a).all(|b| seen[a] != seen[b])), "{seen:?}");
+            assert!(
+                (0..nodes).all(|a| (0..a).all(|b| seen[a] != seen[b])),
+                "{seen:?}"
+            );
         }
         assert!(ring(1).is_empty() && ring(3).is_empty());
     }

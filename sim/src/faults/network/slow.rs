@@ -14,7 +14,11 @@ pub(in crate::faults) struct Slow {
 
 impl Slow {
     pub(in crate::faults) fn new(whom: Whom, latency: Latency) -> Self {
-        Slow { whom, latency, pairs: Vec::new() }
+        Slow {
+            whom,
+            latency,
+            pairs: Vec::new(),
+        }
     }
 }
 
@@ -23,14 +27,23 @@ impl Work for Slow {
         let host = site.find(self.whom);
         self.pairs = pairs_of(site, host);
         for pair in &self.pairs {
-            site.world.net.slow(&mut site.world.sim, *pair, site.number, Some(self.latency));
+            site.world
+                .net
+                .slow(&mut site.world.sim, *pair, site.number, Some(self.latency));
         }
-        format!("{}, {:?} to {:?}", site.world.net.name(host), self.latency.0, self.latency.1)
+        format!(
+            "{}, {:?} to {:?}",
+            site.world.net.name(host),
+            self.latency.0,
+            self.latency.1
+        )
     }
 
     fn end(&mut self, site: &mut Site<'_>) {
         for pair in &self.pairs {
-            site.world.net.slow(&mut site.world.sim, *pair, site.number, None);
+            site.world
+                .net
+                .slow(&mut site.world.sim, *pair, site.number, None);
         }
     }
 }

@@ -16,7 +16,11 @@ pub(in crate::faults) struct Move {
 
 impl Move {
     pub(in crate::faults) fn new(whom: Option<Whom>, loss: Loss) -> Self {
-        Move { whom, loss, nodes: Vec::new() }
+        Move {
+            whom,
+            loss,
+            nodes: Vec::new(),
+        }
     }
 }
 
@@ -32,11 +36,17 @@ impl Work for Move {
             site.world.crash(node, self.loss);
             site.world.nodes[node].relocate();
         }
-        let names: Vec<String> = self.nodes.iter().map(|node| site.world.nodes[*node].name()).collect();
+        let names: Vec<String> = self
+            .nodes
+            .iter()
+            .map(|node| site.world.nodes[*node].name())
+            .collect();
         format!("{}, losing {:?}", names.join(", "), self.loss)
     }
 
     fn end(&mut self, site: &mut Site<'_>) {
-        self.nodes.iter().for_each(|node| site.ledger.let_up(site.world, *node));
+        self.nodes
+            .iter()
+            .for_each(|node| site.ledger.let_up(site.world, *node));
     }
 }

@@ -17,7 +17,13 @@ pub(in crate::faults) struct Crash {
 
 impl Crash {
     pub(in crate::faults) fn new(whom: Whom, ops: u64, after: bool, loss: Loss) -> Self {
-        Crash { whom, ops, after, loss, node: 0 }
+        Crash {
+            whom,
+            ops,
+            after,
+            loss,
+            node: 0,
+        }
     }
 }
 
@@ -28,7 +34,13 @@ impl Work for Crash {
         if self.ops == 0 && self.loss != Loss::Torn {
             site.world.crash(self.node, self.loss);
         } else {
-            fail_at(site, self.node, self.ops.saturating_sub(1), self.after, self.loss);
+            fail_at(
+                site,
+                self.node,
+                self.ops.saturating_sub(1),
+                self.after,
+                self.loss,
+            );
         }
         let when = if self.after { "after" } else { "before" };
         format!(

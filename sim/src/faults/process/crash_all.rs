@@ -24,7 +24,10 @@ impl Work for CrashAll {
             let after = site.rng.percent(50);
             fail_at(site, node, ops, after, self.loss);
         }
-        format!("within {} disk operations, losing {:?}", self.ops_max, self.loss)
+        format!(
+            "within {} disk operations, losing {:?}",
+            self.ops_max, self.loss
+        )
     }
 
     fn end(&mut self, site: &mut Site<'_>) {

@@ -18,7 +18,13 @@ pub(in crate::faults) struct CrashAtStart {
 
 impl CrashAtStart {
     pub(in crate::faults) fn new(whom: Whom, ops_max: u64, loss: Loss) -> Self {
-        CrashAtStart { whom, ops_max, loss, node: 0, next: Duration::ZERO }
+        CrashAtStart {
+            whom,
+            ops_max,
+            loss,
+            node: 0,
+            next: Duration::ZERO,
+        }
     }
 }
 
@@ -28,7 +34,10 @@ impl Work for CrashAtStart {
         site.ledger.keep_down(self.node);
         site.world.crash(self.node, self.loss);
         let name = site.world.nodes[self.node].name();
-        format!("{name} within {} disk operations, losing {:?}", self.ops_max, self.loss)
+        format!(
+            "{name} within {} disk operations, losing {:?}",
+            self.ops_max, self.loss
+        )
     }
 
     fn tick(&mut self, site: &mut Site<'_>) {

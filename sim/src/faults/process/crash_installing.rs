@@ -21,7 +21,15 @@ pub(in crate::faults) struct CrashInstalling {
 
 impl CrashInstalling {
     pub(in crate::faults) fn new(whom: Whom, away: Duration, ops_max: u64, loss: Loss) -> Self {
-        CrashInstalling { whom, away, ops_max, loss, node: 0, next: Duration::ZERO, is_armed: false }
+        CrashInstalling {
+            whom,
+            away,
+            ops_max,
+            loss,
+            node: 0,
+            next: Duration::ZERO,
+            is_armed: false,
+        }
     }
 
     /// Whether a snapshot is on its way into the node.
@@ -46,7 +54,10 @@ impl Work for CrashInstalling {
         site.world.crash(self.node, self.loss);
         let name = site.world.nodes[self.node].name();
         let away = self.away.as_millis();
-        format!("{name} after {away} ms, within {} disk operations, losing {:?}", self.ops_max, self.loss)
+        format!(
+            "{name} after {away} ms, within {} disk operations, losing {:?}",
+            self.ops_max, self.loss
+        )
     }
 
     fn tick(&mut self, site: &mut Site<'_>) {

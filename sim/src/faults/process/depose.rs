@@ -17,7 +17,10 @@ pub(in crate::faults) struct Depose {
 
 impl Depose {
     pub(in crate::faults) fn new(loss: Loss) -> Self {
-        Depose { loss, cuts: Vec::new() }
+        Depose {
+            loss,
+            cuts: Vec::new(),
+        }
     }
 
     fn reject(&self, site: &mut Site<'_>, rejected: bool) {
@@ -30,8 +33,13 @@ impl Depose {
 impl Work for Depose {
     fn begin(&mut self, site: &mut Site<'_>) -> String {
         let leader = site.find(Whom::Leader);
-        let others: Vec<usize> = (0..site.world.nodes.len()).filter(|node| *node != leader).collect();
-        self.cuts = others.iter().flat_map(|node| [(leader, *node), (*node, leader)]).collect();
+        let others: Vec<usize> = (0..site.world.nodes.len())
+            .filter(|node| *node != leader)
+            .collect();
+        self.cuts = others
+            .iter()
+            .flat_map(|node| [(leader, *node), (*node, leader)])
+            .collect();
         cut(site, &self.cuts);
         self.reject(site, true);
         for node in others {
@@ -39,7 +47,10 @@ impl Work for Depose {
             site.world.crash(node, self.loss);
             site.ledger.let_up(site.world, node);
         }
-        format!("{} is cut off, and the others restart", site.world.nodes[leader].name())
+        format!(
+            "{} is cut off, and the others restart",
+            site.world.nodes[leader].name()
+        )
     }
 
     fn end(&mut self, site: &mut Site<'_>) {

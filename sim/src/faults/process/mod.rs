@@ -30,5 +30,9 @@ fn fail_at(site: &Site<'_>, node: usize, ops: u64, after: bool, loss: Loss) {
     let medium = site.world.nodes[node].medium();
     let mut medium = medium.borrow_mut();
     let op = medium.ops() + ops;
-    medium.trouble.failure = Some(Failure { op, after: after && loss != Loss::Torn, loss });
+    medium.trouble.failure = Some(Failure {
+        op,
+        after: after && loss != Loss::Torn,
+        loss,
+    });
 }

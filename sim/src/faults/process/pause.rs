@@ -19,7 +19,9 @@ impl Pause {
     }
 
     fn others(&self, site: &Site<'_>) -> Vec<usize> {
-        (0..site.world.net.hosts()).filter(|other| *other != self.node).collect()
+        (0..site.world.net.hosts())
+            .filter(|other| *other != self.node)
+            .collect()
     }
 }
 
@@ -36,7 +38,9 @@ impl Work for Pause {
     fn end(&mut self, site: &mut Site<'_>) {
         site.world.nodes[self.node].pause(false);
         for other in self.others(site) {
-            site.world.net.release(&mut site.world.sim, self.node, other);
+            site.world
+                .net
+                .release(&mut site.world.sim, self.node, other);
         }
     }
 }

@@ -22,7 +22,12 @@ pub(in crate::faults) struct Remove {
 
 impl Remove {
     pub(in crate::faults) fn new(whom: Whom, dead: Option<Loss>) -> Self {
-        Remove { whom, dead, node: 0, next: Duration::ZERO }
+        Remove {
+            whom,
+            dead,
+            node: 0,
+            next: Duration::ZERO,
+        }
     }
 }
 
@@ -41,7 +46,9 @@ impl Work for Remove {
         if site.elapsed() < self.next {
             return;
         }
-        let Some(leader) = leader(site.world) else { return };
+        let Some(leader) = leader(site.world) else {
+            return;
+        };
         self.next = site.elapsed() + AGAIN;
         let name = site.world.nodes[self.node].name();
         site.world.nodes[leader].order(Order::Remove(name));

@@ -26,11 +26,21 @@ impl Rolling {
     pub(in crate::faults) fn new(apart: Duration) -> Self {
         let next = Duration::ZERO;
         let next_raise = Duration::ZERO;
-        Rolling { apart, upgrade: false, waiting: Vec::new(), stopping: None, next, next_raise }
+        Rolling {
+            apart,
+            upgrade: false,
+            waiting: Vec::new(),
+            stopping: None,
+            next,
+            next_raise,
+        }
     }
 
     pub(in crate::faults) fn upgrade(apart: Duration) -> Self {
-        Rolling { upgrade: true, ..Rolling::new(apart) }
+        Rolling {
+            upgrade: true,
+            ..Rolling::new(apart)
+        }
     }
 
     /// It is down: it comes back, with the next program if it is time.
@@ -45,7 +55,9 @@ impl Rolling {
         if !self.upgrade || site.elapsed() < self.next_raise {
             return;
         }
-        let Some(leader) = leader(site.world) else { return };
+        let Some(leader) = leader(site.world) else {
+            return;
+        };
         self.next_raise = site.elapsed() + AGAIN;
         site.world.nodes[leader].order(Order::Raise);
     }
@@ -55,9 +67,17 @@ impl Work for Rolling {
     fn begin(&mut self, site: &mut Site<'_>) -> String {
         self.waiting = (0..site.world.nodes.len()).collect();
         site.rng.shuffle(&mut self.waiting);
-        let order: Vec<String> =
-            self.waiting.iter().rev().map(|node| site.world.nodes[*node].name()).collect();
-        format!("{} with {} ms between", order.join(", "), self.apart.as_millis())
+        let order: Vec<String> = self
+            .waiting
+            .iter()
+            .rev()
+            .map(|node| site.world.nodes[*node].name())
+            .collect();
+        format!(
+            "{} with {} ms between",
+            order.join(", "),
+            self.apart.as_millis()
+        )
     }
 
     fn tick(&mut self, site: &mut Site<'_>) {

@@ -48,8 +48,16 @@ pub(super) async fn run(cx: Cx, plan: AdminPlan, mut rng: Rng) {
                 let name = format!("n{}", rng.between(1, 3));
                 drop(drain::call(&cx, &name, rng.percent(30)).await);
             }
-            14 => backup::call(&cx.at(Site::whole("default")), rng.percent(50).then_some(1 << 20)).await,
-            15 => drop(upkeep::call(&cx, &format!("n{}", rng.between(1, 3)), rng.percent(25)).await),
+            14 => {
+                backup::call(
+                    &cx.at(Site::whole("default")),
+                    rng.percent(50).then_some(1 << 20),
+                )
+                .await
+            }
+            15 => {
+                drop(upkeep::call(&cx, &format!("n{}", rng.between(1, 3)), rng.percent(25)).await)
+            }
             _ => use_scratch(&cx, &mut rng, &name).await,
         }
         cx.think(&mut rng, plan.every_ms).await;
@@ -58,8 +66,12 @@ pub(super) async fn run(cx: Cx, plan: AdminPlan, mut rng: Rng) {
 
 /// A queue's life in short: made, used, and sometimes deleted under whoever uses it.
 async fn use_scratch(cx: &Cx, rng: &mut Rng, name: &str) {
-    let settings =
-        QueuePlan { name: name.to_owned(), total: rng.percent(20), lease_ms: 2000, backoff_ms: (0, 0) };
+    let settings = QueuePlan {
+        name: name.to_owned(),
+        total: rng.percent(20),
+        lease_ms: 2000,
+        backoff_ms: (0, 0),
+    };
     let _ = create_queue::call(cx, &settings).await; // it may be there with other settings, which will do
     let plan = ProducerPlan {
         queue: 0, // not one of the plan's
@@ -74,7 +86,9 @@ async fn use_scratch(cx: &Cx, rng: &mut Rng, name: &str) {
         flush_percent: 0,
         reopen_percent: 0,
     };
-    let Ok(open) = open_producer::call(cx, name, &plan).await else { return };
+    let Ok(open) = open_producer::call(cx, name, &plan).await else {
+        return;
+    };
     send(cx, rng, &open, &plan).await;
     let mut consumer = match rng.percent(60) {
         true => attach::call(cx, name, 4, 2000).await.ok(),
@@ -117,7 +131,9 @@ async fn send(cx: &Cx, rng: &mut Rng, open: &Open, plan: &ProducerPlan) {
 /// order may be total.
 async fn take(cx: &Cx, rng: &mut Rng, name: &str, consumer: &mut Consumer) -> bool {
     for _ in 0..rng.between(1, 4) {
-        let Ok(delivery) = next(cx, name, consumer, WAIT).await else { return true };
+        let Ok(delivery) = next(cx, name, consumer, WAIT).await else {
+            return true;
+        };
         if rng.percent(20) || ack::call(cx, name, delivery).await != Answer::Done {
             return false;
         }

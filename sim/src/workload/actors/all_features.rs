@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_client::{
-    DeliveryOrder, Filter, Forward, Message, NewQueue, OnExhausted, OnFull, Outcome, QueueSettings, Raw,
-    Retain, Selector, SubscriptionSettings, Which,
+    DeliveryOrder, Filter, Forward, Message, NewQueue, OnExhausted, OnFull, Outcome, QueueSettings,
+    Raw, Retain, Selector, SubscriptionSettings, Which,
 };
 
 use super::transacting;
@@ -15,8 +15,8 @@ use crate::history::Answer;
 use crate::seed::Rng;
 use crate::workload::context::Cx;
 use crate::workload::operations::{
-    Consumer, Delivery, create_subscription, move_parked, read, reschedule, simple, unpark, update_queue,
-    update_subscription,
+    Consumer, Delivery, create_subscription, move_parked, read, reschedule, simple, unpark,
+    update_queue, update_subscription,
 };
 use crate::workload::plan::EverythingPlan;
 use crate::workload::site::Site;
@@ -37,14 +37,21 @@ pub(super) async fn run(cx: Cx, plan: EverythingPlan, mut rng: Rng) {
     // A queue is there before another forwards to it.
     let queues = cx.client.queues();
     drop(
-        Box::pin(cx.manage(DEAD, "create_queue", queues.create(DEAD, SubscriptionSettings::default()))).await,
+        Box::pin(cx.manage(
+            DEAD,
+            "create_queue",
+            queues.create(DEAD, SubscriptionSettings::default()),
+        ))
+        .await,
     );
     while !cx.stopping() {
         let queue = if rng.percent(10) { DEAD } else { &plan.queue };
         let other = if queue == DEAD { &plan.queue } else { DEAD };
         // What a call answers stands in the history.
         match rng.below(40) {
-            0 if cx.shared.plan.layout.partitions > 0 && rng.percent(30) => drop(raise(&cx, queue).await),
+            0 if cx.shared.plan.layout.partitions > 0 && rng.percent(30) => {
+                drop(raise(&cx, queue).await)
+            }
             0 | 1 => drop(create(&cx, &mut rng, queue, other).await),
             2 if rng.percent(20) => drop(simple::delete_queue(&cx, queue).await),
             2..=4 => {
@@ -61,7 +68,11 @@ pub(super) async fn run(cx: Cx, plan: EverythingPlan, mut rng: Rng) {
             8 | 9 => drop(simple::pause(&cx, queue, some_sub(&mut rng), rng.percent(30)).await),
             10 => drop(simple::seek(&cx, queue, some_sub(&mut rng)).await),
             11 => {
-                let ttl_ms = if rng.percent(50) { 0 } else { rng.magnitude(100, 8000) };
+                let ttl_ms = if rng.percent(50) {
+                    0
+                } else {
+                    rng.magnitude(100, 8000)
+                };
                 let retain = rng.percent(50).then(|| retain(&mut rng));
                 drop(update_queue::call(&cx, queue, ttl_ms, retain).await);
             }
@@ -130,23 +141,39 @@ async fn create(cx: &Cx, rng: &mut Rng, queue: &str, other: &str) -> Result<(), 
         true => SubscriptionSettings::default(),
         false => settings(rng, other),
     };
-    let ttl = rng.percent(30).then(|| Duration::from_millis(rng.magnitude(100, 8000)));
+    let ttl = rng
+        .percent(30)
+        .then(|| Duration::from_millis(rng.magnitude(100, 8000)));
     let max_length = rng.percent(30).then(|| rng.magnitude(3, 60));
     let max_bytes = rng.percent(15).then(|| rng.magnitude(50, 2000));
     let limited = max_length.or(max_bytes).is_some();
     let on_full = limited.then(|| *rng.pick(&[OnFull::Reject, OnFull::DropOldest]));
     let retain = retain(rng);
-    let routes =
-        if rng.percent(50) { vec![(*rng.pick(&["work.>", "work.*", "*"])).to_owned()] } else { Vec::new() };
+    let routes = if rng.percent(50) {
+        vec![(*rng.pick(&["work.>", "work.*", "*"])).to_owned()]
+    } else {
+        Vec::new()
+    };
     // Mostly so much that nothing of it is forgotten.
     let trace_bytes = match (ttl, limited) {
         (None, false) => Some(1 << 30),
         (None, true) => Some(1 << 16),
         (Some(_), _) => None,
     };
-    let settings =
-        QueueSettings { ttl, priorities, max_length, max_bytes, on_full, retain, routes, trace_bytes };
-    let new = NewQueue { settings, default_subscription };
+    let settings = QueueSettings {
+        ttl,
+        priorities,
+        max_length,
+        max_bytes,
+        on_full,
+        retain,
+        routes,
+        trace_bytes,
+    };
+    let new = NewQueue {
+        settings,
+        default_subscription,
+    };
     cx.create_spread(queue, any_count(cx, rng), new).await
 }
 
@@ -169,8 +196,12 @@ fn anywhere(cx: &Cx, rng: &mut Rng) -> Cx {
 /// Gives a queue all partitions. A repeated raise to fewer would take local keys from the workflows.
 async fn raise(cx: &Cx, queue: &str) -> Result<(), Answer> {
     let queues = cx.client.queues();
-    cx.manage(queue, "repartition", queues.repartition(queue, cx.shared.plan.layout.partitions, 0, true))
-        .await
+    cx.manage(
+        queue,
+        "repartition",
+        queues.repartition(queue, cx.shared.plan.layout.partitions, 0, true),
+    )
+    .await
 }
 
 /// Bounds of any kind, alone and together; mostly none.
@@ -180,7 +211,9 @@ fn retain(rng: &mut Rng) -> Retain {
     }
     Retain {
         until_done: rng.percent(50),
-        age: rng.percent(50).then(|| Duration::from_millis(rng.magnitude(100, 20_000))),
+        age: rng
+            .percent(50)
+            .then(|| Duration::from_millis(rng.magnitude(100, 20_000))),
         bytes: rng.percent(20).then(|| rng.magnitude(50, 3000)),
         count: rng.percent(40).then(|| rng.magnitude(1, 60)),
         latest_per_key: rng.percent(25),
@@ -189,24 +222,44 @@ fn retain(rng: &mut Rng) -> Retain {
 
 /// Settings of any kind; some contradict each other, and are refused.
 fn settings(rng: &mut Rng, other: &str) -> SubscriptionSettings {
-    let order =
-        *rng.pick(&[DeliveryOrder::None, DeliveryOrder::Total, DeliveryOrder::Key, DeliveryOrder::Key]);
+    let order = *rng.pick(&[
+        DeliveryOrder::None,
+        DeliveryOrder::Total,
+        DeliveryOrder::Key,
+        DeliveryOrder::Key,
+    ]);
     let first = rng.magnitude(1, 500);
     let max_attempts = rng.percent(60).then(|| rng.between(1, 3) as u32);
     let on_exhausted = max_attempts.is_some().then(|| match order {
-        DeliveryOrder::Key => *rng.pick(&[OnExhausted::ParkKey, OnExhausted::Block, OnExhausted::Park]),
-        DeliveryOrder::Total => *rng.pick(&[OnExhausted::Block, OnExhausted::Park, OnExhausted::Discard]),
+        DeliveryOrder::Key => {
+            *rng.pick(&[OnExhausted::ParkKey, OnExhausted::Block, OnExhausted::Park])
+        }
+        DeliveryOrder::Total => {
+            *rng.pick(&[OnExhausted::Block, OnExhausted::Park, OnExhausted::Discard])
+        }
         _ => *rng.pick(&[OnExhausted::Park, OnExhausted::Discard, OnExhausted::Block]),
     });
     let max_lag = rng.percent(20).then(|| rng.magnitude(3, 60));
-    let on_lag = max_lag.map(|_| *rng.pick(&[OnFull::Reject, OnFull::DropOldest, OnFull::DropOldest]));
-    let filter = rng.percent(30).then(|| Filter { subject: "work.*".into(), headers: Vec::new() });
+    let on_lag =
+        max_lag.map(|_| *rng.pick(&[OnFull::Reject, OnFull::DropOldest, OnFull::DropOldest]));
+    let filter = rng.percent(30).then(|| Filter {
+        subject: "work.*".into(),
+        headers: Vec::new(),
+    });
     let mut to = || rng.percent(50).then(|| other.to_owned());
-    let forward = Forward { exhausted: to(), parked: to(), expired: to(), dropped: to() };
+    let forward = Forward {
+        exhausted: to(),
+        parked: to(),
+        expired: to(),
+        dropped: to(),
+    };
     SubscriptionSettings {
         order,
         lease: Some(Duration::from_millis(rng.magnitude(100, 5000))),
-        backoff: Some((Duration::from_millis(first), Duration::from_millis(first * 4))),
+        backoff: Some((
+            Duration::from_millis(first),
+            Duration::from_millis(first * 4),
+        )),
         jitter_percent: rng.percent(50).then_some(50),
         max_attempts,
         on_exhausted,
@@ -225,7 +278,12 @@ fn which(rng: &mut Rng) -> Selector {
     match rng.below(4) {
         0 => which.key = Some(Bytes::from(*rng.pick(&KEYS))),
         1 => (which.from_position, which.to_position) = (rng.between(1, 30), rng.between(30, 90)),
-        2 => which.filter = Some(Filter { subject: "work.>".into(), headers: Vec::new() }),
+        2 => {
+            which.filter = Some(Filter {
+                subject: "work.>".into(),
+                headers: Vec::new(),
+            })
+        }
         _ => {}
     }
     which
@@ -237,7 +295,12 @@ type Producer = quorate_client::Producer<Bytes, Raw>;
 /// for them.
 async fn publish(cx: &Cx, rng: &mut Rng, queue: &str, open: &mut Option<Producer>) {
     if open.is_none() {
-        let opening = cx.client.raw_queue(queue).producer().batch_messages(8).open();
+        let opening = cx
+            .client
+            .raw_queue(queue)
+            .producer()
+            .batch_messages(8)
+            .open();
         *open = cx.bounded(opening).await.ok();
     }
     let Some(producer) = open else { return };
@@ -282,7 +345,9 @@ async fn work(cx: &Cx, rng: &mut Rng, queue: &str) {
         .credit(rng.between(1, 12) as u32)
         .session_timeout(Duration::from_millis(rng.magnitude(1000, 8000)))
         .attach();
-    let Ok(mut consumer) = cx.bounded(attaching).await else { return };
+    let Ok(mut consumer) = cx.bounded(attaching).await else {
+        return;
+    };
     let mut hand = Vec::new();
     for _ in 0..rng.between(1, 20) {
         match tokio::time::timeout(WAIT, consumer.next()).await {
@@ -295,7 +360,8 @@ async fn work(cx: &Cx, rng: &mut Rng, queue: &str) {
         }
     }
     if rng.percent(50) {
-        cx.pause(Duration::from_millis(rng.magnitude(1, 3000))).await;
+        cx.pause(Duration::from_millis(rng.magnitude(1, 3000)))
+            .await;
     }
     if rng.percent(60) && !hand.is_empty() {
         let some = rng.below(hand.len() as u64 + 1) as usize;
@@ -305,7 +371,16 @@ async fn work(cx: &Cx, rng: &mut Rng, queue: &str) {
         if partition.is_some() && rng.percent(90) {
             hand.retain(|delivery| delivery.partition() == partition);
         }
-        transacting::run(&cx.at(Site { partition, ..cx.site }), rng, queue, &hand).await;
+        transacting::run(
+            &cx.at(Site {
+                partition,
+                ..cx.site
+            }),
+            rng,
+            queue,
+            &hand,
+        )
+        .await;
         hand = rest;
     }
     for delivery in hand {
@@ -317,17 +392,25 @@ async fn work(cx: &Cx, rng: &mut Rng, queue: &str) {
 }
 
 async fn settle(cx: &Cx, rng: &mut Rng, queue: &str, delivery: Delivery) {
-    let after = rng.percent(30).then(|| Duration::from_millis(rng.magnitude(1, 1000)));
+    let after = rng
+        .percent(30)
+        .then(|| Duration::from_millis(rng.magnitude(1, 1000)));
     // What the answer is, the replay knows better.
     match rng.below(10) {
         0..=2 => drop(cx.bounded(delivery.ack()).await),
         3..=5 => {
-            let again = Outcome::Retry { after, reason: "again".into() };
+            let again = Outcome::Retry {
+                after,
+                reason: "again".into(),
+            };
             drop(cx.bounded(delivery.settle(again)).await);
         }
         6 => drop(cx.bounded(delivery.release()).await),
         7 => drop(cx.bounded(delivery.extend(after)).await),
-        8 => delivery.settle_later(Outcome::Retry { after, reason: String::new() }),
+        8 => delivery.settle_later(Outcome::Retry {
+            after,
+            reason: String::new(),
+        }),
         _ => drop(simple::park(cx, queue, delivery).await),
     }
 }

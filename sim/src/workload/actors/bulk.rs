@@ -45,7 +45,11 @@ async fn crowd(cx: &Cx, plan: &CrowdPlan, rng: &mut Rng) {
     let settings = SubscriptionSettings {
         order,
         lease: Some(Duration::from_millis(rng.magnitude(200, 3000))),
-        forward: Forward { parked: dead.clone(), expired: dead, ..Forward::default() },
+        forward: Forward {
+            parked: dead.clone(),
+            expired: dead,
+            ..Forward::default()
+        },
         ..SubscriptionSettings::default()
     };
     create(cx, settings).await;
@@ -65,7 +69,16 @@ async fn crowd(cx: &Cx, plan: &CrowdPlan, rng: &mut Rng) {
         6 => drop(simple::delete_queue(cx, QUEUE).await),
         _ => {
             take(cx, plan, rng).await;
-            drop(unpark::call(cx, QUEUE, "default", &Selector::default(), (rng.percent(70), 0)).await);
+            drop(
+                unpark::call(
+                    cx,
+                    QUEUE,
+                    "default",
+                    &Selector::default(),
+                    (rng.percent(70), 0),
+                )
+                .await,
+            );
         }
     }
     if rng.percent(60) {
@@ -77,7 +90,12 @@ async fn crowd(cx: &Cx, plan: &CrowdPlan, rng: &mut Rng) {
 async fn create(cx: &Cx, settings: SubscriptionSettings) {
     let queues = cx.client.queues();
     // What is there from before will do.
-    let _ = Box::pin(cx.manage(DEAD, "create_queue", queues.create(DEAD, QueueSettings::default()))).await;
+    let _ = Box::pin(cx.manage(
+        DEAD,
+        "create_queue",
+        queues.create(DEAD, QueueSettings::default()),
+    ))
+    .await;
     let _ = cx.create_spread(QUEUE, u32::MAX, settings.into()).await;
 }
 
@@ -90,8 +108,16 @@ async fn publish(
     common: impl Fn(Message<Bytes>) -> Message<Bytes>,
 ) {
     let batch = *rng.pick(&[1, 16, 256, 256]);
-    let opening = cx.client.raw_queue(QUEUE).producer().batch_messages(batch).window(1024).open();
-    let Ok(producer) = cx.bounded(opening).await else { return };
+    let opening = cx
+        .client
+        .raw_queue(QUEUE)
+        .producer()
+        .batch_messages(batch)
+        .window(1024)
+        .open();
+    let Ok(producer) = cx.bounded(opening).await else {
+        return;
+    };
     let keys = rng.magnitude(1, 1000);
     for _ in 0..plan.messages {
         let mut message = common(Message::new(Bytes::from_static(b"crowd")));
@@ -108,8 +134,15 @@ async fn publish(
 
 /// Takes as many as come at once and parks most of them.
 async fn take(cx: &Cx, plan: &CrowdPlan, rng: &mut Rng) {
-    let attaching = cx.client.raw_queue(QUEUE).consumer().credit(plan.messages as u32).attach();
-    let Ok(mut consumer) = cx.bounded(attaching).await else { return };
+    let attaching = cx
+        .client
+        .raw_queue(QUEUE)
+        .consumer()
+        .credit(plan.messages as u32)
+        .attach();
+    let Ok(mut consumer) = cx.bounded(attaching).await else {
+        return;
+    };
     while let Ok(Some(Ok(delivery))) = tokio::time::timeout(WAIT, consumer.next()).await {
         match rng.below(10) {
             0 => delivery.ack_later(),
@@ -128,17 +161,29 @@ async fn long(cx: &Cx, plan: &CrowdPlan, rng: &mut Rng) {
     let transactions = (0..rng.between(1, plan.long_max)).map(|nth| {
         let parts = rng.between(1, plan.long_max);
         let queue = cx.client.raw_queue(QUEUE);
-        let transaction = (0..parts).fold(cx.client.transaction(), |transaction, part| match part % 2 {
-            0 => transaction.put(&format!("long/{}", (nth + part) % PLACES), value.clone()),
-            _ => transaction
-                .publish(&queue, Message::new(Bytes::from_static(b"long")).header("h", value.clone())),
+        let transaction = (0..parts).fold(cx.client.transaction(), |transaction, part| {
+            match part % 2 {
+                0 => transaction.put(&format!("long/{}", (nth + part) % PLACES), value.clone()),
+                _ => transaction.publish(
+                    &queue,
+                    Message::new(Bytes::from_static(b"long")).header("h", value.clone()),
+                ),
+            }
         });
         transact::call(cx, transaction)
     });
     let transactions: Vec<_> = transactions.collect();
-    let opening = cx.client.raw_queue(QUEUE).producer().batch_messages(1).window(1024).open();
+    let opening = cx
+        .client
+        .raw_queue(QUEUE)
+        .producer()
+        .batch_messages(1)
+        .window(1024)
+        .open();
     let sends = async {
-        let Ok(producer) = cx.bounded(opening).await else { return };
+        let Ok(producer) = cx.bounded(opening).await else {
+            return;
+        };
         for _ in 0..2 * plan.long_max {
             let message = Message::new(Bytes::from_static(b"long")).header("h", value.clone());
             if cx.bounded(producer.send(message)).await.is_err() {

@@ -33,7 +33,11 @@ pub(super) async fn run(cx: Cx, plan: ConsumerPlan, mut rng: Rng) {
 
 /// Attaches. A queue that is not there is created for the next time.
 async fn begin(cx: &Cx, queue: &QueuePlan, plan: &ConsumerPlan, rng: &mut Rng) -> Option<Consumer> {
-    let timeout_ms = if rng.percent(2) { 1 } else { plan.session_timeout_ms }; // 1 ms is refused
+    let timeout_ms = if rng.percent(2) {
+        1
+    } else {
+        plan.session_timeout_ms
+    }; // 1 ms is refused
     match attach::call(cx, &queue.name, plan.credit as u32, timeout_ms).await {
         Ok(consumer) => Some(consumer),
         Err(Answer::Refused(reason)) if reason == "UNKNOWN_QUEUE" => {
@@ -63,9 +67,22 @@ async fn session(
             Err(Without::Over) => return Left::AtOnce,
         };
         stay -= 1;
-        fill(cx, &queue.name, consumer, &mut hand, rng.between(1, plan.hand) as usize);
+        fill(
+            cx,
+            &queue.name,
+            consumer,
+            &mut hand,
+            rng.between(1, plan.hand) as usize,
+        );
         cx.think(rng, plan.think_ms).await;
-        let mut handful = Handful { cx, queue, mix: plan.mix, rng, consumer, kept: &mut kept };
+        let mut handful = Handful {
+            cx,
+            queue,
+            mix: plan.mix,
+            rng,
+            consumer,
+            kept: &mut kept,
+        };
         if !handful.work(hand).await {
             return Left::AtOnce;
         }
@@ -77,11 +94,18 @@ async fn session(
 }
 
 /// Asks for another credit. One that stops deliveries is taken back after a while.
-async fn change_credit(cx: &Cx, queue: &str, plan: &ConsumerPlan, rng: &mut Rng, consumer: &Consumer) {
+async fn change_credit(
+    cx: &Cx,
+    queue: &str,
+    plan: &ConsumerPlan,
+    rng: &mut Rng,
+    consumer: &Consumer,
+) {
     let asked = credit::sample(rng, plan.credit);
     credit::call(cx, queue, consumer, asked);
     if asked == 0 {
-        cx.pause(Duration::from_millis(rng.between(100, 3000))).await;
+        cx.pause(Duration::from_millis(rng.between(100, 3000)))
+            .await;
         credit::call(cx, queue, consumer, plan.credit as u32);
     }
 }

@@ -66,7 +66,13 @@ impl Handful<'_> {
     }
 
     fn fate(&mut self, delivery: &Delivery) -> Fate {
-        let Mix { retry, release, extend, late, never } = self.mix;
+        let Mix {
+            retry,
+            release,
+            extend,
+            late,
+            never,
+        } = self.mix;
         let shares = [
             (retry, Fate::Retry),
             (release, Fate::Release),
@@ -149,7 +155,9 @@ impl Handful<'_> {
 
     /// Acknowledges all of them, each waited for by a worker of its own.
     async fn together(&mut self, hand: Vec<Delivery>) {
-        let workers = hand.into_iter().map(|delivery| ack::call(self.cx, &self.queue.name, delivery));
+        let workers = hand
+            .into_iter()
+            .map(|delivery| ack::call(self.cx, &self.queue.name, delivery));
         join_all(workers).await;
     }
 

@@ -31,7 +31,14 @@ async fn create(cx: &Cx) {
     for queue in [FROM, TO] {
         let queues = cx.client.queues();
         // What is there from before will do.
-        drop(cx.manage(queue, "create_queue", queues.create(queue, QueueSettings::default())).await);
+        drop(
+            cx.manage(
+                queue,
+                "create_queue",
+                queues.create(queue, QueueSettings::default()),
+            )
+            .await,
+        );
     }
 }
 
@@ -40,7 +47,10 @@ async fn publish(cx: &Cx, rng: &mut Rng) {
     let queue = cx.client.raw_queue(FROM);
     let mut transaction = cx.client.transaction();
     for _ in 0..rng.magnitude(1, 20) {
-        transaction = transaction.publish(&queue, Message::new(cx.shared.next_body().to_string().into()));
+        transaction = transaction.publish(
+            &queue,
+            Message::new(cx.shared.next_body().to_string().into()),
+        );
     }
     drop(transact::call(cx, transaction).await);
 }
@@ -57,7 +67,9 @@ async fn copy(cx: &Cx, rng: &mut Rng) {
     let work = async {
         match stop {
             true => copying.run_until(sleep).await.map(drop),
-            false => tokio::time::timeout(2 * patience, copying.run()).await.unwrap_or(Ok(())),
+            false => tokio::time::timeout(2 * patience, copying.run())
+                .await
+                .unwrap_or(Ok(())),
         }
     };
     drop(Box::pin(cx.manage(FROM, "copy", work)).await);

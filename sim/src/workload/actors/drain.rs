@@ -44,7 +44,8 @@ async fn empty_site(cx: Cx) {
         if let Ok(queues) = simple::list_queues(&cx).await {
             let names = queues.into_iter().map(|queue| queue.name).filter(is_here);
             // Delayed, parked and paused messages have nobody to wait for.
-            let (others, names): (Vec<String>, Vec<String>) = names.partition(|name| is_everything(name));
+            let (others, names): (Vec<String>, Vec<String>) =
+                names.partition(|name| is_everything(name));
             join_all(others.iter().map(|name| simple::delete_queue(&cx, name))).await;
             join_all(names.iter().map(|name| empty(&cx, name))).await;
             if all_empty(&cx, &names).await {
@@ -58,13 +59,18 @@ async fn empty_site(cx: Cx) {
 /// Acknowledges until nothing is left, or the session must be begun again. What others still hold comes when
 /// their leases end.
 async fn empty(cx: &Cx, queue: &str) {
-    let Ok(mut consumer) = attach::call(cx, queue, CREDIT, SESSION_TIMEOUT_MS).await else { return };
+    let Ok(mut consumer) = attach::call(cx, queue, CREDIT, SESSION_TIMEOUT_MS).await else {
+        return;
+    };
     loop {
         match next(cx, queue, &mut consumer, WAIT).await {
             Ok(delivery) => {
                 let mut hand = vec![delivery];
                 fill(cx, queue, &mut consumer, &mut hand, HANDFUL);
-                let laters = hand.into_iter().map(|delivery| ack::later(cx, queue, delivery)).collect();
+                let laters = hand
+                    .into_iter()
+                    .map(|delivery| ack::later(cx, queue, delivery))
+                    .collect();
                 if !settled(cx, &consumer, laters).await {
                     return;
                 }
@@ -84,17 +90,30 @@ async fn empty(cx: &Cx, queue: &str) {
 
 /// Redrives only messages that it has seen parked: the checks know them from the peek in the history.
 async fn redrive(cx: &Cx, queue: &str) {
-    let parked = Peek { state: Some(MessageState::Parked), count: HANDFUL as u32, ..Peek::default() };
-    let Ok(peeked) = peek::call(cx, queue, parked).await else { return };
+    let parked = Peek {
+        state: Some(MessageState::Parked),
+        count: HANDFUL as u32,
+        ..Peek::default()
+    };
+    let Ok(peeked) = peek::call(cx, queue, parked).await else {
+        return;
+    };
     for position in peeked.messages.iter().map(|message| message.position) {
-        let which = Selector { from_position: position, to_position: position, ..Selector::default() };
+        let which = Selector {
+            from_position: position,
+            to_position: position,
+            ..Selector::default()
+        };
         let _ = unpark::call(cx, queue, "default", &which, (true, 0)).await; // the next stat tells
     }
 }
 
 async fn all_empty(cx: &Cx, queues: &[String]) -> bool {
     for queue in queues {
-        if !simple::stat(cx, queue).await.is_ok_and(|stat| stat.length + stat.unseen == 0) {
+        if !simple::stat(cx, queue)
+            .await
+            .is_ok_and(|stat| stat.length + stat.unseen == 0)
+        {
             return false;
         }
     }

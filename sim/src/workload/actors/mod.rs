@@ -65,7 +65,12 @@ enum Without {
 }
 
 /// Waits for a delivery, and writes it down before anything is done with it.
-async fn next(cx: &Cx, queue: &str, consumer: &mut Consumer, wait: Duration) -> Result<Delivery, Without> {
+async fn next(
+    cx: &Cx,
+    queue: &str,
+    consumer: &mut Consumer,
+    wait: Duration,
+) -> Result<Delivery, Without> {
     match tokio::time::timeout(wait, consumer.next()).await {
         Ok(Some(Ok(delivery))) => {
             saw(cx, queue, &delivery);

@@ -44,7 +44,15 @@ struct Producer {
 pub(super) async fn run(cx: Cx, plan: ProducerPlan, outbox: Rc<RefCell<Outbox>>, rng: Rng) {
     let queue = cx.shared.plan.queues[plan.queue].clone();
     let resolves = plan.session.is_some() && !plan.shared_session && plan.ttl_ms == TTL_LONG_MS;
-    let mut producer = Producer { cx, plan, queue, outbox, rng, created: false, resolves };
+    let mut producer = Producer {
+        cx,
+        plan,
+        queue,
+        outbox,
+        rng,
+        created: false,
+        resolves,
+    };
     let mut last_tries = 0;
     loop {
         if producer.cx.stopping() {
@@ -78,15 +86,20 @@ impl Producer {
         if !self.resolves {
             self.outbox.borrow_mut().closed();
         }
-        let open = open_producer::call(&self.cx, &self.queue.name, &self.plan).await.ok()?;
+        let open = open_producer::call(&self.cx, &self.queue.name, &self.plan)
+            .await
+            .ok()?;
         let told = self.outbox.borrow_mut().opened(open.producer.last_seq());
         let again = match told {
             Told::Resolved { stored, again } => {
                 if !stored.is_empty() || !again.is_empty() {
-                    let bodies = |letters: &[Letter]| letters.iter().map(|l| l.body).collect::<Vec<_>>();
+                    let bodies =
+                        |letters: &[Letter]| letters.iter().map(|l| l.body).collect::<Vec<_>>();
                     let stored = bodies(&stored);
                     let again = bodies(&again);
-                    self.note(format!("last_seq tells: stored {stored:?}, to be sent again {again:?}"));
+                    self.note(format!(
+                        "last_seq tells: stored {stored:?}, to be sent again {again:?}"
+                    ));
                 }
                 again
             }
@@ -105,7 +118,10 @@ impl Producer {
     /// Publishes until something ends it.
     async fn work(&mut self, open: &Open, again: Vec<Letter>) -> Left {
         for letter in again {
-            if publish::call(&self.cx, open, letter, &self.outbox).await.is_err() {
+            if publish::call(&self.cx, open, letter, &self.outbox)
+                .await
+                .is_err()
+            {
                 return Left::Failed;
             }
         }
@@ -116,7 +132,10 @@ impl Producer {
                     return Left::Over;
                 }
                 let letter = publish::sample(&self.cx, &mut self.rng, self.plan.bytes);
-                if publish::call(&self.cx, open, letter, &self.outbox).await.is_err() {
+                if publish::call(&self.cx, open, letter, &self.outbox)
+                    .await
+                    .is_err()
+                {
                     return Left::Failed;
                 }
             }
@@ -147,7 +166,11 @@ impl Producer {
         let most = if self.plan.shared_session { 4000 } else { 500 };
         let pause = Duration::from_millis(self.rng.between(10, most));
         // The receipts that were under way get their answers from the drop; let them be written down.
-        if self.cx.stopping() { tokio::time::sleep(pause).await } else { self.cx.pause(pause).await }
+        if self.cx.stopping() {
+            tokio::time::sleep(pause).await
+        } else {
+            self.cx.pause(pause).await
+        }
     }
 
     async fn close(&mut self, open: Open) {

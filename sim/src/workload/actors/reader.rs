@@ -10,7 +10,13 @@ use crate::workload::operations::{peek, simple};
 use crate::workload::plan::ReaderPlan;
 
 pub(super) async fn run(cx: Cx, plan: ReaderPlan, mut rng: Rng) {
-    let mut names: Vec<String> = cx.shared.plan.queues.iter().map(|queue| queue.name.clone()).collect();
+    let mut names: Vec<String> = cx
+        .shared
+        .plan
+        .queues
+        .iter()
+        .map(|queue| queue.name.clone())
+        .collect();
     let mut seen: BTreeMap<String, QueueStat> = BTreeMap::new();
     while !cx.stopping() {
         let queue = match rng.percent(3) {

@@ -12,8 +12,8 @@ use crate::seed::Rng;
 use crate::workload::context::Cx;
 use crate::workload::operations::open_producer::Open;
 use crate::workload::operations::{
-    Consumer, Delivery, ack, attach, create_queue, extend, open_producer, publish, release, retry, simple,
-    transact,
+    Consumer, Delivery, ack, attach, create_queue, extend, open_producer, publish, release, retry,
+    simple, transact,
 };
 use crate::workload::outbox::Outbox;
 use crate::workload::plan::{AgainPlan, ProducerPlan, QueuePlan, TTL_LONG_MS};
@@ -61,7 +61,12 @@ pub(super) async fn run(cx: Cx, plan: AgainPlan, mut rng: Rng) {
 async fn create(cx: &Cx, name: &str) {
     let lease_ms = LEASE_MS;
     let backoff_ms = BACKOFF_MS;
-    let queue = QueuePlan { name: name.to_owned(), total: false, lease_ms, backoff_ms };
+    let queue = QueuePlan {
+        name: name.to_owned(),
+        total: false,
+        lease_ms,
+        backoff_ms,
+    };
     let _ = create_queue::call(cx, &queue).await; // the history has it
 }
 
@@ -77,7 +82,9 @@ async fn make_again(cx: &Cx, rng: &mut Rng) {
 /// Publishes a few messages. A session lasts over the lives of its queue.
 async fn send(cx: &Cx, rng: &mut Rng, queue: &'static str, own: &mut Own) {
     if !own.producers.iter().any(|open| open.queue == queue) {
-        let Some(open) = open(cx, queue).await else { return };
+        let Some(open) = open(cx, queue).await else {
+            return;
+        };
         own.producers.push(open);
     }
     let outbox: Rc<RefCell<Outbox>> = Rc::default(); // nobody comes back for these
@@ -126,7 +133,9 @@ async fn take(cx: &Cx, rng: &mut Rng, queue: &'static str, keep: usize, own: &mu
             Err(_) => return,
         }
     }
-    let Some((queue, consumer)) = &mut own.consumer else { return };
+    let Some((queue, consumer)) = &mut own.consumer else {
+        return;
+    };
     let queue = *queue;
     let mut got = match next(cx, queue, consumer, WAIT).await {
         Ok(delivery) => vec![delivery],
@@ -183,7 +192,10 @@ async fn step(cx: &Cx, rng: &mut Rng, own: &mut Own) {
     if rng.percent(10) {
         transaction = transaction.require_version(NEVER_WRITTEN, 7);
     }
-    let held: Vec<(&str, &Delivery)> = hand.iter().map(|(queue, delivery)| (*queue, delivery)).collect();
+    let held: Vec<(&str, &Delivery)> = hand
+        .iter()
+        .map(|(queue, delivery)| (*queue, delivery))
+        .collect();
     let done = transact::whole(cx, rng, transaction, &held, &queues).await;
     // What became of them is known, or their leases end.
     if matches!(done, Err(Answer::Refused(_))) && rng.percent(50) {

@@ -22,9 +22,12 @@ pub(super) async fn run(cx: Cx, every_ms: (u64, u64), mut rng: Rng) {
             0..=4 => topology::call(&cx, queue, &mut rng).await,
             5..=7 => publish(&cx, &mut rng).await,
             _ => {
-                let call =
-                    Call::ConsumeRouted { queue: queue.into(), messages: SETTLES_MAX + u64::from(CREDIT) };
-                cx.call(call, consume(&cx, queue, &mut rng), |()| Answer::Done).await
+                let call = Call::ConsumeRouted {
+                    queue: queue.into(),
+                    messages: SETTLES_MAX + u64::from(CREDIT),
+                };
+                cx.call(call, consume(&cx, queue, &mut rng), |()| Answer::Done)
+                    .await
             }
         };
         cx.think(&mut rng, every_ms).await;
@@ -37,21 +40,44 @@ async fn publish(cx: &Cx, rng: &mut Rng) -> Result<(), Answer> {
     let messages = rng.magnitude(1, 12);
     for _ in 0..messages {
         let body = Bytes::from(vec![b'x'; rng.magnitude(1, 20_000) as usize]);
-        transaction = transaction.publish_via(exchange, Message::new(body).subject(*rng.pick(&KEYS)), "");
+        transaction =
+            transaction.publish_via(exchange, Message::new(body).subject(*rng.pick(&KEYS)), "");
     }
-    let work = transaction.commit_skipping(*rng.pick(&[Tolerance::Unroutable, Tolerance::Rejected]));
+    let work =
+        transaction.commit_skipping(*rng.pick(&[Tolerance::Unroutable, Tolerance::Rejected]));
     let answer = |(committed, _): &(Committed, _)| {
         let copies = committed.published.iter().flat_map(|placed| {
-            placed.receipts.iter().map(|receipt| (placed.queue.clone(), receipt.position))
+            placed
+                .receipts
+                .iter()
+                .map(|receipt| (placed.queue.clone(), receipt.position))
         });
         Answer::Routed(copies.collect())
     };
-    cx.call(Call::PublishVia { exchange: exchange.into(), messages }, work, answer).await.map(drop)
+    cx.call(
+        Call::PublishVia {
+            exchange: exchange.into(),
+            messages,
+        },
+        work,
+        answer,
+    )
+    .await
+    .map(drop)
 }
 
 async fn consume(cx: &Cx, queue: &str, rng: &mut Rng) -> Result<(), Error> {
-    let builder = cx.client.raw_queue(queue).consumer().credit(CREDIT).priority(rng.below(2) as i32);
-    let builder = if rng.percent(30) { builder.discard_parked() } else { builder };
+    let builder = cx
+        .client
+        .raw_queue(queue)
+        .consumer()
+        .credit(CREDIT)
+        .priority(rng.below(2) as i32);
+    let builder = if rng.percent(30) {
+        builder.discard_parked()
+    } else {
+        builder
+    };
     let builder = match rng.below(3) {
         0 => builder.exclusive(),
         1 => builder.passive(),
@@ -59,12 +85,15 @@ async fn consume(cx: &Cx, queue: &str, rng: &mut Rng) -> Result<(), Error> {
     };
     let mut consumer = builder.attach().await?;
     for _ in 0..rng.between(1, SETTLES_MAX) {
-        let Ok(Some(Ok(delivery))) = tokio::time::timeout(Duration::from_millis(200), consumer.next()).await
+        let Ok(Some(Ok(delivery))) =
+            tokio::time::timeout(Duration::from_millis(200), consumer.next()).await
         else {
             break;
         };
-        delivery
-            .settle_later(rng.pick(&[Outcome::Ack, Outcome::park("rejected"), Outcome::release()]).clone());
+        delivery.settle_later(
+            rng.pick(&[Outcome::Ack, Outcome::park("rejected"), Outcome::release()])
+                .clone(),
+        );
     }
     if rng.percent(30) {
         consumer.retire().await;

@@ -17,7 +17,10 @@ pub(super) async fn run(cx: Cx, plan: SchedulingPlan, mut rng: Rng) {
     while !cx.stopping() {
         match rng.below(10) {
             // What is due before the queue is there waits for it.
-            0 => drop(cx.create_spread(QUEUE, u32::MAX, QueueSettings::default().into()).await),
+            0 => drop(
+                cx.create_spread(QUEUE, u32::MAX, QueueSettings::default().into())
+                    .await,
+            ),
             // A name is never used again: its first time could be the last one of its former schedule.
             1..=3 if names.len() < SCHEDULES_MAX => {
                 names.push(format!("s{}", cx.shared.next_body()));

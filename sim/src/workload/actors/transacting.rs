@@ -21,15 +21,21 @@ pub(super) async fn run(cx: &Cx, rng: &mut Rng, queue: &str, hand: &[Delivery]) 
     }
     if rng.percent(50) {
         let key = *rng.pick(&SHARED);
-        let Ok(seen) = simple::get_kv(cx, key).await else { return };
+        let Ok(seen) = simple::get_kv(cx, key).await else {
+            return;
+        };
         let version = seen.entries.first().map_or(0, |entry| entry.version);
         transaction = match rng.below(5) {
             0 => transaction.delete(key),
-            1 => {
-                transaction.put_for(key, "for a while", Some(Duration::from_millis(rng.magnitude(10, 3000))))
-            }
+            1 => transaction.put_for(
+                key,
+                "for a while",
+                Some(Duration::from_millis(rng.magnitude(10, 3000))),
+            ),
             // Reads, thinks, writes: lost if somebody wrote in between.
-            _ => transaction.require_version(key, version).put(key, format!("after {version}")),
+            _ => transaction
+                .require_version(key, version)
+                .put(key, format!("after {version}")),
         };
     }
     if rng.percent(20) {
@@ -46,7 +52,8 @@ pub(super) async fn run(cx: &Cx, rng: &mut Rng, queue: &str, hand: &[Delivery]) 
         };
     }
     for _ in 0..rng.below(4) {
-        let mut message = Message::new(Bytes::from_static(b"t")).key(*rng.pick(&["", "red", "green"]));
+        let mut message =
+            Message::new(Bytes::from_static(b"t")).key(*rng.pick(&["", "red", "green"]));
         if rng.percent(20) {
             message = message.delay(Duration::from_millis(rng.magnitude(1, 5000)));
         }
@@ -60,7 +67,11 @@ pub(super) async fn run(cx: &Cx, rng: &mut Rng, queue: &str, hand: &[Delivery]) 
             continue;
         }
         // Now and then to a queue that may not be there.
-        let to = if rng.percent(85) { queue.to_owned() } else { format!("model-{}", rng.below(4)) };
+        let to = if rng.percent(85) {
+            queue.to_owned()
+        } else {
+            format!("model-{}", rng.below(4))
+        };
         transaction = transaction.publish(&cx.client.raw_queue(to), message);
     }
     drop(transact::call(cx, transaction).await);

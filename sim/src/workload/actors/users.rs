@@ -21,12 +21,22 @@ const COPIES: &str = "model-tap-copies";
 const SHOP: &str = "shop";
 const QUEUE_THERE: &str = "shop-guest";
 
-const PERMISSIONS: [Permission; 5] =
-    [Permission::Publish, Permission::Consume, Permission::Peek, Permission::Redrive, Permission::Manage];
+const PERMISSIONS: [Permission; 5] = [
+    Permission::Publish,
+    Permission::Consume,
+    Permission::Peek,
+    Permission::Redrive,
+    Permission::Manage,
+];
 
 pub(super) async fn run(cx: Cx, plan: UsersPlan, mut rng: Rng) {
-    let Some(client) = cx.guest.clone() else { return };
-    let guest = Cx { client, ..cx.clone() };
+    let Some(client) = cx.guest.clone() else {
+        return;
+    };
+    let guest = Cx {
+        client,
+        ..cx.clone()
+    };
     while !cx.stopping() {
         match rng.below(32) {
             // The first one closes the cluster to everybody without a token.
@@ -39,11 +49,18 @@ pub(super) async fn run(cx: Cx, plan: UsersPlan, mut rng: Rng) {
             }
             10 => drop(simple::delete_user(&cx, GUEST).await),
             11 => {
-                let ttl = rng.percent(50).then(|| std::time::Duration::from_millis(rng.magnitude(10, 9000)));
+                let ttl = rng
+                    .percent(50)
+                    .then(|| std::time::Duration::from_millis(rng.magnitude(10, 9000)));
                 drop(simple::create_token(&cx, GUEST, ttl).await);
             }
             12 => drop(
-                simple::revoke_token(&cx, GUEST, if rng.percent(50) { "known" } else { "another" }).await,
+                simple::revoke_token(
+                    &cx,
+                    GUEST,
+                    if rng.percent(50) { "known" } else { "another" },
+                )
+                .await,
             ),
             13 if rng.percent(50) => drop(simple::audit(&cx).await),
             13 => drop(simple::list_users(&cx).await),
@@ -55,7 +72,10 @@ pub(super) async fn run(cx: Cx, plan: UsersPlan, mut rng: Rng) {
             19 => drop(simple::list_namespaces(&guest).await),
             20 => drop(simple::show_namespace(&guest, SHOP).await),
             21..=25 => {
-                let there = Cx { client: guest.client.in_namespace(SHOP), ..guest.clone() };
+                let there = Cx {
+                    client: guest.client.in_namespace(SHOP),
+                    ..guest.clone()
+                };
                 drop(work(&there, QUEUE_THERE, &mut rng).await);
             }
             31 => drop(tap(&cx, &guest, &mut rng).await),
@@ -67,12 +87,21 @@ pub(super) async fn run(cx: Cx, plan: UsersPlan, mut rng: Rng) {
 
 fn some_grant(cx: &Cx, rng: &mut Rng) -> Grant {
     let pattern = rng.pick(&[QUEUE, "*", "model-*", "other"]).to_string();
-    let namespace = rng.pick(&[cx.site.namespace, cx.site.namespace, SHOP, "*"]).to_string();
-    Grant { namespace, ..Grant::queue(pattern, [*rng.pick(&PERMISSIONS)]) }
+    let namespace = rng
+        .pick(&[cx.site.namespace, cx.site.namespace, SHOP, "*"])
+        .to_string();
+    Grant {
+        namespace,
+        ..Grant::queue(pattern, [*rng.pick(&PERMISSIONS)])
+    }
 }
 
 fn some_quotas(rng: &mut Rng) -> Quotas {
-    let messages_per_second = if rng.percent(30) { rng.magnitude(1, 1000) } else { 0 };
+    let messages_per_second = if rng.percent(30) {
+        rng.magnitude(1, 1000)
+    } else {
+        0
+    };
     Quotas {
         queues: rng.below(3),
         subscriptions: rng.below(4),
@@ -86,7 +115,13 @@ fn some_quotas(rng: &mut Rng) -> Quotas {
 /// Deletes the namespace, mostly when there is nothing in it any more.
 async fn empty(cx: &Cx) -> Result<(), Answer> {
     let there = cx.client.in_namespace(SHOP);
-    let gone = cx.manage(QUEUE_THERE, "delete_queue", there.queues().delete(QUEUE_THERE)).await;
+    let gone = cx
+        .manage(
+            QUEUE_THERE,
+            "delete_queue",
+            there.queues().delete(QUEUE_THERE),
+        )
+        .await;
     simple::delete_namespace(cx, SHOP).await.and(gone)
 }
 
@@ -96,39 +131,81 @@ async fn tap(cx: &Cx, guest: &Cx, rng: &mut Rng) -> Result<(), Answer> {
     drop(simple::create_user(cx, ROOT, vec![Grant::admin()]).await);
     drop(simple::create_user(cx, GUEST, Vec::new()).await);
     update_user::call(cx, GUEST, tap_grant(cx, &needed), true).await?;
-    cx.manage(COPIES, "create_queue", cx.client.queues().create(COPIES, QueueSettings::default())).await?;
-    let settings =
-        QueueSettings { max_length: Some(1), on_full: Some(OnFull::DropOldest), ..Default::default() };
-    let forward = Forward { dropped: Some(COPIES.into()), ..Forward::default() };
-    let new =
-        NewQueue { settings, default_subscription: SubscriptionSettings { forward, ..Default::default() } };
-    guest.manage(TAPPED, "create_queue", guest.client.queues().create(TAPPED, new)).await?;
+    cx.manage(
+        COPIES,
+        "create_queue",
+        cx.client.queues().create(COPIES, QueueSettings::default()),
+    )
+    .await?;
+    let settings = QueueSettings {
+        max_length: Some(1),
+        on_full: Some(OnFull::DropOldest),
+        ..Default::default()
+    };
+    let forward = Forward {
+        dropped: Some(COPIES.into()),
+        ..Forward::default()
+    };
+    let new = NewQueue {
+        settings,
+        default_subscription: SubscriptionSettings {
+            forward,
+            ..Default::default()
+        },
+    };
+    guest
+        .manage(
+            TAPPED,
+            "create_queue",
+            guest.client.queues().create(TAPPED, new),
+        )
+        .await?;
     for lost in [None, None, Some(*rng.pick(&needed))] {
         if let Some(lost) = lost {
             update_user::call(cx, GUEST, tap_grant(cx, &[lost]), false).await?;
         }
-        let publish =
-            cx.client.transaction().publish(&cx.client.raw_queue(TAPPED), Bytes::from_static(b"tapped"));
-        cx.manage(TAPPED, "transact", Box::pin(publish.commit())).await?;
+        let publish = cx
+            .client
+            .transaction()
+            .publish(&cx.client.raw_queue(TAPPED), Bytes::from_static(b"tapped"));
+        cx.manage(TAPPED, "transact", Box::pin(publish.commit()))
+            .await?;
     }
     Ok(())
 }
 
 fn tap_grant(cx: &Cx, permissions: &[Permission]) -> Grant {
-    Grant { namespace: cx.site.namespace.into(), ..Grant::queue("model-tap*", permissions.iter().copied()) }
+    Grant {
+        namespace: cx.site.namespace.into(),
+        ..Grant::queue("model-tap*", permissions.iter().copied())
+    }
 }
 
 /// What a user does who may not always.
 async fn work(guest: &Cx, queue: &str, rng: &mut Rng) -> Result<(), Answer> {
     let queues = guest.client.queues();
     match rng.below(7) {
-        0 => guest.manage(queue, "create_queue", queues.create(queue, QueueSettings::default())).await,
+        0 => {
+            guest
+                .manage(
+                    queue,
+                    "create_queue",
+                    queues.create(queue, QueueSettings::default()),
+                )
+                .await
+        }
         1 => guest.manage(queue, "purge", queues.purge(queue)).await,
-        2 => guest.manage(queue, "stat", queues.stat(queue, "default")).await,
+        2 => {
+            guest
+                .manage(queue, "stat", queues.stat(queue, "default"))
+                .await
+        }
         3 => {
             let work = async {
                 let mut consumer = guest.client.raw_queue(queue).consumer().attach().await?;
-                if let Ok(Some(Ok(delivery))) = tokio::time::timeout(super::LOOK, consumer.next()).await {
+                if let Ok(Some(Ok(delivery))) =
+                    tokio::time::timeout(super::LOOK, consumer.next()).await
+                {
                     delivery.ack().await?;
                 }
                 Ok(())

@@ -115,7 +115,8 @@ impl Item {
     }
 
     fn touches(&self, partitions: &BTreeSet<u32>) -> bool {
-        let is_on_route = |route: [u32; 2]| route.iter().any(|partition| partitions.contains(partition));
+        let is_on_route =
+            |route: [u32; 2]| route.iter().any(|partition| partitions.contains(partition));
         !partitions.is_empty() && self.route.is_none_or(is_on_route)
     }
 }
@@ -169,9 +170,14 @@ impl Pages {
 
     /// The name of an item's fan-in or event, which is also the key of its messages.
     pub(super) fn name(&self, item: usize) -> String {
-        let is_usable =
-            |name: &String| self.local_joins.is_none_or(|count| partition_of(name.as_bytes(), count) == 0);
-        (0..).map(|nth| format!("order-{item}-{nth}.")).find(is_usable).expect("some name is in partition 0")
+        let is_usable = |name: &String| {
+            self.local_joins
+                .is_none_or(|count| partition_of(name.as_bytes(), count) == 0)
+        };
+        (0..)
+            .map(|nth| format!("order-{item}-{nth}."))
+            .find(is_usable)
+            .expect("some name is in partition 0")
     }
 
     pub(super) fn kind(&self, item: usize) -> Kind {
@@ -194,8 +200,14 @@ impl Pages {
 
     /// A worker or consumer is given a message.
     pub(super) fn delivered(&mut self, delivery: &Delivery<Note>) {
-        let Note { item: number, child } = delivery.value;
-        let place = Place { partition: delivery.partition().unwrap_or(0), position: delivery.position };
+        let Note {
+            item: number,
+            child,
+        } = delivery.value;
+        let place = Place {
+            partition: delivery.partition().unwrap_or(0),
+            position: delivery.position,
+        };
         tracing::debug!(target: "history", "{number}: child {child} in {} at {place:?}", delivery.queue());
         let item = &mut self.items[number];
         let is_input = [ORDERS, PARTS, EXTRAS].contains(&delivery.queue());
@@ -213,7 +225,11 @@ impl Pages {
             item.is_void |= item.touches(&self.losing);
         }
         if first != place {
-            let check = if is_input { "flow-once" } else { item.check("flow-once") };
+            let check = if is_input {
+                "flow-once"
+            } else {
+                item.check("flow-once")
+            };
             self.violate(
                 "P5",
                 check,
@@ -230,14 +246,24 @@ impl Pages {
     /// The acknowledgement of an item's last message was confirmed.
     pub(super) fn acknowledged(&mut self, item: usize) {
         if std::mem::replace(&mut self.items[item].is_acknowledged, true) {
-            self.violate("P4", "flow-once", item, "was acknowledged, and has returned".into());
+            self.violate(
+                "P4",
+                "flow-once",
+                item,
+                "was acknowledged, and has returned".into(),
+            );
         }
     }
 
     fn check_not_refused(&mut self, number: usize) {
         let item = &self.items[number];
         if item.outcome == Outcome::Refused && (item.output.is_some() || !item.inputs.is_empty()) {
-            self.violate("P6", "flow-phantom", number, "was refused, and is delivered".into());
+            self.violate(
+                "P6",
+                "flow-phantom",
+                number,
+                "was refused, and is delivered".into(),
+            );
         }
     }
 
@@ -249,7 +275,9 @@ impl Pages {
                     earlier.kind == item.kind
                         && !earlier.is_void
                         && matches!(earlier.outcome, Outcome::ConfirmedAt(at) if at <= item.began)
-                        && earlier.output.is_none_or(|place| place.position > delivery.position)
+                        && earlier
+                            .output
+                            .is_none_or(|place| place.position > delivery.position)
                 };
                 if let Some(earlier) = self.items[..number].iter().position(is_overtaken) {
                     self.violate(
@@ -261,7 +289,12 @@ impl Pages {
                 }
             }
             Kind::FanIn { children } if item.inputs.len() < children as usize => {
-                self.violate("P6", "fan-in", number, "continues before all its children have run".into());
+                self.violate(
+                    "P6",
+                    "fan-in",
+                    number,
+                    "continues before all its children have run".into(),
+                );
             }
             Kind::Wait { is_long } => {
                 let event = delivery.event::<usize>();
@@ -273,7 +306,12 @@ impl Pages {
                     Err(_) => false,
                 };
                 if !is_right {
-                    self.violate("P6", "signal", number, format!("continues with the event {event:?}"));
+                    self.violate(
+                        "P6",
+                        "signal",
+                        number,
+                        format!("continues with the event {event:?}"),
+                    );
                 }
             }
             _ => {}
@@ -282,7 +320,8 @@ impl Pages {
 
     fn violate(&mut self, promise: &'static str, check: &'static str, number: usize, what: String) {
         if !self.items[number].is_void && self.violations.iter().all(|known| known.check != check) {
-            self.violations.push(self.violation(Sort::Safety, promise, check, number, &what));
+            self.violations
+                .push(self.violation(Sort::Safety, promise, check, number, &what));
         }
     }
 
@@ -295,7 +334,13 @@ impl Pages {
         what: &str,
     ) -> Violation {
         let what = format!("item {number} {what}: {:?}", self.items[number]);
-        Violation { sort, promise, check, what, at: interpose::elapsed() }
+        Violation {
+            sort,
+            promise,
+            check,
+            what,
+            at: interpose::elapsed(),
+        }
     }
 
     /// What was found while the items ran.
@@ -314,18 +359,27 @@ impl Pages {
 
     /// How many items have finished.
     pub(crate) fn finished(&self, before: Duration) -> usize {
-        self.items.iter().filter(|item| item.began < before && item.output.is_some()).count()
+        self.items
+            .iter()
+            .filter(|item| item.began < before && item.output.is_some())
+            .count()
     }
 
     /// The items from before a time that must still finish, one for each check.
     pub(crate) fn unfinished(&self, before: Duration) -> Vec<Violation> {
         let mut first = BTreeMap::new();
-        for (number, item) in self.items.iter().enumerate().take_while(|(_, item)| item.began < before) {
+        for (number, item) in self
+            .items
+            .iter()
+            .enumerate()
+            .take_while(|(_, item)| item.began < before)
+        {
             if item.output.is_none() && self.is_owed(item) {
                 first.entry(item.check("flow-lost")).or_insert(number);
             }
         }
-        let describe = |(check, number)| self.violation(Sort::Safety, "P1", check, number, "never finishes");
+        let describe =
+            |(check, number)| self.violation(Sort::Safety, "P1", check, number, "never finishes");
         first.into_iter().map(describe).collect()
     }
 
@@ -337,37 +391,56 @@ impl Pages {
                 && item.outcome != Outcome::Refused
                 && !item.touches(impaired)
         };
-        (0..self.items.len()).filter(|number| is_healthy(&self.items[*number])).collect()
+        (0..self.items.len())
+            .filter(|number| is_healthy(&self.items[*number]))
+            .collect()
     }
 
     /// Of those, the first that has not finished and the first that has no confirmation.
-    pub(crate) fn held_up(&mut self, period: &Range<Duration>, impaired: &BTreeSet<u32>) -> Vec<Violation> {
+    pub(crate) fn held_up(
+        &mut self,
+        period: &Range<Duration>,
+        impaired: &BTreeSet<u32>,
+    ) -> Vec<Violation> {
         let healthy = self.healthy(period, impaired);
         self.judged_for_progress = healthy.len() as u64;
         let first = |state: &str, is_late: fn(&Item) -> bool| {
-            let late = Vec::from_iter(healthy.iter().filter(|number| is_late(&self.items[**number])));
+            let late = Vec::from_iter(
+                healthy
+                    .iter()
+                    .filter(|number| is_late(&self.items[**number])),
+            );
             let what = format!(
                 "is {state} while {impaired:?} is impaired, as are {} of {}",
                 late.len(),
                 healthy.len()
             );
-            late.first().map(|number| self.violation(Sort::Liveness, "P8", "flow-progress", **number, &what))
+            late.first().map(|number| {
+                self.violation(Sort::Liveness, "P8", "flow-progress", **number, &what)
+            })
         };
         let unfinished = first("unfinished", |item| item.output.is_none());
-        let unconfirmed = first("unconfirmed", |item| !matches!(item.outcome, Outcome::ConfirmedAt(_)));
+        let unconfirmed = first("unconfirmed", |item| {
+            !matches!(item.outcome, Outcome::ConfirmedAt(_))
+        });
         unfinished.into_iter().chain(unconfirmed).collect()
     }
 
     /// The ledger's count changes, so its unfinished items may get other targets.
     pub(crate) fn raise_ledger(&mut self, partitions: u32) {
         self.ledger_partitions = partitions;
-        let unfinished = self.items.iter_mut().filter(|item| item.uses_ledger() && item.output.is_none());
+        let unfinished = self
+            .items
+            .iter_mut()
+            .filter(|item| item.uses_ledger() && item.output.is_none());
         unfinished.for_each(|item| item.route = None);
     }
 
     /// These partitions go back in time until [`Pages::repaired`]. What uses them may be lost or repeated.
     pub(crate) fn lose(&mut self, partitions: BTreeSet<u32>) {
-        self.items.iter_mut().for_each(|item| item.is_void |= item.touches(&partitions));
+        self.items
+            .iter_mut()
+            .for_each(|item| item.is_void |= item.touches(&partitions));
         self.losing = partitions;
     }
 
@@ -379,8 +452,14 @@ impl Pages {
     pub(crate) fn by_check(&self) -> Counts {
         let mut counts = Counts::from([("flow-progress".to_owned(), self.judged_for_progress)]);
         counts.extend(["flow-once", "fan-in", "signal"].map(|check| (check.to_owned(), 0)));
-        for item in self.items.iter().filter(|item| item.output.is_some() && !item.is_void) {
-            *counts.entry(item.check("flow-once").to_owned()).or_default() += 1;
+        for item in self
+            .items
+            .iter()
+            .filter(|item| item.output.is_some() && !item.is_void)
+        {
+            *counts
+                .entry(item.check("flow-once").to_owned())
+                .or_default() += 1;
         }
         counts
     }

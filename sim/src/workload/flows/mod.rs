@@ -86,19 +86,45 @@ pub(crate) async fn create_queues(client: &Client, layout: &Layout) -> Result<()
     let queues = client.queues();
     for name in [ORDERS, PARTS, EXTRAS, RESULTS, JOURNAL] {
         let partitions = if name == EXTRAS { 0 } else { layout.partitions };
-        let order = if name == JOURNAL { DeliveryOrder::Key } else { DeliveryOrder::None };
+        let order = if name == JOURNAL {
+            DeliveryOrder::Key
+        } else {
+            DeliveryOrder::None
+        };
         let routes = Vec::from_iter((name == JOURNAL).then(|| submit::SUBJECT.to_owned()));
-        let settings = QueueSettings { routes, ..QueueSettings::default() };
-        queues.create_partitioned(name, partitions, layout.shards, subscription(order), settings).await?;
+        let settings = QueueSettings {
+            routes,
+            ..QueueSettings::default()
+        };
+        queues
+            .create_partitioned(
+                name,
+                partitions,
+                layout.shards,
+                subscription(order),
+                settings,
+            )
+            .await?;
     }
     Ok(())
 }
 
-pub(crate) async fn create_ledger(client: &Client, partitions: u32, length: u64) -> Result<(), Error> {
-    let settings =
-        QueueSettings { max_length: Some(length), on_full: Some(OnFull::Reject), ..QueueSettings::default() };
+pub(crate) async fn create_ledger(
+    client: &Client,
+    partitions: u32,
+    length: u64,
+) -> Result<(), Error> {
+    let settings = QueueSettings {
+        max_length: Some(length),
+        on_full: Some(OnFull::Reject),
+        ..QueueSettings::default()
+    };
     let subscription = subscription(DeliveryOrder::None);
-    client.queues().create_partitioned(LEDGER, partitions, 0, subscription, settings).await.map(drop)
+    client
+        .queues()
+        .create_partitioned(LEDGER, partitions, 0, subscription, settings)
+        .await
+        .map(drop)
 }
 
 /// Whether a queue is one of these.

@@ -25,11 +25,30 @@ pub(in crate::workload) async fn serve(cx: &Cx) {
     let partitions = cx.shared.plan.layout.partitions;
     let workers = [ORDERS, PARTS, EXTRAS].map(|queue| work(&cx.client, book, queue));
     // A credit of 1 has to go round the partitions.
-    let results = Sink { client: cx.client.clone(), book, queue: RESULTS, credit: 8 };
-    let journal = Sink { client: cx.client.clone(), book, queue: JOURNAL, credit: 1 };
+    let results = Sink {
+        client: cx.client.clone(),
+        book,
+        queue: RESULTS,
+        credit: 8,
+    };
+    let journal = Sink {
+        client: cx.client.clone(),
+        book,
+        queue: JOURNAL,
+        credit: 1,
+    };
     let ledgers = (0..partitions.max(1)).map(|partition| {
-        let client = if partitions > 0 { cx.client.partition(partition) } else { cx.client.clone() };
-        Sink { client, book, queue: LEDGER, credit: 4 }
+        let client = if partitions > 0 {
+            cx.client.partition(partition)
+        } else {
+            cx.client.clone()
+        };
+        Sink {
+            client,
+            book,
+            queue: LEDGER,
+            credit: 4,
+        }
     });
     let sinks = ledgers.chain([results, journal]).map(Sink::run);
     futures::join!(join_all(workers), join_all(sinks));
@@ -38,8 +57,13 @@ pub(in crate::workload) async fn serve(cx: &Cx) {
 async fn work(client: &Client, book: &Book, queue: &str) {
     let queue = client.with_timeout(WORKER_TIMEOUT).queue::<Note>(queue);
     loop {
-        let worker = queue.worker().concurrency(HANDLERS).session_timeout(SESSION_TIMEOUT);
-        let ended = worker.run(|job: Job<Note>| std::future::ready(handle(&job, book))).await;
+        let worker = queue
+            .worker()
+            .concurrency(HANDLERS)
+            .session_timeout(SESSION_TIMEOUT);
+        let ended = worker
+            .run(|job: Job<Note>| std::future::ready(handle(&job, book)))
+            .await;
         tracing::debug!(target: "history", "the worker of {} ends: {ended:?}", queue.name());
         sleep(LOOK).await;
     }
@@ -55,16 +79,26 @@ fn handle(job: &Job<Note>, book: &Book) -> Transaction {
     match kind {
         Kind::Step { key, writes } => {
             let local_key = format!("last/{}", String::from_utf8_lossy(&job.meta.key));
-            let step =
-                if writes { job.local().transaction().put(&local_key, name) } else { job.transaction() };
-            step.publish(&job.client().queue::<Note>(LEDGER), Message::new(note).key(submit::key(key)))
+            let step = if writes {
+                job.local().transaction().put(&local_key, name)
+            } else {
+                job.transaction()
+            };
+            step.publish(
+                &job.client().queue::<Note>(LEDGER),
+                Message::new(note).key(submit::key(key)),
+            )
         }
         Kind::FanIn { children } => {
-            job.local().transaction().fan_in(&name, (note.child, children), &results, result)
+            job.local()
+                .transaction()
+                .fan_in(&name, (note.child, children), &results, result)
         }
         Kind::Wait { is_long } => {
             let wait = if is_long { LONG_WAIT } else { SHORT_WAIT };
-            job.local().transaction().wait_for_event(&name, wait, &results, result)
+            job.local()
+                .transaction()
+                .wait_for_event(&name, wait, &results, result)
         }
         Kind::Entry { .. } | Kind::Transfer { .. } => panic!("{kind:?} is in {}", job.queue()),
     }
@@ -103,15 +137,28 @@ impl Sink<'_> {
         let name = self.book.open().name(item);
         let partition = (item / FREED_ONE_IN) as u32 % self.book.open().ledger_partitions.max(1);
         let client = self.client.with_timeout(SHORT_WAIT);
-        let client = if partition > 0 { client.partition(partition) } else { client };
+        let client = if partition > 0 {
+            client.partition(partition)
+        } else {
+            client
+        };
         let event = format!("event/{name}");
-        let removals = client.transaction().cancel_if_delayed(RESULTS, event.as_str()).delete(&event);
+        let removals = client
+            .transaction()
+            .cancel_if_delayed(RESULTS, event.as_str())
+            .delete(&event);
         drop(removals.delete(&format!("fan-in/{name}")).commit().await);
     }
 
     async fn session(&self) {
-        let builder = self.client.queue::<Note>(self.queue).consumer().credit(self.credit);
-        let Ok(mut consumer) = builder.session_timeout(SESSION_TIMEOUT).attach().await else { return };
+        let builder = self
+            .client
+            .queue::<Note>(self.queue)
+            .consumer()
+            .credit(self.credit);
+        let Ok(mut consumer) = builder.session_timeout(SESSION_TIMEOUT).attach().await else {
+            return;
+        };
         while self.is_wanted() {
             match timeout(LOOK, consumer.next()).await {
                 Ok(Some(Ok(delivery))) => {

@@ -50,7 +50,11 @@ pub(super) async fn run(cx: &Cx, mut rng: Rng) {
 impl Submitter {
     /// A client for one partition.
     fn at(&self, partition: u32) -> Client {
-        if self.partitions > 1 { self.client.partition(partition) } else { self.client.clone() }
+        if self.partitions > 1 {
+            self.client.partition(partition)
+        } else {
+            self.client.clone()
+        }
     }
 
     fn any_partition(&self, rng: &mut Rng) -> u32 {
@@ -74,10 +78,17 @@ impl Submitter {
         let source = self.any_partition(rng);
         let number = rng.percent(85).then(|| rng.below(KEYS));
         let route = number.map(|number| [source, self.in_ledger(number)]);
-        let item = self.book.open().begin(Kind::Transfer { key: number }, route);
+        let item = self
+            .book
+            .open()
+            .begin(Kind::Transfer { key: number }, route);
         let message = Message::new(Note::of(item)).key(number.map(key).unwrap_or_default());
         let client = self.at(source);
-        let result = client.transaction().publish(&client.queue::<Note>(LEDGER), message).commit().await;
+        let result = client
+            .transaction()
+            .publish(&client.queue::<Note>(LEDGER), message)
+            .commit()
+            .await;
         self.book.open().submitted(item, &result);
     }
 
@@ -86,11 +97,18 @@ impl Submitter {
         let output = rng.below(KEYS);
         let source = partition_of(input.as_bytes(), self.partitions);
         let target = self.in_ledger(output);
-        let kind = Kind::Step { key: output, writes: rng.percent(30) };
+        let kind = Kind::Step {
+            key: output,
+            writes: rng.percent(30),
+        };
         let item = self.book.open().begin(kind, Some([source, target]));
         let client = self.at(source);
         let message = Message::new(Note::of(item)).key(input);
-        let result = client.transaction().publish(&client.queue::<Note>(ORDERS), message).commit().await;
+        let result = client
+            .transaction()
+            .publish(&client.queue::<Note>(ORDERS), message)
+            .commit()
+            .await;
         self.book.open().submitted(item, &result);
     }
 
@@ -101,7 +119,9 @@ impl Submitter {
         let mut transaction = self.client.transaction();
         for child in 0..children {
             let note = Note { item, child };
-            let queue = self.client.queue::<Note>(*rng.pick(&[PARTS, PARTS, EXTRAS]));
+            let queue = self
+                .client
+                .queue::<Note>(*rng.pick(&[PARTS, PARTS, EXTRAS]));
             transaction = transaction.publish(&queue, Message::new(note).key(name.clone()));
         }
         let result = transaction.commit().await;
@@ -110,7 +130,12 @@ impl Submitter {
 
     /// The signal comes before the wait, during it or after its timeout.
     async fn wait(&self, rng: &mut Rng) {
-        let item = self.book.open().begin(Kind::Wait { is_long: rng.percent(70) }, None);
+        let item = self.book.open().begin(
+            Kind::Wait {
+                is_long: rng.percent(70),
+            },
+            None,
+        );
         let note = Note::of(item);
         let name = self.book.open().name(item);
         let mut delay = |most| tokio::time::sleep(Duration::from_millis(rng.below(most)));
@@ -119,14 +144,23 @@ impl Submitter {
         let start = async {
             before_start.await;
             let message = Message::new(note).key(name.clone());
-            let result =
-                self.client.transaction().publish(&self.client.queue::<Note>(PARTS), message).commit().await;
+            let result = self
+                .client
+                .transaction()
+                .publish(&self.client.queue::<Note>(PARTS), message)
+                .commit()
+                .await;
             self.book.open().submitted(item, &result);
         };
         let signal = async {
             before_signal.await;
             self.book.open().signalling(item);
-            let result = self.client.transaction().signal(&name, &item).commit().await;
+            let result = self
+                .client
+                .transaction()
+                .signal(&name, &item)
+                .commit()
+                .await;
             self.book.open().signalled(item, &result);
         };
         futures::join!(Box::pin(start), Box::pin(signal));
@@ -149,8 +183,10 @@ impl Submitter {
 
     fn begin_entry(&self, source: Option<u32>, number: u64) -> Message<Note> {
         let target = partition_of(key(number).as_bytes(), self.partitions);
-        let item =
-            self.book.open().begin(Kind::Entry { key: number }, Some([source.unwrap_or(target), target]));
+        let item = self.book.open().begin(
+            Kind::Entry { key: number },
+            Some([source.unwrap_or(target), target]),
+        );
         Message::new(Note::of(item)).key(key(number))
     }
 
@@ -164,16 +200,25 @@ impl Submitter {
             1 => {
                 let body = serde_json::to_vec(&message.value).expect("a note is JSON");
                 let raw = Message::new(body.into()).key(key(number)).subject(JOURNAL);
-                client.transaction().publish_via("", raw, "application/json")
+                client
+                    .transaction()
+                    .publish_via("", raw, "application/json")
             }
-            _ => client.transaction().publish(&client.queue::<Note>(JOURNAL), message),
+            _ => client
+                .transaction()
+                .publish(&client.queue::<Note>(JOURNAL), message),
         };
         let result = Box::pin(transaction.commit()).await;
         self.book.open().submitted(item, &result);
     }
 
     /// A producer is opened again after an error. A named one publishes through partition 0.
-    async fn produce(&self, open: &mut Option<Producer<Note, Json>>, session: Option<&str>, number: u64) {
+    async fn produce(
+        &self,
+        open: &mut Option<Producer<Note, Json>>,
+        session: Option<&str>,
+        number: u64,
+    ) {
         if open.is_none() {
             *open = self.open_producer(session).await.ok();
         }

@@ -9,7 +9,11 @@ use crate::workload::context::Cx;
 
 /// Some consumers have so few bytes that these hold them up, and not the number of messages.
 fn few_bytes(credit: u32) -> u64 {
-    if credit.is_multiple_of(3) { u64::from(credit) * 20 } else { 0 }
+    if credit.is_multiple_of(3) {
+        u64::from(credit) * 20
+    } else {
+        0
+    }
 }
 
 /// Attaches to a queue's only subscription.
@@ -19,7 +23,11 @@ pub(crate) async fn call(
     credit: u32,
     session_timeout_ms: u64,
 ) -> Result<Consumer, Answer> {
-    let op = cx.invoke(Call::Attach { queue: queue.to_owned(), credit, session_timeout_ms });
+    let op = cx.invoke(Call::Attach {
+        queue: queue.to_owned(),
+        credit,
+        session_timeout_ms,
+    });
     let attaching = cx
         .client
         .raw_queue(queue)
@@ -30,6 +38,9 @@ pub(crate) async fn call(
         .name(format!("op{}", op.0))
         .attach();
     let result = cx.bounded(attaching).await;
-    cx.complete(op, result.as_ref().map_or_else(Clone::clone, |_| Answer::Done));
+    cx.complete(
+        op,
+        result.as_ref().map_or_else(Clone::clone, |_| Answer::Done),
+    );
     result
 }

@@ -11,7 +11,9 @@ pub(crate) async fn call(cx: &Cx, bytes_per_second: Option<u64>) {
     let began = interpose::elapsed();
     let op = cx.invoke(Call::Backup);
     let read = async {
-        let mut backup = cx.bounded(cx.client.cluster().backup(bytes_per_second)).await?;
+        let mut backup = cx
+            .bounded(cx.client.cluster().backup(bytes_per_second))
+            .await?;
         let bad = |why: quorate_storage::Error| Answer::BadBackup(why.to_string());
         let mut reader = Reader::default();
         let mut sections = Vec::new();
@@ -26,8 +28,15 @@ pub(crate) async fn call(cx: &Cx, bytes_per_second: Option<u64>) {
             }
         }
         let head = reader.finish().map_err(bad)?.head;
-        cx.shared.history.add_backup(Backup { began, ended: interpose::elapsed(), sections });
-        Ok(Answer::BackedUp { index: head.last.index, digest: head.digest })
+        cx.shared.history.add_backup(Backup {
+            began,
+            ended: interpose::elapsed(),
+            sections,
+        });
+        Ok(Answer::BackedUp {
+            index: head.last.index,
+            digest: head.digest,
+        })
     };
     let (Ok(answer) | Err(answer)) = read.await;
     cx.complete(op, answer);

@@ -48,9 +48,25 @@ const USED: &[(&str, &[&str])] = &[
     ("rpc Drain", &["drain"]),
     ("rpc Version", &["version"]),
     ("rpc RaiseVersion", &["raise_version"]),
-    ("rpc Receive", &["attach", "credit", "detach", "ack", "retry", "release", "extend", "park"]),
-    ("rpc Publish", &["open_producer", "publish", "close_producer"]),
-    ("rpc Create", &["create_queue", "create_subscription", "create_user", "create_namespace"]),
+    (
+        "rpc Receive",
+        &[
+            "attach", "credit", "detach", "ack", "retry", "release", "extend", "park",
+        ],
+    ),
+    (
+        "rpc Publish",
+        &["open_producer", "publish", "close_producer"],
+    ),
+    (
+        "rpc Create",
+        &[
+            "create_queue",
+            "create_subscription",
+            "create_user",
+            "create_namespace",
+        ],
+    ),
     (
         "rpc List",
         &[
@@ -72,9 +88,23 @@ const USED: &[(&str, &[&str])] = &[
     ("rpc Put", &["put_schedule"]),
     (
         "rpc Delete",
-        &["delete_queue", "delete_subscription", "delete_user", "delete_namespace", "delete_schedule"],
+        &[
+            "delete_queue",
+            "delete_subscription",
+            "delete_user",
+            "delete_namespace",
+            "delete_schedule",
+        ],
     ),
-    ("rpc Update", &["update_queue", "update_subscription", "update_user", "update_namespace"]),
+    (
+        "rpc Update",
+        &[
+            "update_queue",
+            "update_subscription",
+            "update_user",
+            "update_namespace",
+        ],
+    ),
     ("rpc Purge", &["purge"]),
     ("rpc Reschedule", &["reschedule"]),
     ("rpc Pause", &["pause"]),
@@ -128,8 +158,20 @@ const USED: &[(&str, &[&str])] = &[
     ("Op::GiveNodeIds", &[]), // the leader proposes it for a new member: see `faults/process/remove.rs`
     ("Op::BeginEpoch", &[]),  // a member that goes on alone writes it: see `quorate_raft::recover`
     ("Op::RaiseVersion", &["raise_version"]),
-    ("Op::PutUser", &["create_user", "update_user", "delete_user", "create_token", "revoke_token"]),
-    ("Op::PutNamespace", &["create_namespace", "update_namespace", "delete_namespace"]),
+    (
+        "Op::PutUser",
+        &[
+            "create_user",
+            "update_user",
+            "delete_user",
+            "create_token",
+            "revoke_token",
+        ],
+    ),
+    (
+        "Op::PutNamespace",
+        &["create_namespace", "update_namespace", "delete_namespace"],
+    ),
     ("Op::RecordAudit", &["remove_member", "raise_version"]),
     ("Outcome::Unspecified", &[]),
     ("Outcome::Ack", &["ack"]),
@@ -144,28 +186,40 @@ fn at(path: &str) -> PathBuf {
 }
 
 fn names_in(dir: &str, extension: &str) -> BTreeSet<String> {
-    let entries = std::fs::read_dir(at(dir)).unwrap().map(|entry| entry.unwrap().path());
+    let entries = std::fs::read_dir(at(dir))
+        .unwrap()
+        .map(|entry| entry.unwrap().path());
     let files = entries.filter(|path| path.extension().is_some_and(|e| e == extension));
-    files.map(|path| path.file_stem().unwrap().to_str().unwrap().to_owned()).collect()
+    files
+        .map(|path| path.file_stem().unwrap().to_str().unwrap().to_owned())
+        .collect()
 }
 
 /// The word at the start of a text.
 fn word(text: &str) -> String {
-    text.chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect()
+    text.chars()
+        .take_while(|c| c.is_alphanumeric() || *c == '_')
+        .collect()
 }
 
 fn rpcs(proto: &str) -> Vec<String> {
-    let lines = proto.lines().filter_map(|line| line.trim().strip_prefix("rpc "));
+    let lines = proto
+        .lines()
+        .filter_map(|line| line.trim().strip_prefix("rpc "));
     lines.map(|line| format!("rpc {}", word(line))).collect()
 }
 
 /// The variants of an enum of the machine's, which are written one a line.
 fn variants(source: &str, of: &str) -> Vec<String> {
-    let (_, rest) = source.split_once(&format!("pub enum {of} {{")).expect("the enum is there");
+    let (_, rest) = source
+        .split_once(&format!("pub enum {of} {{"))
+        .expect("the enum is there");
     let (inside, _) = rest.split_once("\n}").expect("the enum ends");
     let lines = inside.lines().map(str::trim);
     let variants = lines.filter(|line| line.starts_with(|c: char| c.is_ascii_uppercase()));
-    variants.map(|line| format!("{of}::{}", word(line))).collect()
+    variants
+        .map(|line| format!("{of}::{}", word(line)))
+        .collect()
 }
 
 fn offered() -> BTreeSet<String> {
@@ -175,7 +229,8 @@ fn offered() -> BTreeSet<String> {
         let text = std::fs::read_to_string(at(&format!("../proto/proto/quorate/v1/{proto}.proto")));
         offered.extend(rpcs(&text.unwrap()));
     }
-    let machine = |file| std::fs::read_to_string(at("../node/machine/src/command").join(file)).unwrap();
+    let machine =
+        |file| std::fs::read_to_string(at("../node/machine/src/command").join(file)).unwrap();
     offered.extend(Op::ALL.iter().map(|(_, name)| format!("Op::{name}")));
     offered.extend(variants(&machine("consumer.rs"), "Outcome"));
     offered
@@ -184,19 +239,35 @@ fn offered() -> BTreeSet<String> {
 #[test]
 fn every_operation_has_a_workload() {
     let known: BTreeSet<String> = USED.iter().map(|(name, _)| (*name).to_owned()).collect();
-    assert_eq!(offered(), known, "left: what the product offers; right: what has a workload");
-    let used: BTreeSet<String> =
-        USED.iter().flat_map(|(_, files)| files.iter().map(|file| (*file).to_owned())).collect();
+    assert_eq!(
+        offered(),
+        known,
+        "left: what the product offers; right: what has a workload"
+    );
+    let used: BTreeSet<String> = USED
+        .iter()
+        .flat_map(|(_, files)| files.iter().map(|file| (*file).to_owned()))
+        .collect();
     let mut files = names_in("src/workload/operations", "rs");
     assert!(files.remove("mod") && files.remove("coverage") && files.remove("simple"));
-    files.extend(include_str!("simple.rs").split("async fn ").skip(1).map(word));
-    assert_eq!(files, used, "left: files here; right: files named in the table");
+    files.extend(
+        include_str!("simple.rs")
+            .split("async fn ")
+            .skip(1)
+            .map(word),
+    );
+    assert_eq!(
+        files, used,
+        "left: files here; right: files named in the table"
+    );
 }
 
 #[test]
 fn source_scanner_extracts_rpc_and_operation_names() {
-    assert_eq!(rpcs("service S {\n  // rpc.\n  rpc Move(A) returns (B);\n}"), ["rpc Move"]);
-    let source =
-        "pub enum Op {\n    /// Parks.\n    #[prost(message)]\n    Park(Park),\n    Tick(Tick),\n}\n";
+    assert_eq!(
+        rpcs("service S {\n  // rpc.\n  rpc Move(A) returns (B);\n}"),
+        ["rpc Move"]
+    );
+    let source = "pub enum Op {\n    /// Parks.\n    #[prost(message)]\n    Park(Park),\n    Tick(Tick),\n}\n";
     assert_eq!(variants(source, "Op"), ["Op::Park", "Op::Tick"]);
 }

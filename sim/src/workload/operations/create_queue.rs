@@ -13,7 +13,12 @@ use crate::workload::plan::QueuePlan;
 
 /// Settings for a scratch queue: mostly the same for a name, now and then others, or such as are refused.
 pub(crate) fn sample(rng: &mut Rng, name: &str) -> QueuePlan {
-    let mut queue = QueuePlan { name: name.to_owned(), total: false, lease_ms: 0, backoff_ms: (0, 0) };
+    let mut queue = QueuePlan {
+        name: name.to_owned(),
+        total: false,
+        lease_ms: 0,
+        backoff_ms: (0, 0),
+    };
     match rng.below(20) {
         0..=14 => queue.lease_ms = 2000,
         15..=17 => queue.total = true,
@@ -41,13 +46,23 @@ pub(crate) async fn call(cx: &Cx, queue: &QueuePlan) -> Result<(), Answer> {
         lease: given(queue.lease_ms),
         backoff: given(queue.backoff_ms.0).zip(given(queue.backoff_ms.1)),
         // Queues of order `key` are deleted during a run, before a peek can show the checks what was parked.
-        max_deaths: if is_keyed(&queue.name) { Some(DEATHS_MAX) } else { cx.shared.plan.max_deaths },
+        max_deaths: if is_keyed(&queue.name) {
+            Some(DEATHS_MAX)
+        } else {
+            cx.shared.plan.max_deaths
+        },
         ..SubscriptionSettings::default()
     };
     if cx.site.partition.is_some() {
-        return cx.create_spread(&queue.name, u32::MAX, settings.into()).await;
+        return cx
+            .create_spread(&queue.name, u32::MAX, settings.into())
+            .await;
     }
     let queues = cx.client.queues();
     let work = queues.create(&queue.name, settings);
-    cx.call(call, work, |created| Answer::Created(Box::new(created.clone()))).await.map(drop)
+    cx.call(call, work, |created| {
+        Answer::Created(Box::new(created.clone()))
+    })
+    .await
+    .map(drop)
 }

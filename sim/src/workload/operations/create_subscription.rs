@@ -17,5 +17,10 @@ pub(crate) async fn call(
     // What others are done with may be gone, or about to go: where the earliest message is, depends on a
     // tick.
     let start = Start::Latest;
-    cx.manage(queue, "create_subscription", subs.create(name, settings, start)).await
+    cx.manage(
+        queue,
+        "create_subscription",
+        subs.create(name, settings, start),
+    )
+    .await
 }

@@ -13,5 +13,13 @@ pub(crate) async fn call(cx: &Cx, name: &str, drained: bool) -> Result<(), Answe
             false => cluster.undrain(name).await,
         }
     };
-    cx.call(Call::Drain { name: name.to_owned(), drained }, work, |()| Answer::Done).await
+    cx.call(
+        Call::Drain {
+            name: name.to_owned(),
+            drained,
+        },
+        work,
+        |()| Answer::Done,
+    )
+    .await
 }

@@ -21,5 +21,13 @@ pub(crate) fn sample(rng: &mut Rng) -> Option<u64> {
 /// Extends it and waits for the answer.
 pub(crate) async fn call(cx: &Cx, queue: &str, delivery: &Delivery, by_ms: Option<u64>) -> Answer {
     let work = delivery.extend(by_ms.map(Duration::from_millis));
-    settle(cx, queue, delivery.position, delivery.token, How::Extend(by_ms), work).await
+    settle(
+        cx,
+        queue,
+        delivery.position,
+        delivery.token,
+        How::Extend(by_ms),
+        work,
+    )
+    .await
 }

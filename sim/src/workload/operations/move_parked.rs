@@ -22,6 +22,10 @@ pub(crate) async fn call(
         position if queue == to => moving.corrected(position.max(1), "corrected"),
         _ => moving.which(which),
     };
-    let work = async { tokio::time::timeout(patience, moving.run()).await.unwrap_or(Ok(())) };
+    let work = async {
+        tokio::time::timeout(patience, moving.run())
+            .await
+            .unwrap_or(Ok(()))
+    };
     cx.manage(queue, "move_parked", work).await
 }

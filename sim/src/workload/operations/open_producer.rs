@@ -27,13 +27,27 @@ pub(crate) async fn call(cx: &Cx, queue: &str, plan: &ProducerPlan) -> Result<Op
         }
         None => cx.random.session(),
     };
-    let call = Call::OpenProducer { session: session.clone(), ttl_ms: plan.ttl_ms };
+    let call = Call::OpenProducer {
+        session: session.clone(),
+        ttl_ms: plan.ttl_ms,
+    };
     let opening = builder
         .ttl(Duration::from_millis(plan.ttl_ms))
         .window(plan.window)
         .batch_messages(plan.batch_messages)
         .open();
-    let producer = cx.call(call, opening, |open| Answer::Opened { last_seq: open.last_seq() }).await?;
-    assert_eq!(producer.session(), session, "the client's random name is not the one foretold");
-    Ok(Open { producer, queue: queue.to_owned() })
+    let producer = cx
+        .call(call, opening, |open| Answer::Opened {
+            last_seq: open.last_seq(),
+        })
+        .await?;
+    assert_eq!(
+        producer.session(),
+        session,
+        "the client's random name is not the one foretold"
+    );
+    Ok(Open {
+        producer,
+        queue: queue.to_owned(),
+    })
 }

@@ -16,10 +16,24 @@ pub(crate) fn sample(rng: &mut Rng, seen: Option<&QueueStat>) -> Peek {
         2 => last.saturating_sub(rng.below(5)),
         _ => rng.between(first.min(last), last + 2),
     };
-    let states = [MessageState::Ready, MessageState::Leased, MessageState::Retrying, MessageState::Done];
+    let states = [
+        MessageState::Ready,
+        MessageState::Leased,
+        MessageState::Retrying,
+        MessageState::Done,
+    ];
     let state = rng.percent(50).then(|| *rng.pick(&states));
-    let count = if rng.percent(10) { 0 } else { rng.magnitude(1, 40) as u32 };
-    Peek { subscription: String::new(), from_position, count, state }
+    let count = if rng.percent(10) {
+        0
+    } else {
+        rng.magnitude(1, 40) as u32
+    };
+    Peek {
+        subscription: String::new(),
+        from_position,
+        count,
+        state,
+    }
 }
 
 /// Looks.
@@ -32,5 +46,6 @@ pub(crate) async fn call(cx: &Cx, queue: &str, what: Peek) -> Result<Peeked, Ans
     };
     let queues = cx.client.queues();
     let work = queues.peek(queue, &what);
-    cx.call(call, work, |peeked| Answer::Peeked(peeked.clone())).await
+    cx.call(call, work, |peeked| Answer::Peeked(peeked.clone()))
+        .await
 }

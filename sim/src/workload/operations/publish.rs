@@ -14,7 +14,10 @@ use crate::workload::outbox::{Fate, Letter, Outbox};
 /// A new message, with a body of a length between two bounds.
 pub(crate) fn sample(cx: &Cx, rng: &mut Rng, bytes: (u64, u64)) -> Letter {
     let bytes = rng.magnitude(bytes.0, bytes.1) as usize;
-    Letter { body: cx.shared.next_body(), bytes: bytes.max(body::BYTES_MIN) }
+    Letter {
+        body: cx.shared.next_body(),
+        bytes: bytes.max(body::BYTES_MIN),
+    }
 }
 
 /// Hands it in; its receipt is taken by a task. An error is why it was not handed in.
@@ -26,7 +29,12 @@ pub(crate) async fn call(
 ) -> Result<(), Answer> {
     let Letter { body, bytes } = letter;
     let session = open.producer.session().to_owned();
-    let op = cx.invoke(Call::Publish { session, queue: open.queue.clone(), body, bytes });
+    let op = cx.invoke(Call::Publish {
+        session,
+        queue: open.queue.clone(),
+        body,
+        bytes,
+    });
     let place = outbox.borrow_mut().push(letter);
     let mut message = body::message(&open.queue, body, bytes);
     message.meta.set_partition(cx.site.partition);
@@ -48,7 +56,10 @@ pub(crate) async fn call(
     let outbox = Rc::clone(outbox);
     tokio::task::spawn_local(async move {
         let answer = match cx.bounded(pending).await {
-            Ok(receipt) => Answer::Receipt { position: receipt.position, duplicate: receipt.duplicate },
+            Ok(receipt) => Answer::Receipt {
+                position: receipt.position,
+                duplicate: receipt.duplicate,
+            },
             Err(answer) => answer,
         };
         outbox.borrow_mut().answered(place, body, fate(&answer));

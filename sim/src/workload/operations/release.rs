@@ -13,10 +13,23 @@ use crate::workload::context::Cx;
 use crate::workload::settle::{Later, settle};
 
 /// Gives it back, for so many milliseconds if that is said, and waits for the answer.
-pub(crate) async fn call(cx: &Cx, queue: &str, delivery: Delivery, after_ms: Option<u64>) -> Answer {
+pub(crate) async fn call(
+    cx: &Cx,
+    queue: &str,
+    delivery: Delivery,
+    after_ms: Option<u64>,
+) -> Answer {
     let position = delivery.position;
     let token = delivery.token;
-    settle(cx, queue, position, token, How::Release(after_ms), delivery.settle(outcome(after_ms))).await
+    settle(
+        cx,
+        queue,
+        position,
+        token,
+        How::Release(after_ms),
+        delivery.settle(outcome(after_ms)),
+    )
+    .await
 }
 
 /// Gives it back together with others.
@@ -27,7 +40,9 @@ pub(crate) fn later(cx: &Cx, queue: &str, delivery: Delivery, after_ms: Option<u
 }
 
 fn outcome(after_ms: Option<u64>) -> Outcome {
-    Outcome::Release { after: after_ms.map(Duration::from_millis) }
+    Outcome::Release {
+        after: after_ms.map(Duration::from_millis),
+    }
 }
 
 /// Mostly at once.

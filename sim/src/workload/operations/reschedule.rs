@@ -9,7 +9,12 @@ use crate::interpose;
 use crate::workload::context::Cx;
 
 /// Does it.
-pub(crate) async fn call(cx: &Cx, queue: &str, message: Which, in_ms: Option<u64>) -> Result<(), Answer> {
+pub(crate) async fn call(
+    cx: &Cx,
+    queue: &str,
+    message: Which,
+    in_ms: Option<u64>,
+) -> Result<(), Answer> {
     let queues = cx.client.queues();
     let work = async {
         match in_ms {

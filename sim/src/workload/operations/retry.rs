@@ -17,7 +17,12 @@ pub(crate) fn sample(rng: &mut Rng) -> Option<u64> {
 }
 
 /// Fails it and waits for the answer.
-pub(crate) async fn call(cx: &Cx, queue: &str, delivery: Delivery, after_ms: Option<u64>) -> Answer {
+pub(crate) async fn call(
+    cx: &Cx,
+    queue: &str,
+    delivery: Delivery,
+    after_ms: Option<u64>,
+) -> Answer {
     let position = delivery.position;
     let token = delivery.token;
     let work = delivery.settle(outcome(after_ms));
@@ -32,5 +37,8 @@ pub(crate) fn later(cx: &Cx, queue: &str, delivery: Delivery, after_ms: Option<u
 }
 
 fn outcome(after_ms: Option<u64>) -> Outcome {
-    Outcome::Retry { after: after_ms.map(Duration::from_millis), reason: String::new() }
+    Outcome::Retry {
+        after: after_ms.map(Duration::from_millis),
+        reason: String::new(),
+    }
 }

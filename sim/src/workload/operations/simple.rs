@@ -4,7 +4,8 @@
 use std::time::Duration;
 
 use quorate_client::{
-    Cron, Grant, NewUser, Permission, QueueInfo, QueueStat, Quotas, ReplicaStatus, Resource, Snapshot, Start,
+    Cron, Grant, NewUser, Permission, QueueInfo, QueueStat, Quotas, ReplicaStatus, Resource,
+    Snapshot, Start,
 };
 
 use super::open_producer::Open;
@@ -16,24 +17,41 @@ use crate::world::{NEXT, token_of};
 
 /// Looks at who administered what.
 pub(crate) async fn audit(cx: &Cx) -> Result<(), Answer> {
-    cx.manage("", "audit", cx.client.cluster().audit(0, None)).await
+    cx.manage("", "audit", cx.client.cluster().audit(0, None))
+        .await
 }
 
 /// Waits for a key of the KV to change.
-pub(crate) async fn await_kv(cx: &Cx, key: &str, version: u64, at_most: Duration) -> Result<(), Answer> {
-    cx.manage("", "await_kv", cx.client.kv().wait(key, version, at_most)).await
+pub(crate) async fn await_kv(
+    cx: &Cx,
+    key: &str,
+    version: u64,
+    at_most: Duration,
+) -> Result<(), Answer> {
+    cx.manage("", "await_kv", cx.client.kv().wait(key, version, at_most))
+        .await
 }
 
 /// Asks what a user may do.
 pub(crate) async fn can(cx: &Cx, user: &str, queue: &str) -> Result<(), Answer> {
-    let work = async { cx.client.users().can(user, Permission::Publish, Resource::Queue, queue).await };
+    let work = async {
+        cx.client
+            .users()
+            .can(user, Permission::Publish, Resource::Queue, queue)
+            .await
+    };
     cx.manage(queue, "can", work).await
 }
 
 /// Ends a producer session. Found in the log by the session that was opened last under its name.
 pub(crate) async fn close_producer(cx: &Cx, open: Open) -> Result<(), Answer> {
     let session = open.producer.session().to_owned();
-    cx.call(Call::CloseProducer { session }, open.producer.close(), |()| Answer::Done).await
+    cx.call(
+        Call::CloseProducer { session },
+        open.producer.close(),
+        |()| Answer::Done,
+    )
+    .await
 }
 
 /// Creates a namespace.
@@ -41,57 +59,104 @@ pub(crate) async fn create_namespace(cx: &Cx, name: &str, quotas: Quotas) -> Res
     let namespaces = cx.client.namespaces();
     match cx.shared.plan.layout.spread {
         Spread::DataShards => {
-            cx.manage("", "create_namespace", namespaces.create_partitioned(name, quotas, 1)).await
+            cx.manage(
+                "",
+                "create_namespace",
+                namespaces.create_partitioned(name, quotas, 1),
+            )
+            .await
         }
-        _ => cx.manage("", "create_namespace", namespaces.create(name, quotas)).await,
+        _ => {
+            cx.manage("", "create_namespace", namespaces.create(name, quotas))
+                .await
+        }
     }
 }
 
 /// Adds a token of a user: the one that everybody here knows, under another name.
 pub(crate) async fn create_token(cx: &Cx, user: &str, ttl: Option<Duration>) -> Result<(), Answer> {
-    cx.manage("", "create_token", cx.client.users().add_token(user, "another", &token_of(user), ttl)).await
+    cx.manage(
+        "",
+        "create_token",
+        cx.client
+            .users()
+            .add_token(user, "another", &token_of(user), ttl),
+    )
+    .await
 }
 
 /// Creates a user, with a token that everybody here knows.
 pub(crate) async fn create_user(cx: &Cx, user: &str, grants: Vec<Grant>) -> Result<(), Answer> {
-    let new = NewUser { password: None, token: Some(("known".into(), token_of(user))), grants };
-    cx.manage("", "create_user", cx.client.users().create(user, new)).await
+    let new = NewUser {
+        password: None,
+        token: Some(("known".into(), token_of(user))),
+        grants,
+    };
+    cx.manage("", "create_user", cx.client.users().create(user, new))
+        .await
 }
 
 /// Deletes a namespace.
 pub(crate) async fn delete_namespace(cx: &Cx, name: &str) -> Result<(), Answer> {
-    cx.manage("", "delete_namespace", cx.client.namespaces().delete(name)).await
+    cx.manage("", "delete_namespace", cx.client.namespaces().delete(name))
+        .await
 }
 
 /// Deletes a queue. Found in the log by its name, among those between its invocation and its return.
 pub(crate) async fn delete_queue(cx: &Cx, queue: &str) -> Result<(), Answer> {
     let queues = cx.client.queues();
-    cx.call(Call::DeleteQueue { queue: queue.to_owned() }, queues.delete(queue), |()| Answer::Done).await
+    cx.call(
+        Call::DeleteQueue {
+            queue: queue.to_owned(),
+        },
+        queues.delete(queue),
+        |()| Answer::Done,
+    )
+    .await
 }
 
 /// Deletes a schedule.
 pub(crate) async fn delete_schedule(cx: &Cx, name: &str) -> Result<(), Answer> {
-    cx.manage("", "delete_schedule", cx.client.schedules().delete(name)).await
+    cx.manage("", "delete_schedule", cx.client.schedules().delete(name))
+        .await
 }
 
 /// Deletes a subscription.
 pub(crate) async fn delete_subscription(cx: &Cx, queue: &str, name: &str) -> Result<(), Answer> {
-    cx.manage(queue, "delete_subscription", cx.client.subscriptions(queue).delete(name)).await
+    cx.manage(
+        queue,
+        "delete_subscription",
+        cx.client.subscriptions(queue).delete(name),
+    )
+    .await
 }
 
 /// Deletes a user.
 pub(crate) async fn delete_user(cx: &Cx, user: &str) -> Result<(), Answer> {
-    cx.manage("", "delete_user", cx.client.users().delete(user)).await
+    cx.manage("", "delete_user", cx.client.users().delete(user))
+        .await
 }
 
 /// Ends a consumer's session. Found in the log by the session that its attach made.
 pub(crate) async fn detach(cx: &Cx, queue: &str, consumer: Consumer) -> Result<(), Answer> {
-    cx.call(Call::Detach { queue: queue.to_owned() }, consumer.detach(), |()| Answer::Done).await
+    cx.call(
+        Call::Detach {
+            queue: queue.to_owned(),
+        },
+        consumer.detach(),
+        |()| Answer::Done,
+    )
+    .await
 }
 
 /// Asks why a subscription hands out nothing, or no more.
 pub(crate) async fn explain(cx: &Cx, queue: &str, name: &str) -> Result<(), Answer> {
-    cx.manage(queue, "explain", cx.client.subscriptions(queue).explain(name)).await
+    cx.manage(
+        queue,
+        "explain",
+        cx.client.subscriptions(queue).explain(name),
+    )
+    .await
 }
 
 /// Reads a key of the KV. Not in the log: its answer names the entry whose state it saw.
@@ -99,27 +164,42 @@ pub(crate) async fn get_kv(cx: &Cx, key: &str) -> Result<Snapshot, Answer> {
     let state = cx.client.kv();
     let keys = [key];
     let work = state.get_all(&keys);
-    cx.call(Call::GetKv { key: key.to_owned() }, work, |seen| Answer::Kv(seen.clone())).await
+    cx.call(
+        Call::GetKv {
+            key: key.to_owned(),
+        },
+        work,
+        |seen| Answer::Kv(seen.clone()),
+    )
+    .await
 }
 
 /// Lists the consumers of a subscription.
 pub(crate) async fn list_consumers(cx: &Cx, queue: &str, name: &str) -> Result<(), Answer> {
-    cx.manage(queue, "list_consumers", cx.client.subscriptions(queue).consumers(name)).await
+    cx.manage(
+        queue,
+        "list_consumers",
+        cx.client.subscriptions(queue).consumers(name),
+    )
+    .await
 }
 
 /// Lists keys of the KV.
 pub(crate) async fn list_kv(cx: &Cx, prefix: &str) -> Result<(), Answer> {
-    cx.manage("", "list_kv", cx.client.kv().list(prefix, "")).await
+    cx.manage("", "list_kv", cx.client.kv().list(prefix, ""))
+        .await
 }
 
 /// Lists the namespaces.
 pub(crate) async fn list_namespaces(cx: &Cx) -> Result<(), Answer> {
-    cx.manage("", "list_namespaces", cx.client.namespaces().list()).await
+    cx.manage("", "list_namespaces", cx.client.namespaces().list())
+        .await
 }
 
 /// Lists the producer sessions.
 pub(crate) async fn list_producers(cx: &Cx) -> Result<(), Answer> {
-    cx.manage("", "list_producers", cx.client.queues().producers()).await
+    cx.manage("", "list_producers", cx.client.queues().producers())
+        .await
 }
 
 /// Lists the queues. Not in the log, and the client does not say which entry's state it saw: between
@@ -127,17 +207,26 @@ pub(crate) async fn list_producers(cx: &Cx) -> Result<(), Answer> {
 pub(crate) async fn list_queues(cx: &Cx) -> Result<Vec<QueueInfo>, Answer> {
     let cx = cx.exact();
     let queues = cx.client.queues();
-    cx.call(Call::ListQueues, queues.list(), |queues| Answer::Listed(queues.clone())).await
+    cx.call(Call::ListQueues, queues.list(), |queues| {
+        Answer::Listed(queues.clone())
+    })
+    .await
 }
 
 /// Lists the schedules.
 pub(crate) async fn list_schedules(cx: &Cx) -> Result<(), Answer> {
-    cx.manage("", "list_schedules", cx.client.schedules().list()).await
+    cx.manage("", "list_schedules", cx.client.schedules().list())
+        .await
 }
 
 /// Lists the subscriptions of a queue.
 pub(crate) async fn list_subscriptions(cx: &Cx, queue: &str) -> Result<(), Answer> {
-    cx.manage(queue, "list_subscriptions", cx.client.subscriptions(queue).list()).await
+    cx.manage(
+        queue,
+        "list_subscriptions",
+        cx.client.subscriptions(queue).list(),
+    )
+    .await
 }
 
 /// Lists the users.
@@ -149,7 +238,11 @@ pub(crate) async fn list_users(cx: &Cx) -> Result<(), Answer> {
 pub(crate) async fn members(cx: &Cx) -> Result<(), Answer> {
     let cluster = cx.client.cluster();
     let work = cluster.members();
-    cx.call(Call::Members, work, |members| Answer::Members(members.clone())).await.map(drop)
+    cx.call(Call::Members, work, |members| {
+        Answer::Members(members.clone())
+    })
+    .await
+    .map(drop)
 }
 
 /// Sets a delivery aside.
@@ -160,27 +253,46 @@ pub(crate) async fn park(cx: &Cx, queue: &str, delivery: Delivery) -> Result<(),
 /// Pauses or resumes a subscription.
 pub(crate) async fn pause(cx: &Cx, queue: &str, name: &str, paused: bool) -> Result<(), Answer> {
     let subs = cx.client.subscriptions(queue);
-    let work = async { if paused { subs.pause(name).await } else { subs.resume(name).await } };
+    let work = async {
+        if paused {
+            subs.pause(name).await
+        } else {
+            subs.resume(name).await
+        }
+    };
     cx.manage(queue, "pause", work).await
 }
 
 /// Empties a queue of what nobody holds.
 pub(crate) async fn purge(cx: &Cx, queue: &str) -> Result<(), Answer> {
-    cx.manage(queue, "purge", cx.client.queues().purge(queue)).await
+    cx.manage(queue, "purge", cx.client.queues().purge(queue))
+        .await
 }
 
 /// Creates a schedule, or replaces its message.
-pub(crate) async fn put_schedule(cx: &Cx, name: &str, queue: &str, text: &str) -> Result<(), Answer> {
+pub(crate) async fn put_schedule(
+    cx: &Cx,
+    name: &str,
+    queue: &str,
+    text: &str,
+) -> Result<(), Answer> {
     let cron = Cron::new("* * * * * *");
     let queue = cx.client.queue::<String>(queue);
-    cx.manage("", "put_schedule", cx.client.schedules().put(name, &cron, &queue, text)).await
+    cx.manage(
+        "",
+        "put_schedule",
+        cx.client.schedules().put(name, &cron, &queue, text),
+    )
+    .await
 }
 
 /// Asks for the version that only the next program reads: refused until all run it.
 pub(crate) async fn raise_version(cx: &Cx) -> Result<(), Answer> {
     let cluster = cx.client.cluster();
     let work = cluster.raise_version(Some(NEXT.writes));
-    cx.call(Call::RaiseVersion, work, |_| Answer::Done).await.map(drop)
+    cx.call(Call::RaiseVersion, work, |_| Answer::Done)
+        .await
+        .map(drop)
 }
 
 /// Removes a member that is not there, which must be refused. Members that are there are the faults' to
@@ -188,38 +300,63 @@ pub(crate) async fn raise_version(cx: &Cx) -> Result<(), Answer> {
 pub(crate) async fn remove_member(cx: &Cx, name: &str) -> Result<(), Answer> {
     let cluster = cx.client.cluster();
     let work = cluster.remove(name);
-    cx.call(Call::RemoveMember { name: name.to_owned() }, work, |()| Answer::Done).await
+    cx.call(
+        Call::RemoveMember {
+            name: name.to_owned(),
+        },
+        work,
+        |()| Answer::Done,
+    )
+    .await
 }
 
 /// Revokes a token of a user.
 pub(crate) async fn revoke_token(cx: &Cx, user: &str, name: &str) -> Result<(), Answer> {
-    cx.manage("", "revoke_token", cx.client.users().revoke_token(user, name)).await
+    cx.manage(
+        "",
+        "revoke_token",
+        cx.client.users().revoke_token(user, name),
+    )
+    .await
 }
 
 /// Moves a subscription to the end of its queue.
 pub(crate) async fn seek(cx: &Cx, queue: &str, name: &str) -> Result<(), Answer> {
     let subs = cx.client.subscriptions(queue);
-    cx.manage(queue, "seek", subs.seek(name, Start::Latest)).await
+    cx.manage(queue, "seek", subs.seek(name, Start::Latest))
+        .await
 }
 
 /// Looks at a namespace.
 pub(crate) async fn show_namespace(cx: &Cx, name: &str) -> Result<(), Answer> {
-    cx.manage("", "show_namespace", cx.client.namespaces().show(name)).await
+    cx.manage("", "show_namespace", cx.client.namespaces().show(name))
+        .await
 }
 
 /// Shows a queue. Not in the log: the figures in its answer name the entry whose state it saw.
 pub(crate) async fn show_queue(cx: &Cx, queue: &str) -> Result<(), Answer> {
     let queues = cx.client.queues();
     let work = queues.show(queue);
-    let call = Call::ShowQueue { queue: queue.to_owned() };
-    cx.call(call, work, |shown| Answer::Shown(Box::new(shown.clone()))).await.map(drop)
+    let call = Call::ShowQueue {
+        queue: queue.to_owned(),
+    };
+    cx.call(call, work, |shown| Answer::Shown(Box::new(shown.clone())))
+        .await
+        .map(drop)
 }
 
 /// Counts a queue's messages. Not in the log: its answer names the entry whose state it saw.
 pub(crate) async fn stat(cx: &Cx, queue: &str) -> Result<QueueStat, Answer> {
     let queues = cx.client.queues();
     let work = queues.stat(queue, "");
-    cx.call(Call::Stat { queue: queue.to_owned() }, work, |stat| Answer::Stat(*stat)).await
+    cx.call(
+        Call::Stat {
+            queue: queue.to_owned(),
+        },
+        work,
+        |stat| Answer::Stat(*stat),
+    )
+    .await
 }
 
 /// Asks every replica for its state. Not in the log: each answers for itself, at its own time.
@@ -232,29 +369,40 @@ pub(crate) async fn status(cx: &Cx) -> Result<(), Answer> {
 
 /// Looks at what became of a message. What the trace says is compared with the model's in the replay.
 pub(crate) async fn trace(cx: &Cx, queue: &str, position: u64) -> Result<(), Answer> {
-    cx.manage(queue, "trace", cx.client.queues().trace(queue, position)).await
+    cx.manage(queue, "trace", cx.client.queues().trace(queue, position))
+        .await
 }
 
 /// Lets another member lead, as before an upgrade.
 pub(crate) async fn transfer_leader(cx: &Cx) -> Result<(), Answer> {
     let cluster = cx.client.cluster();
     let work = cluster.transfer_leader(None);
-    cx.call(Call::TransferLeader, work, |_| Answer::Done).await.map(drop)
+    cx.call(Call::TransferLeader, work, |_| Answer::Done)
+        .await
+        .map(drop)
 }
 
 /// Changes what a namespace may have.
 pub(crate) async fn update_namespace(cx: &Cx, name: &str, quotas: Quotas) -> Result<(), Answer> {
-    cx.manage("", "update_namespace", cx.client.namespaces().update(name, quotas, None)).await
+    cx.manage(
+        "",
+        "update_namespace",
+        cx.client.namespaces().update(name, quotas, None),
+    )
+    .await
 }
 
 /// Asks which versions the members read. Not in the log: one node answers from what it knows.
 pub(crate) async fn version(cx: &Cx) -> Result<(), Answer> {
     let cluster = cx.client.cluster();
     let work = cluster.version();
-    cx.call(Call::Version, work, |_| Answer::Done).await.map(drop)
+    cx.call(Call::Version, work, |_| Answer::Done)
+        .await
+        .map(drop)
 }
 
 /// Asks who asks.
 pub(crate) async fn who_am_i(cx: &Cx) -> Result<(), Answer> {
-    cx.manage("", "who_am_i", cx.client.users().who_am_i()).await
+    cx.manage("", "who_am_i", cx.client.users().who_am_i())
+        .await
 }

@@ -24,11 +24,18 @@ pub(crate) async fn call(cx: &Cx, queue: &str, rng: &mut Rng) -> Result<(), Answ
         binding.target = other.into();
         binding.to_exchange = true;
     }
-    binding.labels.extend(rng.percent(10).then(|| ("x-team".into(), "a".into())));
+    binding
+        .labels
+        .extend(rng.percent(10).then(|| ("x-team".into(), "a".into())));
     let action = rng.below(28);
     let call = match action {
-        0..=6 => Call::DeclareQueue { queue: queue.into() },
-        _ => Call::Manage { queue: queue.into(), verb: "topology" },
+        0..=6 => Call::DeclareQueue {
+            queue: queue.into(),
+        },
+        _ => Call::Manage {
+            queue: queue.into(),
+            verb: "topology",
+        },
     };
     let work = async {
         match action {
@@ -41,7 +48,10 @@ pub(crate) async fn call(cx: &Cx, queue: &str, rng: &mut Rng) -> Result<(), Answ
                 options.auto_delete = rng.percent(20);
                 options.expires = rng.percent(40).then_some(Duration::from_secs(3));
                 options.key_header = rng.percent(30).then(String::new);
-                options.dead_letter = Some(DeadLetter { exchange: other.into(), routing_key: None });
+                options.dead_letter = Some(DeadLetter {
+                    exchange: other.into(),
+                    routing_key: None,
+                });
                 options.ready_limit = rng.percent(30).then(ReadyLimit::default);
                 options.single_active = rng.percent(15);
                 match rng.percent(15) {
@@ -50,8 +60,10 @@ pub(crate) async fn call(cx: &Cx, queue: &str, rng: &mut Rng) -> Result<(), Answ
                 }
             }
             7..=10 => {
-                let mut exchange =
-                    Exchange::new(name, *rng.pick(&[ExchangeKind::Direct, ExchangeKind::Headers]));
+                let mut exchange = Exchange::new(
+                    name,
+                    *rng.pick(&[ExchangeKind::Direct, ExchangeKind::Headers]),
+                );
                 exchange.auto_delete = rng.percent(30);
                 exchange.alternate = rng.percent(50).then(|| other.into());
                 match rng.percent(15) {
@@ -61,7 +73,11 @@ pub(crate) async fn call(cx: &Cx, queue: &str, rng: &mut Rng) -> Result<(), Answ
             }
             11 => topology.unbind(binding).await,
             12 => topology.renew_queue(queue).await,
-            13 => topology.remove_queue(queue, rng.percent(50), rng.percent(50)).await,
+            13 => {
+                topology
+                    .remove_queue(queue, rng.percent(50), rng.percent(50))
+                    .await
+            }
             14 => topology.remove_exchange(name, rng.percent(50)).await,
             15 => topology.queue(queue).await.map(drop),
             16 => topology.exchanges().await.map(drop),

@@ -36,28 +36,56 @@ pub(crate) async fn whole(
         transaction = transaction.ack(delivery);
         let position = delivery.position;
         let token = delivery.token;
-        acks.push(Acked { queue: (*queue).to_owned(), position, token });
+        acks.push(Acked {
+            queue: (*queue).to_owned(),
+            position,
+            token,
+        });
     }
     for queue in queues {
         let number = cx.shared.next_body();
         let bytes = rng.magnitude(BYTES.0, BYTES.1) as usize;
         let message = body::message(queue, number, bytes);
         transaction = transaction.publish(&cx.client.raw_queue(*queue), message);
-        sends.push(Sent { queue: (*queue).to_owned(), body: number, bytes });
+        sends.push(Sent {
+            queue: (*queue).to_owned(),
+            body: number,
+            bytes,
+        });
     }
     commit(cx, transaction, acks, sends).await
 }
 
-async fn commit(cx: &Cx, transaction: Transaction, acks: Vec<Acked>, sends: Vec<Sent>) -> Result<(), Answer> {
+async fn commit(
+    cx: &Cx,
+    transaction: Transaction,
+    acks: Vec<Acked>,
+    sends: Vec<Sent>,
+) -> Result<(), Answer> {
     let number = cx.shared.next_body();
-    let work = transaction.put_for(&format!("t-{number}"), "", Some(KEY_TTL)).commit();
+    let work = transaction
+        .put_for(&format!("t-{number}"), "", Some(KEY_TTL))
+        .commit();
     let followed = !sends.is_empty();
     let done = |committed: &quorate_client::Committed| Answer::Transacted {
         version: committed.versions.last().copied().unwrap_or_default(),
         positions: match followed {
-            true => committed.receipts().map(|receipt| receipt.position).collect(),
+            true => committed
+                .receipts()
+                .map(|receipt| receipt.position)
+                .collect(),
             false => Vec::new(),
         },
     };
-    cx.call(Call::Transact { number, acks, sends }, work, done).await.map(drop)
+    cx.call(
+        Call::Transact {
+            number,
+            acks,
+            sends,
+        },
+        work,
+        done,
+    )
+    .await
+    .map(drop)
 }

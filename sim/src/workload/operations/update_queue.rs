@@ -8,17 +8,27 @@ use crate::history::Answer;
 use crate::workload::context::Cx;
 
 /// Does it.
-pub(crate) async fn call(cx: &Cx, queue: &str, ttl_ms: u64, retain: Option<Retain>) -> Result<(), Answer> {
+pub(crate) async fn call(
+    cx: &Cx,
+    queue: &str,
+    ttl_ms: u64,
+    retain: Option<Retain>,
+) -> Result<(), Answer> {
     let queues = cx.client.queues();
     let work = async {
-        let QueueInfo { settings, revision, .. } = queues.show(queue).await?;
+        let QueueInfo {
+            settings, revision, ..
+        } = queues.show(queue).await?;
         let ttl = (ttl_ms > 0).then(|| Duration::from_millis(ttl_ms));
         let mut settings = QueueSettings { ttl, ..settings };
         if let Some(retain) = retain {
             // Mostly of the kind that it is: another is refused.
             let other = retain.latest_per_key && retain.until_done;
             let latest_per_key = settings.retain.latest_per_key != other;
-            settings.retain = Retain { latest_per_key, ..retain };
+            settings.retain = Retain {
+                latest_per_key,
+                ..retain
+            };
         }
         queues.update(queue, &settings, revision).await
     };

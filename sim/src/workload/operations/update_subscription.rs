@@ -12,9 +12,14 @@ pub(crate) async fn call(cx: &Cx, queue: &str, name: &str, lease_ms: u64) -> Res
     let subs = cx.client.subscriptions(queue);
     let work = async {
         let listed = subs.list().await?;
-        let Some(sub) = listed.into_iter().find(|sub| sub.name == name) else { return Ok(0) };
+        let Some(sub) = listed.into_iter().find(|sub| sub.name == name) else {
+            return Ok(0);
+        };
         let lease = Some(Duration::from_millis(lease_ms));
-        let settings = SubscriptionSettings { lease, ..sub.settings };
+        let settings = SubscriptionSettings {
+            lease,
+            ..sub.settings
+        };
         subs.update(name, &settings, sub.revision).await
     };
     cx.manage(queue, "update_subscription", work).await

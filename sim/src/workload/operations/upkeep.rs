@@ -12,10 +12,34 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Asks for it.
 pub(crate) async fn call(cx: &Cx, name: &str, scrubs: bool) -> Result<(), Answer> {
     let cluster = cx.client.cluster();
-    let work = async { if scrubs { cluster.scrub(name, None).await } else { cluster.compact(name).await } };
-    let work = async { tokio::time::timeout(WAIT_TIMEOUT, work).await.ok().transpose() };
-    let answer = |bytes: &Option<u64>| {
-        if bytes.is_some() { Answer::Done } else { Answer::Unknown("it goes on".into()) }
+    let work = async {
+        if scrubs {
+            cluster.scrub(name, None).await
+        } else {
+            cluster.compact(name).await
+        }
     };
-    cx.call(Call::Upkeep { name: name.to_owned(), scrubs }, work, answer).await.map(drop)
+    let work = async {
+        tokio::time::timeout(WAIT_TIMEOUT, work)
+            .await
+            .ok()
+            .transpose()
+    };
+    let answer = |bytes: &Option<u64>| {
+        if bytes.is_some() {
+            Answer::Done
+        } else {
+            Answer::Unknown("it goes on".into())
+        }
+    };
+    cx.call(
+        Call::Upkeep {
+            name: name.to_owned(),
+            scrubs,
+        },
+        work,
+        answer,
+    )
+    .await
+    .map(drop)
 }

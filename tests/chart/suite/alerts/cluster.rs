@@ -47,46 +47,81 @@ pub struct Node {
 impl Cluster {
     /// So many nodes, which do not run yet. `dir` is shared with other clusters.
     pub fn prepare(dir: &Path, name: &str, program: &Path, count: usize, options: &[&str]) -> Self {
-        let ports: Vec<[u16; 3]> = (0..count).map(|_| [free_port(), free_port(), free_port()]).collect();
-        let members =
-            ports.iter().enumerate().map(|(index, [_, peer, _])| format!("n{}={}", index + 1, at(*peer)));
+        let ports: Vec<[u16; 3]> = (0..count)
+            .map(|_| [free_port(), free_port(), free_port()])
+            .collect();
+        let members = ports
+            .iter()
+            .enumerate()
+            .map(|(index, [_, peer, _])| format!("n{}={}", index + 1, at(*peer)));
         let members = members.collect::<Vec<_>>().join(",");
-        let nodes = ports.iter().enumerate().map(|(index, [client, peer, http])| {
-            let node = format!("n{}", index + 1);
-            let own = format!("{name}-n{}", index + 1);
-            let dir = dir.join(&own);
-            let arguments = [
-                &["serve", "--name", &node, "--data-dir", dir.to_str().expect("a path in UTF-8")][..],
-                &["--client-addr", &at(*client), "--peer-addr", &at(*peer), "--http-addr", &at(*http)],
-                &["--bootstrap", &members],
-                options,
-            ];
-            Node {
-                machine: Machine::new(dir.parent().expect("the directory of all"), &own),
-                http_port: *http,
-                client_port: *client,
-                arguments: arguments.concat().into_iter().map(str::to_owned).collect(),
-                log: dir.with_file_name("logs").join(&own),
-                dir,
-                running: Mutex::default(),
-            }
-        });
+        let nodes = ports
+            .iter()
+            .enumerate()
+            .map(|(index, [client, peer, http])| {
+                let node = format!("n{}", index + 1);
+                let own = format!("{name}-n{}", index + 1);
+                let dir = dir.join(&own);
+                let arguments = [
+                    &[
+                        "serve",
+                        "--name",
+                        &node,
+                        "--data-dir",
+                        dir.to_str().expect("a path in UTF-8"),
+                    ][..],
+                    &[
+                        "--client-addr",
+                        &at(*client),
+                        "--peer-addr",
+                        &at(*peer),
+                        "--http-addr",
+                        &at(*http),
+                    ],
+                    &["--bootstrap", &members],
+                    options,
+                ];
+                Node {
+                    machine: Machine::new(dir.parent().expect("the directory of all"), &own),
+                    http_port: *http,
+                    client_port: *client,
+                    arguments: arguments.concat().into_iter().map(str::to_owned).collect(),
+                    log: dir.with_file_name("logs").join(&own),
+                    dir,
+                    running: Mutex::default(),
+                }
+            });
         let nodes: Vec<Node> = nodes.collect();
-        let endpoints = nodes.iter().map(|node| format!("http://{}", at(node.client_port)));
+        let endpoints = nodes
+            .iter()
+            .map(|node| format!("http://{}", at(node.client_port)));
         let endpoints = endpoints.collect::<Vec<_>>().join(",");
         let variables = vec![("QUORATE_ENDPOINT".to_owned(), endpoints)];
-        Self { program: program.to_owned(), variables, nodes }
+        Self {
+            program: program.to_owned(),
+            variables,
+            nodes,
+        }
     }
 
     /// Starts the nodes with these indices, and waits for a leader.
     pub async fn start(&self, indices: &[usize]) {
-        indices.iter().for_each(|index| self.nodes[*index].start(&self.program, &[]));
+        indices
+            .iter()
+            .for_each(|index| self.nodes[*index].start(&self.program, &[]));
         self.insist("health").await;
     }
 
     /// Repeats a command until it succeeds.
     pub async fn insist(&self, line: &str) {
-        let done = async || self.command(line).status().await.expect("a process").success().then_some(());
+        let done = async || {
+            self.command(line)
+                .status()
+                .await
+                .expect("a process")
+                .success()
+                .then_some(())
+        };
         until(line, START_MAX, done).await;
     }
 
@@ -95,7 +130,12 @@ impl Cluster {
         for node in &self.nodes {
             // A node that has just restarted has few metrics.
             let is_member = |page: &String| page.contains(r#"quorate_ready{check="member"} 1"#);
-            let metrics = async || get(node.http_port, "/metrics").await.into_iter().find(is_member);
+            let metrics = async || {
+                get(node.http_port, "/metrics")
+                    .await
+                    .into_iter()
+                    .find(is_member)
+            };
             let page = until("the metrics of a member", START_MAX, metrics).await;
             let mut seen = BTreeSet::new();
             for line in page.lines().filter(|line| !line.starts_with('#')) {
@@ -109,7 +149,11 @@ impl Cluster {
     /// Runs a command to its end. Its arguments have no spaces.
     pub async fn quorate(&self, line: &str) {
         let output = self.command(line).output().await.expect("a process");
-        assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
+        assert!(
+            output.status.success(),
+            "{line}: {}",
+            String::from_utf8_lossy(&output.stderr)
+        );
     }
 
     /// Starts a command, which ends when it is dropped.
@@ -120,8 +164,14 @@ impl Cluster {
     /// A command that nobody has started.
     pub fn command(&self, line: &str) -> Command {
         let mut command = Command::new(&self.program);
-        command.args(line.split_whitespace()).envs(self.variables.iter().cloned());
-        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped()).kill_on_drop(true);
+        command
+            .args(line.split_whitespace())
+            .envs(self.variables.iter().cloned());
+        command
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .stderr(Stdio::piped())
+            .kill_on_drop(true);
         command
     }
 }
@@ -129,7 +179,11 @@ impl Cluster {
 impl Node {
     /// Runs a program as this node, with more options.
     pub fn start(&self, program: &Path, options: &[&str]) {
-        let log = File::options().create(true).append(true).open(&self.log).expect("a log");
+        let log = File::options()
+            .create(true)
+            .append(true)
+            .open(&self.log)
+            .expect("a log");
         let mut command = Command::new(program);
         command
             .args(&self.arguments)
@@ -137,7 +191,9 @@ impl Node {
             .envs(self.machine.variables())
             .stdin(Stdio::null())
             .kill_on_drop(true);
-        command.stdout(log.try_clone().expect("a second handle")).stderr(log);
+        command
+            .stdout(log.try_clone().expect("a second handle"))
+            .stderr(log);
         *self.running.lock().expect("nobody panicked") = Some(command.spawn().expect("a process"));
     }
 
@@ -155,7 +211,9 @@ impl Node {
     /// A figure of its own.
     pub async fn figure(&self, name: &str) -> Option<f64> {
         let page = get(self.http_port, "/metrics").await.ok()?;
-        let line = page.lines().find(|line| line.split('{').next() == Some(name))?;
+        let line = page
+            .lines()
+            .find(|line| line.split('{').next() == Some(name))?;
         line.rsplit(' ').next()?.parse().ok()
     }
 }
@@ -163,10 +221,15 @@ impl Node {
 /// The body of an answer over HTTP.
 pub async fn get(port: u16, path: &str) -> io::Result<String> {
     let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await?;
-    stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).await?;
+    stream
+        .write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes())
+        .await?;
     let mut answer = String::new();
     stream.read_to_string(&mut answer).await?;
-    Ok(answer.split_once("\r\n\r\n").map(|(_, body)| body.to_owned()).unwrap_or_default())
+    Ok(answer
+        .split_once("\r\n\r\n")
+        .map(|(_, body)| body.to_owned())
+        .unwrap_or_default())
 }
 
 fn at(port: u16) -> String {

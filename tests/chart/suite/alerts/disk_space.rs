@@ -29,7 +29,9 @@ pub async fn run(prometheus: &Prometheus, cluster: &Cluster, dir: &Path) {
     cluster.quorate("queue create q --compression none").await;
     let alert = ["QuorateDiskFills"];
     meanwhile(cluster, &little, prometheus.fires(JOB, &alert, ready(()))).await;
-    prometheus.ends(JOB, &alert, cluster.quorate("queue purge q")).await;
+    prometheus
+        .ends(JOB, &alert, cluster.quorate("queue purge q"))
+        .await;
 
     let alert = ["QuorateDiskLow"];
     tokio::select! {
@@ -41,12 +43,22 @@ pub async fn run(prometheus: &Prometheus, cluster: &Cluster, dir: &Path) {
     let alert = ["QuorateNewBytesRefused"];
     meanwhile(cluster, &much, prometheus.fires(JOB, &alert, ready(()))).await;
     prometheus
-        .ends(JOB, &["QuorateDiskLow", "QuorateNewBytesRefused"], cluster.quorate("queue purge q"))
+        .ends(
+            JOB,
+            &["QuorateDiskLow", "QuorateNewBytesRefused"],
+            cluster.quorate("queue purge q"),
+        )
         .await;
 
     // Now nobody has to publish: the leader knows that no majority has room.
     let alerts = ["QuorateNewBytesRefused", "QuorateDiskShort"];
-    prometheus.fires(JOB, &alerts, restart(cluster, &["--disk-reserve", &too_much(dir)])).await;
+    prometheus
+        .fires(
+            JOB,
+            &alerts,
+            restart(cluster, &["--disk-reserve", &too_much(dir)]),
+        )
+        .await;
     prometheus.ends(JOB, &alerts, restart(cluster, &[])).await;
 }
 
@@ -69,7 +81,10 @@ async fn meanwhile(cluster: &Cluster, line: &str, done: impl Future<Output = ()>
 /// for which a node that gets full does not wait.
 async fn keep_almost_full(cluster: &Cluster, publish: &str) {
     let node = &cluster.nodes[0];
-    let reserve = node.figure("quorate_reserve_bytes").await.expect("its reserve");
+    let reserve = node
+        .figure("quorate_reserve_bytes")
+        .await
+        .expect("its reserve");
     loop {
         if node.figure("quorate_room_bytes").await.expect("its room") >= 2.0 * reserve {
             cluster.quorate(publish).await;

@@ -49,9 +49,17 @@ pub fn build(dir: &Path) {
     let source = dir.join("machine.c");
     fs::write(&source, SOURCE).expect("a file");
     let mut cc = Command::new("cc");
-    let built = cc.args(["-shared", "-fPIC", "-o"]).arg(dir.join("machine.so")).arg(source).output();
+    let built = cc
+        .args(["-shared", "-fPIC", "-o"])
+        .arg(dir.join("machine.so"))
+        .arg(source)
+        .output();
     let built = built.expect("a C compiler");
-    assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
+    assert!(
+        built.status.success(),
+        "{}",
+        String::from_utf8_lossy(&built.stderr)
+    );
 }
 
 /// One of them.
@@ -66,7 +74,10 @@ impl Machine {
         let path = dir.join(format!("{name}.machine"));
         fs::write(&path, [0; 16]).expect("a file");
         let file = File::options().write(true).open(&path).expect("the file");
-        Self { variables: [("LD_PRELOAD", dir.join("machine.so")), ("MACHINE", path)], file }
+        Self {
+            variables: [("LD_PRELOAD", dir.join("machine.so")), ("MACHINE", path)],
+            file,
+        }
     }
 
     /// The variables of a process that runs on it.
@@ -76,12 +87,16 @@ impl Machine {
 
     /// From now on the clock is ahead by so much.
     pub fn clock_is_ahead(&self, seconds: i64) {
-        self.file.write_all_at(&seconds.to_ne_bytes(), 0).expect("the clock is set");
+        self.file
+            .write_all_at(&seconds.to_ne_bytes(), 0)
+            .expect("the clock is set");
     }
 
     /// From now on a sync takes so long, also the one that is under way.
     pub fn sync_takes(&self, time: Duration) {
         let ms = i64::try_from(time.as_millis()).expect("a short time");
-        self.file.write_all_at(&ms.to_ne_bytes(), 8).expect("the disk is set");
+        self.file
+            .write_all_at(&ms.to_ne_bytes(), 8)
+            .expect("the disk is set");
     }
 }

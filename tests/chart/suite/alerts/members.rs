@@ -27,35 +27,54 @@ pub async fn run(prometheus: &Prometheus, cluster: &Cluster, other: &Path) {
     cluster.start(&[0, 1]).await;
     killed(prometheus, cluster).await;
     // That takes the longest, and nobody may be away meanwhile.
-    tokio::join!(prometheus.fires(JOB, &["QuorateVersionsDiffer"], ready(())), async {
-        tokio::join!(drained(prometheus, cluster), clock(prometheus, cluster), hanging(prometheus, cluster));
-        let hand_over = async {
-            for _ in 0..6 {
-                cluster.insist("cluster transfer-leader").await;
-            }
-        };
-        prometheus.fires(JOB, &["QuorateLeadershipUnstable"], hand_over).await;
-        let calm = prometheus.ends(JOB, &["QuorateLeadershipUnstable"], ready(()));
-        tokio::join!(calm, slow(prometheus, cluster));
-    });
+    tokio::join!(
+        prometheus.fires(JOB, &["QuorateVersionsDiffer"], ready(())),
+        async {
+            tokio::join!(
+                drained(prometheus, cluster),
+                clock(prometheus, cluster),
+                hanging(prometheus, cluster)
+            );
+            let hand_over = async {
+                for _ in 0..6 {
+                    cluster.insist("cluster transfer-leader").await;
+                }
+            };
+            prometheus
+                .fires(JOB, &["QuorateLeadershipUnstable"], hand_over)
+                .await;
+            let calm = prometheus.ends(JOB, &["QuorateLeadershipUnstable"], ready(()));
+            tokio::join!(calm, slow(prometheus, cluster));
+        }
+    );
     let update = async {
         cluster.nodes[2].kill().await;
         cluster.start(&[2]).await;
     };
-    prometheus.ends(JOB, &["QuorateVersionsDiffer"], update).await;
+    prometheus
+        .ends(JOB, &["QuorateVersionsDiffer"], update)
+        .await;
 }
 
 async fn drained(prometheus: &Prometheus, cluster: &Cluster) {
     let alert = ["QuorateNodeNotReady"];
-    prometheus.fires(JOB, &alert, cluster.quorate("cluster drain n2")).await;
-    prometheus.ends(JOB, &alert, cluster.quorate("cluster undrain n2")).await;
+    prometheus
+        .fires(JOB, &alert, cluster.quorate("cluster drain n2"))
+        .await;
+    prometheus
+        .ends(JOB, &alert, cluster.quorate("cluster undrain n2"))
+        .await;
 }
 
 async fn clock(prometheus: &Prometheus, cluster: &Cluster) {
     let alert = ["QuorateClocksDiffer"];
     let machine = &cluster.nodes[1].machine;
-    prometheus.fires(JOB, &alert, async { machine.clock_is_ahead(-3) }).await;
-    prometheus.ends(JOB, &alert, async { machine.clock_is_ahead(0) }).await;
+    prometheus
+        .fires(JOB, &alert, async { machine.clock_is_ahead(-3) })
+        .await;
+    prometheus
+        .ends(JOB, &alert, async { machine.clock_is_ahead(0) })
+        .await;
 }
 
 /// The disk of one node hangs, and the others go on without it.
@@ -63,24 +82,37 @@ async fn hanging(prometheus: &Prometheus, cluster: &Cluster) {
     let alerts = ["QuorateLogStalled", "QuorateMemberLags"];
     let machine = &cluster.nodes[2].machine;
     let load = cluster.spawn(LOAD);
-    prometheus.fires(JOB, &alerts, async { machine.sync_takes(HANGS) }).await;
+    prometheus
+        .fires(JOB, &alerts, async { machine.sync_takes(HANGS) })
+        .await;
     drop(load);
-    prometheus.ends(JOB, &alerts, async { machine.sync_takes(Duration::ZERO) }).await;
+    prometheus
+        .ends(JOB, &alerts, async { machine.sync_takes(Duration::ZERO) })
+        .await;
 }
 
 /// The disks of all nodes are slow.
 async fn slow(prometheus: &Prometheus, cluster: &Cluster) {
     let alerts = ["QuorateDiskSlow", "QuorateSlowPublishes"];
-    let sync_takes = async |time| cluster.nodes.iter().for_each(|node| node.machine.sync_takes(time));
+    let sync_takes = async |time| {
+        cluster
+            .nodes
+            .iter()
+            .for_each(|node| node.machine.sync_takes(time))
+    };
     let load = cluster.spawn(LOAD);
     prometheus.fires(JOB, &alerts, sync_takes(SLOW)).await;
-    prometheus.ends(JOB, &alerts, sync_takes(Duration::ZERO)).await;
+    prometheus
+        .ends(JOB, &alerts, sync_takes(Duration::ZERO))
+        .await;
     drop(load);
 }
 
 /// One node is killed, and then two at once.
 async fn killed(prometheus: &Prometheus, cluster: &Cluster) {
-    let [n1, n2, _] = &cluster.nodes[..] else { unreachable!("there are three") };
+    let [n1, n2, _] = &cluster.nodes[..] else {
+        unreachable!("there are three")
+    };
     let alerts = ["QuorateMemberSilent", "QuorateQuorumCritical"];
     prometheus.fires(JOB, &alerts, n2.kill()).await;
     prometheus.ends(JOB, &alerts, cluster.start(&[1])).await;
@@ -89,5 +121,7 @@ async fn killed(prometheus: &Prometheus, cluster: &Cluster) {
         n2.kill().await;
     };
     prometheus.fires(JOB, &["QuorateNoLeader"], majority).await;
-    prometheus.ends(JOB, &["QuorateNoLeader"], cluster.start(&[0, 1])).await;
+    prometheus
+        .ends(JOB, &["QuorateNoLeader"], cluster.start(&[0, 1]))
+        .await;
 }

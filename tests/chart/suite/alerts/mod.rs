@@ -39,14 +39,25 @@ fn of_another_version(program: &Path, dir: &Path) -> PathBuf {
     let own = env!("CARGO_PKG_VERSION");
     let other = env!("CARGO_PKG_VERSION").replace(char::is_numeric, "9");
     let mut bytes = fs::read(program).expect("the program");
-    let places = bytes.windows(own.len()).enumerate().filter(|(_, bytes)| *bytes == own.as_bytes());
+    let places = bytes
+        .windows(own.len())
+        .enumerate()
+        .filter(|(_, bytes)| *bytes == own.as_bytes());
     let places: Vec<usize> = places.map(|(at, _)| at).collect();
-    places.into_iter().for_each(|at| bytes[at..at + own.len()].copy_from_slice(other.as_bytes()));
+    places
+        .into_iter()
+        .for_each(|at| bytes[at..at + own.len()].copy_from_slice(other.as_bytes()));
     let path = dir.join("quorate-of-another-version");
     fs::copy(program, &path).expect("a copy, which may be run");
     fs::write(&path, bytes).expect("its bytes");
-    let said = Command::new(&path).arg("--version").output().expect("it runs");
-    assert!(String::from_utf8_lossy(&said.stdout).contains(&other), "its version is {other}: {said:?}");
+    let said = Command::new(&path)
+        .arg("--version")
+        .output()
+        .expect("it runs");
+    assert!(
+        String::from_utf8_lossy(&said.stdout).contains(&other),
+        "its version is {other}: {said:?}"
+    );
     path
 }
 
@@ -54,7 +65,10 @@ fn of_another_version(program: &Path, dir: &Path) -> PathBuf {
 #[ignore = "full tier: needs Prometheus"]
 async fn every_alert_fires_and_resolves_in_a_running_cluster() {
     let program = program();
-    Command::new("prometheus").arg("--version").output().expect("this test needs prometheus");
+    Command::new("prometheus")
+        .arg("--version")
+        .output()
+        .expect("this test needs prometheus");
     let files = Files(tempfile::tempdir().expect("a directory"));
     let dir = files.0.path();
     fs::create_dir(dir.join("logs")).expect("a directory");

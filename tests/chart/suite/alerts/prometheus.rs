@@ -41,7 +41,10 @@ impl Prometheus {
         let (text, all) = rules::faster();
         fs::write(dir.join("rules.json"), text).expect("the rules");
         let job = |(name, cluster, settings): &(&str, &Cluster, Value)| {
-            let targets = cluster.nodes.iter().map(|node| format!("127.0.0.1:{}", node.http_port));
+            let targets = cluster
+                .nodes
+                .iter()
+                .map(|node| format!("127.0.0.1:{}", node.http_port));
             let mut job = settings.clone();
             job["job_name"] = json!(name);
             job["static_configs"] = json!([{ "targets": targets.collect::<Vec<_>>() }]);
@@ -58,21 +61,39 @@ impl Prometheus {
         let log = dir.join("logs/prometheus");
         let mut command = Command::new("prometheus");
         command.arg(format!("--config.file={}", file.display()));
-        command.arg(format!("--storage.tsdb.path={}", dir.join("prometheus").display()));
+        command.arg(format!(
+            "--storage.tsdb.path={}",
+            dir.join("prometheus").display()
+        ));
         // A page that it cannot read is worth no more than this level to it.
-        command.args([format!("--web.listen-address=127.0.0.1:{port}"), "--log.level=debug".to_owned()]);
-        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(File::create(&log).expect("a log"));
+        command.args([
+            format!("--web.listen-address=127.0.0.1:{port}"),
+            "--log.level=debug".to_owned(),
+        ]);
+        command
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .stderr(File::create(&log).expect("a log"));
         let process = command.kill_on_drop(true).spawn().expect("a process");
         let (sees, firing) = watch::channel(Firing::new());
         tokio::spawn(look(port, sees));
-        Self { _process: process, log, firing, all, done: Mutex::default() }
+        Self {
+            _process: process,
+            log,
+            firing,
+            all,
+            done: Mutex::default(),
+        }
     }
 
     /// Brings something about, and waits until these alerts fire, which did not before: in this order, or the
     /// times that are shown are too long.
     pub async fn fires(&self, job: &str, alerts: &[&str], cause: impl Future<Output = ()>) {
         for alert in alerts {
-            assert!(!self.is_firing(job, alert), "{alert} fires in {job} before there is a cause");
+            assert!(
+                !self.is_firing(job, alert),
+                "{alert} fires in {job} before there is a cause"
+            );
         }
         let begun = Instant::now();
         cause.await;
@@ -84,11 +105,16 @@ impl Prometheus {
         let begun = Instant::now();
         mending.await;
         self.wait(job, alerts, false, begun).await;
-        self.done.lock().expect("nobody panicked").extend(alerts.iter().map(|alert| (*alert).to_owned()));
+        self.done
+            .lock()
+            .expect("nobody panicked")
+            .extend(alerts.iter().map(|alert| (*alert).to_owned()));
     }
 
     fn is_firing(&self, job: &str, alert: &str) -> bool {
-        self.firing.borrow().contains(&(job.to_owned(), alert.to_owned()))
+        self.firing
+            .borrow()
+            .contains(&(job.to_owned(), alert.to_owned()))
     }
 
     async fn wait(&self, job: &str, alerts: &[&str], fires: bool, begun: Instant) {
@@ -96,23 +122,44 @@ impl Prometheus {
         for alert in alerts {
             let key = (job.to_owned(), (*alert).to_owned());
             let mut firing = self.firing.clone();
-            let seen =
-                timeout(WAIT_TIMEOUT, firing.wait_for(|firing| firing.contains(&key) == fires)).await.is_ok();
-            assert!(seen, "{alert} never {verb} in {job}; what fires: {:?}", *self.firing.borrow());
+            let seen = timeout(
+                WAIT_TIMEOUT,
+                firing.wait_for(|firing| firing.contains(&key) == fires),
+            )
+            .await
+            .is_ok();
+            assert!(
+                seen,
+                "{alert} never {verb} in {job}; what fires: {:?}",
+                *self.firing.borrow()
+            );
             println!("{alert} {verb} after {:.1?}", begun.elapsed());
         }
     }
 
     /// Every alert of the file was seen, and Prometheus had no trouble with the nodes or the rules.
     pub fn finish(&self) {
-        assert_eq!(self.all, *self.done.lock().expect("nobody panicked"), "each alert fires and ends here");
+        assert_eq!(
+            self.all,
+            *self.done.lock().expect("nobody panicked"),
+            "each alert fires and ends here"
+        );
         let log = fs::read_to_string(&self.log).expect("the log");
         let is_trouble = |line: &&str| {
-            ["level=warn", "level=error", "Append failed"].iter().any(|trouble| line.contains(trouble))
+            ["level=warn", "level=error", "Append failed"]
+                .iter()
+                .any(|trouble| line.contains(trouble))
         };
         let trouble: Vec<&str> = log.lines().filter(is_trouble).take(20).collect();
-        assert!(trouble.is_empty(), "Prometheus warns:\n{}", trouble.join("\n"));
-        assert!(log.contains("Scrape failed"), "the level of the log shows what happens to scrapes");
+        assert!(
+            trouble.is_empty(),
+            "Prometheus warns:\n{}",
+            trouble.join("\n")
+        );
+        assert!(
+            log.contains("Scrape failed"),
+            "the level of the log shows what happens to scrapes"
+        );
     }
 }
 
@@ -120,11 +167,22 @@ impl Prometheus {
 async fn look(port: u16, sees: watch::Sender<Firing>) {
     loop {
         tokio::time::sleep(LOOK_INTERVAL).await;
-        let Ok(text) = get(port, "/api/v1/alerts").await else { continue };
-        let Ok(answer) = serde_json::from_str::<Value>(&text) else { continue };
-        let Some(alerts) = answer["data"]["alerts"].as_array() else { continue };
-        let label = |alert: &Value, name: &str| alert["labels"][name].as_str().expect("a label").to_owned();
+        let Ok(text) = get(port, "/api/v1/alerts").await else {
+            continue;
+        };
+        let Ok(answer) = serde_json::from_str::<Value>(&text) else {
+            continue;
+        };
+        let Some(alerts) = answer["data"]["alerts"].as_array() else {
+            continue;
+        };
+        let label =
+            |alert: &Value, name: &str| alert["labels"][name].as_str().expect("a label").to_owned();
         let firing = alerts.iter().filter(|alert| alert["state"] == "firing");
-        sees.send_replace(firing.map(|alert| (label(alert, "job"), label(alert, "alertname"))).collect());
+        sees.send_replace(
+            firing
+                .map(|alert| (label(alert, "job"), label(alert, "alertname")))
+                .collect(),
+        );
     }
 }

@@ -19,9 +19,13 @@ const TOKEN: &str = "0123456789abcdef0123456789abcdef";
 /// The node, which does not run yet.
 pub async fn prepare(dir: &Path, program: &Path) -> Cluster {
     let file = |name: &str| dir.join(name).to_str().expect("a path in UTF-8").to_owned();
-    for (name, token) in [("token", TOKEN), ("wrong", "fedcba9876543210fedcba9876543210")] {
+    for (name, token) in [
+        ("token", TOKEN),
+        ("wrong", "fedcba9876543210fedcba9876543210"),
+    ] {
         let mut file = File::create(file(name)).expect("a file");
-        file.set_permissions(Permissions::from_mode(0o600)).expect("a secret");
+        file.set_permissions(Permissions::from_mode(0o600))
+            .expect("a secret");
         writeln!(file, "{token}").expect("a token");
     }
     fs::create_dir(file("backup-folder")).expect("a folder");
@@ -36,9 +40,16 @@ pub async fn prepare(dir: &Path, program: &Path) -> Cluster {
     ];
     let mut cluster = Cluster::prepare(dir, JOB, program, 1, &options.concat());
     cluster.variables[0].1 = cluster.variables[0].1.replace("http:", "https:");
-    let more = [("QUORATE_CA_CERT", "tls/ca.crt"), ("QUORATE_TOKEN_FILE", "token")];
-    cluster.variables.extend(more.map(|(name, value)| (name.to_owned(), file(value))));
-    cluster.quorate(&format!("tls init --dir {}", file("tls"))).await;
+    let more = [
+        ("QUORATE_CA_CERT", "tls/ca.crt"),
+        ("QUORATE_TOKEN_FILE", "token"),
+    ];
+    cluster
+        .variables
+        .extend(more.map(|(name, value)| (name.to_owned(), file(value))));
+    cluster
+        .quorate(&format!("tls init --dir {}", file("tls")))
+        .await;
     certify(&cluster, dir, 365).await;
     cluster
 }
@@ -51,7 +62,12 @@ pub fn settings(dir: &Path) -> Value {
 
 /// Gives the node a certificate for so many days.
 async fn certify(cluster: &Cluster, dir: &Path, days: u32) {
-    cluster.quorate(&format!("tls issue n1 --dir {} --days {days}", dir.join("tls").display())).await;
+    cluster
+        .quorate(&format!(
+            "tls issue n1 --dir {} --days {days}",
+            dir.join("tls").display()
+        ))
+        .await;
     for name in ["n1.key", "n1.crt"] {
         fs::rename(dir.join("tls").join(name), dir.join(name)).expect("a new file");
     }
@@ -61,14 +77,22 @@ async fn certify(cluster: &Cluster, dir: &Path, days: u32) {
 pub async fn run(prometheus: &Prometheus, cluster: &Cluster, dir: &Path) {
     cluster.start(&[0]).await;
     let alert = ["QuorateCertificateExpires"];
-    prometheus.fires(JOB, &alert, certify(cluster, dir, 10)).await;
-    prometheus.ends(JOB, &alert, certify(cluster, dir, 365)).await;
+    prometheus
+        .fires(JOB, &alert, certify(cluster, dir, 10))
+        .await;
+    prometheus
+        .ends(JOB, &alert, certify(cluster, dir, 365))
+        .await;
 
     let alert = ["QuorateLoginsFail"];
     prometheus.fires(JOB, &alert, guess(cluster, dir)).await;
     prometheus.ends(JOB, &alert, ready(())).await;
 
-    tokio::join!(unconsumed(prometheus, cluster), parked(prometheus, cluster), backups(prometheus, dir));
+    tokio::join!(
+        unconsumed(prometheus, cluster),
+        parked(prometheus, cluster),
+        backups(prometheus, dir)
+    );
     pending(prometheus, cluster).await;
     in_transit(prometheus, cluster).await;
     near_limit(prometheus, cluster).await;
@@ -79,13 +103,22 @@ pub async fn run(prometheus: &Prometheus, cluster: &Cluster, dir: &Path) {
         cluster.nodes[0].forget();
         cluster.start(&[0]).await;
     };
-    prometheus.fires(JOB, &["QuorateClusterChanged"], begin_again).await;
-    prometheus.ends(JOB, &["QuorateClusterChanged"], ready(())).await;
+    prometheus
+        .fires(JOB, &["QuorateClusterChanged"], begin_again)
+        .await;
+    prometheus
+        .ends(JOB, &["QuorateClusterChanged"], ready(()))
+        .await;
 }
 
 /// All at once: in turn, they miss the alert's shortened window on a busy machine.
 async fn guess(cluster: &Cluster, dir: &Path) {
-    let start = |_| cluster.command("whoami").env("QUORATE_TOKEN_FILE", dir.join("wrong")).output();
+    let start = |_| {
+        cluster
+            .command("whoami")
+            .env("QUORATE_TOKEN_FILE", dir.join("wrong"))
+            .output()
+    };
     for running in (0..100).map(start).collect::<Vec<_>>() {
         let output = running.await.expect("a process");
         let said = String::from_utf8_lossy(&output.stderr);
@@ -97,53 +130,103 @@ async fn guess(cluster: &Cluster, dir: &Path) {
 async fn backups(prometheus: &Prometheus, dir: &Path) {
     let alerts = ["QuorateBackupsFail", "QuorateBackupOld"];
     let link = dir.join("backups");
-    prometheus.fires(JOB, &alerts, async { point(&link, &dir.join("token")) }).await;
-    prometheus.ends(JOB, &alerts, async { point(&link, &dir.join("backup-folder")) }).await;
+    prometheus
+        .fires(JOB, &alerts, async { point(&link, &dir.join("token")) })
+        .await;
+    prometheus
+        .ends(JOB, &alerts, async {
+            point(&link, &dir.join("backup-folder"))
+        })
+        .await;
 }
 
 /// Replaces a symbolic link in one step.
 fn point(link: &Path, target: &Path) {
     let new = link.with_extension("new");
-    symlink(target, &new).and_then(|()| fs::rename(new, link)).expect("a link");
+    symlink(target, &new)
+        .and_then(|()| fs::rename(new, link))
+        .expect("a link");
 }
 
 async fn unconsumed(prometheus: &Prometheus, cluster: &Cluster) {
     let alert = ["QuorateQueueNotConsumed"];
     cluster.quorate("queue create idle").await;
-    prometheus.fires(JOB, &alert, cluster.quorate("publish idle message")).await;
-    prometheus.ends(JOB, &alert, cluster.quorate("receive idle --count 1")).await;
+    prometheus
+        .fires(JOB, &alert, cluster.quorate("publish idle message"))
+        .await;
+    prometheus
+        .ends(JOB, &alert, cluster.quorate("receive idle --count 1"))
+        .await;
 }
 
 async fn parked(prometheus: &Prometheus, cluster: &Cluster) {
     let alert = ["QuorateParkedGrow"];
     cluster.quorate("queue create failing").await;
     cluster.quorate("publish failing message").await;
-    prometheus.fires(JOB, &alert, cluster.quorate("receive failing --count 1 --park")).await;
-    prometheus.ends(JOB, &alert, cluster.quorate("parked discard failing")).await;
+    prometheus
+        .fires(
+            JOB,
+            &alert,
+            cluster.quorate("receive failing --count 1 --park"),
+        )
+        .await;
+    prometheus
+        .ends(JOB, &alert, cluster.quorate("parked discard failing"))
+        .await;
 }
 
 async fn pending(prometheus: &Prometheus, cluster: &Cluster) {
     let alert = ["QuorateCopiesPending"];
-    cluster.quorate("queue create brief --ttl 1ms --dead-letter-exchange missing").await;
-    prometheus.fires(JOB, &alert, cluster.quorate("publish brief message")).await;
-    prometheus.ends(JOB, &alert, cluster.quorate("queue purge brief")).await;
+    cluster
+        .quorate("queue create brief --ttl 1ms --dead-letter-exchange missing")
+        .await;
+    prometheus
+        .fires(JOB, &alert, cluster.quorate("publish brief message"))
+        .await;
+    prometheus
+        .ends(JOB, &alert, cluster.quorate("queue purge brief"))
+        .await;
 }
 
 async fn in_transit(prometheus: &Prometheus, cluster: &Cluster) {
     let alert = ["QuorateTransitBlocked"];
-    cluster.quorate("queue create narrow --partitions 2 --shards 1 --max-length 1").await;
+    cluster
+        .quorate("queue create narrow --partitions 2 --shards 1 --max-length 1")
+        .await;
     cluster.quorate("publish narrow first --partition 1").await;
     // The key belongs to the full partition.
-    cluster.quorate("queue create feeder --ttl 1ms --forward expired=narrow").await;
-    prometheus.fires(JOB, &alert, cluster.quorate("publish feeder second --key d")).await;
-    prometheus.ends(JOB, &alert, cluster.quorate("queue delete narrow")).await;
+    cluster
+        .quorate("queue create feeder --ttl 1ms --forward expired=narrow")
+        .await;
+    prometheus
+        .fires(
+            JOB,
+            &alert,
+            cluster.quorate("publish feeder second --key d"),
+        )
+        .await;
+    prometheus
+        .ends(JOB, &alert, cluster.quorate("queue delete narrow"))
+        .await;
 }
 
 async fn near_limit(prometheus: &Prometheus, cluster: &Cluster) {
     let alert = ["QuorateNamespaceNearLimit"];
     cluster.quorate("namespace create small --max-keys 1").await;
-    prometheus.fires(JOB, &alert, cluster.quorate("kv put lamp on --namespace small")).await;
-    prometheus.ends(JOB, &alert, cluster.quorate("namespace update small --max-keys 2")).await;
+    prometheus
+        .fires(
+            JOB,
+            &alert,
+            cluster.quorate("kv put lamp on --namespace small"),
+        )
+        .await;
+    prometheus
+        .ends(
+            JOB,
+            &alert,
+            cluster.quorate("namespace update small --max-keys 2"),
+        )
+        .await;
 }
 
 /// The node was down for two hours, and the only consumer does not get on with its first message.
@@ -162,5 +245,7 @@ async fn behind(prometheus: &Prometheus, cluster: &Cluster) {
     };
     prometheus.fires(JOB, &alert, outage).await;
     drop(consumer);
-    prometheus.ends(JOB, &alert, cluster.quorate("queue purge late")).await;
+    prometheus
+        .ends(JOB, &alert, cluster.quorate("queue purge late"))
+        .await;
 }

@@ -12,15 +12,18 @@ pub const FASTER: u32 = 120;
 /// The file as Prometheus reads it, and the names of its alerts. Everything but times is as it ships: also
 /// numbers of seconds that a metric is compared with.
 pub fn faster() -> (String, BTreeSet<String>) {
-    let text = fs::read_to_string(root().join("helm/quorate/rules/quorate.yaml")).expect("the rules");
+    let text =
+        fs::read_to_string(root().join("helm/quorate/rules/quorate.yaml")).expect("the rules");
     let mut rules = Object::read_all(&text).expect("rules").remove(0).0;
     let mut names = BTreeSet::new();
     for group in rules["groups"].as_array_mut().expect("groups") {
         for rule in group["rules"].as_array_mut().expect("rules") {
             names.insert(rule["alert"].as_str().expect("a name").to_owned());
-            for (key, change) in
-                [("for", shorter as fn(&str) -> String), ("keep_firing_for", shorter), ("expr", query)]
-            {
+            for (key, change) in [
+                ("for", shorter as fn(&str) -> String),
+                ("keep_firing_for", shorter),
+                ("expr", query),
+            ] {
                 if let Some(Value::String(text)) = rule.get_mut(key) {
                     *text = change(text);
                 }
@@ -40,7 +43,11 @@ fn shorter(time: &str) -> String {
         _ => panic!("what is {time}?"),
     };
     let ms = number.parse::<u32>().expect("a number") * seconds * 1000;
-    assert_eq!(ms % FASTER, 0, "{time} becomes a whole number of milliseconds");
+    assert_eq!(
+        ms % FASTER,
+        0,
+        "{time} becomes a whole number of milliseconds"
+    );
     format!("{}ms", ms / FASTER)
 }
 
@@ -48,14 +55,18 @@ fn shorter(time: &str) -> String {
 fn query(mut rest: &str) -> String {
     let mut text = String::new();
     let next = |rest: &str| {
-        let ends =
-            ["[", "offset "].into_iter().filter_map(|before| rest.find(before).map(|at| at + before.len()));
+        let ends = ["[", "offset "]
+            .into_iter()
+            .filter_map(|before| rest.find(before).map(|at| at + before.len()));
         ends.min()
     };
     while let Some(at) = next(rest) {
         let (before, after) = rest.split_at(at);
-        let (time, after) =
-            after.split_at(after.find(|c: char| !c.is_ascii_alphanumeric()).unwrap_or(after.len()));
+        let (time, after) = after.split_at(
+            after
+                .find(|c: char| !c.is_ascii_alphanumeric())
+                .unwrap_or(after.len()),
+        );
         text += before;
         text += &shorter(time);
         rest = after;

@@ -16,7 +16,9 @@ pub fn prepare(dir: &Path, program: &Path) -> Cluster {
 
 /// Shard 1 loses its majority and is asked to move. Then shard 0 loses its majority too.
 pub async fn run(prometheus: &Prometheus, cluster: &Cluster) {
-    let [_, n2, n3, _, n5] = &cluster.nodes[..] else { unreachable!("there are five") };
+    let [_, n2, n3, _, n5] = &cluster.nodes[..] else {
+        unreachable!("there are five")
+    };
     cluster.start(&[0, 1, 2, 3, 4]).await;
     // The first shard goes to n1, n2 and n3.
     cluster.insist("namespace create busy --partitions 1").await;
@@ -26,10 +28,23 @@ pub async fn run(prometheus: &Prometheus, cluster: &Cluster) {
         n3.kill().await;
         cluster.insist("cluster rebalance --pause").await;
     };
-    prometheus.fires(JOB, &["QuorateNodeDown", "QuorateShardsLagging"], outage).await;
+    prometheus
+        .fires(JOB, &["QuorateNodeDown", "QuorateShardsLagging"], outage)
+        .await;
     let _moving = cluster.spawn("shard move 1 --from n1 --to n4");
-    prometheus.fires(JOB, &["QuorateShardStuck"], ready(())).await;
-    prometheus.fires(JOB, &["QuorateCatalogueOld"], n5.kill()).await;
-    let alerts = ["QuorateCatalogueOld", "QuorateNodeDown", "QuorateShardsLagging", "QuorateShardStuck"];
-    prometheus.ends(JOB, &alerts, cluster.start(&[1, 2, 4])).await;
+    prometheus
+        .fires(JOB, &["QuorateShardStuck"], ready(()))
+        .await;
+    prometheus
+        .fires(JOB, &["QuorateCatalogueOld"], n5.kill())
+        .await;
+    let alerts = [
+        "QuorateCatalogueOld",
+        "QuorateNodeDown",
+        "QuorateShardsLagging",
+        "QuorateShardStuck",
+    ];
+    prometheus
+        .ends(JOB, &alerts, cluster.start(&[1, 2, 4]))
+        .await;
 }

@@ -11,8 +11,12 @@ use quorate_amqp::wire::table;
 fn read(stream: &[u8]) {
     let mut buffer = BytesMut::from(stream);
     while let Ok(Some((_, frame))) = decode(&mut buffer, FRAME_BYTES_MAX) {
-        let Frame::Header(_, encoded) = frame else { continue };
-        let Some(properties) = Properties::parse(&encoded) else { continue };
+        let Frame::Header(_, encoded) = frame else {
+            continue;
+        };
+        let Some(properties) = Properties::parse(&encoded) else {
+            continue;
+        };
         assert_eq!(properties.encode(), encoded);
         if let Some(headers) = properties[Property::Headers].and_then(table::parse) {
             table::encode(&headers).expect("what was parsed can be encoded");

@@ -26,8 +26,9 @@ mod sharding;
 #[allow(dead_code, reason = "the command uses the rest")]
 mod units;
 
-static FILE: LazyLock<PathBuf> =
-    LazyLock::new(|| std::env::temp_dir().join(format!("quorate-fuzz-{}.toml", std::process::id())));
+static FILE: LazyLock<PathBuf> = LazyLock::new(|| {
+    std::env::temp_dir().join(format!("quorate-fuzz-{}.toml", std::process::id()))
+});
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
     std::fs::write(&*FILE, data).expect("a temporary file");
@@ -35,7 +36,8 @@ libfuzzer_sys::fuzz_target!(|data: &[u8]| {
         let _ = settings.config();
         // What is printed is a file of the same settings.
         std::fs::write(&*FILE, settings.print()).expect("a temporary file");
-        let again = settings::Settings::gather(BTreeMap::new(), Some(&*FILE)).expect("it was printed");
+        let again =
+            settings::Settings::gather(BTreeMap::new(), Some(&*FILE)).expect("it was printed");
         assert_eq!(again.config().is_ok(), settings.config().is_ok());
     }
 });

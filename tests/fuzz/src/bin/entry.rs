@@ -22,7 +22,9 @@ libfuzzer_sys::fuzz_target!(|data: &[u8]| {
     let mut store = STATE.clone();
     match apply(&mut store, &Bytes::copy_from_slice(data)) {
         Ok(_) => check::check(&store).expect("the state is sound"),
-        Err(ApplyError::Unreadable(_)) => assert!(store == *STATE, "what cannot be read changes nothing"),
+        Err(ApplyError::Unreadable(_)) => {
+            assert!(store == *STATE, "what cannot be read changes nothing")
+        }
         Err(ApplyError::Store(error)) => panic!("memory works: {error}"),
     }
 });

@@ -6,7 +6,9 @@ use prost::Message;
 use quorate_proto::peer::v1;
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
-    let Some((which, bytes)) = data.split_first() else { return };
+    let Some((which, bytes)) = data.split_first() else {
+        return;
+    };
     match which % 7 {
         0 => drop(v1::HelloRequest::decode(bytes)),
         1 => drop(v1::AppendRequest::decode(bytes)),

@@ -3,6 +3,8 @@
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
-    let Some((index, bytes)) = data.split_first() else { return };
+    let Some((index, bytes)) = data.split_first() else {
+        return;
+    };
     quorate_storage::fuzzing::record((*index).into(), bytes);
 });

@@ -9,12 +9,19 @@ use quorate_proto::v1;
 fn same<M: Message + Default>(bytes: &[u8]) {
     if let Ok(message) = M::decode(bytes) {
         let written = message.encode_to_vec();
-        assert_eq!(M::decode(&written[..]).expect("it was written here").encode_to_vec(), written);
+        assert_eq!(
+            M::decode(&written[..])
+                .expect("it was written here")
+                .encode_to_vec(),
+            written
+        );
     }
 }
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
-    let Some((which, bytes)) = data.split_first() else { return };
+    let Some((which, bytes)) = data.split_first() else {
+        return;
+    };
     match which % 8 {
         0 => same::<v1::PublishRequest>(bytes),
         1 => same::<v1::ReceiveRequest>(bytes),

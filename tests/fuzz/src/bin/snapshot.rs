@@ -31,5 +31,8 @@ libfuzzer_sys::fuzz_target!(|data: &[u8]| {
     drop(read::users(&store, "", 0));
     drop(read::namespaces(&store, "", 0));
     drop(read::acts(&store, 0, "", 0, 0));
-    drop(apply(&mut store, &Batch::new(9, vec![Command::from(Op::Tick(Tick {}))]).encode()));
+    drop(apply(
+        &mut store,
+        &Batch::new(9, vec![Command::from(Op::Tick(Tick {}))]).encode(),
+    ));
 });

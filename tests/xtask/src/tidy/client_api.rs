@@ -10,23 +10,33 @@ use syn::{Attribute, Fields, FnArg, ImplItem, Item, Signature, TraitItem, UseTre
 pub fn lines(src: &Path) -> Vec<String> {
     let mut exported = BTreeSet::new();
     for item in parse(&src.join("lib.rs")) {
-        if let Item::Use(syn::ItemUse { vis: Visibility::Public(_), tree, .. }) = item {
+        if let Item::Use(syn::ItemUse {
+            vis: Visibility::Public(_),
+            tree,
+            ..
+        }) = item
+        {
             names(&tree, &mut exported);
         }
     }
     let described = items(src).into_iter().filter_map(|item| describe(&item));
     let public = described.filter(|(name, _)| exported.contains(name));
-    let lines = public.flat_map(|(name, lines)| lines.into_iter().map(move |line| format!("{name}: {line}")));
+    let lines = public
+        .flat_map(|(name, lines)| lines.into_iter().map(move |line| format!("{name}: {line}")));
     lines.chain(exported.iter().cloned()).collect()
 }
 
 fn parse(file: &Path) -> Vec<Item> {
-    syn::parse_file(&fs::read_to_string(file).expect("a source file")).expect("valid Rust").items
+    syn::parse_file(&fs::read_to_string(file).expect("a source file"))
+        .expect("valid Rust")
+        .items
 }
 
 fn items(path: &Path) -> Vec<Item> {
     match fs::read_dir(path) {
-        Ok(folder) => folder.flat_map(|entry| items(&entry.expect("a file").path())).collect(),
+        Ok(folder) => folder
+            .flat_map(|entry| items(&entry.expect("a file").path()))
+            .collect(),
         Err(_) => parse(path),
     }
 }
@@ -43,10 +53,25 @@ fn names(tree: &UseTree, found: &mut BTreeSet<String>) {
 
 /// Without what only the formatting decides.
 fn text(tokens: &impl ToTokens) -> String {
-    let tight =
-        [(" ,", ","), (" ::", "::"), (":: ", "::"), (" <", "<"), ("< ", "<"), (" >", ">"), ("& ", "&")];
-    let tight = tight.into_iter().chain([(" :", ":"), (" (", "("), (",)", ")"), (", }", " }"), (",>", ">")]);
-    tight.fold(tokens.to_token_stream().to_string(), |text, (from, to)| text.replace(from, to))
+    let tight = [
+        (" ,", ","),
+        (" ::", "::"),
+        (":: ", "::"),
+        (" <", "<"),
+        ("< ", "<"),
+        (" >", ">"),
+        ("& ", "&"),
+    ];
+    let tight = tight.into_iter().chain([
+        (" :", ":"),
+        (" (", "("),
+        (",)", ")"),
+        (", }", " }"),
+        (",>", ">"),
+    ]);
+    tight.fold(tokens.to_token_stream().to_string(), |text, (from, to)| {
+        text.replace(from, to)
+    })
 }
 
 /// The name that an item belongs to, and its lines.
@@ -62,30 +87,52 @@ fn describe(item: &Item) -> Option<(String, Vec<String>)> {
             (&item.ident, [lines, derives(&item.attrs)].concat())
         }
         Item::Enum(item) if is_public(&item.vis) => {
-            let mut lines: Vec<String> =
-                item.variants.iter().map(|one| format!("{} {}", one.ident, fields(&one.fields))).collect();
+            let mut lines: Vec<String> = item
+                .variants
+                .iter()
+                .map(|one| format!("{} {}", one.ident, fields(&one.fields)))
+                .collect();
             if is_exhaustive(&item.attrs) {
                 lines.push(format!("has only {} variants", lines.len()));
             }
             (&item.ident, [lines, derives(&item.attrs)].concat())
         }
         Item::Trait(item) => {
-            let functions = item
-                .items
-                .iter()
-                .filter_map(|one| if let TraitItem::Fn(one) = one { Some(one) } else { None });
-            let required = functions.clone().filter(|one| one.default.is_none()).count();
-            let head = format!("extends [{}], requires {required} methods", text(&item.supertraits));
-            (&item.ident, functions.map(|one| signature(&one.sig)).chain([head]).collect())
+            let functions = item.items.iter().filter_map(|one| {
+                if let TraitItem::Fn(one) = one {
+                    Some(one)
+                } else {
+                    None
+                }
+            });
+            let required = functions
+                .clone()
+                .filter(|one| one.default.is_none())
+                .count();
+            let head = format!(
+                "extends [{}], requires {required} methods",
+                text(&item.supertraits)
+            );
+            (
+                &item.ident,
+                functions
+                    .map(|one| signature(&one.sig))
+                    .chain([head])
+                    .collect(),
+            )
         }
         Item::Const(item) if is_public(&item.vis) => (&item.ident, vec![text(&item.ty)]),
-        Item::Type(item) if is_public(&item.vis) => (&item.ident, vec![format!("= {}", text(&item.ty))]),
+        Item::Type(item) if is_public(&item.vis) => {
+            (&item.ident, vec![format!("= {}", text(&item.ty))])
+        }
         Item::Impl(item) => return implementation(item),
         // The variants of `Reason` are the names at the start of its lines.
         Item::Macro(item) if item.mac.path.is_ident("reasons") => {
             let text = item.mac.tokens.to_string();
             let words: Vec<&str> = text.split_whitespace().collect();
-            let pairs = words.windows(3).filter(|three| three[1] == "=" && three[2].starts_with('"'));
+            let pairs = words
+                .windows(3)
+                .filter(|three| three[1] == "=" && three[2].starts_with('"'));
             let pairs = pairs
                 .filter(|three| three[0] != "[doc")
                 .map(|three| three.join(" ").trim_end_matches([',', ';']).to_owned());
@@ -97,8 +144,14 @@ fn describe(item: &Item) -> Option<(String, Vec<String>)> {
 }
 
 fn implementation(item: &syn::ItemImpl) -> Option<(String, Vec<String>)> {
-    let syn::Type::Path(path) = &*item.self_ty else { return None };
-    let head = format!("impl{} {}", text(&item.generics), text(&item.generics.where_clause));
+    let syn::Type::Path(path) = &*item.self_ty else {
+        return None;
+    };
+    let head = format!(
+        "impl{} {}",
+        text(&item.generics),
+        text(&item.generics.where_clause)
+    );
     let head = head.trim_end().trim_end_matches(',');
     let lines = match &item.trait_ {
         Some((_, name, _)) => vec![format!("{head} {} for {}", text(name), text(path))],
@@ -134,14 +187,23 @@ fn field(field: &syn::Field) -> String {
 }
 
 fn fields(fields: &Fields) -> String {
-    format!("({})", fields.iter().map(field).collect::<Vec<_>>().join(", "))
+    format!(
+        "({})",
+        fields.iter().map(field).collect::<Vec<_>>().join(", ")
+    )
 }
 
 fn derives(attributes: &[Attribute]) -> Vec<String> {
-    let lists = attributes.iter().filter(|one| one.path().is_ident("derive"));
+    let lists = attributes
+        .iter()
+        .filter(|one| one.path().is_ident("derive"));
     let lists = lists.filter_map(|one| Some(text(&one.meta.require_list().ok()?.tokens)));
     lists
-        .flat_map(|list| list.split(',').map(|name| format!("derives {}", name.trim())).collect::<Vec<_>>())
+        .flat_map(|list| {
+            list.split(',')
+                .map(|name| format!("derives {}", name.trim()))
+                .collect::<Vec<_>>()
+        })
         .collect()
 }
 
@@ -150,5 +212,7 @@ fn is_public(visibility: &Visibility) -> bool {
 }
 
 fn is_exhaustive(attributes: &[Attribute]) -> bool {
-    !attributes.iter().any(|one| one.path().is_ident("non_exhaustive"))
+    !attributes
+        .iter()
+        .any(|one| one.path().is_ident("non_exhaustive"))
 }

@@ -57,23 +57,30 @@ const LAYERS: [&str; 48] = [
 const WIRE: [&str; 3] = ["v1::", "quorate_proto", "tonic::"];
 
 fn of_the_client(sources: &[Source]) -> impl Iterator<Item = (&str, &Source)> {
-    sources.iter().filter(|source| !source.path.ends_with("_test.rs")).filter_map(|source| {
-        let below = source.path.strip_prefix("client/src/")?;
-        Some((below.split(['/', '.']).next().unwrap_or_default(), source))
-    })
+    sources
+        .iter()
+        .filter(|source| !source.path.ends_with("_test.rs"))
+        .filter_map(|source| {
+            let below = source.path.strip_prefix("client/src/")?;
+            Some((below.split(['/', '.']).next().unwrap_or_default(), source))
+        })
 }
 
 /// What a module names that does not come before it.
 fn upward(module: &str, source: &Source, layers: &[&str]) -> Vec<String> {
     let Some(layer) = layers.iter().position(|known| *known == module) else {
-        return vec![format!("{}: give {module} its place among the layers", source.path)];
+        return vec![format!(
+            "{}: give {module} its place among the layers",
+            source.path
+        )];
     };
     let mut broken = Vec::new();
     for (number, line) in source.code() {
-        let named = line
-            .split("crate::")
-            .skip(1)
-            .map(|rest| rest.split(|c: char| !c.is_alphanumeric() && c != '_').next().unwrap_or_default());
+        let named = line.split("crate::").skip(1).map(|rest| {
+            rest.split(|c: char| !c.is_alphanumeric() && c != '_')
+                .next()
+                .unwrap_or_default()
+        });
         let above = named.filter(|name| *name != module && !layers[..layer].contains(name));
         broken.extend(above.map(|name| format!("{}:{number}: {name:?}", source.path)));
     }
@@ -83,8 +90,9 @@ fn upward(module: &str, source: &Source, layers: &[&str]) -> Vec<String> {
 #[test]
 fn client_modules_do_not_import_higher_layers() {
     let sources = sources();
-    let broken: Vec<String> =
-        of_the_client(&sources).flat_map(|(module, source)| upward(module, source, &LAYERS)).collect();
+    let broken: Vec<String> = of_the_client(&sources)
+        .flat_map(|(module, source)| upward(module, source, &LAYERS))
+        .collect();
     assert_none(
         &broken,
         "no cycle in the client: handles hold the core, and only the facade (client.rs, queue.rs) makes them",
@@ -93,8 +101,10 @@ fn client_modules_do_not_import_higher_layers() {
 
 /// Public items and what is in them, as far as others see it: the lines where each begins, and its text.
 fn shown(text: &str) -> Vec<(usize, String)> {
-    let lines: Vec<&str> =
-        text.lines().map(|line| line.split("//").next().unwrap_or_default().trim_end()).collect();
+    let lines: Vec<&str> = text
+        .lines()
+        .map(|line| line.split("//").next().unwrap_or_default().trim_end())
+        .collect();
     let mut found = Vec::new();
     for (index, line) in lines.iter().enumerate() {
         let item = line.trim_start();
@@ -111,7 +121,10 @@ fn shown(text: &str) -> Vec<(usize, String)> {
             ['}'] => line.starts_with('}') && indent == 0,
             ends => line.ends_with(ends) || line.ends_with('}'),
         };
-        let length = lines[index..].iter().position(|line| is_end(&line)).map_or(1, |end| end + 1);
+        let length = lines[index..]
+            .iter()
+            .position(|line| is_end(&line))
+            .map_or(1, |end| end + 1);
         found.push((index + 1, lines[index..index + length].join(" ")));
     }
     found
@@ -120,7 +133,9 @@ fn shown(text: &str) -> Vec<(usize, String)> {
 fn leaks(path: &str, text: &str) -> Vec<String> {
     let names_wire = |(_, item): &(usize, String)| WIRE.iter().any(|word| item.contains(word));
     let found = shown(text).into_iter().filter(names_wire);
-    found.map(|(line, item)| format!("{path}:{line}: {}", item.trim())).collect()
+    found
+        .map(|(line, item)| format!("{path}:{line}: {}", item.trim()))
+        .collect()
 }
 
 #[test]
@@ -141,9 +156,13 @@ fn client_api_exposes_no_wire_types() {
 #[test]
 fn client_layer_rules_detect_violations() {
     let sources = sources();
-    let (module, source) =
-        of_the_client(&sources).find(|(module, _)| *module == "client").expect("the facade");
-    assert!(!upward(module, source, &["client"]).is_empty(), "a module that knows less is seen");
+    let (module, source) = of_the_client(&sources)
+        .find(|(module, _)| *module == "client")
+        .expect("the facade");
+    assert!(
+        !upward(module, source, &["client"]).is_empty(),
+        "a module that knows less is seen"
+    );
     for leak in [
         "pub async fn stat(\n    &self,\n    name: &str,\n) -> Result<v1::StatResponse, Error> {",
         "pub struct Peek {\n    pub state: Option<v1::MessageState>,\n}",

@@ -11,7 +11,10 @@ fn offered() -> BTreeMap<String, String> {
     let wire = fs::read_to_string(root().join("proto/descriptors.txt")).expect("the wire as text");
     let call = |line: &str| {
         let (asked, _) = line.strip_prefix("call quorate.v1.")?.split_once(" -> ")?;
-        Some((asked.split_once(' ')?.0.replace('/', "."), asked.rsplit_once('.')?.1.to_owned()))
+        Some((
+            asked.split_once(' ')?.0.replace('/', "."),
+            asked.rsplit_once('.')?.1.to_owned(),
+        ))
     };
     wire.lines().filter_map(call).collect()
 }
@@ -28,12 +31,18 @@ fn every_rpc_has_a_client_method() {
         .filter(|(_, request)| !client.contains(&format!("v1::{request} {{")))
         .map(|(call, _)| call)
         .collect();
-    assert_none(&missing, "client/src/ makes no such call: give a handle a method for it");
+    assert_none(
+        &missing,
+        "client/src/ makes no such call: give a handle a method for it",
+    );
 }
 
 #[test]
 fn every_rpc_is_documented() {
     let page = fs::read_to_string(root().join("docs/protocol.md")).expect("the page");
-    let missing: Vec<String> = offered().into_keys().filter(|call| !page.contains(call)).collect();
+    let missing: Vec<String> = offered()
+        .into_keys()
+        .filter(|call| !page.contains(call))
+        .collect();
     assert_none(&missing, "describe these RPCs in docs/protocol.md");
 }

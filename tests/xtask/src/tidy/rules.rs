@@ -27,7 +27,10 @@ fn state_machine_uses_only_deterministic_apis() {
         "zstd",
     ]
     .map(str::to_owned);
-    let more: Vec<String> = dependencies("node/machine").difference(&allowed.into()).cloned().collect();
+    let more: Vec<String> = dependencies("node/machine")
+        .difference(&allowed.into())
+        .cloned()
+        .collect();
     assert_none(
         &more,
         "node/machine is a pure function: do this work in the shell, and give the machine the result",
@@ -47,7 +50,9 @@ fn state_machine_uses_only_deterministic_apis() {
                 "std::net",
                 "std::env",
             ];
-            let lines = source.code().filter(move |(_, line)| banned.iter().any(|word| has_word(line, word)));
+            let lines = source
+                .code()
+                .filter(move |(_, line)| banned.iter().any(|word| has_word(line, word)));
             lines
                 .map(|(number, line)| format!("{}:{number}: {}", source.path, line.trim()))
                 .collect::<Vec<_>>()
@@ -62,11 +67,17 @@ fn state_machine_uses_only_deterministic_apis() {
 #[test]
 fn nondeterministic_apis_are_confined_to_allowed_files() {
     assert_none(
-        &uses(&["SystemTime::now", "Utc::now"], &["node/src/clock.rs", "node/cli/src/clock.rs"]),
+        &uses(
+            &["SystemTime::now", "Utc::now"],
+            &["node/src/clock.rs", "node/cli/src/clock.rs"],
+        ),
         "take the injected Clock; only node/src/clock.rs reads the system's, and the command line, which no simulation runs",
     );
     assert_none(
-        &uses(&["rand::", "getrandom::"], &["node/src/random.rs", "client/src/random.rs"]),
+        &uses(
+            &["rand::", "getrandom::"],
+            &["node/src/random.rs", "client/src/random.rs"],
+        ),
         "take the injected Random; only node/src/random.rs and client/src/random.rs draw from the system",
     );
     // A simulation has the one thread of `on_a_fresh_thread`; a bench, which no simulation runs, the one that
@@ -78,7 +89,15 @@ fn nondeterministic_apis_are_confined_to_allowed_files() {
         "client/load/src/alarm.rs",
     ];
     assert_none(
-        &uses(&["thread::spawn", "thread::scope", "thread::Builder", "spawn_blocking"], &starting),
+        &uses(
+            &[
+                "thread::spawn",
+                "thread::scope",
+                "thread::Builder",
+                "spawn_blocking",
+            ],
+            &starting,
+        ),
         "take the injected DiskRunner; only node/storage/src/disk.rs starts threads",
     );
     // The simulator's commands run simulations in processes of their own: they count the cores, and sleep
@@ -92,14 +111,20 @@ fn nondeterministic_apis_are_confined_to_allowed_files() {
     // A dropped delivery only asks whether its own code is unwinding.
     let unwinding = ["client/src/consumer/held.rs"];
     assert_none(
-        &uses(&["std::thread"], &[&starting[..], &waiting, &unwinding].concat()),
+        &uses(
+            &["std::thread"],
+            &[&starting[..], &waiting, &unwinding].concat(),
+        ),
         "whatever runs in a simulation knows nothing of threads: take the injected DiskRunner",
     );
     assert_none(
         &uses(&["statvfs"], &["node/storage/src/disk.rs"]),
         "ask the injected DiskRunner what the disk has left",
     );
-    assert_none(&uses(&["std::time::Instant"], &[]), "use tokio::time::Instant, which a simulation can move");
+    assert_none(
+        &uses(&["std::time::Instant"], &[]),
+        "use tokio::time::Instant, which a simulation can move",
+    );
     assert_none(
         &uses(
             &["TcpListener::bind", "TcpStream::connect"],
@@ -118,29 +143,56 @@ fn nondeterministic_apis_are_confined_to_allowed_files() {
 
 /// Whether the guard of a `borrow()` on this line stays alive while other code runs.
 fn keeps_borrow_guard(line: &str) -> bool {
-    let Some(at) = line.find(".borrow()").or_else(|| line.find(".borrow_and_update()")) else { return false };
-    let expression = line[..at].rsplit('|').next().unwrap_or_default().trim_start();
+    let Some(at) = line
+        .find(".borrow()")
+        .or_else(|| line.find(".borrow_and_update()"))
+    else {
+        return false;
+    };
+    let expression = line[..at]
+        .rsplit('|')
+        .next()
+        .unwrap_or_default()
+        .trim_start();
     expression.matches('(').count() > expression.matches(')').count()
-        || ["match ", "if let ", "while let "].iter().any(|keyword| expression.starts_with(keyword))
+        || ["match ", "if let ", "while let "]
+            .iter()
+            .any(|keyword| expression.starts_with(keyword))
 }
 
 #[test]
 fn watch_channel_borrow_guards_are_not_held_across_other_calls() {
-    assert!(keeps_borrow_guard("let progress = || (*written().borrow(), backlog());"));
+    assert!(keeps_borrow_guard(
+        "let progress = || (*written().borrow(), backlog());"
+    ));
     let mut broken = Vec::new();
-    for source in sources().iter().filter(|s| !s.is_test() && !s.path.starts_with("sim/")) {
+    for source in sources()
+        .iter()
+        .filter(|s| !s.is_test() && !s.path.starts_with("sim/"))
+    {
         let lines = source.code().filter(|(_, line)| keeps_borrow_guard(line));
-        broken.extend(lines.map(|(number, line)| format!("{}:{number}: {}", source.path, line.trim())));
+        broken.extend(
+            lines.map(|(number, line)| format!("{}:{number}: {}", source.path, line.trim())),
+        );
     }
-    assert_none(&broken, "copy the value in its own `let`: a second borrow deadlocks if a sender is waiting");
+    assert_none(
+        &broken,
+        "copy the value in its own `let`: a second borrow deadlocks if a sender is waiting",
+    );
 }
 
 /// Every `buggify("…")` of the product: where it stands and its name.
 fn sites() -> Vec<(String, String)> {
     let mut found = Vec::new();
-    for source in sources().iter().filter(|s| !s.is_test() && !s.path.starts_with("proto/points/")) {
+    for source in sources()
+        .iter()
+        .filter(|s| !s.is_test() && !s.path.starts_with("proto/points/"))
+    {
         for part in source.product().split("buggify(\"").skip(1) {
-            found.push((source.path.clone(), part.split('"').next().unwrap_or_default().to_owned()));
+            found.push((
+                source.path.clone(),
+                part.split('"').next().unwrap_or_default().to_owned(),
+            ));
         }
     }
     found
@@ -149,8 +201,16 @@ fn sites() -> Vec<(String, String)> {
 /// The beginning of the name of a site in this file: its crate and its file, or the directory of a `mod.rs`.
 fn site_prefix(path: &str) -> String {
     let (krate, below) = path.split_once("/src/").unwrap_or_default();
-    let file = below.trim_end_matches("/mod.rs").trim_end_matches(".rs").rsplit('/').next();
-    format!("{}/{}/", krate.rsplit('/').next().unwrap_or_default(), file.unwrap_or_default())
+    let file = below
+        .trim_end_matches("/mod.rs")
+        .trim_end_matches(".rs")
+        .rsplit('/')
+        .next();
+    format!(
+        "{}/{}/",
+        krate.rsplit('/').next().unwrap_or_default(),
+        file.unwrap_or_default()
+    )
 }
 
 #[test]
@@ -165,23 +225,40 @@ fn fault_injection_hook_names_are_unique_and_prefixed_with_their_crate_and_file(
         }
     }
     assert!(seen.len() >= 20, "the sites are found: {}", seen.len());
-    assert_none(&broken, "name a site `crate/file/what`, each with a name of its own");
-    assert_eq!(site_prefix("node/src/shards/proposal/mod.rs"), "node/proposal/");
-    assert_eq!(site_prefix("node/storage/src/log/writer.rs"), "storage/writer/");
+    assert_none(
+        &broken,
+        "name a site `crate/file/what`, each with a name of its own",
+    );
+    assert_eq!(
+        site_prefix("node/src/shards/proposal/mod.rs"),
+        "node/proposal/"
+    );
+    assert_eq!(
+        site_prefix("node/storage/src/log/writer.rs"),
+        "storage/writer/"
+    );
 }
 
 #[test]
 fn every_injectable_bug_has_a_call_site_and_can_be_enabled_only_by_the_simulator() {
-    let text = fs::read_to_string(root().join("proto/points/src/bug.rs")).expect("the list of bugs");
-    let listed =
-        text.lines().filter_map(|line| line.trim().split_once(" = \"").map(|(name, _)| name.to_owned()));
+    let text =
+        fs::read_to_string(root().join("proto/points/src/bug.rs")).expect("the list of bugs");
+    let listed = text.lines().filter_map(|line| {
+        line.trim()
+            .split_once(" = \"")
+            .map(|(name, _)| name.to_owned())
+    });
     let listed = listed.filter(|name| !name.starts_with("#["));
-    let product: Vec<Source> =
-        sources().into_iter().filter(|s| !s.is_test() && !s.path.starts_with("proto/points/")).collect();
+    let product: Vec<Source> = sources()
+        .into_iter()
+        .filter(|s| !s.is_test() && !s.path.starts_with("proto/points/"))
+        .collect();
     let unused: Vec<String> = listed
         .filter(|name| {
             let point = format!("planted(Bug::{name})");
-            !product.iter().any(|source| source.product().contains(&point))
+            !product
+                .iter()
+                .any(|source| source.product().contains(&point))
         })
         .collect();
     assert_none(&unused, "plant the bug somewhere, or take it off the list");
@@ -189,7 +266,8 @@ fn every_injectable_bug_has_a_call_site_and_can_be_enabled_only_by_the_simulator
         .into_iter()
         .filter(|member| member != "proto/points")
         .filter(|member| {
-            let text = fs::read_to_string(root().join(member).join("Cargo.toml")).expect("a Cargo.toml");
+            let text =
+                fs::read_to_string(root().join(member).join("Cargo.toml")).expect("a Cargo.toml");
             text.contains("\"simulation\"") || text.contains("quorate-simpoint/")
         })
         .collect();
@@ -204,10 +282,15 @@ fn every_select_macro_uses_biased_polling_for_determinism() {
     let mut broken = Vec::new();
     for source in sources() {
         let lines: Vec<&str> = source.text.lines().collect();
-        for (index, line) in
-            lines.iter().enumerate().filter(|(_, line)| line.trim_end().ends_with("select! {"))
+        for (index, line) in lines
+            .iter()
+            .enumerate()
+            .filter(|(_, line)| line.trim_end().ends_with("select! {"))
         {
-            if lines.get(index + 1).is_none_or(|next| next.trim() != "biased;") {
+            if lines
+                .get(index + 1)
+                .is_none_or(|next| next.trim() != "biased;")
+            {
                 broken.push(format!("{}:{}: {}", source.path, index + 1, line.trim()));
             }
         }
@@ -249,7 +332,10 @@ fn wire_types_are_confined_to_conversion_modules() {
         "messages are converted in node/src/edge/grpc/convert.rs, node/http/src/json/ and client/src/message.rs only",
     );
     assert_none(
-        &uses(&["ErrorDetails::"], &["node/src/edge/grpc/status.rs", "client/src/status.rs"]),
+        &uses(
+            &["ErrorDetails::"],
+            &["node/src/edge/grpc/status.rs", "client/src/status.rs"],
+        ),
         "errors become gRPC statuses in the status.rs of the edge and of the client only",
     );
     assert_none(
@@ -272,11 +358,16 @@ fn wire_types_are_confined_to_conversion_modules() {
 
 #[test]
 fn files_stay_small() {
-    let long = sources().into_iter().map(|s| (s.text.lines().count(), s.path));
+    let long = sources()
+        .into_iter()
+        .map(|s| (s.text.lines().count(), s.path));
     let long = long
         .filter(|(lines, _)| *lines >= FILE_LINES_MAX)
         .map(|(lines, path)| format!("{path}: {lines} lines"));
-    assert_none(&long.collect::<Vec<_>>(), "split it by responsibility: a file has fewer than 500 lines");
+    assert_none(
+        &long.collect::<Vec<_>>(),
+        "split it by responsibility: a file has fewer than 500 lines",
+    );
 }
 
 /// rustfmt leaves comments as they are.
@@ -288,8 +379,18 @@ fn comment_lines_are_at_most_110_columns() {
     };
     let mut wide = Vec::new();
     for source in sources() {
-        for (index, line) in source.text.lines().enumerate().filter(|(_, line)| is_wide(line)) {
-            wide.push(format!("{}:{}: {} columns", source.path, index + 1, line.chars().count()));
+        for (index, line) in source
+            .text
+            .lines()
+            .enumerate()
+            .filter(|(_, line)| is_wide(line))
+        {
+            wide.push(format!(
+                "{}:{}: {} columns",
+                source.path,
+                index + 1,
+                line.chars().count()
+            ));
         }
     }
     assert_none(&wide, "break it: a line of comment has at most 110 columns");
@@ -314,14 +415,24 @@ fn functions(text: &str) -> Vec<(String, usize, usize)> {
     let lines: Vec<&str> = text.lines().collect();
     let mut found = Vec::new();
     for (index, line) in lines.iter().enumerate() {
-        let Some(name) = function_name(line) else { continue };
+        let Some(name) = function_name(line) else {
+            continue;
+        };
         let indent = &line[..line.len() - line.trim_start().len()];
         let ends = |l: &&str| {
-            l.strip_prefix(indent)
-                .is_some_and(|rest| rest.starts_with('}') || rest.starts_with(')') && rest.ends_with(';'))
+            l.strip_prefix(indent).is_some_and(|rest| {
+                rest.starts_with('}') || rest.starts_with(')') && rest.ends_with(';')
+            })
         };
         let one_line = line.ends_with(';') || line.ends_with('}');
-        let length = if one_line { 1 } else { lines[index..].iter().position(ends).map_or(1, |end| end + 1) };
+        let length = if one_line {
+            1
+        } else {
+            lines[index..]
+                .iter()
+                .position(ends)
+                .map_or(1, |end| end + 1)
+        };
         found.push((name.to_owned(), index + 1, length));
     }
     found
@@ -329,7 +440,16 @@ fn functions(text: &str) -> Vec<(String, usize, usize)> {
 
 fn function_name(line: &str) -> Option<&str> {
     let (before, after) = line.split_once("fn ")?;
-    let words = ["pub", "pub(crate)", "pub(super)", "const", "async", "unsafe", "extern", "\"C\""];
+    let words = [
+        "pub",
+        "pub(crate)",
+        "pub(super)",
+        "const",
+        "async",
+        "unsafe",
+        "extern",
+        "\"C\"",
+    ];
     let is_function = before.split_whitespace().all(|word| words.contains(&word));
     is_function.then(|| after.split(['(', '<']).next().unwrap_or_default())
 }
@@ -337,41 +457,79 @@ fn function_name(line: &str) -> Option<&str> {
 #[test]
 fn no_unfinished_work_markers_remain() {
     let words = ["todo!", "unimplemented!", "dbg!"].map(|word| format!("{word}("));
-    let marks = ["FIX", "TO", "XX"].iter().zip(["ME", "DO", "X"]).map(|(a, b)| format!("{a}{b}"));
+    let marks = ["FIX", "TO", "XX"]
+        .iter()
+        .zip(["ME", "DO", "X"])
+        .map(|(a, b)| format!("{a}{b}"));
     let words: Vec<String> = words.into_iter().chain(marks).collect();
     let mut broken = Vec::new();
-    for source in sources().iter().filter(|source| source.path != "tests/xtask/src/tidy/rules.rs") {
+    for source in sources()
+        .iter()
+        .filter(|source| source.path != "tests/xtask/src/tidy/rules.rs")
+    {
         for (index, line) in source.text.lines().enumerate() {
             if words.iter().any(|word| has_word(line, word)) {
                 broken.push(format!("{}:{}: {}", source.path, index + 1, line.trim()));
             }
         }
     }
-    assert_none(&broken, "finish it, or write an issue and say there what is missing");
+    assert_none(
+        &broken,
+        "finish it, or write an issue and say there what is missing",
+    );
 }
 
 /// What ARCHITECTURE.md points to, above all the tests that guard the invariants, is there.
 #[test]
 fn the_architecture_page_names_files_that_exist() {
     let read = |page| fs::read_to_string(root().join(page)).expect(page);
-    let page = ["ARCHITECTURE.md", "CONTRIBUTING.md", "docs/internals/invariants.md"].map(read).concat();
-    let named = page.split('`').skip(1).step_by(2).filter(|name| !name.contains([' ', '*', ':', '<']));
+    let page = [
+        "ARCHITECTURE.md",
+        "CONTRIBUTING.md",
+        "docs/internals/invariants.md",
+    ]
+    .map(read)
+    .concat();
+    let named = page
+        .split('`')
+        .skip(1)
+        .step_by(2)
+        .filter(|name| !name.contains([' ', '*', ':', '<']));
     let rooted = |name: &&str| {
-        ["node/", "client/", "proto/", "tests/", "docs/", "sim/"].iter().any(|top| name.starts_with(top))
+        ["node/", "client/", "proto/", "tests/", "docs/", "sim/"]
+            .iter()
+            .any(|top| name.starts_with(top))
     };
-    let missing: Vec<String> =
-        named.filter(rooted).filter(|name| !root().join(name).exists()).map(str::to_owned).collect();
-    assert_none(&missing, "a contributor page names a file that does not exist");
+    let missing: Vec<String> = named
+        .filter(rooted)
+        .filter(|name| !root().join(name).exists())
+        .map(str::to_owned)
+        .collect();
+    assert_none(
+        &missing,
+        "a contributor page names a file that does not exist",
+    );
 }
 
 #[test]
 fn tidy_rules_detect_violations() {
-    let long = format!("fn long() {{\n{}}}\n", "    x();\n".repeat(FUNCTION_LINES_MAX));
-    assert_eq!(functions(&long), [("long".to_owned(), 1, FUNCTION_LINES_MAX + 2)]);
-    let short =
-        "    pub async fn a(\n        b: u8,\n    ) -> u8 {\n        b\n    }\n    fn c();\n    fn d() {}\n";
-    let lengths: Vec<usize> = functions(short).into_iter().map(|(_, _, length)| length).collect();
+    let long = format!(
+        "fn long() {{\n{}}}\n",
+        "    x();\n".repeat(FUNCTION_LINES_MAX)
+    );
+    assert_eq!(
+        functions(&long),
+        [("long".to_owned(), 1, FUNCTION_LINES_MAX + 2)]
+    );
+    let short = "    pub async fn a(\n        b: u8,\n    ) -> u8 {\n        b\n    }\n    fn c();\n    fn d() {}\n";
+    let lengths: Vec<usize> = functions(short)
+        .into_iter()
+        .map(|(_, _, length)| length)
+        .collect();
     assert_eq!(lengths, [5, 1, 1]);
     assert!(has_word("let x = rand::random();", "rand::") && !has_word("operand::x", "rand::"));
-    assert!(!uses(&["SystemTime::now"], &[]).is_empty(), "the one place is seen when it is not allowed");
+    assert!(
+        !uses(&["SystemTime::now"], &[]).is_empty(),
+        "the one place is seen when it is not allowed"
+    );
 }

@@ -28,7 +28,11 @@ impl Source {
 
     /// Lines of code, with their numbers: comments do not count as uses.
     pub fn code(&self) -> impl Iterator<Item = (usize, &str)> {
-        let lines = self.product().lines().enumerate().map(|(index, line)| (index + 1, line));
+        let lines = self
+            .product()
+            .lines()
+            .enumerate()
+            .map(|(index, line)| (index + 1, line));
         lines.map(|(number, line)| (number, line.split("//").next().unwrap_or_default()))
     }
 }
@@ -46,16 +50,24 @@ pub fn sources() -> Vec<Source> {
 }
 
 fn collect(root: &Path, dir: &Path, found: &mut Vec<Source>) {
-    let Ok(entries) = fs::read_dir(dir) else { return };
+    let Ok(entries) = fs::read_dir(dir) else {
+        return;
+    };
     for entry in entries {
         let path = entry.expect("an entry").path();
         if path.is_dir()
-            && !["target", "node_modules", "proto/generated"].iter().any(|name| path.ends_with(name))
+            && !["target", "node_modules", "proto/generated"]
+                .iter()
+                .any(|name| path.ends_with(name))
         {
             collect(root, &path, found);
         } else if path.extension().is_some_and(|extension| extension == "rs") {
             let text = fs::read_to_string(&path).expect("a source file");
-            let path = path.strip_prefix(root).expect("below the root").to_string_lossy().into_owned();
+            let path = path
+                .strip_prefix(root)
+                .expect("below the root")
+                .to_string_lossy()
+                .into_owned();
             found.push(Source { path, text });
         }
     }
@@ -74,7 +86,9 @@ pub fn uses(words: &[&str], allowed: &[&str]) -> Vec<String> {
         if allowed.iter().any(|path| source.path.starts_with(path)) {
             continue;
         }
-        for (number, line) in source.code().filter(|(_, line)| words.iter().any(|word| has_word(line, word)))
+        for (number, line) in source
+            .code()
+            .filter(|(_, line)| words.iter().any(|word| has_word(line, word)))
         {
             places.push(format!("{}:{number}: {}", source.path, line.trim()));
         }
@@ -85,5 +99,6 @@ pub fn uses(words: &[&str], allowed: &[&str]) -> Vec<String> {
 /// Whether a word stands in a line and is not the end of a longer one.
 pub fn has_word(line: &str, word: &str) -> bool {
     let part_of_name = |c: char| c.is_alphanumeric() || c == '_';
-    line.match_indices(word).any(|(at, _)| !line[..at].ends_with(part_of_name))
+    line.match_indices(word)
+        .any(|(at, _)| !line[..at].ends_with(part_of_name))
 }

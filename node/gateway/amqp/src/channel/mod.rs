@@ -20,7 +20,9 @@ use topology::Topology;
 use transaction::Transaction;
 
 use crate::declare::Arguments;
-use crate::exception::{COMMAND_INVALID, Exception, NOT_IMPLEMENTED, PRECONDITION_FAILED, Result, ids};
+use crate::exception::{
+    COMMAND_INVALID, Exception, NOT_IMPLEMENTED, PRECONDITION_FAILED, Result, ids,
+};
 use crate::limits::OUTBOX_BYTES_MAX;
 use crate::message::REPLY_TO;
 use crate::method;
@@ -71,7 +73,9 @@ impl Channel {
             self.is_close_requested |= matches!(command.request, Request::Close);
         }
         if self.is_close_requested {
-            self.shared.outbox.send(self.id, &method!(Channel, channel::CloseOk {}));
+            self.shared
+                .outbox
+                .send(self.id, &method!(Channel, channel::CloseOk {}));
         }
     }
 
@@ -92,7 +96,8 @@ impl Channel {
         loop {
             progress.mark_unchanged();
             self.consumers.acknowledge_written(shared.outbox.written());
-            let is_full = shared.outbox.backlog() > OUTBOX_BYTES_MAX && !shared.closing.is_cancelled();
+            let is_full =
+                shared.outbox.backlog() > OUTBOX_BYTES_MAX && !shared.closing.is_cancelled();
             let can_deliver = self.consumers.can_deliver();
             let awaits_writer = is_full || self.consumers.awaits_writer(can_deliver);
             let needs_tick = self.consumers.needs_tick(can_deliver);
@@ -130,14 +135,23 @@ impl Channel {
     fn take(&mut self, Command { request, share }: Command) -> Result {
         match request {
             Request::Publish(message, ticket) => {
-                let message =
-                    Outgoing { message, replies: self.consumers.replies(), share, ticket: Some(ticket) };
+                let message = Outgoing {
+                    message,
+                    replies: self.consumers.replies(),
+                    share,
+                    ticket: Some(ticket),
+                };
                 match &mut self.transaction {
                     Some(transaction) => transaction.publish(&self.shared, message)?,
                     None => self.publisher.push(message),
                 }
             }
-            Request::Settle { tag, multiple, verdict, method } => {
+            Request::Settle {
+                tag,
+                multiple,
+                verdict,
+                method,
+            } => {
                 let is_deferred = self.transaction.is_some();
                 self.consumers
                     .settle(tag, multiple, verdict, is_deferred)
@@ -203,22 +217,31 @@ impl Channel {
                     REPLY_TO => self.topology.declare_replies().await?,
                     name => self.topology.name(name)?.into(),
                 };
-                let consumer_tag =
-                    self.consumers.consume(&queue, &consume, &Arguments::from(&consume.arguments)).await?;
+                let consumer_tag = self
+                    .consumers
+                    .consume(&queue, &consume, &Arguments::from(&consume.arguments))
+                    .await?;
                 Ok((!consume.nowait).then_some(method!(Basic, basic::ConsumeOk { consumer_tag })))
             }
-            Cancel(basic::Cancel { consumer_tag, nowait }) => {
+            Cancel(basic::Cancel {
+                consumer_tag,
+                nowait,
+            }) => {
                 self.consumers.cancel(&consumer_tag).await;
                 Ok((!nowait).then_some(method!(Basic, basic::CancelOk { consumer_tag })))
             }
             CancelOk(_) => Ok(None),
             Get(get) => {
-                let is_sent = self.consumers.get(self.topology.name(get.queue.as_str())?, get.no_ack).await?;
+                let is_sent = self
+                    .consumers
+                    .get(self.topology.name(get.queue.as_str())?, get.no_ack)
+                    .await?;
                 Ok((!is_sent).then_some(method!(Basic, basic::GetEmpty {})))
             }
             Recover(basic::Recover { requeue: true })
             | RecoverAsync(basic::RecoverAsync { requeue: true }) => {
-                self.consumers.settle(0, true, request::Verdict::Requeue, false)?;
+                self.consumers
+                    .settle(0, true, request::Verdict::Requeue, false)?;
                 self.consumers.settled().await;
                 Ok(matches!(method, Recover(_)).then_some(method!(Basic, basic::RecoverOk {})))
             }
@@ -238,7 +261,9 @@ impl Channel {
                 Ok(method!(Tx, tx::SelectOk {}))
             }
             (Commit(_), Some(transaction)) => {
-                std::mem::take(transaction).commit(self.id, &self.shared, &mut self.consumers).await?;
+                std::mem::take(transaction)
+                    .commit(self.id, &self.shared, &mut self.consumers)
+                    .await?;
                 Ok(method!(Tx, tx::CommitOk {}))
             }
             (Rollback(_), Some(transaction)) => {
@@ -246,7 +271,9 @@ impl Channel {
                 self.consumers.roll_back();
                 Ok(method!(Tx, tx::RollbackOk {}))
             }
-            (Commit(_) | Rollback(_), None) => Err(PRECONDITION_FAILED.with("channel is not transactional")),
+            (Commit(_) | Rollback(_), None) => {
+                Err(PRECONDITION_FAILED.with("channel is not transactional"))
+            }
             _ => Err(unexpected()),
         }
     }

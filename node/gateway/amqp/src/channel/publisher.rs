@@ -79,17 +79,23 @@ impl Publisher {
                 (batch, stored)
             }));
         }
-        let Some(in_flight) = &mut self.in_flight else { return std::future::pending().await };
+        let Some(in_flight) = &mut self.in_flight else {
+            return std::future::pending().await;
+        };
         let (batch, stored) = in_flight.await;
         self.in_flight = None;
         match stored {
             Ok(skipped) => {
-                self.batch_max = (self.batch_max + self.batch_max / 16 + 1).min(TRANSACTION_MESSAGES_MAX);
+                self.batch_max =
+                    (self.batch_max + self.batch_max / 16 + 1).min(TRANSACTION_MESSAGES_MAX);
                 self.answer(&batch, &skipped);
             }
             Err(failed) if failed.is_certain && batch.len() > 1 => {
                 self.batch_max = batch.len() / 2;
-                batch.into_iter().rev().for_each(|message| self.waiting.push_front(message));
+                batch
+                    .into_iter()
+                    .rev()
+                    .for_each(|message| self.waiting.push_front(message));
             }
             Err(failed) => {
                 self.waiting.clear();
@@ -112,7 +118,13 @@ impl Publisher {
             bytes += one.message.bytes();
             bytes <= BATCH_BYTES
         };
-        let count = self.waiting.iter().take(self.batch_max).take_while(fits).count().max(1);
+        let count = self
+            .waiting
+            .iter()
+            .take(self.batch_max)
+            .take_while(fits)
+            .count()
+            .max(1);
         self.waiting.drain(..count).collect()
     }
 
@@ -131,13 +143,28 @@ impl Publisher {
     }
 
     fn confirm(&mut self, count: u64, is_stored: bool) {
-        let Some(confirmed) = self.confirmed.as_mut().filter(|_| count > 0) else { return };
+        let Some(confirmed) = self.confirmed.as_mut().filter(|_| count > 0) else {
+            return;
+        };
         *confirmed += count;
         let delivery_tag = *confirmed;
         let multiple = count > 1;
         let answer = match is_stored {
-            true => method!(Basic, basic::Ack { delivery_tag, multiple }),
-            false => method!(Basic, basic::Nack { delivery_tag, multiple, requeue: false }),
+            true => method!(
+                Basic,
+                basic::Ack {
+                    delivery_tag,
+                    multiple
+                }
+            ),
+            false => method!(
+                Basic,
+                basic::Nack {
+                    delivery_tag,
+                    multiple,
+                    requeue: false
+                }
+            ),
         };
         self.shared.outbox.send(self.channel, &answer);
     }
@@ -154,11 +181,18 @@ pub(super) async fn commit(
     loop {
         let empty = shared.publisher.lock().transaction();
         let mut transaction = more(empty);
-        for Outgoing { message, replies, .. } in batch {
+        for Outgoing {
+            message, replies, ..
+        } in batch
+        {
             let (converted, content_type) = message
                 .convert(&shared.user, replies.as_deref(), shared.vhost.is_current())
-                .map_err(|why| Failed { why, is_certain: true })?;
-            transaction = transaction.publish_via(message.method.exchange.as_str(), converted, content_type);
+                .map_err(|why| Failed {
+                    why,
+                    is_certain: true,
+                })?;
+            transaction =
+                transaction.publish_via(message.method.exchange.as_str(), converted, content_type);
         }
         match transaction.commit_skipping(tolerance).await {
             Ok((_, skipped)) => return Ok(skipped),
@@ -169,11 +203,17 @@ pub(super) async fn commit(
                 tokio::time::sleep(BLOCKED_RETRY).await;
             }
             Err(error @ Error::Refused(_)) => {
-                return Err(Failed { why: Exception::of(&error, &shared.vhost.name), is_certain: true });
+                return Err(Failed {
+                    why: Exception::of(&error, &shared.vhost.name),
+                    is_certain: true,
+                });
             }
             // A lost connection is AMQP's only way to say that the outcome is unknown.
             Err(error) => {
-                return Err(Failed { why: INTERNAL_ERROR.with(error.to_string()), is_certain: false });
+                return Err(Failed {
+                    why: INTERNAL_ERROR.with(error.to_string()),
+                    is_certain: false,
+                });
             }
         }
     }
@@ -181,13 +221,26 @@ pub(super) async fn commit(
 
 /// Returns the mandatory messages that reached no queue.
 pub(super) fn send_returns(channel: u16, shared: &Shared, batch: &[Outgoing], skipped: &Skipped) {
-    let unroutable = skipped.unroutable.iter().filter_map(|at| Some(&batch.get(*at as usize)?.message));
+    let unroutable = skipped
+        .unroutable
+        .iter()
+        .filter_map(|at| Some(&batch.get(*at as usize)?.message));
     for message in unroutable.filter(|message| message.method.mandatory) {
         let Published { method, body, .. } = message;
         let exchange = method.exchange.clone();
         let routing_key = method.routing_key.clone();
         let reply_text = "NO_ROUTE".into();
-        let returned = method!(Basic, basic::Return { reply_code: 312, reply_text, exchange, routing_key });
-        shared.outbox.send_message(channel, &returned, &message.visible_properties(), body);
+        let returned = method!(
+            Basic,
+            basic::Return {
+                reply_code: 312,
+                reply_text,
+                exchange,
+                routing_key
+            }
+        );
+        shared
+            .outbox
+            .send_message(channel, &returned, &message.visible_properties(), body);
     }
 }

@@ -40,9 +40,17 @@ pub(crate) enum Verdict {
 
 impl Request {
     pub(crate) fn of(method: AMQPClass, barrier: &mut Barrier) -> Self {
-        let negative = |requeue| if requeue { Verdict::Requeue } else { Verdict::Reject };
+        let negative = |requeue| {
+            if requeue {
+                Verdict::Requeue
+            } else {
+                Verdict::Reject
+            }
+        };
         let (tag, multiple, verdict) = match &method {
-            AMQPClass::Basic(basic::AMQPMethod::Ack(ack)) => (ack.delivery_tag, ack.multiple, Verdict::Ack),
+            AMQPClass::Basic(basic::AMQPMethod::Ack(ack)) => {
+                (ack.delivery_tag, ack.multiple, Verdict::Ack)
+            }
             AMQPClass::Basic(basic::AMQPMethod::Nack(nack)) => {
                 (nack.delivery_tag, nack.multiple, negative(nack.requeue))
             }
@@ -53,6 +61,11 @@ impl Request {
             AMQPClass::Channel(channel::AMQPMethod::CloseOk(_)) => return Self::CloseOk,
             _ => return Self::Call(method, barrier.wait()),
         };
-        Self::Settle { tag, multiple, verdict, method: ids(&method) }
+        Self::Settle {
+            tag,
+            multiple,
+            verdict,
+            method: ids(&method),
+        }
     }
 }

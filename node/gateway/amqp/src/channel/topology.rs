@@ -27,7 +27,13 @@ fn to_exchange(
     key: &ShortString,
     arguments: &FieldTable,
 ) -> Result<Binding> {
-    binding(vhost, source.as_str(), (target.as_str(), true), key.as_str(), &arguments.into())
+    binding(
+        vhost,
+        source.as_str(),
+        (target.as_str(), true),
+        key.as_str(),
+        &arguments.into(),
+    )
 }
 
 /// AMQP's message count: those that wait for a consumer.
@@ -43,11 +49,16 @@ pub(super) fn waiting(queue: &DeclaredQueue) -> u32 {
 
 impl Topology {
     pub(super) fn new(shared: Arc<Shared>) -> Self {
-        Self { shared, last_queue: String::new() }
+        Self {
+            shared,
+            last_queue: String::new(),
+        }
     }
 
     pub(super) fn name<'a>(&'a self, given: &'a str) -> Result<&'a str> {
-        let name = [given, &self.last_queue].into_iter().find(|name| !name.is_empty());
+        let name = [given, &self.last_queue]
+            .into_iter()
+            .find(|name| !name.is_empty());
         name.ok_or_else(|| NOT_FOUND.with("no previously declared queue"))
     }
 
@@ -56,7 +67,8 @@ impl Topology {
         let vhost = &self.shared.vhost;
         let topology = self.shared.vhost.client.topology();
         let (nowait, answer) = match method {
-            Declare(exchange::Declare { exchange, .. }) | Delete(exchange::Delete { exchange, .. })
+            Declare(exchange::Declare { exchange, .. })
+            | Delete(exchange::Delete { exchange, .. })
                 if exchange.is_empty() =>
             {
                 return Err(ACCESS_REFUSED.with("operation not permitted on the default exchange"));
@@ -78,23 +90,53 @@ impl Topology {
                 let name = exchange.into();
                 let kind = kind.into();
                 let arguments = (&arguments).into();
-                ExchangeSpec { name, kind, durable, auto_delete, internal, arguments }.declare(vhost).await?;
+                ExchangeSpec {
+                    name,
+                    kind,
+                    durable,
+                    auto_delete,
+                    internal,
+                    arguments,
+                }
+                .declare(vhost)
+                .await?;
                 (nowait, method!(Exchange, exchange::DeclareOk {}))
             }
-            Delete(exchange::Delete { exchange, if_unused, nowait }) => {
+            Delete(exchange::Delete {
+                exchange,
+                if_unused,
+                nowait,
+            }) => {
                 let what = vhost.describe("exchange", exchange.as_str());
                 if exchange.as_str().starts_with("amq.") {
-                    return Err(ACCESS_REFUSED.with(format!("deletion of system {what} not allowed")));
+                    return Err(
+                        ACCESS_REFUSED.with(format!("deletion of system {what} not allowed"))
+                    );
                 }
-                self.deleted(&what, topology.remove_exchange(exchange.as_str(), if_unused).await)?;
+                self.deleted(
+                    &what,
+                    topology.remove_exchange(exchange.as_str(), if_unused).await,
+                )?;
                 (nowait, method!(Exchange, exchange::DeleteOk {}))
             }
-            Bind(exchange::Bind { destination, source, routing_key, nowait, arguments }) => {
+            Bind(exchange::Bind {
+                destination,
+                source,
+                routing_key,
+                nowait,
+                arguments,
+            }) => {
                 let binding = to_exchange(vhost, &source, &destination, &routing_key, &arguments)?;
                 vhost.check(topology.bind(binding).await)?;
                 (nowait, method!(Exchange, exchange::BindOk {}))
             }
-            Unbind(exchange::Unbind { destination, source, routing_key, nowait, arguments }) => {
+            Unbind(exchange::Unbind {
+                destination,
+                source,
+                routing_key,
+                nowait,
+                arguments,
+            }) => {
                 let binding = to_exchange(vhost, &source, &destination, &routing_key, &arguments)?;
                 vhost.check(topology.unbind(binding).await)?;
                 (nowait, method!(Exchange, exchange::UnbindOk {}))
@@ -113,17 +155,48 @@ impl Topology {
                 let (name, (message_count, consumer_count)) = self.declare(&declare).await?;
                 self.last_queue.clone_from(&name);
                 let queue = ShortString::truncated(name);
-                (declare.nowait, method!(Queue, queue::DeclareOk { queue, message_count, consumer_count }))
+                (
+                    declare.nowait,
+                    method!(
+                        Queue,
+                        queue::DeclareOk {
+                            queue,
+                            message_count,
+                            consumer_count
+                        }
+                    ),
+                )
             }
-            Bind(queue::Bind { queue, exchange, routing_key, nowait, arguments }) => {
+            Bind(queue::Bind {
+                queue,
+                exchange,
+                routing_key,
+                nowait,
+                arguments,
+            }) => {
                 vhost.check(
-                    topology.bind(self.binding([&exchange, &queue, &routing_key], &arguments).await?).await,
+                    topology
+                        .bind(
+                            self.binding([&exchange, &queue, &routing_key], &arguments)
+                                .await?,
+                        )
+                        .await,
                 )?;
                 (nowait, method!(Queue, queue::BindOk {}))
             }
-            Unbind(queue::Unbind { queue, exchange, routing_key, arguments }) => {
+            Unbind(queue::Unbind {
+                queue,
+                exchange,
+                routing_key,
+                arguments,
+            }) => {
                 vhost.check(
-                    topology.unbind(self.binding([&exchange, &queue, &routing_key], &arguments).await?).await,
+                    topology
+                        .unbind(
+                            self.binding([&exchange, &queue, &routing_key], &arguments)
+                                .await?,
+                        )
+                        .await,
                 )?;
                 (false, method!(Queue, queue::UnbindOk {}))
             }
@@ -131,7 +204,10 @@ impl Topology {
                 let name = self.name(purge.queue.as_str())?;
                 let message_count = waiting(&self.shared.queue(name).await?);
                 vhost.check(vhost.client.queues().purge(name).await)?;
-                (purge.nowait, method!(Queue, queue::PurgeOk { message_count }))
+                (
+                    purge.nowait,
+                    method!(Queue, queue::PurgeOk { message_count }),
+                )
             }
             Delete(delete) => {
                 let name = self.name(delete.queue.as_str())?;
@@ -139,11 +215,21 @@ impl Topology {
                 if message_count.is_some() {
                     self.deleted(
                         &vhost.describe("queue", name),
-                        topology.remove_queue(name, delete.if_unused, delete.if_empty).await,
+                        topology
+                            .remove_queue(name, delete.if_unused, delete.if_empty)
+                            .await,
                     )?;
                 }
                 self.shared.exclusive.lock().remove(name);
-                (delete.nowait, method!(Queue, queue::DeleteOk { message_count: message_count.unwrap_or(0) }))
+                (
+                    delete.nowait,
+                    method!(
+                        Queue,
+                        queue::DeleteOk {
+                            message_count: message_count.unwrap_or(0)
+                        }
+                    ),
+                )
             }
             _ => return Err(unexpected()),
         };
@@ -163,9 +249,9 @@ impl Topology {
             }
             "" => shared.unique("amq.gen-"),
             name if name.starts_with("amq.") => {
-                return Err(
-                    ACCESS_REFUSED.with(format!("queue name '{name}' contains reserved prefix 'amq.*'"))
-                );
+                return Err(ACCESS_REFUSED.with(format!(
+                    "queue name '{name}' contains reserved prefix 'amq.*'"
+                )));
             }
             name => name.into(),
         };
@@ -180,16 +266,19 @@ impl Topology {
             owner,
         };
         let mut declared = spec.declare(&shared.vhost).await;
-        if declared.as_ref().is_err_and(|why| why.code == RESOURCE_LOCKED) {
+        if declared
+            .as_ref()
+            .is_err_and(|why| why.code == RESOURCE_LOCKED)
+        {
             shared.process.release(&shared.vhost, &spec.name).await;
             declared = spec.declare(&shared.vhost).await;
         }
         let queue = declared?;
         if let Some(queue) = queue.as_ref().filter(|_| declare.exclusive) {
-            shared
-                .exclusive
-                .lock()
-                .insert(spec.name.clone(), queue.options.expires == Some(EXCLUSIVE_EXPIRY));
+            shared.exclusive.lock().insert(
+                spec.name.clone(),
+                queue.options.expires == Some(EXCLUSIVE_EXPIRY),
+            );
         }
         Ok((spec.name, queue.map(counts).unwrap_or_default()))
     }
@@ -197,21 +286,33 @@ impl Topology {
     /// Creates a queue for direct reply-to, which ends with its consumer.
     pub(super) async fn declare_replies(&self) -> Result<String> {
         // The cluster admits only the user at the end of the name as its consumer.
-        let name = format!("{}.{}", self.shared.unique(&format!("{REPLY_TO}.")), self.shared.user);
+        let name = format!(
+            "{}.{}",
+            self.shared.unique(&format!("{REPLY_TO}.")),
+            self.shared.user
+        );
         let mut options = QueueOptions::default();
         options.auto_delete = true;
         options.expires = Some(EXCLUSIVE_EXPIRY);
         let vhost = &self.shared.vhost;
-        vhost.check(vhost.client.topology().declare_queue(&name, NewQueue::default(), options).await)?;
+        vhost.check(
+            vhost
+                .client
+                .topology()
+                .declare_queue(&name, NewQueue::default(), options)
+                .await,
+        )?;
         Ok(name)
     }
 
     async fn find(&self, name: &str) -> Result<Option<DeclaredQueue>> {
-        self.shared
-            .queue(name)
-            .await
-            .map(Some)
-            .or_else(|why| if why.code == NOT_FOUND { Ok(None) } else { Err(why) })
+        self.shared.queue(name).await.map(Some).or_else(|why| {
+            if why.code == NOT_FOUND {
+                Ok(None)
+            } else {
+                Err(why)
+            }
+        })
     }
 
     async fn binding(
@@ -221,8 +322,18 @@ impl Topology {
     ) -> Result<quorate_client::Binding> {
         let name = self.name(queue.as_str())?;
         self.find(name).await?;
-        let key = if queue.is_empty() && key.is_empty() { name } else { key.as_str() };
-        binding(&self.shared.vhost, exchange.as_str(), (name, false), key, &arguments.into())
+        let key = if queue.is_empty() && key.is_empty() {
+            name
+        } else {
+            key.as_str()
+        };
+        binding(
+            &self.shared.vhost,
+            exchange.as_str(),
+            (name, false),
+            key,
+            &arguments.into(),
+        )
     }
 
     /// Deleting what does not exist succeeds.
@@ -231,8 +342,10 @@ impl Topology {
             Err(error) if error.reason() == Some(&Reason::InUse) => {
                 let has_messages =
                     error.details().and_then(|details| details.get("what")) == Some("messages");
-                Err(PRECONDITION_FAILED
-                    .with(format!("{what} {}", if has_messages { "not empty" } else { "in use" })))
+                Err(PRECONDITION_FAILED.with(format!(
+                    "{what} {}",
+                    if has_messages { "not empty" } else { "in use" }
+                )))
             }
             other => self.shared.vhost.found(other).map(drop),
         }

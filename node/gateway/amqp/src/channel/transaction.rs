@@ -38,26 +38,46 @@ impl Transaction {
             ))
         })?;
         let memory = shared.memory.transactions.try_acquire(bytes);
-        let why =
-            || refused("the open transactions of this vhost use up its share of the node's memory".into());
+        let why = || {
+            refused(
+                "the open transactions of this vhost use up its share of the node's memory".into(),
+            )
+        };
         outgoing.message.memory = Some(memory.ok_or_else(why)?);
         outgoing.ticket = None;
         self.messages.push(outgoing);
         Ok(())
     }
 
-    pub(super) async fn commit(self, channel: u16, shared: &Shared, consumers: &mut Consumers) -> Result {
+    pub(super) async fn commit(
+        self,
+        channel: u16,
+        shared: &Shared,
+        consumers: &mut Consumers,
+    ) -> Result {
         consumers.check_deferred()?;
         let mut messages = &self.messages[..];
         if planted(Bug::CommitInParts) && !messages.is_empty() {
-            commit(shared, std::mem::take(&mut messages), Tolerance::Unroutable, |all| all)
-                .await
-                .map_err(|failed| failed.why)?;
+            commit(
+                shared,
+                std::mem::take(&mut messages),
+                Tolerance::Unroutable,
+                |all| all,
+            )
+            .await
+            .map_err(|failed| failed.why)?;
         }
         if !messages.is_empty() || consumers.has_deferred() {
-            let committed =
-                commit(shared, messages, Tolerance::Unroutable, |all| consumers.add_deferred(all)).await;
-            send_returns(channel, shared, messages, &committed.map_err(|failed| failed.why)?);
+            let committed = commit(shared, messages, Tolerance::Unroutable, |all| {
+                consumers.add_deferred(all)
+            })
+            .await;
+            send_returns(
+                channel,
+                shared,
+                messages,
+                &committed.map_err(|failed| failed.why)?,
+            );
         }
         consumers.committed();
         consumers.settled().await;

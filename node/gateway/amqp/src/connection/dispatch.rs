@@ -135,7 +135,9 @@ impl Dispatcher {
         while !self.shared.memory.do_publishers_wait() {
             sleep(UPLOAD_TIMEOUT).await;
         }
-        RESOURCE_ERROR.with("a message is incomplete, and other publishers wait for memory").into()
+        RESOURCE_ERROR
+            .with("a message is incomplete, and other publishers wait for memory")
+            .into()
     }
 
     /// Waits for the channels to process their requests and to requeue what is unacknowledged.
@@ -150,12 +152,19 @@ impl Dispatcher {
                 .with("unexpected method on an open connection")
                 .during(ids(&AMQPClass::Connection(method))));
         };
-        let credentials = Credentials { secret: update.new_secret.to_string(), ..self.credentials.clone() };
+        let credentials = Credentials {
+            secret: update.new_secret.to_string(),
+            ..self.credentials.clone()
+        };
         match logins.authenticate(&credentials).await {
             Ok((client, user)) if user.as_ref().is_none_or(|user| *user == self.shared.user) => {
                 self.shared.vhost.client.adopt_credentials(&client)
             }
-            _ => return Err(NOT_ALLOWED.with("the new secret was refused").during((10, 70))),
+            _ => {
+                return Err(NOT_ALLOWED
+                    .with("the new secret was refused")
+                    .during((10, 70)));
+            }
         }
         *self.shared.publisher.lock() =
             logins.publisher(&credentials, &self.shared.vhost.client.namespace())?;
@@ -174,16 +183,28 @@ impl Dispatcher {
         while self.tasks.try_join_next().is_some() {}
         // Channels that are still closing have tasks too.
         if id > self.channel_max || self.tasks.len() > 2 * usize::from(CHANNELS_MAX) {
-            return Err(NOT_ALLOWED
-                .with(format!("channel {id} exceeds the negotiated channel_max ({})", self.channel_max)));
+            return Err(NOT_ALLOWED.with(format!(
+                "channel {id} exceeds the negotiated channel_max ({})",
+                self.channel_max
+            )));
         }
         if self.channels.contains_key(&id) {
             return Err(CHANNEL_ERROR.with("second 'channel.open' seen"));
         }
-        #[expect(clippy::disallowed_methods, reason = "each command holds a share of `inbox_bytes`")]
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "each command holds a share of `inbox_bytes`"
+        )]
         let (inbox, commands) = mpsc::unbounded_channel();
-        self.channels.insert(id, Open { inbox, expects: Expects::Method });
-        self.tasks.spawn(Channel::new(id, Arc::clone(&self.shared)).run(commands));
+        self.channels.insert(
+            id,
+            Open {
+                inbox,
+                expects: Expects::Method,
+            },
+        );
+        self.tasks
+            .spawn(Channel::new(id, Arc::clone(&self.shared)).run(commands));
         self.answer(id, &method!(Channel, channel::OpenOk {}))
     }
 
@@ -194,7 +215,9 @@ impl Dispatcher {
         frame: Frame,
         memory: Option<Permit>,
     ) -> Result<Option<(Request, usize)>> {
-        let Some(open) = self.channels.get_mut(&id) else { return on_closed_channel(frame).map(|()| None) };
+        let Some(open) = self.channels.get_mut(&id) else {
+            return on_closed_channel(frame).map(|()| None);
+        };
         let (message, body, size) = match (std::mem::take(&mut open.expects), frame) {
             (
                 Expects::Method | Expects::Skipped,
@@ -219,15 +242,20 @@ impl Dispatcher {
             }
             (Expects::Header(_), Frame::Header(size, _)) if size > BODY_BYTES_MAX as u64 => {
                 open.expects = Expects::Skipped;
-                let why = PRECONDITION_FAILED
-                    .with(format!("message size {size} is larger than max size {BODY_BYTES_MAX}"));
-                return Ok(Some((Request::Refuse(why.during(PUBLISH)), REQUEST_OVERHEAD_BYTES)));
+                let why = PRECONDITION_FAILED.with(format!(
+                    "message size {size} is larger than max size {BODY_BYTES_MAX}"
+                ));
+                return Ok(Some((
+                    Request::Refuse(why.during(PUBLISH)),
+                    REQUEST_OVERHEAD_BYTES,
+                )));
             }
             (Expects::Header(method), Frame::Header(size, properties)) => {
                 self.partial_bytes += size as usize + properties.len();
                 if self.partial_bytes > BUFFERED_BYTES_MAX {
-                    return Err(RESOURCE_ERROR
-                        .with(format!("partly sent messages exceed {BUFFERED_BYTES_MAX} bytes")));
+                    return Err(RESOURCE_ERROR.with(format!(
+                        "partly sent messages exceed {BUFFERED_BYTES_MAX} bytes"
+                    )));
                 }
                 let message = Published {
                     method,
@@ -240,20 +268,25 @@ impl Dispatcher {
             (Expects::Body(message, mut body, size), Frame::Body(part))
                 if body.len() + part.len() <= size =>
             {
-                self.partial_due += Duration::from_secs(part.len() as u64) / UPLOAD_BYTES_PER_SECOND_MIN;
+                self.partial_due +=
+                    Duration::from_secs(part.len() as u64) / UPLOAD_BYTES_PER_SECOND_MIN;
                 body.extend_from_slice(&part);
                 (message, body, size)
             }
             _ => {
-                return Err(UNEXPECTED_FRAME
-                    .with("a message is a method, a content header and a body of the announced size"));
+                return Err(UNEXPECTED_FRAME.with(
+                    "a message is a method, a content header and a body of the announced size",
+                ));
             }
         };
         if body.len() < size {
             open.expects = Expects::Body(message, body, size);
             return Ok(None);
         }
-        Ok(Some(self.completed(Published { body: body.into(), ..message })))
+        Ok(Some(self.completed(Published {
+            body: body.into(),
+            ..message
+        })))
     }
 
     fn completed(&mut self, message: Published) -> (Request, usize) {
@@ -265,7 +298,12 @@ impl Dispatcher {
         (Request::Publish(message, self.barrier.ticket()), bytes)
     }
 
-    async fn hand_over(&mut self, id: u16, request: Request, bytes: usize) -> std::result::Result<(), End> {
+    async fn hand_over(
+        &mut self,
+        id: u16,
+        request: Request,
+        bytes: usize,
+    ) -> std::result::Result<(), End> {
         let inbox = &self.inbox_bytes;
         let bytes = bytes.min(INBOX_BYTES as usize) as u32;
         let share = match Arc::clone(inbox).try_acquire_many_owned(bytes) {

@@ -33,8 +33,19 @@ pub(super) async fn delete(shared: &Shared) {
     let all = std::mem::take(&mut *shared.exclusive.lock());
     let each = |name: String| async move {
         // The name may belong to another queue by now.
-        if shared.queue(&name).await.is_ok_and(|queue| queue.options.labels.contains_key(OWNER_LABEL)) {
-            drop(shared.vhost.client.topology().remove_queue(&name, false, false).await);
+        if shared
+            .queue(&name)
+            .await
+            .is_ok_and(|queue| queue.options.labels.contains_key(OWNER_LABEL))
+        {
+            drop(
+                shared
+                    .vhost
+                    .client
+                    .topology()
+                    .remove_queue(&name, false, false)
+                    .await,
+            );
         }
     };
     let _ = tokio::time::timeout(

@@ -51,29 +51,61 @@ pub(super) struct Opened {
     pub(super) occupation: Option<Occupation>,
 }
 
-pub(super) async fn open(host: &Host, reader: &mut Reader, outbox: &Arc<Outbox>) -> Result<Opened, End> {
-    let expected = |method| End::from(COMMAND_INVALID.with(format!("expected connection.{method}")));
+pub(super) async fn open(
+    host: &Host,
+    reader: &mut Reader,
+    outbox: &Arc<Outbox>,
+) -> Result<Opened, End> {
+    let expected =
+        |method| End::from(COMMAND_INVALID.with(format!("expected connection.{method}")));
     reader.protocol_header().await?;
     outbox.send(0, &start());
-    let Some(AMQPMethod::StartOk(started)) = next(reader).await? else { return Err(expected("start-ok")) };
+    let Some(AMQPMethod::StartOk(started)) = next(reader).await? else {
+        return Err(expected("start-ok"));
+    };
     let credentials = Credentials::parse(started.mechanism.as_str(), started.response.as_bytes());
-    let credentials = credentials
-        .ok_or_else(|| ACCESS_REFUSED.with("Login was refused: use the mechanism PLAIN or AMQPLAIN"))?;
+    let credentials = credentials.ok_or_else(|| {
+        ACCESS_REFUSED.with("Login was refused: use the mechanism PLAIN or AMQPLAIN")
+    })?;
     let (client, user) = host.logins.authenticate(&credentials).await?;
     let is_guest = credentials.user == GUEST && credentials.secret == GUEST;
-    let user = user.or_else(|| is_guest.then(|| GUEST.into())).ok_or_else(refused)?;
+    let user = user
+        .or_else(|| is_guest.then(|| GUEST.into()))
+        .ok_or_else(refused)?;
 
     let channel_max = CHANNELS_MAX;
     let frame_max = FRAME_BYTES_MAX;
     let heartbeat = HEARTBEAT_SECONDS;
-    outbox.send(0, &method!(Connection, connection::Tune { channel_max, frame_max, heartbeat }));
-    let Some(AMQPMethod::TuneOk(tuned)) = next(reader).await? else { return Err(expected("tune-ok")) };
+    outbox.send(
+        0,
+        &method!(
+            Connection,
+            connection::Tune {
+                channel_max,
+                frame_max,
+                heartbeat
+            }
+        ),
+    );
+    let Some(AMQPMethod::TuneOk(tuned)) = next(reader).await? else {
+        return Err(expected("tune-ok"));
+    };
     let channel_max = tune(&tuned, outbox).map_err(|why| why.during((10, 31)))?;
 
-    let Some(AMQPMethod::Open(open)) = next(reader).await? else { return Err(expected("open")) };
-    let vhost = Vhost::new(open.virtual_host.into(), &client, Arc::clone(&host.policies));
-    let occupation = enter(&vhost, &user).await.map_err(|why| why.during((10, 40)))?;
-    let publisher = host.logins.publisher(&credentials, namespace_of(&vhost.name))?;
+    let Some(AMQPMethod::Open(open)) = next(reader).await? else {
+        return Err(expected("open"));
+    };
+    let vhost = Vhost::new(
+        open.virtual_host.into(),
+        &client,
+        Arc::clone(&host.policies),
+    );
+    let occupation = enter(&vhost, &user)
+        .await
+        .map_err(|why| why.during((10, 40)))?;
+    let publisher = host
+        .logins
+        .publisher(&credentials, namespace_of(&vhost.name))?;
     outbox.send(0, &method!(Connection, connection::OpenOk {}));
     let shared = Shared::new(
         user,
@@ -83,7 +115,12 @@ pub(super) async fn open(host: &Host, reader: &mut Reader, outbox: &Arc<Outbox>)
         Arc::clone(outbox),
         (&host.process, &host.budgets, &host.random),
     );
-    Ok(Opened { shared, credentials, channel_max, occupation })
+    Ok(Opened {
+        shared,
+        credentials,
+        channel_max,
+        occupation,
+    })
 }
 
 async fn next(reader: &mut Reader) -> Result<Option<AMQPMethod>, End> {
@@ -102,20 +139,33 @@ fn start() -> AMQPClass {
         ("platform", string("Rust")),
         ("cluster_name", string("quorate")),
         ("copyright", string("The Quorate authors")),
-        ("information", string(concat!("Licensed under ", env!("CARGO_PKG_LICENSE")))),
+        (
+            "information",
+            string(concat!("Licensed under ", env!("CARGO_PKG_LICENSE"))),
+        ),
         ("capabilities", AMQPValue::FieldTable(capabilities)),
     ]);
     let mechanisms = "PLAIN AMQPLAIN".into();
     let locales = "en_US".into();
     method!(
         Connection,
-        connection::Start { version_major: 0, version_minor: 9, server_properties, mechanisms, locales }
+        connection::Start {
+            version_major: 0,
+            version_minor: 9,
+            server_properties,
+            mechanisms,
+            locales
+        }
     )
 }
 
 /// Returns the highest channel number.
 fn tune(tuned: &TuneOk, outbox: &Outbox) -> Result<u16, Exception> {
-    let frame_max = if tuned.frame_max == 0 { FRAME_BYTES_MAX } else { tuned.frame_max };
+    let frame_max = if tuned.frame_max == 0 {
+        FRAME_BYTES_MAX
+    } else {
+        tuned.frame_max
+    };
     if !(FRAME_BYTES_MIN..=FRAME_BYTES_MAX).contains(&frame_max) {
         return Err(NOT_ALLOWED.with(format!(
             "negotiated frame_max = {frame_max} is not between {FRAME_BYTES_MIN} and {FRAME_BYTES_MAX}"
@@ -123,14 +173,18 @@ fn tune(tuned: &TuneOk, outbox: &Outbox) -> Result<u16, Exception> {
     }
     outbox.tune(
         frame_max,
-        if tuned.heartbeat == 0 { Duration::MAX } else { Duration::from_secs(tuned.heartbeat.into()) },
+        if tuned.heartbeat == 0 {
+            Duration::MAX
+        } else {
+            Duration::from_secs(tuned.heartbeat.into())
+        },
     );
     match tuned.channel_max {
         0 => Ok(CHANNELS_MAX),
         most @ ..=CHANNELS_MAX => Ok(most),
-        most => {
-            Err(NOT_ALLOWED.with(format!("negotiated channel_max = {most} is higher than {CHANNELS_MAX}")))
-        }
+        most => Err(NOT_ALLOWED.with(format!(
+            "negotiated channel_max = {most} is higher than {CHANNELS_MAX}"
+        ))),
     }
 }
 
@@ -143,9 +197,9 @@ async fn enter(place: &Vhost, user: &str) -> Result<Option<Occupation>, Exceptio
         Some(Reason::UnknownNamespace | Reason::Invalid) => {
             NOT_ALLOWED.with(format!("vhost {vhost} not found"))
         }
-        Some(Reason::PermissionDenied) => {
-            NOT_ALLOWED.with(format!("access to vhost '{vhost}' refused for user '{user}'"))
-        }
+        Some(Reason::PermissionDenied) => NOT_ALLOWED.with(format!(
+            "access to vhost '{vhost}' refused for user '{user}'"
+        )),
         _ => Exception::of(&error, vhost),
     })
 }

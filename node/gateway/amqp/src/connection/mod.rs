@@ -31,7 +31,10 @@ pub(crate) async fn serve(host: Arc<Host>, io: BoxedIo) {
     let writer = AbortOnDropHandle::new(tokio::spawn(async move {
         frames.write(write).await.inspect_err(|_| frames.close())
     }));
-    let opening = timeout(HANDSHAKE_TIMEOUT, Box::pin(handshake::open(&host, &mut reader, &outbox)));
+    let opening = timeout(
+        HANDSHAKE_TIMEOUT,
+        Box::pin(handshake::open(&host, &mut reader, &outbox)),
+    );
     let end = match host.stopping.run_until_cancelled(opening).await {
         Some(Ok(Ok(opened))) => Box::pin(run(&host, &mut reader, opened)).await,
         Some(Ok(Err(end))) => end,
@@ -56,7 +59,8 @@ pub(crate) async fn serve(host: Arc<Host>, io: BoxedIo) {
 
 async fn run(host: &Host, reader: &mut Reader, opened: handshake::Opened) -> End {
     let shared = Arc::new(opened.shared);
-    let mut dispatcher = Dispatcher::new(Arc::clone(&shared), opened.credentials, opened.channel_max);
+    let mut dispatcher =
+        Dispatcher::new(Arc::clone(&shared), opened.credentials, opened.channel_max);
     let end = tokio::select! {
         biased;
         () = shared.closing.cancelled() => End::Lost,
@@ -85,7 +89,8 @@ async fn confirm_close(reader: &mut Reader, outbox: &Outbox) {
 async fn await_close_ok(reader: &mut Reader, outbox: &Outbox) {
     loop {
         match reader.next().await {
-            Ok((0, Frame::Method(AMQPClass::Connection(AMQPMethod::CloseOk(_)), _))) | Err(End::Lost) => {
+            Ok((0, Frame::Method(AMQPClass::Connection(AMQPMethod::CloseOk(_)), _)))
+            | Err(End::Lost) => {
                 return;
             }
             Err(End::Closed) => return confirm_close(reader, outbox).await,

@@ -38,11 +38,20 @@ pub(super) struct Reader {
 
 impl Reader {
     pub(super) fn new(io: ReadHalf<BoxedIo>, outbox: Arc<Outbox>) -> Self {
-        Self { io, buffer: BytesMut::new(), outbox }
+        Self {
+            io,
+            buffer: BytesMut::new(),
+            outbox,
+        }
     }
 
     pub(super) async fn protocol_header(&mut self) -> Result<(), End> {
-        let given = self.io.read_u64().await.map_err(|_| End::Lost)?.to_be_bytes();
+        let given = self
+            .io
+            .read_u64()
+            .await
+            .map_err(|_| End::Lost)?
+            .to_be_bytes();
         // Older clients write the same version in the second way.
         if [PROTOCOL_HEADER, b"AMQP\x01\x01\0\x09"].contains(&&given) {
             return Ok(());

@@ -16,13 +16,21 @@ const OCCUPY_TIMEOUT: Duration = Duration::from_secs(3);
 const OCCUPY_RETRY: Duration = Duration::from_secs(5);
 
 async fn occupy(vhost: &Vhost) -> std::result::Result<Occupation, Error> {
-    vhost.client.with_timeout(OCCUPY_TIMEOUT).namespaces().occupy(&vhost.client.namespace()).await
+    vhost
+        .client
+        .with_timeout(OCCUPY_TIMEOUT)
+        .namespaces()
+        .occupy(&vhost.client.namespace())
+        .await
 }
 
 /// Counts a new connection. `None` if the leader cannot do that now, or is too old for it.
 pub(super) async fn admit(vhost: &Vhost) -> Result<Option<Occupation>> {
     let mut occupied = occupy(vhost).await;
-    if occupied.as_ref().is_err_and(|error| error.reason() == Some(&Reason::QuotaReached)) {
+    if occupied
+        .as_ref()
+        .is_err_and(|error| error.reason() == Some(&Reason::QuotaReached))
+    {
         sleep(QUOTA_RETRY).await;
         occupied = occupy(vhost).await;
     }
@@ -38,12 +46,19 @@ pub(super) async fn admit(vhost: &Vhost) -> Result<Option<Occupation>> {
 pub(super) async fn revoked(vhost: &Vhost, mut occupation: Option<Occupation>) -> Exception {
     loop {
         match occupation {
-            Some(occupation) => futures::future::join(occupation.lost(), sleep(QUOTA_RETRY)).await.1,
+            Some(occupation) => {
+                futures::future::join(occupation.lost(), sleep(QUOTA_RETRY))
+                    .await
+                    .1
+            }
             None => sleep(OCCUPY_RETRY).await,
         }
         occupation = match occupy(vhost).await {
             Err(error)
-                if matches!(error.reason(), Some(Reason::Unauthenticated | Reason::PermissionDenied)) =>
+                if matches!(
+                    error.reason(),
+                    Some(Reason::Unauthenticated | Reason::PermissionDenied)
+                ) =>
             {
                 return CONNECTION_FORCED.with(error.to_string());
             }

@@ -22,7 +22,12 @@ impl From<&FieldTable> for Arguments {
             Some(scalar) => Some(String::from_utf8_lossy(&scalar).into()),
             None => (*value != AMQPValue::Void).then(|| format!("{value:?}")),
         };
-        Self(given.into_iter().map(|(name, value)| (name.to_string(), text(value))).collect())
+        Self(
+            given
+                .into_iter()
+                .map(|(name, value)| (name.to_string(), text(value)))
+                .collect(),
+        )
     }
 }
 
@@ -39,17 +44,30 @@ impl TryFrom<Value> for Arguments {
         let text = |value| match value {
             Value::Null => None,
             Value::String(text) => Some(text),
-            Value::Number(number) if number.is_f64() => number.as_f64().map(|number| number.to_string()),
+            Value::Number(number) if number.is_f64() => {
+                number.as_f64().map(|number| number.to_string())
+            }
             other => Some(other.to_string()),
         };
-        Ok(Self(given.into_iter().map(|(name, value)| (name, text(value))).collect()))
+        Ok(Self(
+            given
+                .into_iter()
+                .map(|(name, value)| (name, text(value)))
+                .collect(),
+        ))
     }
 }
 
 impl Arguments {
     /// These override a policy's. As in RabbitMQ, the lower of two limits applies instead.
     pub(super) fn over(self, mut policy: Self) -> Self {
-        let limits = ["x-delivery-limit", "x-expires", "x-max-length", "x-max-length-bytes", "x-message-ttl"];
+        let limits = [
+            "x-delivery-limit",
+            "x-expires",
+            "x-max-length",
+            "x-max-length-bytes",
+            "x-message-ttl",
+        ];
         for (name, value) in self.0 {
             let number = |text: Option<&str>| text?.parse::<u64>().ok();
             let both = number(policy.get(&name)).zip(number(value.as_deref()));
@@ -62,7 +80,12 @@ impl Arguments {
 
     /// Those that have a value.
     pub(crate) fn iter(&self) -> impl Iterator<Item = Argument<'_>> {
-        self.0.iter().filter_map(|(name, value)| Some(Argument { name, value: value.as_deref()? }))
+        self.0.iter().filter_map(|(name, value)| {
+            Some(Argument {
+                name,
+                value: value.as_deref()?,
+            })
+        })
     }
 
     pub(super) fn get(&self, name: &str) -> Option<&str> {
@@ -70,7 +93,8 @@ impl Arguments {
     }
 
     pub(super) fn labels(&self, prefix: &str) -> impl Iterator<Item = (String, String)> {
-        self.iter().map(move |one| (format!("{prefix}{}", one.name), one.value.into()))
+        self.iter()
+            .map(move |one| (format!("{prefix}{}", one.name), one.value.into()))
     }
 }
 
@@ -82,8 +106,10 @@ pub(crate) struct Argument<'a> {
 
 impl Argument<'_> {
     pub(crate) fn invalid(self, expected: &str) -> Exception {
-        PRECONDITION_FAILED
-            .with(format!("invalid arg '{}': expected {expected}, got '{}'", self.name, self.value))
+        PRECONDITION_FAILED.with(format!(
+            "invalid arg '{}': expected {expected}, got '{}'",
+            self.name, self.value
+        ))
     }
 
     /// As in RabbitMQ, other names are the application's own.
@@ -94,19 +120,38 @@ impl Argument<'_> {
         }
     }
 
-    pub(crate) fn number<T: FromStr + PartialOrd + std::fmt::Display>(self, least: T, most: T) -> Result<T> {
-        let number = self.value.parse().ok().filter(|number| (&least..=&most).contains(&number));
+    pub(crate) fn number<T: FromStr + PartialOrd + std::fmt::Display>(
+        self,
+        least: T,
+        most: T,
+    ) -> Result<T> {
+        let number = self
+            .value
+            .parse()
+            .ok()
+            .filter(|number| (&least..=&most).contains(&number));
         number.ok_or_else(|| self.invalid(&format!("an integer from {least} to {most}")))
     }
 
     pub(crate) fn millis(self, least: u64) -> Result<Duration> {
-        Ok(Duration::from_millis(self.number(least, TTL_MS_MAX)?.max(1)))
+        Ok(Duration::from_millis(
+            self.number(least, TTL_MS_MAX)?.max(1),
+        ))
     }
 
     pub(crate) fn one_of<T: Copy>(self, choices: &[(&str, T)]) -> Result<T> {
-        let found = choices.iter().find(|(name, _)| *name == self.value).map(|(_, choice)| *choice);
+        let found = choices
+            .iter()
+            .find(|(name, _)| *name == self.value)
+            .map(|(_, choice)| *choice);
         found.ok_or_else(|| {
-            self.invalid(&choices.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(" or "))
+            self.invalid(
+                &choices
+                    .iter()
+                    .map(|(name, _)| *name)
+                    .collect::<Vec<_>>()
+                    .join(" or "),
+            )
         })
     }
 

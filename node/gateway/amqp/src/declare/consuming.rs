@@ -38,9 +38,17 @@ impl Consuming {
         let mut all = Self {
             timeout: CONSUMER_TIMEOUT,
             counts_requeues: sub.is_some_and(|sub| sub.max_attempts.is_some()),
-            has_backoff: sub.and_then(|sub| sub.backoff).is_none_or(|(_, longest)| longest > NO_BACKOFF),
+            has_backoff: sub
+                .and_then(|sub| sub.backoff)
+                .is_none_or(|(_, longest)| longest > NO_BACKOFF),
             is_amqp_queue: queue.options.labels.contains_key(DURABLE_LABEL),
-            queue_parks: parks_rejects(queue.options.labels.iter().map(|(name, value)| (&**name, &**value))),
+            queue_parks: parks_rejects(
+                queue
+                    .options
+                    .labels
+                    .iter()
+                    .map(|(name, value)| (&**name, &**value)),
+            ),
             has_dead_letter_exchange: queue.options.dead_letter.is_some(),
             own: own.clone(),
             ..Self::default()
@@ -72,7 +80,11 @@ impl Consuming {
 
     /// A requeue that counts as a failed attempt.
     pub(crate) fn retry(&self) -> Outcome {
-        if self.has_backoff { Outcome::retry() } else { Outcome::retry_after(Duration::ZERO) }
+        if self.has_backoff {
+            Outcome::retry()
+        } else {
+            Outcome::retry_after(Duration::ZERO)
+        }
     }
 
     /// Whether a reject drops a message that no dead-letter exchange takes, instead of parking it.
@@ -91,7 +103,9 @@ impl Consuming {
         match one.name {
             "x-consumer-timeout" => self.timeout = one.millis(1)?,
             "x-quorate-lease-headers" => self.with_lease = one.boolean()?,
-            ON_REJECT_LABEL => self.on_reject = Some(one.one_of(&[("park", false), ("discard", true)])?),
+            ON_REJECT_LABEL => {
+                self.on_reject = Some(one.one_of(&[("park", false), ("discard", true)])?)
+            }
             _ => return Ok(false),
         }
         Ok(true)

@@ -80,7 +80,9 @@ impl Definitions {
             .iter()
             .any(|key| value.get(key).is_some())
         {
-            return Err("expected an object with vhosts, queues, exchanges, bindings or policies".into());
+            return Err(
+                "expected an object with vhosts, queues, exchanges, bindings or policies".into(),
+            );
         }
         serde_json::from_str(text).map_err(|why| why.to_string())
     }
@@ -103,8 +105,12 @@ impl Definitions {
 
     /// What an import leaves to the operator.
     pub fn warnings(&self) -> Vec<String> {
-        let names =
-            |all: &[Named]| all.iter().map(|one| format!("{:?}", one.name)).collect::<Vec<_>>().join(", ");
+        let names = |all: &[Named]| {
+            all.iter()
+                .map(|one| format!("{:?}", one.name))
+                .collect::<Vec<_>>()
+                .join(", ")
+        };
         let all = [
             (
                 self.users.len(),
@@ -123,9 +129,18 @@ impl Definitions {
         ];
         let ignored = self.policies.iter().filter_map(|policy| {
             let keys = policy.unsupported_keys().join(", ");
-            (!keys.is_empty()).then(|| format!("policy {:?}: these keys have no effect: {keys}", policy.name))
+            (!keys.is_empty()).then(|| {
+                format!(
+                    "policy {:?}: these keys have no effect: {keys}",
+                    policy.name
+                )
+            })
         });
-        all.into_iter().filter(|(count, _)| *count > 0).map(|(_, warning)| warning).chain(ignored).collect()
+        all.into_iter()
+            .filter(|(count, _)| *count > 0)
+            .map(|(_, warning)| warning)
+            .chain(ignored)
+            .collect()
     }
 
     /// Checks every declaration. Unless it `is_dry_run`, it then stores the policies, creates what is
@@ -133,14 +148,28 @@ impl Definitions {
     ///
     /// # Errors
     /// All declarations that are not supported, or the first that the cluster refuses.
-    pub async fn import(&self, client: &Client, is_dry_run: bool) -> Result<Vec<String>, Vec<String>> {
+    pub async fn import(
+        &self,
+        client: &Client,
+        is_dry_run: bool,
+    ) -> Result<Vec<String>, Vec<String>> {
         let mut problems = Vec::new();
-        let policies = Arc::new(self.policies().map_err(|why| problems.push(why)).unwrap_or_default());
-        let places = self.exchanges().map(|one| &one.vhost).chain(self.queues.iter().map(|one| &one.vhost));
+        let policies = Arc::new(
+            self.policies()
+                .map_err(|why| problems.push(why))
+                .unwrap_or_default(),
+        );
+        let places = self
+            .exchanges()
+            .map(|one| &one.vhost)
+            .chain(self.queues.iter().map(|one| &one.vhost));
         let places = places.chain(self.bindings.iter().map(|one| &one.vhost));
-        let places = places.chain(self.policies.iter().map(|one| &one.vhost)).cloned();
-        let places: BTreeSet<_> =
-            places.chain(self.vhosts.iter().map(|one| Some(one.name.clone()))).collect();
+        let places = places
+            .chain(self.policies.iter().map(|one| &one.vhost))
+            .cloned();
+        let places: BTreeSet<_> = places
+            .chain(self.vhosts.iter().map(|one| Some(one.name.clone())))
+            .collect();
         let mut vhosts = BTreeMap::new();
         for place in &places {
             let vhost = Vhost::new(
@@ -151,30 +180,45 @@ impl Definitions {
             // A dry run works without a cluster.
             match is_dry_run {
                 true => vhost.assume_current(),
-                false => vhost.refresh_format().await.map_err(|why| vec![why.to_string()])?,
+                false => vhost
+                    .refresh_format()
+                    .await
+                    .map_err(|why| vec![why.to_string()])?,
             }
             vhosts.insert(place, vhost);
         }
-        let of =
-            |kind, name: &str, at, why: Exception| format!("{}: {why}", vhosts[&at].describe(kind, name));
+        let of = |kind, name: &str, at, why: Exception| {
+            format!("{}: {why}", vhosts[&at].describe(kind, name))
+        };
         let none = Policies::default();
         for In { vhost: at, spec } in self.exchanges() {
             problems.extend(
-                spec.resolve(&vhosts[at], &none).err().map(|why| of("exchange", &spec.name, at, why)),
+                spec.resolve(&vhosts[at], &none)
+                    .err()
+                    .map(|why| of("exchange", &spec.name, at, why)),
             );
         }
         for In { vhost: at, spec } in &self.queues {
-            problems
-                .extend(spec.resolve(&vhosts[at], &none).err().map(|why| of("queue", &spec.name, at, why)));
+            problems.extend(
+                spec.resolve(&vhosts[at], &none)
+                    .err()
+                    .map(|why| of("queue", &spec.name, at, why)),
+            );
         }
         for In { vhost: at, spec } in &self.bindings {
             problems.extend(
-                spec.resolve(&vhosts[at]).err().map(|why| of("binding to", &spec.destination, at, why)),
+                spec.resolve(&vhosts[at])
+                    .err()
+                    .map(|why| of("binding to", &spec.destination, at, why)),
             );
         }
         problems.extend(check_vhosts(&places.iter().flatten().collect()));
         if !problems.is_empty() || is_dry_run {
-            return if problems.is_empty() { Ok(Vec::new()) } else { Err(problems) };
+            return if problems.is_empty() {
+                Ok(Vec::new())
+            } else {
+                Err(problems)
+            };
         }
 
         let mut warnings = Vec::new();
@@ -186,29 +230,42 @@ impl Definitions {
             warnings.extend(self.apply_policies(vhost).await?);
         }
         for In { vhost: at, spec } in self.exchanges() {
-            spec.declare(&vhosts[at]).await.map_err(|why| vec![of("exchange", &spec.name, at, why)])?;
+            spec.declare(&vhosts[at])
+                .await
+                .map_err(|why| vec![of("exchange", &spec.name, at, why)])?;
         }
         for In { vhost: at, spec } in &self.queues {
-            spec.declare(&vhosts[at]).await.map_err(|why| vec![of("queue", &spec.name, at, why)])?;
+            spec.declare(&vhosts[at])
+                .await
+                .map_err(|why| vec![of("queue", &spec.name, at, why)])?;
         }
         for In { vhost: at, spec } in &self.bindings {
             let vhost = &vhosts[at];
-            let bound = async { vhost.check(vhost.client.topology().bind(spec.resolve(vhost)?).await) };
-            bound.await.map_err(|why| vec![of("binding to", &spec.destination, at, why)])?;
+            let bound =
+                async { vhost.check(vhost.client.topology().bind(spec.resolve(vhost)?).await) };
+            bound
+                .await
+                .map_err(|why| vec![of("binding to", &spec.destination, at, why)])?;
         }
         Ok(warnings)
     }
 
     /// Without RabbitMQ's own, which some exports have.
     fn exchanges(&self) -> impl Iterator<Item = &In<ExchangeSpec>> {
-        self.exchanges.iter().filter(|one| !one.spec.name.is_empty() && !one.spec.name.starts_with("amq."))
+        self.exchanges
+            .iter()
+            .filter(|one| !one.spec.name.is_empty() && !one.spec.name.starts_with("amq."))
     }
 
     /// Returns warnings if they cannot be stored, or if partitioned queues refuse them.
     async fn apply_policies(&self, vhost: &Vhost) -> Result<Vec<String>, Vec<String>> {
         let is_here = |name: &str| namespace_of(name) == namespace_of(&vhost.name);
-        let own: Vec<_> =
-            self.policies.iter().filter(|it| it.vhost.as_deref().is_none_or(is_here)).cloned().collect();
+        let own: Vec<_> = self
+            .policies
+            .iter()
+            .filter(|it| it.vhost.as_deref().is_none_or(is_here))
+            .cloned()
+            .collect();
         let needs = match own.is_empty() {
             true => return Ok(Vec::new()),
             false if !vhost.is_current() => "format version 6",
@@ -227,13 +284,16 @@ impl Definitions {
 
 fn check_vhosts(vhosts: &BTreeSet<&String>) -> impl Iterator<Item = String> {
     let mut taken = BTreeSet::new();
-    vhosts.iter().filter_map(move |name| match namespace_of(name) {
-        namespace if !quorate_terms::names::is_name(namespace) => {
-            Some(format!("vhost '{name}': a namespace has only the characters a-z A-Z 0-9 . _ -"))
-        }
-        namespace => (!taken.insert(namespace))
-            .then(|| format!("vhost '{name}': another vhost is also the namespace {namespace}")),
-    })
+    vhosts
+        .iter()
+        .filter_map(move |name| match namespace_of(name) {
+            namespace if !quorate_terms::names::is_name(namespace) => Some(format!(
+                "vhost '{name}': a namespace has only the characters a-z A-Z 0-9 . _ -"
+            )),
+            namespace => (!taken.insert(namespace)).then(|| {
+                format!("vhost '{name}': another vhost is also the namespace {namespace}")
+            }),
+        })
 }
 
 async fn create_namespace(client: &Client, name: &str) -> Result<(), quorate_client::Error> {

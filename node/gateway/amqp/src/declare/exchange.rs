@@ -30,10 +30,17 @@ pub(crate) struct ExchangeSpec {
 impl ExchangeSpec {
     pub(super) fn resolve(&self, vhost: &Vhost, stored: &Policies) -> Result<Exchange> {
         let delays = self.kind == DELAYED;
-        let kind = if delays { self.arguments.get("x-delayed-type") } else { Some(&*self.kind) };
-        let kind =
-            kind.ok_or_else(|| PRECONDITION_FAILED.with(format!("{DELAYED} requires x-delayed-type")))?;
-        let kind = kind.parse().map_err(|why: String| PRECONDITION_FAILED.with(why))?;
+        let kind = if delays {
+            self.arguments.get("x-delayed-type")
+        } else {
+            Some(&*self.kind)
+        };
+        let kind = kind.ok_or_else(|| {
+            PRECONDITION_FAILED.with(format!("{DELAYED} requires x-delayed-type"))
+        })?;
+        let kind = kind
+            .parse()
+            .map_err(|why: String| PRECONDITION_FAILED.with(why))?;
         self.arguments.iter().try_for_each(Argument::unknown)?;
         let policy = vhost.policy(stored, Target::Exchanges, &self.name);
         let mut exchange = Exchange::new(&self.name, kind);
@@ -45,9 +52,14 @@ impl ExchangeSpec {
             .get(ALTERNATE)
             .or_else(|| policy.as_ref()?.arguments.get(ALTERNATE))
             .map(str::to_owned);
-        let own = self.arguments.labels("").filter(|(name, _)| !name.starts_with("amqp."));
+        let own = self
+            .arguments
+            .labels("")
+            .filter(|(name, _)| !name.starts_with("amqp."));
         exchange.labels = own.chain(policy.iter().flat_map(Applied::labels)).collect();
-        exchange.labels.insert(DURABLE_LABEL.into(), self.durable.to_string());
+        exchange
+            .labels
+            .insert(DURABLE_LABEL.into(), self.durable.to_string());
         Ok(exchange)
     }
 
@@ -55,7 +67,8 @@ impl ExchangeSpec {
     pub(crate) async fn declare(&self, vhost: &Vhost) -> Result {
         let topology = vhost.client.topology();
         vhost.refresh_format().await?;
-        let (current, stored) = futures::join!(topology.exchange(&self.name), vhost.stored_policies());
+        let (current, stored) =
+            futures::join!(topology.exchange(&self.name), vhost.stored_policies());
         let current = vhost.found(current)?;
         let stored = stored?;
         let wanted = self.resolve(vhost, &stored)?;
@@ -64,35 +77,61 @@ impl ExchangeSpec {
         let current = match current {
             Some(current) => current,
             None if self.name.starts_with("amq.") => {
-                return Err(ACCESS_REFUSED
-                    .with(format!("exchange name '{}' contains reserved prefix 'amq.*'", self.name)));
+                return Err(ACCESS_REFUSED.with(format!(
+                    "exchange name '{}' contains reserved prefix 'amq.*'",
+                    self.name
+                )));
             }
             None => {
                 vhost.check(topology.declare_exchange(wanted).await)?;
                 // Another client may have been first.
-                let Some(current) = vhost.found(topology.exchange(&self.name).await)? else { return Ok(()) };
+                let Some(current) = vhost.found(topology.exchange(&self.name).await)? else {
+                    return Ok(());
+                };
                 current
             }
         };
         let of = &vhost.describe("exchange", &self.name);
-        let durable = current.labels.get(DURABLE_LABEL).map(|label| label == "true");
+        let durable = current
+            .labels
+            .get(DURABLE_LABEL)
+            .map(|label| label == "true");
         equivalent(
             of,
             "type",
             Some(self.kind.as_str()),
-            Some(if current.delays { DELAYED } else { current.kind.as_str() }),
+            Some(if current.delays {
+                DELAYED
+            } else {
+                current.kind.as_str()
+            }),
         )?;
-        equivalent(of, "x-delayed-type", Some(kind.as_str()), Some(current.kind.as_str()))?;
+        equivalent(
+            of,
+            "x-delayed-type",
+            Some(kind.as_str()),
+            Some(current.kind.as_str()),
+        )?;
         equivalent(of, "durable", durable.and(Some(self.durable)), durable)?;
-        equivalent(of, "auto_delete", Some(self.auto_delete), Some(current.auto_delete))?;
+        equivalent(
+            of,
+            "auto_delete",
+            Some(self.auto_delete),
+            Some(current.auto_delete),
+        )?;
         equivalent(of, "internal", Some(self.internal), Some(current.internal))?;
         let received = self.arguments.get(ALTERNATE);
-        let alternate =
-            if received.is_some() { current.alternate.as_ref() } else { current.labels.get(ALTERNATE) };
+        let alternate = if received.is_some() {
+            current.alternate.as_ref()
+        } else {
+            current.labels.get(ALTERNATE)
+        };
         equivalent(of, ALTERNATE, received, alternate.map(String::as_str))?;
         // This applies a new policy, and makes the user an owner of the alternate exchange. A user who lacks
         // the grants for that may still use the exchange.
-        let has_changed = reconcile::exchange(vhost, &stored, &current).await.unwrap_or(false);
+        let has_changed = reconcile::exchange(vhost, &stored, &current)
+            .await
+            .unwrap_or(false);
         if vhost.is_current() && !is_new && !has_changed && current.alternate.is_some() {
             drop(topology.declare_exchange(current).await);
         }
@@ -111,7 +150,10 @@ pub(crate) fn binding(
     if source.is_empty() || target.is_empty() {
         return Err(ACCESS_REFUSED.with("operation not permitted on the default exchange"));
     }
-    let mode = Argument { name: "x-match", value: arguments.get("x-match").unwrap_or("all") };
+    let mode = Argument {
+        name: "x-match",
+        value: arguments.get("x-match").unwrap_or("all"),
+    };
     let (match_any, with_x) = mode.one_of(&[
         ("all", (false, false)),
         ("any", (true, false)),
@@ -122,14 +164,23 @@ pub(crate) fn binding(
     binding.to_exchange = to_exchange;
     binding.match_any = match_any;
     binding.headers = arguments.0.clone();
-    binding.headers.retain(|name, _| name != "x-match" && (with_x || !name.starts_with("x-")));
+    binding
+        .headers
+        .retain(|name, _| name != "x-match" && (with_x || !name.starts_with("x-")));
     if vhost.is_current() {
         // All arguments identify a binding, also those that do not affect what it matches.
-        binding.labels =
-            arguments.labels("").filter(|(name, _)| !binding.headers.contains_key(name)).collect();
-        binding.labels.retain(|name, value| name != "x-match" || value != "any");
+        binding.labels = arguments
+            .labels("")
+            .filter(|(name, _)| !binding.headers.contains_key(name))
+            .collect();
+        binding
+            .labels
+            .retain(|name, value| name != "x-match" || value != "any");
     }
-    match arguments.iter().find(|one| one.value.len() > MIRRORED_BYTES_MAX) {
+    match arguments
+        .iter()
+        .find(|one| one.value.len() > MIRRORED_BYTES_MAX)
+    {
         Some(long) => Err(long.invalid(&format!("at most {MIRRORED_BYTES_MAX} bytes"))),
         None => Ok(binding),
     }

@@ -28,16 +28,29 @@ impl Pattern {
     fn new(text: &str) -> Result<Self, regex_lite::Error> {
         let inner = text.strip_prefix("^(?!").unwrap_or_default();
         let split = inner.match_indices(')').find_map(|(end, _)| {
-            Some((Regex::new(&format!("^({})", &inner[..end])).ok()?, &inner[end + 1..]))
+            Some((
+                Regex::new(&format!("^({})", &inner[..end])).ok()?,
+                &inner[end + 1..],
+            ))
         });
         Ok(match split.filter(|(_, rest)| !rest.contains('|')) {
-            Some((except, rest)) => Self { except: Some(except), rest: Regex::new(&format!("^{rest}"))? },
-            None => Self { except: None, rest: Regex::new(text)? },
+            Some((except, rest)) => Self {
+                except: Some(except),
+                rest: Regex::new(&format!("^{rest}"))?,
+            },
+            None => Self {
+                except: None,
+                rest: Regex::new(text)?,
+            },
         })
     }
 
     fn is_match(&self, name: &str) -> bool {
-        self.rest.is_match(name) && !self.except.as_ref().is_some_and(|except| except.is_match(name))
+        self.rest.is_match(name)
+            && !self
+                .except
+                .as_ref()
+                .is_some_and(|except| except.is_match(name))
     }
 }
 
@@ -80,15 +93,21 @@ pub(super) struct Applied {
 
 impl Target {
     pub(super) fn of_queue(kind: Option<&str>) -> Self {
-        if kind == Some("quorum") { Self::QuorumQueues } else { Self::ClassicQueues }
+        if kind == Some("quorum") {
+            Self::QuorumQueues
+        } else {
+            Self::ClassicQueues
+        }
     }
 }
 
 impl Applied {
     pub(super) fn labels(&self) -> impl Iterator<Item = (String, String)> {
-        self.arguments
-            .labels(POLICY_PREFIX)
-            .chain(self.stored.clone().map(|it| (STORED_POLICY_LABEL.into(), it)))
+        self.arguments.labels(POLICY_PREFIX).chain(
+            self.stored
+                .clone()
+                .map(|it| (STORED_POLICY_LABEL.into(), it)),
+        )
     }
 }
 
@@ -96,9 +115,17 @@ impl Policy {
     /// The definition under the names that arguments have.
     pub(super) fn arguments(&self, of_exchange: bool) -> Arguments {
         let all = Arguments::try_from(self.definition.clone()).unwrap_or_default();
-        let own = all.0.into_iter().filter(|(name, _)| (name == "alternate-exchange") == of_exchange);
-        let named =
-            |name: String| if of_exchange || name.starts_with("x-") { name } else { format!("x-{name}") };
+        let own = all
+            .0
+            .into_iter()
+            .filter(|(name, _)| (name == "alternate-exchange") == of_exchange);
+        let named = |name: String| {
+            if of_exchange || name.starts_with("x-") {
+                name
+            } else {
+                format!("x-{name}")
+            }
+        };
         Arguments(own.map(|(name, value)| (named(name), value)).collect())
     }
 
@@ -108,15 +135,29 @@ impl Policy {
 
     /// Its keys that have no effect, such as misspelt ones and those of federation.
     pub(super) fn unsupported_keys(&self) -> Vec<String> {
-        let keys = self.arguments(false).0.into_keys().map(|name| name["x-".len()..].to_owned());
-        keys.filter(|key| !key.starts_with("quorate-") && !KEYS.split(' ').any(|known| known == key))
-            .collect()
+        let keys = self
+            .arguments(false)
+            .0
+            .into_keys()
+            .map(|name| name["x-".len()..].to_owned());
+        keys.filter(|key| {
+            !key.starts_with("quorate-") && !KEYS.split(' ').any(|known| known == key)
+        })
+        .collect()
     }
 
     /// As its namespace stores it. The pattern stands in for a missing name.
     pub fn for_storage(&self) -> Self {
-        let name = if self.name.is_empty() { &self.pattern } else { &self.name };
-        Self { name: name.clone(), vhost: None, ..self.clone() }
+        let name = if self.name.is_empty() {
+            &self.pattern
+        } else {
+            &self.name
+        };
+        Self {
+            name: name.clone(),
+            vhost: None,
+            ..self.clone()
+        }
     }
 }
 
@@ -125,9 +166,15 @@ impl Policies {
         all.sort_by_key(|policy| std::cmp::Reverse(policy.priority));
         let compile = |policy: Policy| match Pattern::new(&policy.pattern) {
             Ok(pattern) => Ok((pattern, policy)),
-            Err(why) => Err(format!("policy {:?}: invalid pattern {:?}: {why}", policy.name, policy.pattern)),
+            Err(why) => Err(format!(
+                "policy {:?}: invalid pattern {:?}: {why}",
+                policy.name, policy.pattern
+            )),
         };
-        all.into_iter().map(compile).collect::<Result<_, _>>().map(Self)
+        all.into_iter()
+            .map(compile)
+            .collect::<Result<_, _>>()
+            .map(Self)
     }
 
     /// # Errors
@@ -145,8 +192,17 @@ impl Policies {
     }
 
     /// The one policy that applies.
-    pub(super) fn find(&self, is_here: impl Fn(&str) -> bool, target: Target, name: &str) -> Option<&Policy> {
-        let class = if target == Target::Exchanges { target } else { Target::Queues };
+    pub(super) fn find(
+        &self,
+        is_here: impl Fn(&str) -> bool,
+        target: Target,
+        name: &str,
+    ) -> Option<&Policy> {
+        let class = if target == Target::Exchanges {
+            target
+        } else {
+            Target::Queues
+        };
         let found = self.0.iter().find(|(pattern, policy)| {
             [Target::All, class, target].contains(&policy.apply_to)
                 && policy.vhost.as_deref().is_none_or(&is_here)

@@ -49,12 +49,20 @@ pub(crate) struct QueueSpec {
 
 /// An exclusive queue also expires, in case its node dies.
 pub(super) fn expiry(options: &QueueOptions, is_exclusive: bool) -> Option<Duration> {
-    options.expires.into_iter().chain(is_exclusive.then_some(EXCLUSIVE_EXPIRY)).min()
+    options
+        .expires
+        .into_iter()
+        .chain(is_exclusive.then_some(EXCLUSIVE_EXPIRY))
+        .min()
 }
 
 /// For errors whose cause may be an argument that the client did not send.
 fn policy_note(options: &QueueOptions) -> String {
-    let names: Vec<_> = options.labels.keys().filter_map(|name| name.strip_prefix(POLICY_PREFIX)).collect();
+    let names: Vec<_> = options
+        .labels
+        .keys()
+        .filter_map(|name| name.strip_prefix(POLICY_PREFIX))
+        .collect();
     match options.labels.get(STORED_POLICY_LABEL) {
         _ if names.is_empty() => String::new(),
         Some(policy) => format!("; policy '{policy}' sets {}", names.join(", ")),
@@ -63,27 +71,49 @@ fn policy_note(options: &QueueOptions) -> String {
 }
 
 impl QueueSpec {
-    pub(super) fn resolve(&self, vhost: &Vhost, stored: &Policies) -> Result<(NewQueue, QueueOptions)> {
+    pub(super) fn resolve(
+        &self,
+        vhost: &Vhost,
+        stored: &Policies,
+    ) -> Result<(NewQueue, QueueOptions)> {
         if !is_queue_name(&self.name) || self.name.len() > QUEUE_NAME_BYTES_MAX {
             return Err(PRECONDITION_FAILED.with(format!("a queue name has 1 to {QUEUE_NAME_BYTES_MAX} bytes, without control characters or outer spaces")));
         }
         let mut own = self.arguments.clone();
-        own.0.retain(|name, value| value.is_some() && !name.starts_with("amqp."));
+        own.0
+            .retain(|name, value| value.is_some() && !name.starts_with("amqp."));
         if let Some(kind) = self.kind.clone().filter(|kind| kind != "classic") {
             own.0.entry("x-queue-type".into()).or_insert(Some(kind));
         }
-        let policy = vhost.policy(stored, Target::of_queue(own.get("x-queue-type")), &self.name);
-        let all =
-            own.clone().over(policy.as_ref().map(|policy| policy.arguments.clone()).unwrap_or_default());
+        let policy = vhost.policy(
+            stored,
+            Target::of_queue(own.get("x-queue-type")),
+            &self.name,
+        );
+        let all = own.clone().over(
+            policy
+                .as_ref()
+                .map(|policy| policy.arguments.clone())
+                .unwrap_or_default(),
+        );
         let (mut new, mut options) = settings(&all, vhost.is_current())?;
         // A policy's rule is for those of its queues that have a delivery limit.
-        if own.get("x-quorate-on-exhausted").is_none() && new.default_subscription.max_attempts.is_none() {
+        if own.get("x-quorate-on-exhausted").is_none()
+            && new.default_subscription.max_attempts.is_none()
+        {
             new.default_subscription.on_exhausted = None;
         }
-        options.labels = own.labels("").chain(policy.iter().flat_map(Applied::labels)).collect();
+        options.labels = own
+            .labels("")
+            .chain(policy.iter().flat_map(Applied::labels))
+            .collect();
         check(&new).map_err(|why| why.noting(&policy_note(&options)))?;
-        options.labels.insert(DURABLE_LABEL.into(), self.durable.to_string());
-        options.labels.extend(self.owner.clone().map(|owner| (OWNER_LABEL.into(), owner)));
+        options
+            .labels
+            .insert(DURABLE_LABEL.into(), self.durable.to_string());
+        options
+            .labels
+            .extend(self.owner.clone().map(|owner| (OWNER_LABEL.into(), owner)));
         options.expires = expiry(&options, self.owner.is_some());
         options.auto_delete = self.auto_delete;
         Ok((new, options))
@@ -117,7 +147,9 @@ impl QueueSpec {
         }
         // The same holds for a new policy, but not for a request for a stronger guarantee.
         let stronger = self.arguments.labels("").filter(|(name, value)| {
-            name == STRATEGY_LABEL && value != "at-most-once" && queue.options.labels.get(name) != Some(value)
+            name == STRATEGY_LABEL
+                && value != "at-most-once"
+                && queue.options.labels.get(name) != Some(value)
         });
         let stronger: std::collections::BTreeMap<_, _> = stronger.collect();
         let must_succeed = !stronger.is_empty();
@@ -128,24 +160,39 @@ impl QueueSpec {
         if !has_changed && queue.options.expires.is_none() {
             return Ok(Some(queue));
         }
-        find().await?.map(|queue| self.compare(vhost, &queue.options).map(|()| queue)).transpose()
+        find()
+            .await?
+            .map(|queue| self.compare(vhost, &queue.options).map(|()| queue))
+            .transpose()
     }
 
     fn compare(&self, vhost: &Vhost, current: &QueueOptions) -> Result {
         let of = &vhost.describe("queue", &self.name);
         let labels = &current.labels;
         if labels.get(OWNER_LABEL) != self.owner.as_ref() {
-            return Err(RESOURCE_LOCKED.with(format!("cannot obtain exclusive access to locked {of}")));
+            return Err(
+                RESOURCE_LOCKED.with(format!("cannot obtain exclusive access to locked {of}"))
+            );
         }
         let durable = labels.get(DURABLE_LABEL).map(|label| label == "true");
         equivalent(of, "durable", durable.and(Some(self.durable)), durable)?;
-        equivalent(of, "auto_delete", Some(self.auto_delete), Some(current.auto_delete))?;
+        equivalent(
+            of,
+            "auto_delete",
+            Some(self.auto_delete),
+            Some(current.auto_delete),
+        )?;
         let mut names = labels
             .keys()
             .chain(self.arguments.0.keys())
             .filter(|name| COMPARED.contains(&name.as_str()) || name.starts_with("x-quorate-"));
         names.try_for_each(|name| {
-            equivalent(of, name, self.arguments.get(name), labels.get(name).map(String::as_str))
+            equivalent(
+                of,
+                name,
+                self.arguments.get(name),
+                labels.get(name).map(String::as_str),
+            )
         })
     }
 }

@@ -19,8 +19,13 @@ use crate::exception::{PRECONDITION_FAILED, Result};
 type Labels = BTreeMap<String, String>;
 
 /// These cannot change after a queue is created.
-const FIXED: [&str; 5] =
-    ["x-max-priority", "x-queue-type", "x-quorate-key", "x-quorate-order", "x-single-active-consumer"];
+const FIXED: [&str; 5] = [
+    "x-max-priority",
+    "x-queue-type",
+    "x-quorate-key",
+    "x-quorate-order",
+    "x-single-active-consumer",
+];
 
 /// The labels after `policy` has replaced the last one.
 fn relabelled(labels: &Labels, policy: Option<Applied>) -> Labels {
@@ -32,18 +37,32 @@ fn relabelled(labels: &Labels, policy: Option<Applied>) -> Labels {
         Some(argument) => !FIXED.contains(&argument),
         None => name == STORED_POLICY_LABEL,
     };
-    let kept = labels.clone().into_iter().filter(|(name, _)| !changes(name));
-    kept.chain(policy.iter().flat_map(Applied::labels).filter(|(name, _)| changes(name))).collect()
+    let kept = labels
+        .clone()
+        .into_iter()
+        .filter(|(name, _)| !changes(name));
+    kept.chain(
+        policy
+            .iter()
+            .flat_map(Applied::labels)
+            .filter(|(name, _)| changes(name)),
+    )
+    .collect()
 }
 
 /// The arguments of the declaration and its policy together.
 fn arguments(labels: &Labels) -> Arguments {
     let named = |(name, value): (&String, &String)| {
-        (name.strip_prefix(POLICY_PREFIX).unwrap_or(name).to_owned(), Some(value.clone()))
+        (
+            name.strip_prefix(POLICY_PREFIX).unwrap_or(name).to_owned(),
+            Some(value.clone()),
+        )
     };
-    let (policy, own): (Vec<_>, Vec<_>) =
-        labels.iter().partition(|(name, _)| name.starts_with(POLICY_PREFIX));
-    let [policy, own] = [policy, own].map(|labels| Arguments(labels.into_iter().map(named).collect()));
+    let (policy, own): (Vec<_>, Vec<_>) = labels
+        .iter()
+        .partition(|(name, _)| name.starts_with(POLICY_PREFIX));
+    let [policy, own] =
+        [policy, own].map(|labels| Arguments(labels.into_iter().map(named).collect()));
     own.over(policy)
 }
 
@@ -60,7 +79,11 @@ pub(super) async fn queue(
     queue: &DeclaredQueue,
     added: Labels,
 ) -> Result<bool> {
-    let DeclaredQueue { info, options: current, .. } = queue;
+    let DeclaredQueue {
+        info,
+        options: current,
+        ..
+    } = queue;
     let topology = vhost.client.topology();
     if !vhost.is_current() || !current.labels.contains_key(DURABLE_LABEL) {
         return Ok(false);
@@ -72,9 +95,21 @@ pub(super) async fn queue(
     let (new, new_options) = settings(&arguments(&labels), true)?;
     let mut options = current.clone();
     let is_exclusive = labels.contains_key(OWNER_LABEL);
-    merge(&mut options.expires, expiry(&old_options, is_exclusive), expiry(&new_options, is_exclusive));
-    merge(&mut options.dead_letter, old_options.dead_letter, new_options.dead_letter);
-    merge(&mut options.id_header, old_options.id_header, new_options.id_header);
+    merge(
+        &mut options.expires,
+        expiry(&old_options, is_exclusive),
+        expiry(&new_options, is_exclusive),
+    );
+    merge(
+        &mut options.dead_letter,
+        old_options.dead_letter,
+        new_options.dead_letter,
+    );
+    merge(
+        &mut options.id_header,
+        old_options.id_header,
+        new_options.id_header,
+    );
     // Also for a queue from before format version 6.
     options.ready_limit = new_options.ready_limit;
     if labels == current.labels && options == *current {
@@ -84,7 +119,9 @@ pub(super) async fn queue(
     // other labels come last, so that the next attempt repairs a failure in between.
     let mut both = options.clone();
     both.dead_letter = both.dead_letter.or_else(|| current.dead_letter.clone());
-    let keeps = |(name, value): &(String, String)| name.ends_with(STRATEGY_LABEL) && value != "at-most-once";
+    let keeps = |(name, value): &(String, String)| {
+        name.ends_with(STRATEGY_LABEL) && value != "at-most-once"
+    };
     both.labels.extend(labels.clone().into_iter().filter(keeps));
     if both != *current {
         vhost.check(topology.replace_options(&info.name, both.clone()).await)?;
@@ -100,8 +137,16 @@ pub(super) async fn queue(
 async fn update(vhost: &Vhost, info: &QueueInfo, old: NewQueue, new: NewQueue) -> Result {
     let mut own = info.settings.clone();
     merge(&mut own.ttl, old.settings.ttl, new.settings.ttl);
-    merge(&mut own.max_length, old.settings.max_length, new.settings.max_length);
-    merge(&mut own.max_bytes, old.settings.max_bytes, new.settings.max_bytes);
+    merge(
+        &mut own.max_length,
+        old.settings.max_length,
+        new.settings.max_length,
+    );
+    merge(
+        &mut own.max_bytes,
+        old.settings.max_bytes,
+        new.settings.max_bytes,
+    );
     merge(&mut own.on_full, old.settings.on_full, new.settings.on_full);
     merge(&mut own.retain, old.settings.retain, new.settings.retain);
     let old = old.default_subscription;
@@ -111,10 +156,22 @@ async fn update(vhost: &Vhost, info: &QueueInfo, old: NewQueue, new: NewQueue) -
         merge(&mut sub.max_attempts, old.max_attempts, new.max_attempts);
         merge(&mut sub.on_exhausted, old.on_exhausted, new.on_exhausted);
         sub.on_exhausted = sub.max_attempts.and(sub.on_exhausted);
-        vhost.check(vhost.client.subscriptions(&info.name).update("default", &sub, 0).await)?;
+        vhost.check(
+            vhost
+                .client
+                .subscriptions(&info.name)
+                .update("default", &sub, 0)
+                .await,
+        )?;
     }
     if own != info.settings {
-        vhost.check(vhost.client.queues().update(&info.name, &own, info.revision).await)?;
+        vhost.check(
+            vhost
+                .client
+                .queues()
+                .update(&info.name, &own, info.revision)
+                .await,
+        )?;
     }
     Ok(())
 }
@@ -122,12 +179,17 @@ async fn update(vhost: &Vhost, info: &QueueInfo, old: NewQueue, new: NewQueue) -
 /// Returns whether the exchange has changed.
 pub(super) async fn exchange(vhost: &Vhost, stored: &Policies, current: &Exchange) -> Result<bool> {
     let mut new = current.clone();
-    new.labels = relabelled(&current.labels, vhost.policy(stored, Target::Exchanges, &current.name));
+    new.labels = relabelled(
+        &current.labels,
+        vhost.policy(stored, Target::Exchanges, &current.name),
+    );
     if !vhost.is_current() || !current.labels.contains_key(DURABLE_LABEL) || new == *current {
         return Ok(false);
     }
     new.alternate = arguments(&new.labels).get(ALTERNATE).map(str::to_owned);
-    vhost.check(vhost.client.topology().replace_exchange(new).await).map(|()| true)
+    vhost
+        .check(vhost.client.topology().replace_exchange(new).await)
+        .map(|()| true)
 }
 
 /// Goes through a whole virtual host. Returns how many queues and exchanges have changed, and the partitioned
@@ -136,7 +198,10 @@ pub(super) async fn all(vhost: &Vhost) -> std::result::Result<(u64, Vec<String>)
     let client = vhost.first_partition();
     let topology = client.topology();
     let listed = async {
-        let lists = (vhost.check(topology.exchanges().await)?, vhost.check(client.queues().list().await)?);
+        let lists = (
+            vhost.check(topology.exchanges().await)?,
+            vhost.check(client.queues().list().await)?,
+        );
         Result::Ok((vhost.stored_policies().await?, lists))
     };
     let (stored, (exchanges, queues)) = listed.await.map_err(|why| vec![why.to_string()])?;
@@ -152,16 +217,31 @@ pub(super) async fn all(vhost: &Vhost) -> std::result::Result<(u64, Vec<String>)
     }
     for QueueInfo { name, .. } in &queues {
         let result = async {
-            let Some(found) = vhost.found(topology.queue(name).await)? else { return Ok(false) };
+            let Some(found) = vhost.found(topology.queue(name).await)? else {
+                return Ok(false);
+            };
             queue(vhost, &stored, &found, Labels::new()).await
         };
-        let is_partitioned = async || client.queues().partitions(name).await.is_ok_and(|count| count > 0);
+        let is_partitioned = async || {
+            client
+                .queues()
+                .partitions(name)
+                .await
+                .is_ok_and(|count| count > 0)
+        };
         match result.await {
             Err(why) if why.code == PRECONDITION_FAILED && is_partitioned().await => {
-                refusals.push(format!("{} keeps its settings: {why}", vhost.describe("queue", name)));
+                refusals.push(format!(
+                    "{} keeps its settings: {why}",
+                    vhost.describe("queue", name)
+                ));
             }
             result => note("queue", name, result),
         }
     }
-    if problems.is_empty() { Ok((changed, refusals)) } else { Err([problems, refusals].concat()) }
+    if problems.is_empty() {
+        Ok((changed, refusals))
+    } else {
+        Err([problems, refusals].concat())
+    }
 }

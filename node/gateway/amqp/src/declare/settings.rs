@@ -20,7 +20,10 @@ pub(crate) fn priority(level: u8) -> u8 {
 }
 
 /// `is_current`: the cluster has format version 6.
-pub(super) fn settings(arguments: &Arguments, is_current: bool) -> Result<(NewQueue, QueueOptions)> {
+pub(super) fn settings(
+    arguments: &Arguments,
+    is_current: bool,
+) -> Result<(NewQueue, QueueOptions)> {
     let mut new = NewQueue::default();
     let mut options = QueueOptions::default();
     let mut overflow = OnFull::DropOldest;
@@ -33,21 +36,28 @@ pub(super) fn settings(arguments: &Arguments, is_current: bool) -> Result<(NewQu
     new.default_subscription.max_attempts = has_defaults.then_some(QUORUM_ATTEMPTS);
     let least = u64::from(!is_current);
     for one in arguments.iter() {
-        let NewQueue { settings, default_subscription: sub } = &mut new;
+        let NewQueue {
+            settings,
+            default_subscription: sub,
+        } = &mut new;
         match one.name {
             "x-message-ttl" => settings.ttl = Some(one.millis(0)?),
             "x-expires" => options.expires = Some(one.millis(1)?),
             "x-max-length" => settings.max_length = Some(one.number(least, u64::MAX)?),
             "x-max-length-bytes" => settings.max_bytes = Some(one.number(least, u64::MAX)?),
             "x-overflow" => {
-                overflow =
-                    one.one_of(&[("drop-head", OnFull::DropOldest), ("reject-publish", OnFull::Reject)])?
+                overflow = one.one_of(&[
+                    ("drop-head", OnFull::DropOldest),
+                    ("reject-publish", OnFull::Reject),
+                ])?
             }
             "x-max-priority" => options.max_priority = priority(one.number(0, u8::MAX)?),
             "x-dead-letter-exchange" => exchange = Some(one.value.to_owned()),
             "x-dead-letter-routing-key" => key = Some(one),
             "x-delivery-limit" => {
-                sub.max_attempts = u32::try_from(one.number(-1, i32::MAX)?).ok().map(|limit| limit + 1)
+                sub.max_attempts = u32::try_from(one.number(-1, i32::MAX)?)
+                    .ok()
+                    .map(|limit| limit + 1)
             }
             "x-single-active-consumer" if is_current => options.single_active = one.boolean()?,
             "x-single-active-consumer" if one.boolean()? => sub.order = DeliveryOrder::Total,
@@ -58,9 +68,14 @@ pub(super) fn settings(arguments: &Arguments, is_current: bool) -> Result<(NewQu
     if let (None, Some(key)) = (&exchange, key) {
         return Err(key.invalid("x-dead-letter-exchange with it"));
     }
-    options.dead_letter =
-        exchange.map(|exchange| DeadLetter { exchange, routing_key: key.map(|key| key.value.into()) });
-    let NewQueue { settings, default_subscription: sub } = &mut new;
+    options.dead_letter = exchange.map(|exchange| DeadLetter {
+        exchange,
+        routing_key: key.map(|key| key.value.into()),
+    });
+    let NewQueue {
+        settings,
+        default_subscription: sub,
+    } = &mut new;
     if has_defaults && options.max_priority == 0 && sub.order == DeliveryOrder::None {
         options.normal_priority = QUORUM_NORMAL_PRIORITY;
         options.max_priority = QUORUM_NORMAL_PRIORITY + 1;
@@ -86,7 +101,12 @@ pub(super) fn settings(arguments: &Arguments, is_current: bool) -> Result<(NewQu
 }
 
 /// Refuses arguments that are valid one by one, but not together.
-pub(super) fn check(NewQueue { settings, default_subscription: sub }: &NewQueue) -> Result {
+pub(super) fn check(
+    NewQueue {
+        settings,
+        default_subscription: sub,
+    }: &NewQueue,
+) -> Result {
     let problem = if settings.priorities && sub.order != DeliveryOrder::None {
         "x-max-priority cannot be combined with x-quorate-order"
     } else if sub.on_exhausted.is_some() && sub.max_attempts.is_none() {
@@ -103,14 +123,20 @@ fn extension(one: Argument<'_>, new: &mut NewQueue, options: &mut QueueOptions) 
     let duration = |text| humantime::parse_duration(text).ok();
     match one.name {
         "x-quorate-order" => {
-            sub.order = one.one_of(&[("none", Order::None), ("key", Order::Key), ("total", Order::Total)])?
+            sub.order = one.one_of(&[
+                ("none", Order::None),
+                ("key", Order::Key),
+                ("total", Order::Total),
+            ])?
         }
         "x-quorate-key" if one.value == "routing-key" => options.key_header = Some(String::new()),
         "x-quorate-key" => options.key_header = Some(header(one)?),
         "x-quorate-id" => options.id_header = Some(header(one)?),
         "x-quorate-backoff" => {
-            let range =
-                one.value.split_once("..").and_then(|(first, last)| duration(first).zip(duration(last)));
+            let range = one
+                .value
+                .split_once("..")
+                .and_then(|(first, last)| duration(first).zip(duration(last)));
             sub.backoff = Some(range.ok_or_else(|| one.invalid("a range such as 1s..60s"))?);
         }
         "x-quorate-on-exhausted" => {
@@ -127,7 +153,10 @@ fn extension(one: Argument<'_>, new: &mut NewQueue, options: &mut QueueOptions) 
                 .strip_prefix("for:")
                 .and_then(duration)
                 .ok_or_else(|| one.invalid("a rule such as for:7d"))?;
-            new.settings.retain = Retain { age: Some(age), ..Retain::until_done() };
+            new.settings.retain = Retain {
+                age: Some(age),
+                ..Retain::until_done()
+            };
         }
         _ if Consuming::default().apply(one)? => {}
         _ => one.unknown()?,
@@ -139,7 +168,10 @@ fn extension(one: Argument<'_>, new: &mut NewQueue, options: &mut QueueOptions) 
 fn header(one: Argument<'_>) -> Result<String> {
     match one.value.split_once(':').unwrap_or(("property", one.value)) {
         ("header", name) if !name.is_empty() => Ok(name.into()),
-        ("property", name @ ("correlation-id" | "message-id" | "type")) => Ok(format!("amqp-{name}")),
-        _ => Err(one.invalid("header:NAME, property:correlation-id, property:message-id or property:type")),
+        ("property", name @ ("correlation-id" | "message-id" | "type")) => {
+            Ok(format!("amqp-{name}"))
+        }
+        _ => Err(one
+            .invalid("header:NAME, property:correlation-id, property:message-id or property:type")),
     }
 }

@@ -15,7 +15,9 @@ fn parse(entry: Option<&KvEntry>) -> Result<Vec<Policy>> {
 }
 
 fn invalid(why: impl std::fmt::Display) -> Exception {
-    PRECONDITION_FAILED.with(format!("invalid policies in the key {AMQP_POLICIES_KEY}: {why}"))
+    PRECONDITION_FAILED.with(format!(
+        "invalid policies in the key {AMQP_POLICIES_KEY}: {why}"
+    ))
 }
 
 impl Vhost {
@@ -34,10 +36,15 @@ impl Vhost {
         loop {
             let entry = self.check(self.client.kv().get(AMQP_POLICIES_KEY).await)?;
             let mut all = parse(entry.as_ref())?;
-            all.retain(|old| !removed.contains(&old.name) && added.iter().all(|new| new.name != old.name));
+            all.retain(|old| {
+                !removed.contains(&old.name) && added.iter().all(|new| new.name != old.name)
+            });
             all.extend(added.iter().cloned());
             all.sort_by(|a, b| a.name.cmp(&b.name));
-            let write = self.client.transaction().require_unchanged(AMQP_POLICIES_KEY, entry.as_ref());
+            let write = self
+                .client
+                .transaction()
+                .require_unchanged(AMQP_POLICIES_KEY, entry.as_ref());
             let write = match all.is_empty() {
                 true => write.delete(AMQP_POLICIES_KEY),
                 false => write.put_json(AMQP_POLICIES_KEY, &all),
@@ -45,7 +52,8 @@ impl Vhost {
             attempts += 1;
             match write.commit().await {
                 Err(error)
-                    if error.reason() == Some(&Reason::PreconditionFailed) && attempts < ATTEMPTS_MAX => {}
+                    if error.reason() == Some(&Reason::PreconditionFailed)
+                        && attempts < ATTEMPTS_MAX => {}
                 done => return self.check(done).map(drop),
             }
         }
@@ -76,11 +84,23 @@ pub async fn change_policies(
 ) -> std::result::Result<u64, Vec<String>> {
     let vhost = Vhost::of(client);
     Policies::checked(added).map_err(|why| vec![why])?;
-    vhost.refresh_format().await.map_err(|why| vec![why.to_string()])?;
+    vhost
+        .refresh_format()
+        .await
+        .map_err(|why| vec![why.to_string()])?;
     if !vhost.is_current() {
-        return Err(vec!["policies need format version 6: run `quorate cluster upgrade finalize`".into()]);
+        return Err(vec![
+            "policies need format version 6: run `quorate cluster upgrade finalize`".into(),
+        ]);
     }
-    vhost.store_policies(removed, added).await.map_err(|why| vec![why.to_string()])?;
+    vhost
+        .store_policies(removed, added)
+        .await
+        .map_err(|why| vec![why.to_string()])?;
     let (changed, refusals) = reconcile::all(&vhost).await?;
-    if refusals.is_empty() { Ok(changed) } else { Err(refusals) }
+    if refusals.is_empty() {
+        Ok(changed)
+    } else {
+        Err(refusals)
+    }
 }

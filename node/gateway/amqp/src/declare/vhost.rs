@@ -29,7 +29,12 @@ pub(crate) struct Vhost {
 
 impl Vhost {
     pub(crate) fn new(name: String, client: &Client, policies: Arc<Policies>) -> Self {
-        Self { client: client.in_namespace(namespace_of(&name)), name, policies, is_current: false.into() }
+        Self {
+            client: client.in_namespace(namespace_of(&name)),
+            name,
+            policies,
+            is_current: false.into(),
+        }
     }
 
     /// The client's own namespace.
@@ -43,7 +48,9 @@ impl Vhost {
     }
 
     pub(crate) async fn refresh_format(&self) -> Result {
-        if !self.is_current() && self.check(self.client.cluster().version().await)?.active >= CURRENT_FORMAT {
+        if !self.is_current()
+            && self.check(self.client.cluster().version().await)?.active >= CURRENT_FORMAT
+        {
             self.assume_current();
         }
         Ok(())
@@ -55,12 +62,19 @@ impl Vhost {
 
     /// For reading definitions without counts. Partition 0 has them all, so the others need not answer.
     pub(crate) fn first_partition(&self) -> Client {
-        if self.is_current() { self.client.partition(0) } else { self.client.clone() }
+        if self.is_current() {
+            self.client.partition(0)
+        } else {
+            self.client.clone()
+        }
     }
 
     /// The client for one partition, or for whole queues.
     pub(crate) fn client_of(&self, partition: Option<u32>) -> Client {
-        partition.map_or_else(|| self.client.clone(), |partition| self.client.partition(partition))
+        partition.map_or_else(
+            || self.client.clone(),
+            |partition| self.client.partition(partition),
+        )
     }
 
     pub(crate) fn check<T>(&self, result: std::result::Result<T, Error>) -> Result<T> {
@@ -70,7 +84,12 @@ impl Vhost {
     /// `None` if the queue or exchange does not exist.
     pub(crate) fn found<T>(&self, result: std::result::Result<T, Error>) -> Result<Option<T>> {
         match result {
-            Err(error) if matches!(error.reason(), Some(Reason::UnknownQueue | Reason::UnknownExchange)) => {
+            Err(error)
+                if matches!(
+                    error.reason(),
+                    Some(Reason::UnknownQueue | Reason::UnknownExchange)
+                ) =>
+            {
                 Ok(None)
             }
             other => self.check(other).map(Some),
@@ -83,9 +102,13 @@ impl Vhost {
         let found = [(&*self.policies, false), (stored, true)]
             .into_iter()
             .filter_map(|(all, is_stored)| Some((all.find(is_here, target, name)?, is_stored)));
-        let (policy, is_stored) = found.max_by_key(|(policy, is_stored)| (policy.priority(), *is_stored))?;
+        let (policy, is_stored) =
+            found.max_by_key(|(policy, is_stored)| (policy.priority(), *is_stored))?;
         let arguments = policy.arguments(target == Target::Exchanges);
-        Some(Applied { arguments, stored: is_stored.then(|| policy.name.clone()) })
+        Some(Applied {
+            arguments,
+            stored: is_stored.then(|| policy.name.clone()),
+        })
     }
 
     /// As RabbitMQ names a queue or an exchange in errors.

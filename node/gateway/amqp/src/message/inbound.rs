@@ -7,7 +7,9 @@ use amq_protocol::protocol::basic;
 use amq_protocol::types::{AMQPValue, FieldTable};
 use bytes::Bytes;
 use quorate_client::{Message, Meta};
-use quorate_terms::limits::{CONTENT_TYPE_BYTES_MAX, HEADERS_MAX, PACKED_HEADER_BYTES_MAX, TTL_MS_MAX};
+use quorate_terms::limits::{
+    CONTENT_TYPE_BYTES_MAX, HEADERS_MAX, PACKED_HEADER_BYTES_MAX, TTL_MS_MAX,
+};
 use quorate_terms::pattern::check_subject;
 use quorate_terms::routing::{MORE_HEADERS_HEADER, ROUTING_KEY_HEADER, pack_header};
 
@@ -40,8 +42,9 @@ impl Published {
     /// The properties without the `BCC` header.
     pub(crate) fn visible_properties(&self) -> Cow<'_, [u8]> {
         let hidden = || {
-            let headers =
-                without_bcc(&table::parse(Properties::parse(&self.properties)?[Property::Headers]?)?)?;
+            let headers = without_bcc(&table::parse(
+                Properties::parse(&self.properties)?[Property::Headers]?,
+            )?)?;
             let mut all = Properties::parse(&self.properties)?;
             all[Property::Headers] = Some(&headers);
             Some(all.encode())
@@ -58,37 +61,51 @@ impl Published {
         is_current: bool,
     ) -> Result<(Message<Bytes>, &str)> {
         let malformed = || {
-            SYNTAX_ERROR.with("malformed content header, NUL in a header name, or tables nested too deeply")
+            SYNTAX_ERROR
+                .with("malformed content header, NUL in a header name, or tables nested too deeply")
         };
         let given = Properties::parse(&self.properties).ok_or_else(malformed)?;
-        let headers = given[Property::Headers].map(|encoded| table::parse(encoded).ok_or_else(malformed));
+        let headers =
+            given[Property::Headers].map(|encoded| table::parse(encoded).ok_or_else(malformed));
         let headers = headers.transpose()?.unwrap_or_default();
-        if let Some(other) =
-            given[Property::UserId].filter(|id| *id != user.as_bytes()).map(String::from_utf8_lossy)
+        if let Some(other) = given[Property::UserId]
+            .filter(|id| *id != user.as_bytes())
+            .map(String::from_utf8_lossy)
         {
-            return Err(PRECONDITION_FAILED
-                .with(format!("user_id property set to '{other}' but authenticated user was '{user}'")));
+            return Err(PRECONDITION_FAILED.with(format!(
+                "user_id property set to '{other}' but authenticated user was '{user}'"
+            )));
         }
 
         let mut stored = given.clone();
         let visible = without_bcc(&headers);
         stored[Property::Headers] = visible.as_deref().or_else(|| given[Property::Headers]);
         if given[Property::ReplyTo] == Some(REPLY_TO.as_bytes()) {
-            let queue =
-                replies.ok_or_else(|| PRECONDITION_FAILED.with("fast reply consumer does not exist"))?;
+            let queue = replies
+                .ok_or_else(|| PRECONDITION_FAILED.with("fast reply consumer does not exist"))?;
             stored[Property::ReplyTo] = Some(queue.as_bytes());
         }
 
         let mut meta = self.routing(&headers)?;
         meta.ttl = given[Property::Expiration].map(expiration).transpose()?;
         meta.priority = given[Property::Priority].map_or(0, |level| priority(level[0]));
-        let encoded = if stored == given { self.properties.clone() } else { stored.encode().into() };
+        let encoded = if stored == given {
+            self.properties.clone()
+        } else {
+            stored.encode().into()
+        };
         meta.headers.push((PROPERTIES_HEADER.into(), encoded));
         mirror(&mut meta, &stored, &headers, is_current);
-        let content_type = given[Property::ContentType].filter(|text| text.len() <= CONTENT_TYPE_BYTES_MAX);
+        let content_type =
+            given[Property::ContentType].filter(|text| text.len() <= CONTENT_TYPE_BYTES_MAX);
         Ok((
-            Message { value: self.body.clone(), meta },
-            content_type.and_then(|text| str::from_utf8(text).ok()).unwrap_or_default(),
+            Message {
+                value: self.body.clone(),
+                meta,
+            },
+            content_type
+                .and_then(|text| str::from_utf8(text).ok())
+                .unwrap_or_default(),
         ))
     }
 
@@ -102,12 +119,14 @@ impl Published {
                 None => {}
                 Some(AMQPValue::FieldArray(keys)) => {
                     meta.headers.extend(
-                        keys.into_iter().filter_map(|key| Some(header(key.as_long_string()?.as_bytes()))),
+                        keys.into_iter()
+                            .filter_map(|key| Some(header(key.as_long_string()?.as_bytes()))),
                     );
                 }
                 Some(_) => {
-                    return Err(PRECONDITION_FAILED
-                        .with(format!("invalid message: the header {name} must be an array")));
+                    return Err(PRECONDITION_FAILED.with(format!(
+                        "invalid message: the header {name} must be an array"
+                    )));
                 }
             }
         }
@@ -123,7 +142,9 @@ impl Published {
 
 /// The encoded table without `BCC`, if it has that header.
 fn without_bcc(headers: &FieldTable) -> Option<Vec<u8>> {
-    let mut others = headers.contains_key("BCC").then(|| headers.inner().clone())?;
+    let mut others = headers
+        .contains_key("BCC")
+        .then(|| headers.inner().clone())?;
     others.remove("BCC");
     table::encode(&others.into())
 }
@@ -137,26 +158,34 @@ fn expiration(text: &[u8]) -> Result<Duration> {
 
 fn mirror(meta: &mut Meta, properties: &Properties<'_>, headers: &FieldTable, is_current: bool) {
     for (property, name) in MIRRORED {
-        meta.headers.extend(properties[property].map(|value| (name.into(), Bytes::copy_from_slice(value))));
+        meta.headers
+            .extend(properties[property].map(|value| (name.into(), Bytes::copy_from_slice(value))));
     }
-    let own = headers.into_iter().filter(|(name, _)| !is_reserved(name.as_str()) && name.as_str() != "BCC");
+    let own = headers
+        .into_iter()
+        .filter(|(name, _)| !is_reserved(name.as_str()) && name.as_str() != "BCC");
     let own = own.map(|(name, value)| (name, table::scalar(value).unwrap_or_default()));
-    let keys = meta.headers.iter().filter(|(name, _)| is_current && name == ROUTING_KEY_HEADER).count();
+    let keys = meta
+        .headers
+        .iter()
+        .filter(|(name, _)| is_current && name == ROUTING_KEY_HEADER)
+        .count();
     // One header is left for the exchange.
     let most = HEADERS_MAX - 1 + keys;
     let mut packed = Vec::new();
     for (name, value) in own {
         let value = Some(value).filter(|value| value.len() <= MIRRORED_BYTES_MAX);
         match value {
-            Some(value) if meta.headers.len() < most => {
-                meta.headers.push((name.to_string(), value.into_owned().into()))
-            }
+            Some(value) if meta.headers.len() < most => meta
+                .headers
+                .push((name.to_string(), value.into_owned().into())),
             // Only bindings see the rest. None can ask for a long value.
             _ => pack_header(&mut packed, name.as_str(), value.as_deref()),
         }
     }
     if is_current && !packed.is_empty() {
         packed.truncate(PACKED_HEADER_BYTES_MAX);
-        meta.headers.push((MORE_HEADERS_HEADER.into(), packed.into()));
+        meta.headers
+            .push((MORE_HEADERS_HEADER.into(), packed.into()));
     }
 }

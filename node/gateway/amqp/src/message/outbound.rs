@@ -5,7 +5,9 @@ use std::borrow::Cow;
 use amq_protocol::types::{AMQPValue, FieldTable, ShortString};
 use bytes::Bytes;
 use quorate_client::{Delivery, Meta};
-use quorate_terms::routing::{DEATH_HEADER, Death, EXCHANGE_HEADER, MORE_HEADERS_HEADER, ROUTING_KEY_HEADER};
+use quorate_terms::routing::{
+    DEATH_HEADER, Death, EXCHANGE_HEADER, MORE_HEADERS_HEADER, ROUTING_KEY_HEADER,
+};
 
 use super::{MIRRORED, PROPERTIES_HEADER};
 use crate::limits::FRAME_BYTES_MAX;
@@ -28,28 +30,56 @@ pub(crate) struct Outbound<'a> {
 pub(crate) fn outbound(delivery: &Delivery<Bytes>, with_lease: bool) -> Outbound<'_> {
     let meta = &delivery.meta;
     let exchange = meta.header(EXCHANGE_HEADER).unwrap_or_default();
-    let fallback =
-        if meta.subject.is_empty() && exchange.is_empty() { delivery.queue() } else { &meta.subject };
+    let fallback = if meta.subject.is_empty() && exchange.is_empty() {
+        delivery.queue()
+    } else {
+        &meta.subject
+    };
     let short = |bytes| table::short(&String::from_utf8_lossy(bytes));
-    let routing_key = short(meta.header(ROUTING_KEY_HEADER).unwrap_or(fallback.as_bytes()));
-    Outbound { exchange: short(exchange), routing_key, properties: properties(delivery, with_lease) }
+    let routing_key = short(
+        meta.header(ROUTING_KEY_HEADER)
+            .unwrap_or(fallback.as_bytes()),
+    );
+    Outbound {
+        exchange: short(exchange),
+        routing_key,
+        properties: properties(delivery, with_lease),
+    }
 }
 
 fn properties(delivery: &Delivery<Bytes>, with_lease: bool) -> Cow<'_, [u8]> {
-    let stored = delivery.meta.header(PROPERTIES_HEADER).filter(|stored| Properties::parse(stored).is_some());
+    let stored = delivery
+        .meta
+        .header(PROPERTIES_HEADER)
+        .filter(|stored| Properties::parse(stored).is_some());
     let encoded = stored.map_or_else(|| Cow::from(of_native(delivery)), Cow::from);
-    let deaths = delivery.meta.headers.iter().filter(|(name, _)| name == DEATH_HEADER);
-    let deaths: Vec<Death<'_>> = deaths.filter_map(|(_, value)| Death::parse(value)).collect();
+    let deaths = delivery
+        .meta
+        .headers
+        .iter()
+        .filter(|(name, _)| name == DEATH_HEADER);
+    let deaths: Vec<Death<'_>> = deaths
+        .filter_map(|(_, value)| Death::parse(value))
+        .collect();
     if deaths.is_empty() && delivery.attempt == 1 && !with_lease {
         return encoded;
     }
     let mut properties = Properties::parse(&encoded).unwrap_or_default();
-    let mut headers = properties[Property::Headers].and_then(table::parse).unwrap_or_default();
+    let mut headers = properties[Property::Headers]
+        .and_then(table::parse)
+        .unwrap_or_default();
     if !deaths.is_empty() {
-        add_deaths(&mut headers, &deaths, properties[Property::Expiration].take());
+        add_deaths(
+            &mut headers,
+            &deaths,
+            properties[Property::Expiration].take(),
+        );
     }
     if delivery.attempt > 1 {
-        headers.insert("x-delivery-count".into(), number((delivery.attempt - 1).into()));
+        headers.insert(
+            "x-delivery-count".into(),
+            number((delivery.attempt - 1).into()),
+        );
     }
     if with_lease {
         headers.insert("x-quorate-position".into(), number(delivery.position));
@@ -70,13 +100,27 @@ fn number(value: u64) -> AMQPValue {
 
 /// The properties of a message that was not published through AMQP.
 fn of_native(delivery: &Delivery<Bytes>) -> Vec<u8> {
-    let Meta { id, key, headers, priority, .. } = &delivery.meta;
+    let Meta {
+        id,
+        key,
+        headers,
+        priority,
+        ..
+    } = &delivery.meta;
     let is_own = |name: &str| {
         name.starts_with("amqp-")
-            || [DEATH_HEADER, EXCHANGE_HEADER, MORE_HEADERS_HEADER, ROUTING_KEY_HEADER].contains(&name)
+            || [
+                DEATH_HEADER,
+                EXCHANGE_HEADER,
+                MORE_HEADERS_HEADER,
+                ROUTING_KEY_HEADER,
+            ]
+            .contains(&name)
     };
-    let headers =
-        headers.iter().filter(|(name, _)| !is_own(name)).map(|(name, value)| (name.as_str(), &value[..]));
+    let headers = headers
+        .iter()
+        .filter(|(name, _)| !is_own(name))
+        .map(|(name, value)| (name.as_str(), &value[..]));
     // The key goes first, so that it fits.
     let own_key = (!key.is_empty()).then(|| (KEY_HEADER, &key[..]));
     let headers = headers.filter(|(name, _)| key.is_empty() || *name != KEY_HEADER);
@@ -86,7 +130,10 @@ fn of_native(delivery: &Delivery<Bytes>) -> Vec<u8> {
     for (property, name) in MIRRORED {
         all[property] = delivery.meta.header(name);
     }
-    for (property, text) in [(Property::ContentType, &delivery.content_type), (Property::MessageId, id)] {
+    for (property, text) in [
+        (Property::ContentType, &delivery.content_type),
+        (Property::MessageId, id),
+    ] {
         if !text.is_empty() {
             all[property] = Some(&text.as_bytes()[..text.floor_char_boundary(255)]);
         }
@@ -116,7 +163,12 @@ fn fitting<'a>(headers: impl Iterator<Item = (&'a str, &'a [u8])>) -> FieldTable
 }
 
 fn add_deaths(headers: &mut FieldTable, deaths: &[Death<'_>], expiration: Option<&[u8]>) {
-    let copies = headers.inner().get("CC").and_then(AMQPValue::as_array).cloned().unwrap_or_default();
+    let copies = headers
+        .inner()
+        .get("CC")
+        .and_then(AMQPValue::as_array)
+        .cloned()
+        .unwrap_or_default();
     let record = |death: &Death<'_>| {
         let keys = [&[string(death.routing_key)], copies.as_slice()].concat();
         let fields = [
@@ -127,8 +179,9 @@ fn add_deaths(headers: &mut FieldTable, deaths: &[Death<'_>], expiration: Option
             ("exchange", string(death.exchange)),
             ("routing-keys", AMQPValue::FieldArray(keys.into())),
         ];
-        let original =
-            expiration.filter(|_| death.nth == 0).map(|text| ("original-expiration", string(text)));
+        let original = expiration
+            .filter(|_| death.nth == 0)
+            .map(|text| ("original-expiration", string(text)));
         AMQPValue::FieldTable(table::of(fields.into_iter().chain(original)))
     };
     headers.insert(

@@ -32,9 +32,12 @@ impl Barrier {
         self.current = None;
         let mut open = self.open.subscribe();
         let last = self.last;
-        Box::pin(
-            async move { drop(open.wait_for(|open| open.first().is_none_or(|first| *first > last)).await) },
-        )
+        Box::pin(async move {
+            drop(
+                open.wait_for(|open| open.first().is_none_or(|first| *first > last))
+                    .await,
+            )
+        })
     }
 }
 

@@ -34,22 +34,38 @@ struct Charge {
 
 impl Default for Budgets {
     fn default() -> Self {
-        let sizes = [SMALL_BUDGET_BYTES, LARGE_BUDGET_BYTES, TRANSACTION_BUDGET_BYTES, DELIVERY_BUDGET_BYTES];
+        let sizes = [
+            SMALL_BUDGET_BYTES,
+            LARGE_BUDGET_BYTES,
+            TRANSACTION_BUDGET_BYTES,
+            DELIVERY_BUDGET_BYTES,
+        ];
         Self(sizes.map(Budget::new))
     }
 }
 
 impl Budgets {
     pub(crate) fn of(&self, namespace: &str) -> Memory {
-        let [small, large, transactions, deliveries] = self.0.each_ref().map(|all| all.share(namespace));
-        Memory { small, large, transactions, deliveries, undelivered: Arc::default() }
+        let [small, large, transactions, deliveries] =
+            self.0.each_ref().map(|all| all.share(namespace));
+        Memory {
+            small,
+            large,
+            transactions,
+            deliveries,
+            undelivered: Arc::default(),
+        }
     }
 }
 
 impl Memory {
     /// The budget for a publish of this size.
     pub(crate) fn publishes(&self, bytes: usize) -> &Share {
-        if bytes <= SMALL_BYTES_MAX { &self.small } else { &self.large }
+        if bytes <= SMALL_BYTES_MAX {
+            &self.small
+        } else {
+            &self.large
+        }
     }
 
     pub(crate) fn do_publishers_wait(&self) -> bool {
@@ -97,7 +113,12 @@ mod tests {
     fn stalled_connections_leave_delivery_memory_for_other_connections() {
         let budgets = Budgets::default();
         let fill = |memory: Memory| -> Vec<_> {
-            std::iter::from_fn(|| memory.has_room(false).then(|| memory.charge(KEEPS_UP_BYTES))).collect()
+            std::iter::from_fn(|| {
+                memory
+                    .has_room(false)
+                    .then(|| memory.charge(KEEPS_UP_BYTES))
+            })
+            .collect()
         };
         let mut held: Vec<_> = (0..10).map(|_| fill(budgets.of("shop"))).collect();
         assert!(budgets.of("shop").has_room(false) && !budgets.of("shop").do_consumers_wait());

@@ -81,7 +81,11 @@ impl Shared {
     }
 
     pub(crate) fn unique(&self, prefix: &str) -> String {
-        format!("{prefix}{:016x}{:08x}", self.random.next_u64(), self.random.next_u64() as u32)
+        format!(
+            "{prefix}{:016x}{:08x}",
+            self.random.next_u64(),
+            self.random.next_u64() as u32
+        )
     }
 
     pub(crate) fn random_below(&self, bound: u32) -> u32 {
@@ -89,7 +93,11 @@ impl Shared {
     }
 
     pub(crate) fn supports(&self, capability: &str) -> bool {
-        let all = self.peer.inner().get("capabilities").and_then(AMQPValue::as_field_table);
+        let all = self
+            .peer
+            .inner()
+            .get("capabilities")
+            .and_then(AMQPValue::as_field_table);
         all.and_then(|all| all.inner().get(capability)) == Some(&AMQPValue::Boolean(true))
     }
 
@@ -101,7 +109,12 @@ impl Shared {
     /// The same, with the counts of the partitions that `client` reaches.
     pub(crate) async fn queue_through(&self, client: &Client, name: &str) -> Result<DeclaredQueue> {
         let mut queue = self.vhost.check(client.topology().queue(name).await)?;
-        if queue.options.labels.get(OWNER_LABEL).is_some_and(|owner| self.process.is_stale(owner)) {
+        if queue
+            .options
+            .labels
+            .get(OWNER_LABEL)
+            .is_some_and(|owner| self.process.is_stale(owner))
+        {
             self.process.release(&self.vhost, name).await;
             queue = self.vhost.check(client.topology().queue(name).await)?;
         }
@@ -119,7 +132,8 @@ impl Shared {
         let queue = self.queue(name).await?;
         let is_renewed = self.exclusive.lock().get(name) == Some(&true);
         if queue.options.expires.is_some() && queue.consumers == 0 && !is_renewed {
-            self.vhost.check(self.vhost.client.topology().renew_queue(name).await)?;
+            self.vhost
+                .check(self.vhost.client.topology().renew_queue(name).await)?;
         }
         Ok(queue)
     }
@@ -128,7 +142,15 @@ impl Shared {
         let mut blocked = self.blocked.lock();
         *blocked += 1;
         if *blocked == 1 && self.supports("connection.blocked") {
-            self.outbox.send(0, &method!(Connection, connection::Blocked { reason: "low on disk".into() }));
+            self.outbox.send(
+                0,
+                &method!(
+                    Connection,
+                    connection::Blocked {
+                        reason: "low on disk".into()
+                    }
+                ),
+            );
         }
         Blocked(self)
     }
@@ -139,7 +161,9 @@ impl Drop for Blocked<'_> {
         let mut blocked = self.0.blocked.lock();
         *blocked -= 1;
         if *blocked == 0 && self.0.supports("connection.blocked") {
-            self.0.outbox.send(0, &method!(Connection, connection::Unblocked {}));
+            self.0
+                .outbox
+                .send(0, &method!(Connection, connection::Unblocked {}));
         }
     }
 }

@@ -38,15 +38,22 @@ pub(crate) struct Outbox {
 impl Outbox {
     /// `heartbeat` is [`Duration::MAX`] if there are none.
     pub(crate) fn tune(&self, frame_max: u32, heartbeat: Duration) {
-        let _ = self.tuning.set(Tuning { frame_max, heartbeat });
+        let _ = self.tuning.set(Tuning {
+            frame_max,
+            heartbeat,
+        });
     }
 
     pub(crate) fn frame_max(&self) -> u32 {
-        self.tuning.get().map_or(FRAME_BYTES_MAX, |tuning| tuning.frame_max)
+        self.tuning
+            .get()
+            .map_or(FRAME_BYTES_MAX, |tuning| tuning.frame_max)
     }
 
     pub(crate) fn heartbeat(&self) -> Duration {
-        self.tuning.get().map_or(Duration::MAX, |tuning| tuning.heartbeat)
+        self.tuning
+            .get()
+            .map_or(Duration::MAX, |tuning| tuning.heartbeat)
     }
 
     /// Returns the count of written bytes at which these are out.
@@ -91,7 +98,9 @@ impl Outbox {
 
     /// Bytes that are not written yet.
     pub(crate) fn backlog(&self) -> u64 {
-        self.added.load(Ordering::Relaxed).saturating_sub(self.written())
+        self.added
+            .load(Ordering::Relaxed)
+            .saturating_sub(self.written())
     }
 
     /// The count of bytes that the writer has taken. The client may have them before they count as written.
@@ -131,7 +140,10 @@ impl Outbox {
     pub(crate) async fn write(&self, mut io: impl AsyncWrite + Unpin) -> io::Result<()> {
         let mut taken = Vec::new();
         loop {
-            if tokio::time::timeout(self.heartbeat() / 2, self.wake.notified()).await.is_err() {
+            if tokio::time::timeout(self.heartbeat() / 2, self.wake.notified())
+                .await
+                .is_err()
+            {
                 self.add(|out| out.extend(frame::HEARTBEAT));
                 taken = Vec::new();
             }
@@ -139,7 +151,10 @@ impl Outbox {
             std::mem::swap(&mut taken, &mut self.waiting.lock());
             io.write_all(&taken).await?;
             io.flush().await?;
-            let written = self.written.fetch_add(taken.len() as u64, Ordering::Release) + taken.len() as u64;
+            let written = self
+                .written
+                .fetch_add(taken.len() as u64, Ordering::Release)
+                + taken.len() as u64;
             self.progress.send_replace(());
             self.charges.lock().retain(|(out_at, _)| *out_at > written);
             if is_last {

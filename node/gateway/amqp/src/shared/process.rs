@@ -13,7 +13,11 @@ pub(crate) struct Process {
 
 impl Process {
     pub(crate) fn new(node: String, random: &dyn Random) -> Self {
-        Self { node, id: format!("{:016x}", random.next_u64()), releasing: tokio::sync::Mutex::default() }
+        Self {
+            node,
+            id: format!("{:016x}", random.next_u64()),
+            releasing: tokio::sync::Mutex::default(),
+        }
     }
 
     /// The value of [`OWNER_LABEL`] for a connection.
@@ -33,8 +37,13 @@ impl Process {
         let _alone = self.releasing.lock().await;
         let topology = vhost.client.topology();
         let queue = topology.queue(name).await;
-        if queue.is_ok_and(|queue| queue.options.labels.get(OWNER_LABEL).is_some_and(|it| self.is_stale(it)))
-        {
+        if queue.is_ok_and(|queue| {
+            queue
+                .options
+                .labels
+                .get(OWNER_LABEL)
+                .is_some_and(|it| self.is_stale(it))
+        }) {
             drop(topology.remove_queue(name, false, false).await);
         }
     }

@@ -32,13 +32,17 @@ pub enum Frame {
 /// # Errors
 /// The frame is malformed, or announces more than `bytes_max`.
 pub fn decode(buffer: &mut BytesMut, bytes_max: u32) -> Result<Option<(u16, Frame)>, Exception> {
-    let Some(mut head) = buffer.get(..HEAD_BYTES) else { return Ok(None) };
+    let Some(mut head) = buffer.get(..HEAD_BYTES) else {
+        return Ok(None);
+    };
     let kind = head.get_u8();
     let channel = head.get_u16();
     let length = head.get_u32() as usize;
     // Some clients leave a frame's own eight bytes out of the limit, and RabbitMQ accepts that.
     if length > bytes_max as usize {
-        return Err(FRAME_ERROR.with(format!("frame_too_large: {length} bytes, at most {bytes_max}")));
+        return Err(FRAME_ERROR.with(format!(
+            "frame_too_large: {length} bytes, at most {bytes_max}"
+        )));
     }
     match buffer.get(HEAD_BYTES + length) {
         None => return Ok(None),
@@ -56,19 +60,27 @@ pub fn decode(buffer: &mut BytesMut, bytes_max: u32) -> Result<Option<(u16, Fram
         2 => return Err(UNEXPECTED_FRAME.with("expected a content header for class 60")),
         3 => Frame::Body(payload),
         8 if channel == 0 => Frame::Heartbeat,
-        _ => return Err(FRAME_ERROR.with(format!("unknown frame type {kind} on channel {channel}"))),
+        _ => {
+            return Err(FRAME_ERROR.with(format!("unknown frame type {kind} on channel {channel}")));
+        }
     };
     Ok(Some((channel, frame)))
 }
 
 fn parse_method(payload: &[u8]) -> Result<AMQPClass, Exception> {
     // The library drops this field of `basic.qos`.
-    if payload.strip_prefix(&[0, 60, 0, 10]).is_some_and(|fields| !fields.starts_with(&[0; 4])) {
-        return Err(crate::exception::NOT_IMPLEMENTED.with("prefetch_size!=0").during((60, 10)));
+    if payload
+        .strip_prefix(&[0, 60, 0, 10])
+        .is_some_and(|fields| !fields.starts_with(&[0; 4]))
+    {
+        return Err(crate::exception::NOT_IMPLEMENTED
+            .with("prefetch_size!=0")
+            .during((60, 10)));
     }
     let malformed = |_| {
-        SYNTAX_ERROR
-            .with(format!("unknown or malformed method, or tables nested deeper than {TABLE_DEPTH_MAX}"))
+        SYNTAX_ERROR.with(format!(
+            "unknown or malformed method, or tables nested deeper than {TABLE_DEPTH_MAX}"
+        ))
     };
     let method = parse_class(payload).map_err(malformed)?.1;
     // These are sent back, which the library refuses if they have a NUL.
@@ -103,9 +115,25 @@ pub fn put_method(out: &mut Vec<u8>, channel: u16, method: &AMQPClass) {
 }
 
 /// Appends the frames that follow a method with content.
-pub fn put_content(out: &mut Vec<u8>, channel: u16, properties: &[u8], body: &[u8], bytes_max: u32) {
-    put(out, 2, channel, &[&[0, 60, 0, 0], &(body.len() as u64).to_be_bytes(), properties]);
-    body.chunks(bytes_max as usize - HEAD_BYTES - 1).for_each(|part| put(out, 3, channel, &[part]));
+pub fn put_content(
+    out: &mut Vec<u8>,
+    channel: u16,
+    properties: &[u8],
+    body: &[u8],
+    bytes_max: u32,
+) {
+    put(
+        out,
+        2,
+        channel,
+        &[
+            &[0, 60, 0, 0],
+            &(body.len() as u64).to_be_bytes(),
+            properties,
+        ],
+    );
+    body.chunks(bytes_max as usize - HEAD_BYTES - 1)
+        .for_each(|part| put(out, 3, channel, &[part]));
 }
 
 #[cfg(test)]
@@ -115,7 +143,13 @@ mod tests {
 
     #[test]
     fn frames_are_decoded_when_they_arrive_one_byte_at_a_time() {
-        let ack = method!(Basic, basic::Ack { delivery_tag: 7, multiple: true });
+        let ack = method!(
+            Basic,
+            basic::Ack {
+                delivery_tag: 7,
+                multiple: true
+            }
+        );
         let mut sent = Vec::new();
         put_method(&mut sent, 3, &ack);
         put_content(&mut sent, 3, &[0, 0], b"0123456789", 16);
@@ -143,11 +177,24 @@ mod tests {
     #[test]
     fn deeply_nested_amqp_field_tables_are_rejected() {
         let declare = |depth: usize| {
-            let nest =
-                |inner: Vec<u8>, _| [&(inner.len() as u32 + 3).to_be_bytes()[..], b"\x01aF", &inner].concat();
-            [vec![0, 50, 0, 10, 0, 0, 0, 0], (0..depth).fold(vec![0; 4], nest)].concat()
+            let nest = |inner: Vec<u8>, _| {
+                [
+                    &(inner.len() as u32 + 3).to_be_bytes()[..],
+                    b"\x01aF",
+                    &inner,
+                ]
+                .concat()
+            };
+            [
+                vec![0, 50, 0, 10, 0, 0, 0, 0],
+                (0..depth).fold(vec![0; 4], nest),
+            ]
+            .concat()
         };
         assert!(parse_method(&declare(TABLE_DEPTH_MAX - 1)).is_ok());
-        assert_eq!(parse_method(&declare(10_000)).unwrap_err().code, SYNTAX_ERROR);
+        assert_eq!(
+            parse_method(&declare(10_000)).unwrap_err().code,
+            SYNTAX_ERROR
+        );
     }
 }

@@ -44,7 +44,12 @@ impl<'a> Properties<'a> {
 
     /// Strings are cut at 255 bytes.
     pub fn encode(&self) -> Vec<u8> {
-        let present = || self.0.iter().enumerate().filter_map(|(at, value)| Some((at, (*value)?)));
+        let present = || {
+            self.0
+                .iter()
+                .enumerate()
+                .filter_map(|(at, value)| Some((at, (*value)?)))
+        };
         let mut out = Vec::new();
         out.put_u16(present().map(|(at, _)| 0x8000_u16 >> at).sum());
         for (at, mut value) in present() {

@@ -8,16 +8,23 @@ use amq_protocol::types::{AMQPValue, FieldTable, ShortString};
 
 /// `None` if it is malformed or nested too deeply.
 pub fn parse(encoded: &[u8]) -> Option<FieldTable> {
-    parse_field_table(encoded).ok().map(|(_, table)| table).filter(has_valid_names)
+    parse_field_table(encoded)
+        .ok()
+        .map(|(_, table)| table)
+        .filter(has_valid_names)
 }
 
 /// The protocol forbids NUL in short strings. The library reads it, but refuses to write it.
 fn has_valid_names(table: &FieldTable) -> bool {
     fn is_valid(value: &AMQPValue) -> bool {
         value.as_field_table().is_none_or(has_valid_names)
-            && value.as_array().is_none_or(|all| all.into_iter().all(is_valid))
+            && value
+                .as_array()
+                .is_none_or(|all| all.into_iter().all(is_valid))
     }
-    table.into_iter().all(|(name, value)| !name.as_str().contains('\0') && is_valid(value))
+    table
+        .into_iter()
+        .all(|(name, value)| !name.as_str().contains('\0') && is_valid(value))
 }
 
 /// Any text as a short string that can be written.
@@ -27,13 +34,17 @@ pub(crate) fn short(text: &str) -> ShortString {
 
 /// `None` if it is nested too deeply.
 pub fn encode(table: &FieldTable) -> Option<Vec<u8>> {
-    gen_field_table(table)(Vec::new().into()).ok().map(|encoded| encoded.write)
+    gen_field_table(table)(Vec::new().into())
+        .ok()
+        .map(|encoded| encoded.write)
 }
 
 /// A table of these entries.
 pub fn of<'a>(entries: impl IntoIterator<Item = (&'a str, AMQPValue)>) -> FieldTable {
     let mut table = FieldTable::default();
-    entries.into_iter().for_each(|(name, value)| _ = table.insert(short(name), value));
+    entries
+        .into_iter()
+        .for_each(|(name, value)| _ = table.insert(short(name), value));
     table
 }
 

@@ -57,7 +57,9 @@ pub(crate) struct View {
 
 impl View {
     pub(crate) fn leader(&self, shard: u32) -> Option<&Broker> {
-        self.leaders.get(&shard).and_then(|(_, id)| self.brokers.iter().find(|broker| broker.id == *id))
+        self.leaders
+            .get(&shard)
+            .and_then(|(_, id)| self.brokers.iter().find(|broker| broker.id == *id))
     }
 }
 
@@ -66,7 +68,10 @@ pub(crate) fn broker_id(node: u64) -> i32 {
 }
 
 pub(super) fn own(gateway: &Shared) -> Hello {
-    Hello { listeners: gateway.listeners.clone(), leads: gateway.service.led_shards().into_iter().collect() }
+    Hello {
+        listeners: gateway.listeners.clone(),
+        leads: gateway.service.led_shards().into_iter().collect(),
+    }
 }
 
 /// Waits briefly while one of these shards has no leader.
@@ -74,17 +79,31 @@ pub(crate) async fn view(gateway: &Arc<Shared>, listener: usize, shards: &[u32])
     let deadline = Instant::now() + ELECTION_WAIT;
     loop {
         refresh(gateway).await;
-        let mut view = View { brokers: Vec::new(), leaders: BTreeMap::new() };
+        let mut view = View {
+            brokers: Vec::new(),
+            leaders: BTreeMap::new(),
+        };
         for (node, heard) in &*gateway.brokers.heard.lock() {
-            let addr = heard.hello.listeners.get(listener).and_then(|addr| addr.rsplit_once(':'));
-            let Some((host, port)) =
-                addr.filter(|_| heard.at.is_some_and(|at| !heard.is_down || at.elapsed() < LISTED_FOR))
-            else {
+            let addr = heard
+                .hello
+                .listeners
+                .get(listener)
+                .and_then(|addr| addr.rsplit_once(':'));
+            let Some((host, port)) = addr.filter(|_| {
+                heard
+                    .at
+                    .is_some_and(|at| !heard.is_down || at.elapsed() < LISTED_FOR)
+            }) else {
                 continue;
             };
             let id = broker_id(*node);
             let host = host.trim_matches(['[', ']']).into();
-            view.brokers.push(Broker { id, host, port: port.parse().unwrap_or(0), is_up: !heard.is_down });
+            view.brokers.push(Broker {
+                id,
+                host,
+                port: port.parse().unwrap_or(0),
+                is_up: !heard.is_down,
+            });
             for (shard, term) in heard.hello.leads.iter().filter(|_| !heard.is_down) {
                 view.leaders
                     .entry(*shard)
@@ -92,7 +111,8 @@ pub(crate) async fn view(gateway: &Arc<Shared>, listener: usize, shards: &[u32])
                     .or_insert((*term, id));
             }
         }
-        if shards.iter().all(|shard| view.leaders.contains_key(shard)) || Instant::now() >= deadline {
+        if shards.iter().all(|shard| view.leaders.contains_key(shard)) || Instant::now() >= deadline
+        {
             return view;
         }
         sleep(FRESH_FOR).await;
@@ -120,7 +140,14 @@ async fn refresh(gateway: &Arc<Shared>) {
     {
         let mut heard = gateway.brokers.heard.lock();
         heard.retain(|id, _| nodes.iter().any(|node| node.id == *id));
-        heard.insert(me, Heard { hello: own(gateway), at: Some(Instant::now()), ..Heard::default() });
+        heard.insert(
+            me,
+            Heard {
+                hello: own(gateway),
+                at: Some(Instant::now()),
+                ..Heard::default()
+            },
+        );
         for node in nodes.into_iter().filter(|node| node.id != me) {
             // A node that has not answered the last question is not waited for again.
             if !std::mem::replace(&mut heard.entry(node.id).or_default().is_asked, true) {
@@ -140,12 +167,23 @@ async fn refresh(gateway: &Arc<Shared>) {
 
 async fn ask(gateway: &Shared, node: GatewayNode) {
     let call = Call::of_node("", Kind::Hello(())).encode_to_vec().into();
-    let answer = gateway.service.call_gateway(&node.peer_addr, call, HELLO_TIMEOUT).await.ok();
-    let data = answer.and_then(|answer| Result::<Bytes, Fault>::from(Answer::decode(answer).ok()?).ok());
+    let answer = gateway
+        .service
+        .call_gateway(&node.peer_addr, call, HELLO_TIMEOUT)
+        .await
+        .ok();
+    let data =
+        answer.and_then(|answer| Result::<Bytes, Fault>::from(Answer::decode(answer).ok()?).ok());
     let mut all = gateway.brokers.heard.lock();
     let heard = all.entry(node.id).or_default();
     match data.and_then(|data| Hello::decode(data).ok()) {
-        Some(hello) => *heard = Heard { hello, at: Some(Instant::now()), ..Heard::default() },
+        Some(hello) => {
+            *heard = Heard {
+                hello,
+                at: Some(Instant::now()),
+                ..Heard::default()
+            }
+        }
         None => (heard.is_down, heard.is_asked) = (true, false),
     }
 }

@@ -28,7 +28,9 @@ pub(super) struct Call {
 
 impl std::fmt::Debug for Call {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Call").field("namespace", &self.namespace).finish_non_exhaustive()
+        f.debug_struct("Call")
+            .field("namespace", &self.namespace)
+            .finish_non_exhaustive()
     }
 }
 
@@ -143,35 +145,57 @@ impl Call {
     }
 
     pub(super) fn of_node(namespace: &str, kind: Kind) -> Self {
-        Self { namespace: namespace.into(), kind: Some(kind), ..Self::default() }
+        Self {
+            namespace: namespace.into(),
+            kind: Some(kind),
+            ..Self::default()
+        }
     }
 
     pub(super) fn login(&self) -> Login {
-        let credentials =
-            match (self.user.clone(), self.secret.clone().map(Secret::new), self.scram_key.clone()) {
-                (None, None, _) => Credentials::None,
-                (None, Some(token), _) => Credentials::Token(token),
-                (Some(user), Some(password), _) => Credentials::Password(user, password),
-                (Some(user), None, None) => Credentials::Certificate(user),
-                (Some(user), None, Some(key)) => Credentials::Scram(user, key),
-            };
-        Login { namespace: self.namespace.clone(), credentials, listener: self.listener as usize }
+        let credentials = match (
+            self.user.clone(),
+            self.secret.clone().map(Secret::new),
+            self.scram_key.clone(),
+        ) {
+            (None, None, _) => Credentials::None,
+            (None, Some(token), _) => Credentials::Token(token),
+            (Some(user), Some(password), _) => Credentials::Password(user, password),
+            (Some(user), None, None) => Credentials::Certificate(user),
+            (Some(user), None, Some(key)) => Credentials::Scram(user, key),
+        };
+        Login {
+            namespace: self.namespace.clone(),
+            credentials,
+            listener: self.listener as usize,
+        }
     }
 }
 
 impl From<Result<Bytes, Fault>> for Answer {
     fn from(done: Result<Bytes, Fault>) -> Self {
         match done {
-            Ok(data) => Self { data, ..Self::default() },
-            Err(Fault { code, message, .. }) => {
-                Self { code: code.code().into(), message, data: Bytes::new() }
-            }
+            Ok(data) => Self {
+                data,
+                ..Self::default()
+            },
+            Err(Fault { code, message, .. }) => Self {
+                code: code.code().into(),
+                message,
+                data: Bytes::new(),
+            },
         }
     }
 }
 
 impl From<Answer> for Result<Bytes, Fault> {
-    fn from(Answer { data, code, message }: Answer) -> Self {
+    fn from(
+        Answer {
+            data,
+            code,
+            message,
+        }: Answer,
+    ) -> Self {
         Code::try_from_code(code as i16).map_or(Ok(data), |code| Err(Fault::new(code, message)))
     }
 }
@@ -203,7 +227,11 @@ impl End {
     /// The offsets in use from one on. What retention has deleted is no longer waiting.
     pub(crate) fn lag(&self, offset: u64) -> u64 {
         let from = offset.max(self.start);
-        let skipped = self.skipped.chunks_exact(2).map(|it| it[1].saturating_sub(it[0].max(from))).sum();
+        let skipped = self
+            .skipped
+            .chunks_exact(2)
+            .map(|it| it[1].saturating_sub(it[0].max(from)))
+            .sum();
         self.end.saturating_sub(from).saturating_sub(skipped)
     }
 }

@@ -74,18 +74,27 @@ fn carry_out(gateway: Arc<Shared>, call: Call) -> BoxFuture<'static, Result<Byte
     Box::pin(async move {
         let mut caller = Caller::new(gateway, Arc::new(call.login()), Arc::default());
         let gateway = Arc::clone(&caller.gateway);
-        let Login { namespace, credentials, .. } = Login::clone(&caller.login);
+        let Login {
+            namespace,
+            credentials,
+            ..
+        } = Login::clone(&caller.login);
         let service = &gateway.service;
         match call.kind.ok_or(Code::UnsupportedVersion)? {
             Kind::Hello(()) => return Ok(brokers::own(&gateway).encode_to_vec().into()),
             Kind::Request(frame) => {
-                let (head, body) = Head::read(frame, &mut caller).ok_or(Code::UnsupportedVersion)?;
+                let (head, body) =
+                    Head::read(frame, &mut caller).ok_or(Code::UnsupportedVersion)?;
                 return Ok(dispatch::handle(&caller, head, body, None)
                     .await
                     .ok_or(Code::InvalidRequest)?
                     .frame);
             }
-            Kind::List(Names { names, is_all, may_be_stale }) => {
+            Kind::List(Names {
+                names,
+                is_all,
+                may_be_stale,
+            }) => {
                 let context = service.admit_node(namespace)?;
                 if !may_be_stale {
                     service.catch_up(&context).await?;
@@ -97,9 +106,14 @@ fn carry_out(gateway: Arc<Shared>, call: Call) -> BoxFuture<'static, Result<Byte
                 let context = service.admit_node(namespace)?;
                 service.catch_up(&context).await?;
                 let find = |one: End| {
-                    let log =
-                        service.log(&service.in_partition(&context, one.partition)?, &one.topic).ok()?;
-                    let skipped = log.skipped.iter().flat_map(|it| [it.start, it.end]).collect();
+                    let log = service
+                        .log(&service.in_partition(&context, one.partition)?, &one.topic)
+                        .ok()?;
+                    let skipped = log
+                        .skipped
+                        .iter()
+                        .flat_map(|it| [it.start, it.end])
+                        .collect();
                     Some(End {
                         start: log.bounds.start,
                         end: log.bounds.end,
@@ -108,15 +122,31 @@ fn carry_out(gateway: Arc<Shared>, call: Call) -> BoxFuture<'static, Result<Byte
                         ..one
                     })
                 };
-                return Ok(Ends { all: all.into_iter().filter_map(find).collect() }.encode_to_vec().into());
+                return Ok(Ends {
+                    all: all.into_iter().filter_map(find).collect(),
+                }
+                .encode_to_vec()
+                .into());
             }
-            Kind::Login(()) => drop(service.admit_for(&credentials, Target::Shard(FIRST)).await?),
+            Kind::Login(()) => drop(
+                service
+                    .admit_for(&credentials, Target::Shard(FIRST))
+                    .await?,
+            ),
             Kind::Create(name) => topics::admin::create_by_default(&caller, &name).await?,
             Kind::Widen(Widen { partitions, shards }) => {
-                let context = service.admit_for(&credentials, Target::Shard(FIRST)).await?;
-                while service.add_partitions(&context, &namespace, partitions, shards).await? < partitions {}
+                let context = service
+                    .admit_for(&credentials, Target::Shard(FIRST))
+                    .await?;
+                while service
+                    .add_partitions(&context, &namespace, partitions, shards)
+                    .await?
+                    < partitions
+                {}
             }
-            Kind::Marks(Marks { all }) => service.mark(&service.admit_node(namespace)?, all).await?,
+            Kind::Marks(Marks { all }) => {
+                service.mark(&service.admit_node(namespace)?, all).await?
+            }
             Kind::Resolve(Marks { all }) => {
                 orphans::resolve(&gateway, service.admit_node(namespace)?, all).await?
             }
@@ -139,10 +169,18 @@ async fn ask_leader(
     loop {
         let answer = match service.other_leader(shard).await.filter(|host| host.leads) {
             Some(leader) => {
-                match service.call_gateway(&leader.peer_addr, call.encode_to_vec().into(), timeout).await {
-                    Ok(answer) => Answer::decode(answer).map_err(|_| Code::InvalidRequest)?.into(),
+                match service
+                    .call_gateway(&leader.peer_addr, call.encode_to_vec().into(), timeout)
+                    .await
+                {
+                    Ok(answer) => Answer::decode(answer)
+                        .map_err(|_| Code::InvalidRequest)?
+                        .into(),
                     Err(why) if is_once => return Err(Fault::new(Code::RequestTimedOut, why)),
-                    Err(why) => Err(Fault::new(Code::NotLeaderOrFollower, format!("{}: {why}", leader.name))),
+                    Err(why) => Err(Fault::new(
+                        Code::NotLeaderOrFollower,
+                        format!("{}: {why}", leader.name),
+                    )),
                 }
             }
             None if service.is_follower(shard) => {
@@ -158,7 +196,13 @@ async fn ask_leader(
 }
 
 async fn ask(caller: &Caller, shard: u32, kind: Kind) -> Result<Bytes, Fault> {
-    ask_leader(&caller.gateway, shard, Call::new(&caller.login, kind), CALL_TIMEOUT).await
+    ask_leader(
+        &caller.gateway,
+        shard,
+        Call::new(&caller.login, kind),
+        CALL_TIMEOUT,
+    )
+    .await
 }
 
 /// Returns the response to a client's request.
@@ -172,12 +216,16 @@ pub(crate) async fn check_login(caller: &Caller) -> Result<(), Fault> {
 
 /// Creates a topic with the default settings.
 pub(crate) async fn create(caller: &Caller, topic: &str) -> Result<(), Fault> {
-    ask(caller, caller.home_shard(), Kind::Create(topic.into())).await.map(drop)
+    ask(caller, caller.home_shard(), Kind::Create(topic.into()))
+        .await
+        .map(drop)
 }
 
 /// Gives the caller's namespace so many partitions, on its first `shards` shards.
 pub(crate) async fn widen(caller: &Caller, partitions: u32, shards: u32) -> Result<(), Fault> {
-    ask(caller, FIRST, Kind::Widen(Widen { partitions, shards })).await.map(drop)
+    ask(caller, FIRST, Kind::Widen(Widen { partitions, shards }))
+        .await
+        .map(drop)
 }
 
 /// The topics of the caller's namespace that have these names, or all, and whether that is current. The
@@ -185,15 +233,26 @@ pub(crate) async fn widen(caller: &Caller, partitions: u32, shards: u32) -> Resu
 ///
 /// Without a leader, any replica of the home answers. A consumer would take a missing topic for a change of
 /// its subscription, and make its group rebalance.
-pub(crate) async fn list(caller: &Caller, names: Option<Vec<String>>) -> Result<(Vec<Topic>, bool), Fault> {
+pub(crate) async fn list(
+    caller: &Caller,
+    names: Option<Vec<String>>,
+) -> Result<(Vec<Topic>, bool), Fault> {
     let gateway = &caller.gateway;
     let service = caller.service();
     let home = caller.home_shard();
     let call = |may_be_stale| {
-        let names = Names { is_all: names.is_none(), names: names.clone().unwrap_or_default(), may_be_stale };
+        let names = Names {
+            is_all: names.is_none(),
+            names: names.clone().unwrap_or_default(),
+            may_be_stale,
+        };
         Call::of_node(&caller.login.namespace, Kind::List(names))
     };
-    let topics = |answer| Topics::decode(answer).map(|it| it.all).map_err(|_| Code::InvalidRequest);
+    let topics = |answer| {
+        Topics::decode(answer)
+            .map(|it| it.all)
+            .map_err(|_| Code::InvalidRequest)
+    };
     let fault = match ask_leader(gateway, home, call(false), LIST_TIMEOUT).await {
         Ok(answer) => return Ok((topics(answer)?, true)),
         Err(fault) if fault.code == Code::UnknownTopicOrPartition => return Ok((Vec::new(), true)),
@@ -204,10 +263,18 @@ pub(crate) async fn list(caller: &Caller, names: Option<Vec<String>>) -> Result<
     }
     let replicas = service.replica_nodes(home);
     let call = Bytes::from(call(true).encode_to_vec());
-    for node in service.gateway_nodes().into_iter().filter(|node| replicas.contains(&node.id)) {
-        let answer = service.call_gateway(&node.peer_addr, call.clone(), STALE_LIST_TIMEOUT).await;
-        if let Some(Ok(answer)) =
-            answer.ok().and_then(|it| Answer::decode(it).ok()).map(Result::<_, Fault>::from)
+    for node in service
+        .gateway_nodes()
+        .into_iter()
+        .filter(|node| replicas.contains(&node.id))
+    {
+        let answer = service
+            .call_gateway(&node.peer_addr, call.clone(), STALE_LIST_TIMEOUT)
+            .await;
+        if let Some(Ok(answer)) = answer
+            .ok()
+            .and_then(|it| Answer::decode(it).ok())
+            .map(Result::<_, Fault>::from)
         {
             return Ok((topics(answer)?, false));
         }
@@ -216,11 +283,18 @@ pub(crate) async fn list(caller: &Caller, names: Option<Vec<String>>) -> Result<
 }
 
 /// Delivers transaction markers to their partitions.
-pub(crate) async fn mark(gateway: &Arc<Shared>, marks: impl Iterator<Item = Mark>) -> Result<(), Fault> {
+pub(crate) async fn mark(
+    gateway: &Arc<Shared>,
+    marks: impl Iterator<Item = Mark>,
+) -> Result<(), Fault> {
     let mut by_shard = BTreeMap::<u32, Vec<Mark>>::new();
     for mark in marks {
         by_shard
-            .entry(gateway.service.shard_for(&Target::Namespace(mark.namespace.clone())))
+            .entry(
+                gateway
+                    .service
+                    .shard_for(&Target::Namespace(mark.namespace.clone())),
+            )
             .or_default()
             .push(mark);
     }
@@ -233,10 +307,18 @@ pub(crate) async fn mark(gateway: &Arc<Shared>, marks: impl Iterator<Item = Mark
 }
 
 /// Has the coordinator decide on transactions that are open in a partition.
-pub(crate) async fn resolve(gateway: &Arc<Shared>, namespace: &str, all: Vec<Mark>) -> Result<(), Fault> {
-    let home = gateway.service.shard_for(&Target::Namespace(namespace.into()));
+pub(crate) async fn resolve(
+    gateway: &Arc<Shared>,
+    namespace: &str,
+    all: Vec<Mark>,
+) -> Result<(), Fault> {
+    let home = gateway
+        .service
+        .shard_for(&Target::Namespace(namespace.into()));
     let call = Call::of_node(namespace, Kind::Resolve(Marks { all }));
-    ask_leader(gateway, home, call, CALL_TIMEOUT).await.map(drop)
+    ask_leader(gateway, home, call, CALL_TIMEOUT)
+        .await
+        .map(drop)
 }
 
 /// The first offset and the end of those partitions whose shards answer.
@@ -247,8 +329,14 @@ pub(crate) async fn ends(
 ) -> BTreeMap<(String, u32), End> {
     let mut by_shard = BTreeMap::<u32, Vec<End>>::new();
     for (topic, partition) in partitions {
-        let shard = gateway.service.shard_for(&Target::Namespace(bind(namespace, partition)));
-        by_shard.entry(shard).or_default().push(End { topic, partition, ..End::default() });
+        let shard = gateway
+            .service
+            .shard_for(&Target::Namespace(bind(namespace, partition)));
+        by_shard.entry(shard).or_default().push(End {
+            topic,
+            partition,
+            ..End::default()
+        });
     }
     let send = |(shard, all): (u32, Vec<End>)| {
         ask_leader(
@@ -259,7 +347,10 @@ pub(crate) async fn ends(
         )
     };
     let answers = futures::future::join_all(Vec::from_iter(by_shard.into_iter().map(send))).await;
-    let all =
-        answers.into_iter().filter_map(|answer| Ends::decode(answer.ok()?).ok()).flat_map(|ends| ends.all);
-    all.map(|it| ((it.topic.clone(), it.partition), it)).collect()
+    let all = answers
+        .into_iter()
+        .filter_map(|answer| Ends::decode(answer.ok()?).ok())
+        .flat_map(|ends| ends.all);
+    all.map(|it| ((it.topic.clone(), it.partition), it))
+        .collect()
 }

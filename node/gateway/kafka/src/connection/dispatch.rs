@@ -4,7 +4,9 @@ use bytes::{BufMut as _, Bytes, BytesMut};
 use futures::future::BoxFuture;
 use kafka_protocol::ResponseError as Code;
 use kafka_protocol::messages::api_versions_response::ApiVersion;
-use kafka_protocol::messages::{self as wire, ApiKey, ApiVersionsResponse, RequestHeader, ResponseHeader};
+use kafka_protocol::messages::{
+    self as wire, ApiKey, ApiVersionsResponse, RequestHeader, ResponseHeader,
+};
 use kafka_protocol::protocol::{Decodable, Encodable};
 use quorate_node::service::FIRST;
 use quorate_node::service::send_budget::Permit;
@@ -43,7 +45,10 @@ pub(crate) struct Response {
 
 impl From<Bytes> for Response {
     fn from(frame: Bytes) -> Self {
-        Self { frame, ..Self::default() }
+        Self {
+            frame,
+            ..Self::default()
+        }
     }
 }
 
@@ -131,7 +136,9 @@ const OF_CONNECTIONS: [(ApiKey, i16, i16, At); 4] = [
 ];
 
 fn decode<T: Decodable>(key: ApiKey, version: i16, mut body: Bytes) -> Option<T> {
-    let Some(old) = Translation::of(key, version) else { return T::decode(&mut body, version).ok() };
+    let Some(old) = Translation::of(key, version) else {
+        return T::decode(&mut body, version).ok();
+    };
     let mut upgraded = Vec::new();
     old.upgrade(version, &body, &mut upgraded)?;
     T::decode(&mut Bytes::from(upgraded), old.version).ok()
@@ -154,20 +161,36 @@ impl Head {
         if find(key, version).is_none() && key != ApiKey::ApiVersions {
             // Once for each kind of request, because such a client tries again at once.
             if caller.gateway.unsupported.lock().insert(key as i16) {
-                tracing::warn!("closing a Kafka connection: version {version} of {key:?} is not supported");
+                tracing::warn!(
+                    "closing a Kafka connection: version {version} of {key:?} is not supported"
+                );
             }
             return None;
         }
         let header = RequestHeader::decode(&mut frame, key.request_header_version(version)).ok()?;
         caller.version = version;
-        caller.client_id = header.client_id.iter().flat_map(|id| id.chars()).take(255).collect();
-        Some((Self { key, version, correlation_id: header.correlation_id }, frame))
+        caller.client_id = header
+            .client_id
+            .iter()
+            .flat_map(|id| id.chars())
+            .take(255)
+            .collect();
+        Some((
+            Self {
+                key,
+                version,
+                correlation_id: header.correlation_id,
+            },
+            frame,
+        ))
     }
 
     pub(crate) fn respond(self, body: &impl Encodable) -> Option<Response> {
         let old = Translation::of(self.key, self.version);
         let version = old.as_ref().map_or(self.version, |old| old.version);
-        let header = build!(ResponseHeader { correlation_id: self.correlation_id });
+        let header = build!(ResponseHeader {
+            correlation_id: self.correlation_id
+        });
         let mut frame = BytesMut::with_capacity(16 + body.compute_size(version).unwrap_or(0));
         frame.put_i32(0);
         let encoded = header.encode(&mut frame, self.key.response_header_version(self.version));
@@ -201,13 +224,20 @@ pub(crate) async fn handle(
 ) -> Option<Response> {
     if head.key == ApiKey::ApiVersions {
         let listed = |&(key, min_version, max_version, _): &(ApiKey, i16, i16, At)| {
-            build!(ApiVersion { api_key: key as i16, min_version, max_version })
+            build!(ApiVersion {
+                api_key: key as i16,
+                min_version,
+                max_version
+            })
         };
         let api_keys = OF_CONNECTIONS.iter().chain(HANDLED).map(listed).collect();
         // A newer client learns the versions from an answer in the oldest format.
-        let (version, error_code) =
-            find(head.key, head.version).map_or((0, Code::UnsupportedVersion.code()), |_| (head.version, 0));
-        return Head { version, ..head }.respond(&build!(ApiVersionsResponse { error_code, api_keys }));
+        let (version, error_code) = find(head.key, head.version)
+            .map_or((0, Code::UnsupportedVersion.code()), |_| (head.version, 0));
+        return Head { version, ..head }.respond(&build!(ApiVersionsResponse {
+            error_code,
+            api_keys
+        }));
     }
     let shard = match find(head.key, head.version)? {
         At::Here => None,
@@ -220,7 +250,9 @@ pub(crate) async fn handle(
     {
         return with_memory(caller, answer);
     }
-    let response = run(caller, head, body)?.await.filter(|_| !caller.closes())?;
+    let response = run(caller, head, body)?
+        .await
+        .filter(|_| !caller.closes())?;
     with_memory(caller, response.frame)
 }
 
@@ -231,5 +263,9 @@ fn with_memory(caller: &Caller, frame: Bytes) -> Option<Response> {
         caller.reserve_in_total(frame.len()).ok()?;
     }
     let memory = std::mem::take(&mut caller.usage.lock().memory);
-    Some(Response { frame, _permits: permits, memory })
+    Some(Response {
+        frame,
+        _permits: permits,
+        memory,
+    })
 }

@@ -22,13 +22,18 @@ pub(super) struct Input<R> {
 
 impl<R: AsyncRead + Unpin> Input<R> {
     pub(super) fn new(source: R) -> Self {
-        Self { source: BufReader::new(source), ahead: VecDeque::new() }
+        Self {
+            source: BufReader::new(source),
+            ahead: VecDeque::new(),
+        }
     }
 
     /// Returns whether the client has closed the connection. What it has sent can still be read.
     pub(super) async fn pause(&mut self, duration: Duration, budget: &Share) -> bool {
         let deadline = Instant::now() + duration;
-        let is_closed = timeout_at(deadline, self.find_end(budget)).await.unwrap_or(false);
+        let is_closed = timeout_at(deadline, self.find_end(budget))
+            .await
+            .unwrap_or(false);
         sleep_until(deadline).await;
         is_closed
     }
@@ -82,11 +87,19 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn pause_takes_memory_only_for_what_it_reads_and_keeps_every_byte() {
         let budget = Budget::new(64 << 20);
-        for (length, held, finds_end) in [(0, 0, true), (3 << 20, 3 << 20, true), (17 << 20, 16 << 20, false)]
-        {
+        for (length, held, finds_end) in [
+            (0, 0, true),
+            (3 << 20, 3 << 20, true),
+            (17 << 20, 16 << 20, false),
+        ] {
             let sent = Vec::from_iter((0..251).cycle().take(length));
             let mut input = Input::new(&sent[..]);
-            assert_eq!(input.pause(Duration::from_secs(1), &budget.share("shop")).await, finds_end);
+            assert_eq!(
+                input
+                    .pause(Duration::from_secs(1), &budget.share("shop"))
+                    .await,
+                finds_end
+            );
             assert_eq!(budget.used(), held);
             let mut read = Vec::new();
             input.read_to_end(&mut read).await.unwrap();

@@ -26,7 +26,8 @@ use tokio::time::timeout;
 use crate::caller::{Caller, Peer};
 use crate::gateway::Shared;
 use crate::limits::{
-    DECODED_FACTOR, IN_FLIGHT_MAX, PRODUCE_BYTES_MAX, REQUEST_BYTES_MAX, SMALL_BYTES_MAX, TRANSFER_TIMEOUT,
+    DECODED_FACTOR, IN_FLIGHT_MAX, PRODUCE_BYTES_MAX, REQUEST_BYTES_MAX, SMALL_BYTES_MAX,
+    TRANSFER_TIMEOUT,
 };
 use crate::log::produce;
 use crate::log::unconfirmed::Unconfirmed;
@@ -54,11 +55,24 @@ pub(crate) async fn serve(gateway: Arc<Shared>, accepted: KafkaConnection, liste
     let (from, to) = tokio::io::split(io);
     let (responses, pending) = mpsc::channel(IN_FLIGHT_MAX);
     let authentication = Authentication::new(&gateway, user, listener);
-    let revoked = Box::pin(revocation::revoked(Arc::clone(&gateway), authentication.logins()));
-    let peer = Arc::new(Peer { host: ip.map(|ip| format!("/{ip}")).unwrap_or_default(), ..Peer::default() });
+    let revoked = Box::pin(revocation::revoked(
+        Arc::clone(&gateway),
+        authentication.logins(),
+    ));
+    let peer = Arc::new(Peer {
+        host: ip.map(|ip| format!("/{ip}")).unwrap_or_default(),
+        ..Peer::default()
+    });
     let (unconfirmed, announcement) = Default::default();
-    let mut connection =
-        Connection { gateway, seat, authentication, peer, unconfirmed, announcement, responses };
+    let mut connection = Connection {
+        gateway,
+        seat,
+        authentication,
+        peer,
+        unconfirmed,
+        announcement,
+        responses,
+    };
     let reading = async move {
         let mut from = Input::new(from);
         tokio::select! {
@@ -80,8 +94,9 @@ async fn write_all(mut to: impl AsyncWrite + Unpin, mut pending: mpsc::Receiver<
             pending.close();
             continue;
         };
-        let written =
-            timeout(TRANSFER_TIMEOUT, async { to.write_all(&response.frame).await.and(to.flush().await) });
+        let written = timeout(TRANSFER_TIMEOUT, async {
+            to.write_all(&response.frame).await.and(to.flush().await)
+        });
         is_open = matches!(written.await, Ok(Ok(())));
         if !is_open {
             // The client may have sent its unread requests again on another connection.
@@ -93,9 +108,14 @@ async fn write_all(mut to: impl AsyncWrite + Unpin, mut pending: mpsc::Receiver<
 
 impl Connection {
     fn caller(&self) -> Caller {
-        let mut caller =
-            Caller::new(Arc::clone(&self.gateway), self.authentication.login(), Arc::clone(&self.peer));
-        self.authentication.owner().inspect(|owner| (*owner).clone_into(&mut caller.owner));
+        let mut caller = Caller::new(
+            Arc::clone(&self.gateway),
+            self.authentication.login(),
+            Arc::clone(&self.peer),
+        );
+        self.authentication
+            .owner()
+            .inspect(|owner| (*owner).clone_into(&mut caller.owner));
         caller
     }
 
@@ -111,7 +131,9 @@ impl Connection {
             }
         };
         let busy = self.seat.busy();
-        let (frame, permit) = timeout(TRANSFER_TIMEOUT, self.read(from, length)).await.ok()??;
+        let (frame, permit) = timeout(TRANSFER_TIMEOUT, self.read(from, length))
+            .await
+            .ok()??;
         let mut caller = self.caller();
         caller.usage.get_mut().request = permit.map(|permit| (permit, length * DECODED_FACTOR));
         let response = self.start(&mut caller, frame).await?;
@@ -119,7 +141,10 @@ impl Connection {
         drop(caller);
         self.responses.send((response, busy)).await.ok()?;
         if !pause.is_zero() {
-            let budget = self.gateway.read_ahead.share(self.authentication.owner().unwrap_or_default());
+            let budget = self
+                .gateway
+                .read_ahead
+                .share(self.authentication.owner().unwrap_or_default());
             if from.pause(pause, &budget).await {
                 self.peer.is_gone.store(true, Ordering::Relaxed);
             }
@@ -133,7 +158,10 @@ impl Connection {
         frame: Bytes,
     ) -> Option<BoxFuture<'static, Option<Response>>> {
         if self.authentication.expects_raw_token() {
-            let answer = self.authentication.raw_token(caller, &self.seat, &frame).await?;
+            let answer = self
+                .authentication
+                .raw_token(caller, &self.seat, &frame)
+                .await?;
             return Some(std::future::ready(Some(answer)).boxed());
         }
         let (head, body) = Head::read(frame.clone(), caller)?;
@@ -150,10 +178,18 @@ impl Connection {
         }
         self.drain().await?;
         let response = match is_login {
-            true => self.authentication.handle(caller, &self.seat, head, body).await,
+            true => {
+                self.authentication
+                    .handle(caller, &self.seat, head, body)
+                    .await
+            }
             false => dispatch::handle(caller, head, body, Some(frame)).await,
         };
-        self.announcement = caller.announcement.lock().take().or_else(|| self.announcement.take());
+        self.announcement = caller
+            .announcement
+            .lock()
+            .take()
+            .or_else(|| self.announcement.take());
         Some(std::future::ready(response).boxed())
     }
 
@@ -166,20 +202,36 @@ impl Connection {
         let mut key = [0; 2];
         let key = &mut key[..length.min(2)];
         from.read_exact(key).await.ok()?;
-        let (bytes_max, factor) =
-            if key == [0, 0] { (PRODUCE_BYTES_MAX, 1) } else { (REQUEST_BYTES_MAX, DECODED_FACTOR) };
+        let (bytes_max, factor) = if key == [0, 0] {
+            (PRODUCE_BYTES_MAX, 1)
+        } else {
+            (REQUEST_BYTES_MAX, DECODED_FACTOR)
+        };
         let owner = self.authentication.owner();
         if length
-            > if owner.is_some() || self.gateway.service.is_open() { bytes_max } else { SMALL_BYTES_MAX }
+            > if owner.is_some() || self.gateway.service.is_open() {
+                bytes_max
+            } else {
+                SMALL_BYTES_MAX
+            }
         {
             tracing::debug!("closing a Kafka connection: its request has {length} bytes");
             return None;
         }
         // A slow sender must not hold the memory for decoding.
-        let budget = if factor == 1 { &self.gateway.requests } else { &self.gateway.uploads };
+        let budget = if factor == 1 {
+            &self.gateway.requests
+        } else {
+            &self.gateway.uploads
+        };
         let mut permit = None;
         if length > SMALL_BYTES_MAX {
-            permit = Some(budget.share(owner.unwrap_or_default()).acquire(length).await);
+            permit = Some(
+                budget
+                    .share(owner.unwrap_or_default())
+                    .acquire(length)
+                    .await,
+            );
         }
         let mut frame = BytesMut::with_capacity(length);
         frame.extend_from_slice(key);
@@ -189,8 +241,13 @@ impl Connection {
         }
         // Heartbeats and other tiny requests never wait.
         if factor > 1 && length * factor > SMALL_BYTES_MAX {
-            permit =
-                Some(self.gateway.requests.share(owner.unwrap_or_default()).acquire(length * factor).await);
+            permit = Some(
+                self.gateway
+                    .requests
+                    .share(owner.unwrap_or_default())
+                    .acquire(length * factor)
+                    .await,
+            );
         }
         Some((frame.freeze(), permit))
     }
@@ -199,7 +256,10 @@ impl Connection {
     async fn drain(&self) -> Option<()> {
         let (reached, waits) = oneshot::channel();
         let marker = async move { reached.send(()).ok().map(|()| Response::default()) };
-        self.responses.send((marker.boxed(), self.seat.busy())).await.ok()?;
+        self.responses
+            .send((marker.boxed(), self.seat.busy()))
+            .await
+            .ok()?;
         waits.await.ok()
     }
 }

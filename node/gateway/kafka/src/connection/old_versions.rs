@@ -35,36 +35,74 @@ const WITHOUT_THROTTLE: &[Field] = &[Remove(ALL, THROTTLE), Rest];
 const NO_RETENTION: Field = Insert(ALL, &[0xff; 8]);
 
 /// Without the append time.
-const PRODUCED: &[Field] =
-    &[Array(&[Text, Array(&[Fixed(14), Remove(0..2, &Fixed(8))])]), Remove(0..1, THROTTLE)];
+const PRODUCED: &[Field] = &[
+    Array(&[Text, Array(&[Fixed(14), Remove(0..2, &Fixed(8))])]),
+    Remove(0..1, THROTTLE),
+];
 /// Without a byte limit and an isolation level.
 const FETCH: &[Field] = &[Fixed(12), Insert(ALL, &[0x7f, 0xff, 0xff, 0xff, 0]), Rest];
 const FETCH_3: &[Field] = &[Fixed(16), Insert(ALL, &[0]), Rest];
 /// Without the stable offset and the list of aborted transactions, which is always empty.
-const FETCHED: &[Field] =
-    &[Remove(0..1, THROTTLE), Array(&[Text, Array(&[Fixed(14), Remove(ALL, &Fixed(12)), Blob])])];
+const FETCHED: &[Field] = &[
+    Remove(0..1, THROTTLE),
+    Array(&[Text, Array(&[Fixed(14), Remove(ALL, &Fixed(12)), Blob])]),
+];
 /// With a number of offsets.
-const LIST_OFFSETS: &[Field] = &[Fixed(4), Array(&[Text, Array(&[Fixed(12), Remove(ALL, &Fixed(4))])])];
+const LIST_OFFSETS: &[Field] = &[
+    Fixed(4),
+    Array(&[Text, Array(&[Fixed(12), Remove(ALL, &Fixed(4))])]),
+];
 /// A list of one offset, without its time.
-const LISTED: &[Field] =
-    &[Array(&[Text, Array(&[Fixed(6), Remove(ALL, &Fixed(8)), Insert(ALL, &[0, 0, 0, 1]), Fixed(8)])])];
+const LISTED: &[Field] = &[Array(&[
+    Text,
+    Array(&[
+        Fixed(6),
+        Remove(ALL, &Fixed(8)),
+        Insert(ALL, &[0, 0, 0, 1]),
+        Fixed(8),
+    ]),
+])];
 /// Without a generation and a member.
-const COMMIT_0: &[Field] = &[Text, Insert(ALL, &[0xff, 0xff, 0xff, 0xff, 0, 0]), NO_RETENTION, Rest];
+const COMMIT_0: &[Field] = &[
+    Text,
+    Insert(ALL, &[0xff, 0xff, 0xff, 0xff, 0, 0]),
+    NO_RETENTION,
+    Rest,
+];
 /// With a time for each offset.
-const COMMIT_1: &[Field] =
-    &[Text, Fixed(4), Text, NO_RETENTION, Array(&[Text, Array(&[Fixed(12), Remove(ALL, &Fixed(8)), Text])])];
+const COMMIT_1: &[Field] = &[
+    Text,
+    Fixed(4),
+    Text,
+    NO_RETENTION,
+    Array(&[Text, Array(&[Fixed(12), Remove(ALL, &Fixed(8)), Text])]),
+];
 const WITHOUT_LAST_FLAG: &[Field] = &[Rest, Insert(0..1, &[0])];
 /// Without error messages.
-const CREATED: &[Field] = &[Remove(ALL, THROTTLE), Array(&[Text, Fixed(2), Remove(0..1, &Text)])];
+const CREATED: &[Field] = &[
+    Remove(ALL, THROTTLE),
+    Array(&[Text, Fixed(2), Remove(0..1, &Text)]),
+];
 /// Without synonyms, of which there are none unless the request asks.
 const CONFIGS: &[Field] = &[
     Fixed(4),
-    Array(&[Fixed(2), Text, Fixed(1), Text, Array(&[Text, Text, Fixed(3), Remove(ALL, &Fixed(4))])]),
+    Array(&[
+        Fixed(2),
+        Text,
+        Fixed(1),
+        Text,
+        Array(&[Text, Text, Fixed(3), Remove(ALL, &Fixed(4))]),
+    ]),
 ];
 /// Without the current epoch.
-const EPOCHS: &[Field] = &[Array(&[Text, Array(&[Fixed(4), Insert(ALL, &[0xff; 4]), Fixed(4)])])];
-const EPOCH_ENDS: &[Field] =
-    &[Remove(ALL, THROTTLE), Array(&[Text, Array(&[Fixed(6), Remove(0..1, &Fixed(4)), Fixed(8)])])];
+const EPOCHS: &[Field] = &[Array(&[
+    Text,
+    Array(&[Fixed(4), Insert(ALL, &[0xff; 4]), Fixed(4)]),
+])];
+const EPOCH_ENDS: &[Field] = &[
+    Remove(ALL, THROTTLE),
+    Array(&[Text, Array(&[Fixed(6), Remove(0..1, &Fixed(4)), Fixed(8)])]),
+];
 /// Without the type of the pattern.
 const ACL: &[Field] = &[Fixed(1), Text, Insert(ALL, &[3]), Text, Text, Fixed(2)];
 const ACLS: &[Field] = &[Array(ACL)];
@@ -87,7 +125,11 @@ impl Translation {
             (ApiKey::CreateAcls | ApiKey::DeleteAcls, 0) => (1, ACLS, SAME),
             _ => return None,
         };
-        Some(Self { version, request, response })
+        Some(Self {
+            version,
+            request,
+            response,
+        })
     }
 
     /// Appends the body of a client's request, for the library. `None` if it is malformed.
@@ -101,8 +143,15 @@ impl Translation {
     }
 }
 
-fn copy_all(fields: &[Field], version: i16, from: &mut Reader<'_>, out: &mut Vec<u8>) -> Option<()> {
-    fields.iter().try_for_each(|field| copy(field, version, from, out))
+fn copy_all(
+    fields: &[Field],
+    version: i16,
+    from: &mut Reader<'_>,
+    out: &mut Vec<u8>,
+) -> Option<()> {
+    fields
+        .iter()
+        .try_for_each(|field| copy(field, version, from, out))
 }
 
 fn copy(field: &Field, version: i16, from: &mut Reader<'_>, out: &mut Vec<u8>) -> Option<()> {

@@ -8,7 +8,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use kafka_protocol::ResponseError as Code;
 use kafka_protocol::messages::{
-    ApiKey, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
+    ApiKey, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
+    SaslHandshakeResponse,
 };
 use kafka_protocol::protocol::Decodable as _;
 use quorate_node::kafka::Seat;
@@ -63,8 +64,18 @@ pub(super) fn split_name(name: &str) -> (Option<&str>, &str) {
 impl Authentication {
     pub(super) fn new(gateway: &Shared, certified: Option<String>, listener: usize) -> Self {
         let credentials = certified.map_or(Credentials::None, Credentials::Certificate);
-        let login = Arc::new(Login { namespace: gateway.config.namespace.clone(), credentials, listener });
-        Self { login, admitted: None, logins: watch::Sender::default(), step: Step::None, is_raw: false }
+        let login = Arc::new(Login {
+            namespace: gateway.config.namespace.clone(),
+            credentials,
+            listener,
+        });
+        Self {
+            login,
+            admitted: None,
+            logins: watch::Sender::default(),
+            step: Step::None,
+            is_raw: false,
+        }
     }
 
     pub(super) fn login(&self) -> Arc<Login> {
@@ -92,7 +103,9 @@ impl Authentication {
         if self.admitted.is_none() {
             let admitted = self.admit(caller, seat, Login::clone(&self.login)).await;
             admitted
-                .inspect_err(|fault| tracing::debug!("closing a Kafka connection: {}", fault.message))
+                .inspect_err(|fault| {
+                    tracing::debug!("closing a Kafka connection: {}", fault.message)
+                })
                 .ok()?;
         }
         Some(())
@@ -106,7 +119,9 @@ impl Authentication {
         mut body: Bytes,
     ) -> Option<Response> {
         if head.key == ApiKey::SaslHandshake {
-            let wanted = SaslHandshakeRequest::decode(&mut body, caller.version).ok()?.mechanism;
+            let wanted = SaslHandshakeRequest::decode(&mut body, caller.version)
+                .ok()?
+                .mechanism;
             let chosen = MECHANISMS.into_iter().find(|known| wanted == **known);
             self.step = chosen.map_or(Step::Failed, Step::First);
             self.is_raw = caller.version == 0;
@@ -116,13 +131,14 @@ impl Authentication {
                 mechanisms: MECHANISMS.map(text).into()
             }));
         }
-        let token = SaslAuthenticateRequest::decode(&mut body, caller.version).ok()?.auth_bytes;
+        let token = SaslAuthenticateRequest::decode(&mut body, caller.version)
+            .ok()?
+            .auth_bytes;
         let done = self.take(caller, seat, &token).await;
         // Clients give up after a failed login, but reconnect after a closed connection.
-        if done
-            .as_ref()
-            .is_err_and(|it| ![Code::SaslAuthenticationFailed, Code::IllegalSaslState].contains(&it.code))
-        {
+        if done.as_ref().is_err_and(|it| {
+            ![Code::SaslAuthenticationFailed, Code::IllegalSaslState].contains(&it.code)
+        }) {
             return None;
         }
         let error_code = done.code();
@@ -136,19 +152,32 @@ impl Authentication {
         }))
     }
 
-    pub(super) async fn raw_token(&mut self, caller: &Caller, seat: &Seat, token: &[u8]) -> Option<Response> {
+    pub(super) async fn raw_token(
+        &mut self,
+        caller: &Caller,
+        seat: &Seat,
+        token: &[u8],
+    ) -> Option<Response> {
         let (answer, _) = self.take(caller, seat, token).await.ok()?;
         Some(Bytes::from([&(answer.len() as u32).to_be_bytes(), &answer[..]].concat()).into())
     }
 
     /// Takes one message of the exchange. Returns the answer, and when the client has to authenticate again.
-    async fn take(&mut self, caller: &Caller, seat: &Seat, token: &[u8]) -> Result<(Bytes, i64), Fault> {
+    async fn take(
+        &mut self,
+        caller: &Caller,
+        seat: &Seat,
+        token: &[u8],
+    ) -> Result<(Bytes, i64), Fault> {
         let step = std::mem::replace(&mut self.step, Step::Failed);
         let malformed = || failed("malformed SASL message");
         let token = str::from_utf8(token).map_err(|_| malformed())?;
         let (namespace, credentials, answer) = match step {
             Step::None | Step::Failed => {
-                return Err(Fault::new(Code::IllegalSaslState, "a SASL handshake is required"));
+                return Err(Fault::new(
+                    Code::IllegalSaslState,
+                    "a SASL handshake is required",
+                ));
             }
             Step::First("PLAIN") => plain(token).ok_or_else(malformed)?,
             Step::First("OAUTHBEARER") => bearer(token).ok_or_else(malformed)?,
@@ -162,15 +191,30 @@ impl Authentication {
             Step::Scram(exchange) => exchange.finish(token)?,
         };
         let namespace = namespace.unwrap_or_else(|| caller.gateway.config.namespace.clone());
-        let lifetime_ms = self.admit(caller, seat, Login { namespace, credentials, ..*self.login }).await?;
+        let lifetime_ms = self
+            .admit(
+                caller,
+                seat,
+                Login {
+                    namespace,
+                    credentials,
+                    ..*self.login
+                },
+            )
+            .await?;
         self.step = Step::None;
         Ok((answer.into(), lifetime_ms))
     }
 
     async fn admit(&mut self, caller: &Caller, seat: &Seat, login: Login) -> Result<i64, Fault> {
         let caller = Caller::new(Arc::clone(&caller.gateway), Arc::new(login), Arc::default());
-        let refused =
-            |it: Fault| if it.code == Code::TopicAuthorizationFailed { failed(&it.message) } else { it };
+        let refused = |it: Fault| {
+            if it.code == Code::TopicAuthorizationFailed {
+                failed(&it.message)
+            } else {
+                it
+            }
+        };
         let mut admitted = caller.anywhere().await;
         // Only the leader of shard 0 can tell that credentials are wrong.
         if admitted.as_ref().is_err_and(Fault::is_elsewhere) {
@@ -191,15 +235,23 @@ impl Authentication {
             .as_ref()
             .is_some_and(|it| it.0 != user || self.login.namespace != caller.login.namespace)
         {
-            return Err(failed("reauthentication cannot change the user or the namespace"));
+            return Err(failed(
+                "reauthentication cannot change the user or the namespace",
+            ));
         }
-        self.admitted = Some((user, context.owner().into(), service.count_connection(&context, seat.id())?));
+        self.admitted = Some((
+            user,
+            context.owner().into(),
+            service.count_connection(&context, seat.id())?,
+        ));
         self.login = Arc::clone(&caller.login);
         self.logins.send_replace(Some(self.login()));
         Ok(match context.principal() {
-            Principal::User(user) if user.until_ms != 0 => {
-                user.until_ms.saturating_sub(service.directory().now_ms()).max(1).cast_signed()
-            }
+            Principal::User(user) if user.until_ms != 0 => user
+                .until_ms
+                .saturating_sub(service.directory().now_ms())
+                .max(1)
+                .cast_signed(),
             _ => 0,
         })
     }
@@ -210,21 +262,37 @@ pub(super) type Claim = (Option<String>, Credentials, String);
 
 /// RFC 4616. The password may be a token.
 fn plain(message: &str) -> Option<Claim> {
-    let [acting_as, name, password] = *Vec::from_iter(message.split('\0')) else { return None };
+    let [acting_as, name, password] = *Vec::from_iter(message.split('\0')) else {
+        return None;
+    };
     let (namespace, user) = split_name(name);
     let secret = Secret::new(password.into());
     let is_token = user_of(&secret).is_some() || jwt::is_one(&secret) || user.is_empty();
-    let credentials =
-        if is_token { Credentials::Token(secret) } else { Credentials::Password(user.into(), secret) };
-    ["", name].contains(&acting_as).then(|| (namespace.map(str::to_owned), credentials, String::new()))
+    let credentials = if is_token {
+        Credentials::Token(secret)
+    } else {
+        Credentials::Password(user.into(), secret)
+    };
+    ["", name]
+        .contains(&acting_as)
+        .then(|| (namespace.map(str::to_owned), credentials, String::new()))
 }
 
 /// RFC 7628. The extension `namespace` chooses one.
 fn bearer(message: &str) -> Option<Claim> {
-    let value =
-        |name: &str| message.split('\x01').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='));
+    let value = |name: &str| {
+        message
+            .split('\x01')
+            .find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))
+    };
     let (_, token) = value("auth")?.split_once(' ')?;
-    let namespace =
-        value("namespace").map(|name| is_name(name).then(|| name.to_owned()).ok_or(())).transpose().ok()?;
-    Some((namespace, Credentials::Token(Secret::new(token.trim().into())), String::new()))
+    let namespace = value("namespace")
+        .map(|name| is_name(name).then(|| name.to_owned()).ok_or(()))
+        .transpose()
+        .ok()?;
+    Some((
+        namespace,
+        Credentials::Token(Secret::new(token.trim().into())),
+        String::new(),
+    ))
 }

@@ -12,8 +12,8 @@ use kafka_protocol::messages::describe_user_scram_credentials_response::{
     CredentialInfo, DescribeUserScramCredentialsResult,
 };
 use kafka_protocol::messages::{
-    AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, DescribeUserScramCredentialsRequest,
-    DescribeUserScramCredentialsResponse,
+    AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
+    DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
 };
 use kafka_protocol::protocol::StrBytes;
 use quorate_machine::command::Scram;
@@ -42,32 +42,55 @@ pub(super) struct Exchange {
 }
 
 fn sign(bits: u32, key: &[u8], message: &[u8]) -> Bytes {
-    let algorithm = if bits == 256 { hmac::HMAC_SHA256 } else { hmac::HMAC_SHA512 };
+    let algorithm = if bits == 256 {
+        hmac::HMAC_SHA256
+    } else {
+        hmac::HMAC_SHA512
+    };
     Bytes::copy_from_slice(hmac::sign(&hmac::Key::new(algorithm, key), message).as_ref())
 }
 
 fn hash(bits: u32, bytes: &[u8]) -> Bytes {
     Bytes::copy_from_slice(
-        digest::digest(if bits == 256 { &digest::SHA256 } else { &digest::SHA512 }, bytes).as_ref(),
+        digest::digest(
+            if bits == 256 {
+                &digest::SHA256
+            } else {
+                &digest::SHA512
+            },
+            bytes,
+        )
+        .as_ref(),
     )
 }
 
 fn attribute<'a>(message: &'a str, name: &str) -> Option<&'a str> {
-    message.split(',').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))
+    message
+        .split(',')
+        .find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))
 }
 
 impl Exchange {
     pub(super) fn begin(service: &Service, bits: u32, first: &str) -> Option<(Self, String)> {
-        let (acting_as, bare) = first.strip_prefix(['n', 'y'])?.strip_prefix(',')?.split_once(',')?;
+        let (acting_as, bare) = first
+            .strip_prefix(['n', 'y'])?
+            .strip_prefix(',')?
+            .split_once(',')?;
         // This also refuses a mandatory extension, which would come first.
         let (name, _) = bare.strip_prefix("n=")?.split_once(',')?;
         (acting_as.is_empty() || acting_as.strip_prefix("a=") == Some(name)).then_some(())?;
         let binding = STANDARD.encode(first.strip_suffix(bare)?);
         let name = name.replace("=2C", ",").replace("=3D", "=");
-        let known = service.scram_verifiers(split_name(&name).1).into_iter().find(|it| it.bits == bits);
+        let known = service
+            .scram_verifiers(split_name(&name).1)
+            .into_iter()
+            .find(|it| it.bits == bits);
         // An unknown user fails as late as a wrong password.
         let verifier = known.unwrap_or_else(|| {
-            let cluster = service.member_id().map(|it| it.cluster_id).unwrap_or_default();
+            let cluster = service
+                .member_id()
+                .map(|it| it.cluster_id)
+                .unwrap_or_default();
             Scram {
                 bits,
                 iterations: 4096,
@@ -75,39 +98,73 @@ impl Exchange {
                 ..Scram::default()
             }
         });
-        let nonce = format!("{}{:032x}", attribute(bare, "r")?, u128::from_be_bytes(service.random_id()));
-        let answer = format!("r={nonce},s={},i={}", STANDARD.encode(&verifier.salt), verifier.iterations);
-        Some((Self { name, verifier, nonce, binding, said: format!("{bare},{answer}") }, answer))
+        let nonce = format!(
+            "{}{:032x}",
+            attribute(bare, "r")?,
+            u128::from_be_bytes(service.random_id())
+        );
+        let answer = format!(
+            "r={nonce},s={},i={}",
+            STANDARD.encode(&verifier.salt),
+            verifier.iterations
+        );
+        Some((
+            Self {
+                name,
+                verifier,
+                nonce,
+                binding,
+                said: format!("{bare},{answer}"),
+            },
+            answer,
+        ))
     }
 
     pub(super) fn finish(self, last: &str) -> Result<Claim, Fault> {
         let wrong = || failed("invalid credentials");
-        let Scram { bits, stored_key, server_key, .. } = self.verifier;
+        let Scram {
+            bits,
+            stored_key,
+            server_key,
+            ..
+        } = self.verifier;
         let (unproven, proof) = last.rsplit_once(",p=").ok_or_else(wrong)?;
         let said = format!("{},{unproven}", self.said);
         let proof = STANDARD.decode(proof).map_err(|_| wrong())?;
         let signature = sign(bits, &stored_key, said.as_bytes());
-        let client_key = Vec::from_iter(proof.iter().zip(&signature).map(|(one, other)| one ^ other));
+        let client_key =
+            Vec::from_iter(proof.iter().zip(&signature).map(|(one, other)| one ^ other));
         // librdkafka before 2.6.1 repeats its own nonce in front.
         let has_nonce = attribute(unproven, "r").is_some_and(|nonce| nonce.ends_with(&self.nonce));
-        let is_bound = attribute(unproven, "c") == Some(&self.binding) && attribute(unproven, "m").is_none();
+        let is_bound =
+            attribute(unproven, "c") == Some(&self.binding) && attribute(unproven, "m").is_none();
         if !has_nonce || !is_bound || !bool::from(hash(bits, &client_key).ct_eq(&stored_key)) {
             return Err(wrong());
         }
         let (namespace, user) = split_name(&self.name);
         let signature = sign(bits, &server_key, said.as_bytes());
         let answer = format!("v={}", STANDARD.encode(signature));
-        Ok((namespace.map(str::to_owned), Credentials::Scram(user.into(), stored_key), answer))
+        Ok((
+            namespace.map(str::to_owned),
+            Credentials::Scram(user.into(), stored_key),
+            answer,
+        ))
     }
 }
 
 async fn admit(caller: &Caller) -> Result<Context, Fault> {
-    Ok(caller.service().admit_for(&caller.login.credentials, Target::Shard(FIRST)).await?)
+    Ok(caller
+        .service()
+        .admit_for(&caller.login.credentials, Target::Shard(FIRST))
+        .await?)
 }
 
 fn of_cluster(fault: Fault) -> Fault {
     match fault.code {
-        Code::TopicAuthorizationFailed => Fault { code: Code::ClusterAuthorizationFailed, ..fault },
+        Code::TopicAuthorizationFailed => Fault {
+            code: Code::ClusterAuthorizationFailed,
+            ..fault
+        },
         _ => fault.of_controller(),
     }
 }
@@ -118,7 +175,9 @@ async fn check_change(
     mechanism: i8,
     new: Option<&ScramCredentialUpsertion>,
 ) -> Result<(), Fault> {
-    caller.spend_on_change(if new.is_some() { mechanism } else { !mechanism }, user).await?;
+    caller
+        .spend_on_change(if new.is_some() { mechanism } else { !mechanism }, user)
+        .await?;
     if !(1..=2).contains(&mechanism) {
         return Err(Code::UnsupportedSaslMechanism.into());
     }
@@ -135,8 +194,14 @@ pub(super) async fn alter(
     caller: &Caller,
     request: AlterUserScramCredentialsRequest,
 ) -> AlterUserScramCredentialsResponse {
-    let deletions = request.deletions.iter().map(|it| (&it.name, it.mechanism, None));
-    let upsertions = request.upsertions.iter().map(|it| (&it.name, it.mechanism, Some(it)));
+    let deletions = request
+        .deletions
+        .iter()
+        .map(|it| (&it.name, it.mechanism, None));
+    let upsertions = request
+        .upsertions
+        .iter()
+        .map(|it| (&it.name, it.mechanism, Some(it)));
     let changes = Vec::from_iter(deletions.chain(upsertions));
     let mut results = BTreeMap::new();
     // An invalid change keeps all those of its user from being applied.
@@ -147,7 +212,9 @@ pub(super) async fn alter(
         }
     }
     for (user, mechanism, new) in changes {
-        let Some(known @ Ok(())) = results.get_mut(user) else { continue };
+        let Some(known @ Ok(())) = results.get_mut(user) else {
+            continue;
+        };
         let change = async {
             let bits = 256 * mechanism as u32;
             let verifier = new.map(|it| Scram {
@@ -157,7 +224,10 @@ pub(super) async fn alter(
                 stored_key: hash(bits, &sign(bits, &it.salted_password, b"Client Key")),
                 server_key: sign(bits, &it.salted_password, b"Server Key"),
             });
-            Ok(caller.service().set_scram(&admit(caller).await?, user, bits, verifier).await?)
+            Ok(caller
+                .service()
+                .set_scram(&admit(caller).await?, user, bits, verifier)
+                .await?)
         };
         *known = change.await.map_err(of_cluster);
     }
@@ -168,7 +238,9 @@ pub(super) async fn alter(
             error_message: done.message()
         })
     };
-    build!(AlterUserScramCredentialsResponse { results: results.into_iter().map(listed).collect() })
+    build!(AlterUserScramCredentialsResponse {
+        results: results.into_iter().map(listed).collect()
+    })
 }
 
 pub(super) async fn describe(
@@ -181,9 +253,14 @@ pub(super) async fn describe(
         let mut after = String::new();
         loop {
             let (page, more) = caller.service().users(&context, &after, PAGE_MAX).await?;
-            after = page.last().map(|last| last.name.clone()).unwrap_or_default();
+            after = page
+                .last()
+                .map(|last| last.name.clone())
+                .unwrap_or_default();
             all.extend(
-                page.into_iter().filter(|it| !it.user.scram.is_empty()).map(|it| (it.name, it.user.scram)),
+                page.into_iter()
+                    .filter(|it| !it.user.scram.is_empty())
+                    .map(|it| (it.name, it.user.scram)),
             );
             if !more {
                 return Ok(all);
@@ -195,13 +272,24 @@ pub(super) async fn describe(
     let error_message = all.message();
     let all = all.unwrap_or_default();
     let named = BTreeSet::from_iter(request.users.iter().flatten().map(|it| it.name.as_str()));
-    let names = if named.is_empty() { all.keys().map(String::as_str).collect() } else { named };
+    let names = if named.is_empty() {
+        all.keys().map(String::as_str).collect()
+    } else {
+        named
+    };
     let describe = |name: &str| {
         let info = |it: &Scram| {
-            build!(CredentialInfo { mechanism: (it.bits / 256) as i8, iterations: it.iterations as i32 })
+            build!(CredentialInfo {
+                mechanism: (it.bits / 256) as i8,
+                iterations: it.iterations as i32
+            })
         };
         let credential_infos = Vec::from_iter(all.get(name).into_iter().flatten().map(info));
-        let error_code = if credential_infos.is_empty() { Code::ResourceNotFound.code() } else { 0 };
+        let error_code = if credential_infos.is_empty() {
+            Code::ResourceNotFound.code()
+        } else {
+            0
+        };
         build!(DescribeUserScramCredentialsResult {
             user: text(name),
             error_code,
@@ -209,6 +297,14 @@ pub(super) async fn describe(
             credential_infos
         })
     };
-    let results = names.into_iter().filter(|_| error_code == 0).map(describe).collect();
-    build!(DescribeUserScramCredentialsResponse { error_code, error_message, results })
+    let results = names
+        .into_iter()
+        .filter(|_| error_code == 0)
+        .map(describe)
+        .collect();
+    build!(DescribeUserScramCredentialsResponse {
+        error_code,
+        error_message,
+        results
+    })
 }

@@ -7,10 +7,10 @@ use kafka_protocol::messages::delete_groups_response::DeletableGroupResult;
 use kafka_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
 use kafka_protocol::messages::list_groups_response::ListedGroup;
 use kafka_protocol::messages::{
-    ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, DeleteGroupsRequest, DeleteGroupsResponse,
-    DescribeGroupsRequest, DescribeGroupsResponse, GroupId, ListGroupsRequest, ListGroupsResponse,
-    ShareGroupDescribeRequest, ShareGroupDescribeResponse, consumer_group_describe_response as of_consumer,
-    share_group_describe_response as of_share,
+    ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, DeleteGroupsRequest,
+    DeleteGroupsResponse, DescribeGroupsRequest, DescribeGroupsResponse, GroupId,
+    ListGroupsRequest, ListGroupsResponse, ShareGroupDescribeRequest, ShareGroupDescribeResponse,
+    consumer_group_describe_response as of_consumer, share_group_describe_response as of_share,
 };
 use kafka_protocol::protocol::StrBytes;
 use prost::Message as _;
@@ -49,9 +49,12 @@ pub(crate) async fn list(caller: &Caller, request: ListGroupsRequest) -> ListGro
     let find = async {
         let context = caller.home().await?;
         let mut names = BTreeSet::new();
-        ledger::states(service, &context, &ledger::prefix(KIND), |_, group: Group| {
-            names.extend([group.name])
-        })
+        ledger::states(
+            service,
+            &context,
+            &ledger::prefix(KIND),
+            |_, group: Group| names.extend([group.name]),
+        )
         .await?;
         names.extend(
             caller
@@ -82,24 +85,44 @@ pub(crate) async fn list(caller: &Caller, request: ListGroupsRequest) -> ListGro
         Ok(())
     };
     let loading = |it: Fault| {
-        if it.is_elsewhere() { Code::CoordinatorLoadInProgress.into() } else { it.of_coordinator() }
+        if it.is_elsewhere() {
+            Code::CoordinatorLoadInProgress.into()
+        } else {
+            it.of_coordinator()
+        }
     };
-    build!(ListGroupsResponse { error_code: find.await.map_err(loading).code(), groups })
+    build!(ListGroupsResponse {
+        error_code: find.await.map_err(loading).code(),
+        groups
+    })
 }
 
 /// A group and the name of its state, without loading it.
-async fn look(caller: &Caller, context: &Context, name: &str) -> Result<(Group, &'static str), Fault> {
+async fn look(
+    caller: &Caller,
+    context: &Context,
+    name: &str,
+) -> Result<(Group, &'static str), Fault> {
     tokio::task::yield_now().await;
     let slot = caller
         .gateway
         .groups
         .slots
         .lock()
-        .get(&(context.namespace().to_owned(), name.to_owned(), context.shard()))
+        .get(&(
+            context.namespace().to_owned(),
+            name.to_owned(),
+            context.shard(),
+        ))
         .cloned();
     let of = |live: &Live| (live.group.clone(), live.state_name());
-    if let Some(found) = slot.and_then(|slot| slot.held.try_lock().ok()?.as_ref().map(|held| of(&held.live)))
-    {
+    if let Some(found) = slot.and_then(|slot| {
+        slot.held
+            .try_lock()
+            .ok()?
+            .as_ref()
+            .map(|held| of(&held.live))
+    }) {
         return Ok(found);
     }
     let (place, group, _) = ledger::load(caller.service(), context, KIND, name).await?;
@@ -113,7 +136,11 @@ async fn look(caller: &Caller, context: &Context, name: &str) -> Result<(Group, 
 
 /// Loading a group takes memory and a task, which a missing one is not worth.
 async fn is_missing(caller: &Caller, context: &Context, name: &str) -> Result<bool, Fault> {
-    let key = (context.namespace().to_owned(), name.to_owned(), context.shard());
+    let key = (
+        context.namespace().to_owned(),
+        name.to_owned(),
+        context.shard(),
+    );
     if caller.gateway.groups.slots.lock().contains_key(&key) {
         return Ok(false);
     }
@@ -129,7 +156,11 @@ async fn find(
 ) -> Result<(Group, &'static str, i32), Fault> {
     let find = async {
         let context = admit(caller, LOOK, name).await?;
-        let operations = if with_operations { operations::on_group(&context, name) } else { NOT_ASKED };
+        let operations = if with_operations {
+            operations::on_group(&context, name)
+        } else {
+            NOT_ASKED
+        };
         if is_missing(caller, &context, name).await? {
             return Ok((Group::default(), "Dead", operations));
         }
@@ -142,7 +173,10 @@ async fn find(
     find.await.map_err(Fault::of_coordinator)
 }
 
-pub(crate) async fn describe(caller: &Caller, request: DescribeGroupsRequest) -> DescribeGroupsResponse {
+pub(crate) async fn describe(
+    caller: &Caller,
+    request: DescribeGroupsRequest,
+) -> DescribeGroupsResponse {
     let mut groups = Vec::new();
     for group_id in distinct(request.groups) {
         let found = find(caller, &group_id, request.include_authorized_operations).await;
@@ -167,7 +201,11 @@ pub(crate) async fn describe(caller: &Caller, request: DescribeGroupsRequest) ->
             group_id,
             group_state: state.into(),
             protocol_type: text(&group.protocol_type),
-            protocol_data: text(if state == "Stable" { &group.protocol } else { "" }),
+            protocol_data: text(if state == "Stable" {
+                &group.protocol
+            } else {
+                ""
+            }),
             authorized_operations,
             members: group.members.iter().map(listed).collect(),
         }));
@@ -183,21 +221,32 @@ macro_rules! describe {
             let is_one = |found: &(Group, &str, i32)| found.0.kind() == $kind && found.1 != "Dead";
             let found = find($caller, &group_id, $request.include_authorized_operations).await;
             let found = found.and_then(|it| {
-                Some(it)
-                    .filter(is_one)
-                    .ok_or_else(|| Fault::new(Code::GroupIdNotFound, "there is no such group of this type"))
+                Some(it).filter(is_one).ok_or_else(|| {
+                    Fault::new(Code::GroupIdNotFound, "there is no such group of this type")
+                })
             });
             let error_code = found.code();
             let error_message = found.message();
             let (group, state, authorized_operations) =
                 found.unwrap_or_else(|_| (Group::default(), "", NOT_ASKED));
-            let names = BTreeMap::from_iter(group.topics.iter().map(|it| (it.id(), topic_name(&it.name))));
+            let names = BTreeMap::from_iter(
+                group
+                    .topics
+                    .iter()
+                    .map(|it| (it.id(), topic_name(&it.name))),
+            );
             let assignment = |partitions: &[Partition]| {
                 let listed = |(topic_id, partitions)| {
                     let topic_name = names.get(&topic_id).cloned().unwrap_or_default();
-                    build!($module::TopicPartitions { topic_id, topic_name, partitions })
+                    build!($module::TopicPartitions {
+                        topic_id,
+                        topic_name,
+                        partitions
+                    })
                 };
-                build!($module::Assignment { topic_partitions: by_topic(partitions).map(listed).collect() })
+                build!($module::Assignment {
+                    topic_partitions: by_topic(partitions).map(listed).collect()
+                })
             };
             let listed = |(id, it): (&String, &Member)| {
                 let member = build!($module::Member {
@@ -231,8 +280,9 @@ pub(crate) async fn describe_consumer(
     request: ConsumerGroupDescribeRequest,
 ) -> ConsumerGroupDescribeResponse {
     let more = |member: of_consumer::Member, own: &Member, target| {
-        let member =
-            member.with_instance_id(own.instance.as_deref().map(text)).with_target_assignment(target);
+        let member = member
+            .with_instance_id(own.instance.as_deref().map(text))
+            .with_target_assignment(target);
         member
             .with_subscribed_topic_regex((!own.regex.is_empty()).then(|| text(&own.regex)))
             .with_member_type(1)
@@ -247,14 +297,22 @@ pub(crate) async fn describe_share(
     request: ShareGroupDescribeRequest,
 ) -> ShareGroupDescribeResponse {
     let more = |member, _: &Member, _| member;
-    build!(ShareGroupDescribeResponse { groups: describe!(caller, request, Kind::Share, of_share, more) })
+    build!(ShareGroupDescribeResponse {
+        groups: describe!(caller, request, Kind::Share, of_share, more)
+    })
 }
 
 pub(crate) async fn delete(caller: &Caller, request: DeleteGroupsRequest) -> DeleteGroupsResponse {
     let mut results = Vec::new();
     for group_id in distinct(request.groups_names) {
-        let error_code = delete_one(caller, &group_id).await.map_err(Fault::of_coordinator).code();
-        results.push(build!(DeletableGroupResult { group_id, error_code }));
+        let error_code = delete_one(caller, &group_id)
+            .await
+            .map_err(Fault::of_coordinator)
+            .code();
+        results.push(build!(DeletableGroupResult {
+            group_id,
+            error_code
+        }));
     }
     build!(DeleteGroupsResponse { results })
 }
@@ -286,11 +344,19 @@ async fn delete_one(caller: &Caller, name: &str) -> Result<(), Fault> {
         &[fence],
     )
     .await?;
-    with(&caller.gateway, &context, name, |live| check(live).map(|_| live.delete())).await.map(drop)
+    with(&caller.gateway, &context, name, |live| {
+        check(live).map(|_| live.delete())
+    })
+    .await
+    .map(drop)
 }
 
 /// The settings that were given for a group.
-pub(crate) async fn configs(caller: &Caller, context: &Context, name: &str) -> Result<Vec<LogConfig>, Fault> {
+pub(crate) async fn configs(
+    caller: &Caller,
+    context: &Context,
+    name: &str,
+) -> Result<Vec<LogConfig>, Fault> {
     permit(context, LOOK, name)?;
     let (group, _) = look(caller, context, name).await?;
     caller.spend(group.encoded_len() >> 10).await?;
@@ -310,5 +376,12 @@ pub(crate) async fn configure(
         }
         Ok(())
     };
-    with(&caller.gateway, &admit(caller, CHANGE, name).await?, name, work).await.map(drop)
+    with(
+        &caller.gateway,
+        &admit(caller, CHANGE, name).await?,
+        name,
+        work,
+    )
+    .await
+    .map(drop)
 }

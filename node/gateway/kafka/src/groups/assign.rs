@@ -18,9 +18,19 @@ impl Live {
         let group = &mut self.group;
         let wanted = BTreeSet::from_iter(group.members.values().flat_map(|it| it.matched.clone()));
         group.topics.retain(|topic| wanted.contains(&topic.name));
-        let votes = |name: &&&str| group.members.values().filter(|it| it.assignor == **name).count();
-        group.protocol =
-            ASSIGNORS.iter().rev().max_by_key(votes).map(|it| (*it).to_owned()).unwrap_or_default();
+        let votes = |name: &&&str| {
+            group
+                .members
+                .values()
+                .filter(|it| it.assignor == **name)
+                .count()
+        };
+        group.protocol = ASSIGNORS
+            .iter()
+            .rev()
+            .max_by_key(votes)
+            .map(|it| (*it).to_owned())
+            .unwrap_or_default();
         let targets = targets(group);
         for (member, mut target) in group.members.values_mut().zip(targets) {
             target.sort_unstable();
@@ -33,10 +43,17 @@ impl Live {
     /// Takes a member one step towards its target. It gets a partition only after the previous owner has
     /// reported giving it up.
     pub(super) fn reconcile(&mut self, id: &str, owned: Option<&BTreeSet<Partition>>) {
-        let Some(before) = self.group.members.get(id) else { return };
+        let Some(before) = self.group.members.get(id) else {
+            return;
+        };
         let is_settled = before.epoch == self.group.generation && before.assigned == before.target;
-        let has_given_up = owned.is_some_and(|owned| !before.revoking.iter().any(|it| owned.contains(it)));
-        if if before.revoking.is_empty() { is_settled } else { !has_given_up } {
+        let has_given_up =
+            owned.is_some_and(|owned| !before.revoking.iter().any(|it| owned.contains(it)));
+        if if before.revoking.is_empty() {
+            is_settled
+        } else {
+            !has_given_up
+        } {
             return;
         }
         let mut member = before.clone();
@@ -45,16 +62,27 @@ impl Live {
         (member.assigned, member.revoking) = before.assigned.iter().copied().partition(is_kept);
         self.revocations.remove(id);
         if member.revoking.is_empty() {
-            let others = self.group.members.iter().filter(|(other, _)| *other != id && !is_shared);
-            let taken =
-                BTreeSet::from_iter(others.flat_map(|(_, it)| it.assigned.iter().chain(&it.revoking)));
-            member.assigned = member.target.iter().filter(|it| !taken.contains(it)).copied().collect();
+            let others = self
+                .group
+                .members
+                .iter()
+                .filter(|(other, _)| *other != id && !is_shared);
+            let taken = BTreeSet::from_iter(
+                others.flat_map(|(_, it)| it.assigned.iter().chain(&it.revoking)),
+            );
+            member.assigned = member
+                .target
+                .iter()
+                .filter(|it| !taken.contains(it))
+                .copied()
+                .collect();
             if member.epoch != self.group.generation {
                 member.previous_epoch = member.epoch;
                 member.epoch = self.group.generation;
             }
         } else {
-            self.revocations.insert(id.into(), self.now + millis(member.rebalance_ms));
+            self.revocations
+                .insert(id.into(), self.now + millis(member.rebalance_ms));
         }
         if member != *before {
             self.group.members.insert(id.into(), member);
@@ -69,7 +97,8 @@ fn targets(group: &Group) -> Vec<Vec<Partition>> {
     let mut all = vec![Vec::new(); group.members.len()];
     let subscribers = |topic: &Topic| {
         Vec::from_iter(
-            (0..members.len()).filter(|at| members[*at].1.matched.binary_search(&topic.name).is_ok()),
+            (0..members.len())
+                .filter(|at| members[*at].1.matched.binary_search(&topic.name).is_ok()),
         )
     };
     let topics = Vec::from_iter(group.topics.iter().map(|topic| (topic, subscribers(topic))));
@@ -81,8 +110,11 @@ fn targets(group: &Group) -> Vec<Vec<Partition>> {
         subscribers.sort_by_key(|at| members[*at].1.instance.as_ref().unwrap_or(members[*at].0));
         for (nth, partition) in partitions(topic).enumerate() {
             let owner = nth * subscribers.len() / topic.partitions as usize;
-            let owners =
-                if group.kind() == Kind::Share { &subscribers[..] } else { &subscribers[owner..=owner] };
+            let owners = if group.kind() == Kind::Share {
+                &subscribers[..]
+            } else {
+                &subscribers[owner..=owner]
+            };
             owners.iter().for_each(|at| all[*at].push(partition));
         }
     }
@@ -92,14 +124,22 @@ fn targets(group: &Group) -> Vec<Vec<Partition>> {
 /// Evens out the counts, and otherwise leaves each partition where it is.
 fn uniform(members: &[&Member], topics: &[(&Topic, Vec<usize>)]) -> Vec<Vec<Partition>> {
     let mut owners = BTreeMap::from_iter(
-        members.iter().enumerate().flat_map(|(at, it)| it.target.iter().map(move |one| (*one, at))),
+        members
+            .iter()
+            .enumerate()
+            .flat_map(|(at, it)| it.target.iter().map(move |one| (*one, at))),
     );
     let each = || {
-        topics.iter().flat_map(|(topic, subscribers)| partitions(topic).map(move |one| (one, subscribers)))
+        topics
+            .iter()
+            .flat_map(|(topic, subscribers)| partitions(topic).map(move |one| (one, subscribers)))
     };
     owners = each()
         .filter_map(|(one, subscribers)| {
-            Some((one, *owners.get(&one).filter(|at| subscribers.contains(at))?))
+            Some((
+                one,
+                *owners.get(&one).filter(|at| subscribers.contains(at))?,
+            ))
         })
         .collect();
     let mut loads = vec![0; members.len()];
@@ -110,9 +150,10 @@ fn uniform(members: &[&Member], topics: &[(&Topic, Vec<usize>)]) -> Vec<Vec<Part
     while has_moved {
         has_moved = !may_move;
         for (one, subscribers) in each() {
-            let (owner, Some(idlest)) =
-                (owners.get(&one).copied(), subscribers.iter().copied().min_by_key(|at| loads[*at]))
-            else {
+            let (owner, Some(idlest)) = (
+                owners.get(&one).copied(),
+                subscribers.iter().copied().min_by_key(|at| loads[*at]),
+            ) else {
                 continue;
             };
             if owner.is_none_or(|owner| may_move && loads[owner] > loads[idlest] + 1) {
@@ -135,9 +176,21 @@ mod tests {
 
     fn join(live: &mut Live, id: &str) {
         let matched = vec!["a".to_owned(), "b".to_owned()];
-        live.group.topics =
-            matched.iter().map(|name| Topic { name: name.clone(), origin: 1, partitions: 3 }).collect();
-        live.group.members.insert(id.into(), Member { matched, ..Member::default() });
+        live.group.topics = matched
+            .iter()
+            .map(|name| Topic {
+                name: name.clone(),
+                origin: 1,
+                partitions: 3,
+            })
+            .collect();
+        live.group.members.insert(
+            id.into(),
+            Member {
+                matched,
+                ..Member::default()
+            },
+        );
         live.reassign();
         live.reconcile(id, None);
     }
@@ -146,25 +199,44 @@ mod tests {
     async fn new_group_member_gets_partitions_only_after_the_previous_owner_releases_them() {
         let live = &mut Live::new(
             "g",
-            Group { kind: Kind::Consumer.into(), ..Group::default() },
+            Group {
+                kind: Kind::Consumer.into(),
+                ..Group::default()
+            },
             true,
             quorate_budget::Budget::new(1 << 20).share(""),
         );
-        let assigned = |live: &Live, id: &str| BTreeSet::from_iter(live.group.members[id].assigned.clone());
+        let assigned =
+            |live: &Live, id: &str| BTreeSet::from_iter(live.group.members[id].assigned.clone());
         join(live, "first");
         let all = assigned(live, "first");
         join(live, "second");
         for _ in 0..2 {
             live.reconcile("first", Some(&all));
             live.reconcile("second", None);
-            assert_eq!((all.len(), assigned(live, "first").len(), assigned(live, "second").len()), (6, 3, 0));
+            assert_eq!(
+                (
+                    all.len(),
+                    assigned(live, "first").len(),
+                    assigned(live, "second").len()
+                ),
+                (6, 3, 0)
+            );
         }
         let kept = assigned(live, "first");
         live.reconcile("first", Some(&kept));
         live.reconcile("second", None);
-        assert_eq!((assigned(live, "second"), live.state_name()), (&all - &kept, "Stable"));
+        assert_eq!(
+            (assigned(live, "second"), live.state_name()),
+            (&all - &kept, "Stable")
+        );
         join(live, "third");
         assert!(live.group.members.values().all(|it| it.target.len() == 2));
-        assert!(live.group.members["first"].target.iter().all(|it| kept.contains(it)));
+        assert!(
+            live.group.members["first"]
+                .target
+                .iter()
+                .all(|it| kept.contains(it))
+        );
     }
 }

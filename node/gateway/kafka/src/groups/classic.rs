@@ -71,7 +71,10 @@ impl Waiters {
 
 impl Member {
     pub(super) fn metadata(&self, protocol: &str) -> Option<&Bytes> {
-        self.protocols.iter().find(|it| it.name == protocol).map(|it| &it.metadata)
+        self.protocols
+            .iter()
+            .find(|it| it.name == protocol)
+            .map(|it| &it.metadata)
     }
 
     /// The topics in its metadata, if it is a consumer.
@@ -79,7 +82,10 @@ impl Member {
         let mut from = Reader(&self.protocols.first()?.metadata);
         let _version = from.i16()?;
         let count = from.i32()?;
-        let mut topic = || from.i16().and_then(|length| str::from_utf8(from.nullable(length.into())??).ok());
+        let mut topic = || {
+            from.i16()
+                .and_then(|length| str::from_utf8(from.nullable(length.into())??).ok())
+        };
         let mut topics = (0..count).map(|_| topic()).collect::<Option<Vec<_>>>()?;
         topics.sort_unstable();
         Some(topics)
@@ -94,13 +100,23 @@ fn ready<T>(answer: Result<T, Code>) -> Receiver<Result<T, Code>> {
 
 impl Live {
     pub(super) fn join(&mut self, join: Join) -> Result<Receiver<Result<Joined, Code>>, Fault> {
-        let Join { id, is_new, mut member, protocol_type, version } = join;
-        let replaced = self.holder_of(member.instance.as_deref()).filter(|_| is_new);
+        let Join {
+            id,
+            is_new,
+            mut member,
+            protocol_type,
+            version,
+        } = join;
+        let replaced = self
+            .holder_of(member.instance.as_deref())
+            .filter(|_| is_new);
         self.check_protocols(replaced.as_ref().unwrap_or(&id), &member, &protocol_type)?;
         let is_promised = self.waiters.promised.remove(&id).is_some();
         self.check_room(replaced.as_ref().unwrap_or(&id), &member)?;
         if is_new && member.instance.is_none() && version >= 4 {
-            self.waiters.promised.insert(id, self.now + millis(member.session_ms));
+            self.waiters
+                .promised
+                .insert(id, self.now + millis(member.session_ms));
             return Err(Code::MemberIdRequired.into());
         }
         if !is_new && !is_promised {
@@ -115,12 +131,14 @@ impl Live {
         let is_same = before.as_ref().is_some_and(|old| match replaced {
             // The metadata of a restarted consumer differs in what it owns.
             Some(_) if protocol_type == "consumer" => {
-                old.subscription() == member.subscription() && member.metadata(&self.group.protocol).is_some()
+                old.subscription() == member.subscription()
+                    && member.metadata(&self.group.protocol).is_some()
             }
             _ => old.protocols == member.protocols,
         });
         member.assignment = before.map(|old| old.assignment).unwrap_or_default();
-        self.sessions.insert(id.clone(), self.now + millis(member.session_ms));
+        self.sessions
+            .insert(id.clone(), self.now + millis(member.session_ms));
         self.group.members.insert(id.clone(), member);
         self.group.protocol_type = protocol_type;
         self.has_grown = true;
@@ -133,9 +151,19 @@ impl Live {
                 // An older leader would assign anew, so it is not told that it leads.
                 let joined = self.joined(&id);
                 let skips_assignment = version >= 9 && self.group.leader == id;
-                let joined =
-                    if skips_assignment { joined } else { Joined { leader, members: Vec::new(), ..joined } };
-                return Ok(ready(Ok(Joined { skips_assignment, ..joined })));
+                let joined = if skips_assignment {
+                    joined
+                } else {
+                    Joined {
+                        leader,
+                        members: Vec::new(),
+                        ..joined
+                    }
+                };
+                return Ok(ready(Ok(Joined {
+                    skips_assignment,
+                    ..joined
+                })));
             }
             (Phase::Stable, true, false) if id != leader => return Ok(ready(Ok(self.joined(&id)))),
             (Phase::Syncing(_), true, false) => return Ok(ready(Ok(self.joined(&id)))),
@@ -154,41 +182,81 @@ impl Live {
         Ok(receiver)
     }
 
-    fn check_protocols(&mut self, id: &str, member: &Member, protocol_type: &str) -> Result<(), Fault> {
+    fn check_protocols(
+        &mut self,
+        id: &str,
+        member: &Member,
+        protocol_type: &str,
+    ) -> Result<(), Fault> {
         let is_classic = self.become_a(Kind::Classic);
-        let others = || self.group.members.iter().filter(|(other, _)| *other != id).map(|(_, it)| it);
+        let others = || {
+            self.group
+                .members
+                .iter()
+                .filter(|(other, _)| *other != id)
+                .map(|(_, it)| it)
+        };
         let has_type = !protocol_type.is_empty()
             && (protocol_type == self.group.protocol_type || others().next().is_none());
-        let is_common =
-            member.protocols.iter().any(|own| others().all(|other| other.metadata(&own.name).is_some()));
-        if is_classic && has_type && is_common { Ok(()) } else { Err(Code::InconsistentGroupProtocol.into()) }
+        let is_common = member
+            .protocols
+            .iter()
+            .any(|own| others().all(|other| other.metadata(&own.name).is_some()));
+        if is_classic && has_type && is_common {
+            Ok(())
+        } else {
+            Err(Code::InconsistentGroupProtocol.into())
+        }
     }
 
     fn joined(&self, id: &str) -> Joined {
         let group = &self.group;
         let listed = |(id, it): (&String, &Member)| {
-            (id.clone(), it.instance.clone(), it.metadata(&group.protocol).cloned().unwrap_or_default())
+            (
+                id.clone(),
+                it.instance.clone(),
+                it.metadata(&group.protocol).cloned().unwrap_or_default(),
+            )
         };
         Joined {
             member: id.into(),
             generation: group.generation,
             protocol: group.protocol.clone(),
             leader: group.leader.clone(),
-            members: if id == group.leader { group.members.iter().map(listed).collect() } else { Vec::new() },
+            members: if id == group.leader {
+                group.members.iter().map(listed).collect()
+            } else {
+                Vec::new()
+            },
             skips_assignment: false,
         }
     }
 
     fn rebalance_timeout(&self) -> Instant {
-        self.now + millis(self.group.members.values().map(|it| it.rebalance_ms).max().unwrap_or(0).max(1))
+        self.now
+            + millis(
+                self.group
+                    .members
+                    .values()
+                    .map(|it| it.rebalance_ms)
+                    .max()
+                    .unwrap_or(0)
+                    .max(1),
+            )
     }
 
     fn begin_rebalance(&mut self) {
         for (id, waiter) in std::mem::take(&mut self.waiters.syncing) {
-            drop((self.touch(&id, None), waiter.send(Err(Code::RebalanceInProgress))));
+            drop((
+                self.touch(&id, None),
+                waiter.send(Err(Code::RebalanceInProgress)),
+            ));
         }
         if !matches!(self.phase, Phase::Joining { .. }) {
-            self.phase = Phase::Joining { earliest: self.now, latest: self.rebalance_timeout() };
+            self.phase = Phase::Joining {
+                earliest: self.now,
+                latest: self.rebalance_timeout(),
+            };
         }
     }
 
@@ -200,19 +268,28 @@ impl Live {
     pub(super) fn rebalance_deadline(&self) -> Option<Instant> {
         let of_phase = match self.phase {
             Phase::Stable => None,
-            Phase::Joining { earliest, latest } => Some(if earliest > self.now { earliest } else { latest }),
+            Phase::Joining { earliest, latest } => Some(if earliest > self.now {
+                earliest
+            } else {
+                latest
+            }),
             Phase::Syncing(latest) => Some(latest),
         };
-        of_phase.into_iter().chain(self.waiters.promised.values().copied()).min()
+        of_phase
+            .into_iter()
+            .chain(self.waiters.promised.values().copied())
+            .min()
     }
 
     pub(super) fn advance_rebalance(&mut self) {
         let now = self.now;
         self.waiters.promised.retain(|_, until| *until > now);
-        let have_joined =
-            self.waiters.joining.len() == self.group.members.len() && self.waiters.promised.is_empty();
+        let have_joined = self.waiters.joining.len() == self.group.members.len()
+            && self.waiters.promised.is_empty();
         match self.phase {
-            Phase::Joining { earliest, latest } if now >= latest || have_joined && now >= earliest => {
+            Phase::Joining { earliest, latest }
+                if now >= latest || have_joined && now >= earliest =>
+            {
                 self.complete_join()
             }
             Phase::Syncing(latest) if now >= latest => self.remove(&self.group.leader.clone()),
@@ -222,8 +299,15 @@ impl Live {
 
     fn complete_join(&mut self) {
         // A static member keeps its place until its session ends.
-        let is_late = |(id, it): &(&String, &Member)| it.instance.is_none() && !self.waiters.has(id);
-        for id in Vec::from_iter(self.group.members.iter().filter(is_late).map(|(id, _)| id.clone())) {
+        let is_late =
+            |(id, it): &(&String, &Member)| it.instance.is_none() && !self.waiters.has(id);
+        for id in Vec::from_iter(
+            self.group
+                .members
+                .iter()
+                .filter(is_late)
+                .map(|(id, _)| id.clone()),
+        ) {
             self.forget(&id, Code::UnknownMemberId);
         }
         if self.group.members.is_empty() {
@@ -233,7 +317,10 @@ impl Live {
             return self.store();
         }
         let Some(first) = self.waiters.joining.keys().next() else {
-            self.phase = Phase::Joining { earliest: self.now, latest: self.rebalance_timeout() };
+            self.phase = Phase::Joining {
+                earliest: self.now,
+                latest: self.rebalance_timeout(),
+            };
             return;
         };
         if !self.waiters.joining.contains_key(&self.group.leader) {
@@ -252,15 +339,25 @@ impl Live {
     fn choose_protocol(&self) -> String {
         let members = &self.group.members;
         let mut votes = BTreeMap::<&str, usize>::new();
-        let offered = members.values().take(1).flat_map(|first| &first.protocols).map(|it| it.name.as_str());
-        let common =
-            Vec::from_iter(offered.filter(|name| members.values().all(|it| it.metadata(name).is_some())));
-        for choice in
-            members.values().filter_map(|it| it.protocols.iter().find(|it| common.contains(&&*it.name)))
+        let offered = members
+            .values()
+            .take(1)
+            .flat_map(|first| &first.protocols)
+            .map(|it| it.name.as_str());
+        let common = Vec::from_iter(
+            offered.filter(|name| members.values().all(|it| it.metadata(name).is_some())),
+        );
+        for choice in members
+            .values()
+            .filter_map(|it| it.protocols.iter().find(|it| common.contains(&&*it.name)))
         {
             *votes.entry(&choice.name).or_default() += 1;
         }
-        votes.into_iter().max_by_key(|(_, count)| *count).map(|(name, _)| name.to_owned()).unwrap_or_default()
+        votes
+            .into_iter()
+            .max_by_key(|(_, count)| *count)
+            .map(|(name, _)| name.to_owned())
+            .unwrap_or_default()
     }
 
     /// Checks a member of the current generation, and renews its session.
@@ -288,7 +385,12 @@ impl Live {
         mut assignments: BTreeMap<&str, &[u8]>,
     ) -> Result<Receiver<Result<Bytes, Code>>, Fault> {
         if matches!(self.phase, Phase::Syncing(_)) && id == self.group.leader {
-            let before: usize = self.group.members.values().map(|it| it.assignment.len()).sum();
+            let before: usize = self
+                .group
+                .members
+                .values()
+                .map(|it| it.assignment.len())
+                .sum();
             let after: usize = assignments.values().map(|it| it.len()).sum();
             self.check_growth(after.saturating_sub(before), STATE_BYTES_MAX)?;
             for (id, member) in &mut self.group.members {
@@ -308,7 +410,11 @@ impl Live {
         if self.phase == Phase::Stable {
             for (id, waiter) in std::mem::take(&mut self.waiters.syncing) {
                 drop(
-                    waiter.send(self.touch(&id, None).map(|it| it.assignment.clone()).map_err(|it| it.code)),
+                    waiter.send(
+                        self.touch(&id, None)
+                            .map(|it| it.assignment.clone())
+                            .map_err(|it| it.code),
+                    ),
                 );
             }
         }
@@ -320,7 +426,11 @@ impl Live {
             return Ok(());
         }
         // An administrator names only the instance.
-        let id = if id.is_empty() { self.holder_of(instance).unwrap_or_default() } else { id.to_owned() };
+        let id = if id.is_empty() {
+            self.holder_of(instance).unwrap_or_default()
+        } else {
+            id.to_owned()
+        };
         self.touch(&id, instance)?;
         self.remove(&id);
         Ok(())

@@ -19,8 +19,11 @@ pub(crate) async fn keep_expiring(gateway: Arc<Shared>) {
         tokio::time::sleep(INTERVAL).await;
         for (shard, _) in gateway.service.led_shards() {
             // What fails is tried in the next round.
-            for namespace in
-                gateway.service.ledger_namespaces(shard, &ledger::prefix(KIND)).await.unwrap_or_default()
+            for namespace in gateway
+                .service
+                .ledger_namespaces(shard, &ledger::prefix(KIND))
+                .await
+                .unwrap_or_default()
             {
                 if let Err(fault) = expire_all(&gateway, namespace).await {
                     tracing::debug!("failed to expire Kafka offsets: {}", fault.message);
@@ -33,8 +36,13 @@ pub(crate) async fn keep_expiring(gateway: Arc<Shared>) {
 async fn expire_all(gateway: &Arc<Shared>, namespace: String) -> Result<(), Fault> {
     let context = gateway.service.admit_node(namespace)?;
     let mut all = Vec::new();
-    ledger::states(&gateway.service, &context, &ledger::prefix(KIND), |_, group: Group| all.push(group.name))
-        .await?;
+    ledger::states(
+        &gateway.service,
+        &context,
+        &ledger::prefix(KIND),
+        |_, group: Group| all.push(group.name),
+    )
+    .await?;
     for name in all {
         expire(gateway, &context, &name).await?;
     }
@@ -50,7 +58,9 @@ async fn expire(gateway: &Arc<Shared>, context: &Context, name: &str) -> Result<
     let is_old = |at_ms: u64| at_ms.max(lost_at_ms) + RETENTION_MS <= service.time_ms(context);
     // A share group's progress is in its subscriptions, which only its deletion removes.
     let is_idle = |live: &Live| {
-        live.state_name() == "Empty" && live.group.kind() != Kind::Share && is_old(live.group.changed_at_ms)
+        live.state_name() == "Empty"
+            && live.group.kind() != Kind::Share
+            && is_old(live.group.changed_at_ms)
     };
     let (was_idle, fence) = with(gateway, context, name, |live| Ok(is_idle(live))).await?;
     let mut expired = Vec::new();

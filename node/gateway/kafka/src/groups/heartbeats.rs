@@ -50,7 +50,11 @@ pub(super) fn by_topic(partitions: &[Partition]) -> impl Iterator<Item = (Uuid, 
 }
 
 fn names(topics: Option<Vec<TopicName>>) -> Option<Vec<String>> {
-    topics.map(|all| BTreeSet::from_iter(all.iter().map(|name| name.to_string())).into_iter().collect())
+    topics.map(|all| {
+        BTreeSet::from_iter(all.iter().map(|name| name.to_string()))
+            .into_iter()
+            .collect()
+    })
 }
 
 pub(crate) async fn consumer(
@@ -65,7 +69,11 @@ pub(crate) async fn consumer(
     };
     let owned = request.topic_partitions.map(|all| {
         all.iter()
-            .flat_map(|it| it.partitions.iter().map(|index| Partition::new(it.topic_id, *index)))
+            .flat_map(|it| {
+                it.partitions
+                    .iter()
+                    .map(|index| Partition::new(it.topic_id, *index))
+            })
             .collect()
     });
     let beat = Beat {
@@ -78,15 +86,23 @@ pub(crate) async fn consumer(
         assignor: request.server_assignor.map(|it| it.to_string()),
         owned,
     };
-    let done =
-        heartbeat(caller, &request.group_id, Kind::Consumer, beat).await.map_err(Fault::of_coordinator);
+    let done = heartbeat(caller, &request.group_id, Kind::Consumer, beat)
+        .await
+        .map_err(Fault::of_coordinator);
     let error_code = done.code();
     let error_message = done.message();
     let member_id = done.is_ok().then(|| id.into());
     let (member_epoch, assigned, heartbeat_interval_ms) = done.unwrap_or_default();
-    let listed = |(topic_id, partitions)| build!(of_consumer::TopicPartitions { topic_id, partitions });
+    let listed = |(topic_id, partitions)| {
+        build!(of_consumer::TopicPartitions {
+            topic_id,
+            partitions
+        })
+    };
     let assignment = assigned.map(|all| {
-        build!(of_consumer::Assignment { topic_partitions: by_topic(&all).map(listed).collect() })
+        build!(of_consumer::Assignment {
+            topic_partitions: by_topic(&all).map(listed).collect()
+        })
     });
     build!(ConsumerGroupHeartbeatResponse {
         error_code,
@@ -104,15 +120,30 @@ pub(crate) async fn share(
 ) -> ShareGroupHeartbeatResponse {
     let id = request.member_id.to_string();
     let topics = names(request.subscribed_topic_names);
-    let beat = Beat { id, epoch: request.member_epoch, topics, ..Beat::default() };
-    let done = heartbeat(caller, &request.group_id, Kind::Share, beat).await.map_err(Fault::of_coordinator);
+    let beat = Beat {
+        id,
+        epoch: request.member_epoch,
+        topics,
+        ..Beat::default()
+    };
+    let done = heartbeat(caller, &request.group_id, Kind::Share, beat)
+        .await
+        .map_err(Fault::of_coordinator);
     let error_code = done.code();
     let error_message = done.message();
     let member_id = Some(text(&request.member_id));
     let (member_epoch, assigned, heartbeat_interval_ms) = done.unwrap_or_default();
-    let listed = |(topic_id, partitions)| build!(of_share::TopicPartitions { topic_id, partitions });
-    let assignment = assigned
-        .map(|all| build!(of_share::Assignment { topic_partitions: by_topic(&all).map(listed).collect() }));
+    let listed = |(topic_id, partitions)| {
+        build!(of_share::TopicPartitions {
+            topic_id,
+            partitions
+        })
+    };
+    let assignment = assigned.map(|all| {
+        build!(of_share::Assignment {
+            topic_partitions: by_topic(&all).map(listed).collect()
+        })
+    });
     build!(ShareGroupHeartbeatResponse {
         error_code,
         error_message,
@@ -125,20 +156,44 @@ pub(crate) async fn share(
 
 async fn heartbeat(caller: &Caller, name: &str, kind: Kind, beat: Beat) -> Result<Answer, Fault> {
     if name.is_empty() || !(1..=ID_BYTES_MAX).contains(&beat.id.len()) {
-        return Err(Fault::new(Code::InvalidRequest, "the group id or the member id is empty or too long"));
+        return Err(Fault::new(
+            Code::InvalidRequest,
+            "the group id or the member id is empty or too long",
+        ));
     }
-    if beat.assignor.as_ref().is_some_and(|it| !ASSIGNORS.contains(&it.as_str())) {
-        return Err(Fault::new(Code::UnsupportedAssignor, "the assignors are uniform and range"));
+    if beat
+        .assignor
+        .as_ref()
+        .is_some_and(|it| !ASSIGNORS.contains(&it.as_str()))
+    {
+        return Err(Fault::new(
+            Code::UnsupportedAssignor,
+            "the assignors are uniform and range",
+        ));
     }
     let context = admit(caller, USE, name).await?;
-    let in_use = || Fault::new(Code::GroupIdNotFound, "the group is in use with another protocol");
+    let in_use = || {
+        Fault::new(
+            Code::GroupIdNotFound,
+            "the group is in use with another protocol",
+        )
+    };
     // Matching may take long, so the group is not locked meanwhile.
-    let find = |live: &mut Live| if live.become_a(kind) { live.find_member(&beat) } else { Err(in_use()) };
+    let find = |live: &mut Live| {
+        if live.become_a(kind) {
+            live.find_member(&beat)
+        } else {
+            Err(in_use())
+        }
+    };
     let ((known, _), _) = with(&caller.gateway, &context, name, find).await?;
     let names = beat.topics.as_ref().unwrap_or(&known.topics);
     let pattern = beat.regex.as_ref().unwrap_or(&known.regex);
-    let matched =
-        if beat.epoch < 0 { Vec::new() } else { matching::topics(caller, &context, names, pattern).await? };
+    let matched = if beat.epoch < 0 {
+        Vec::new()
+    } else {
+        matching::topics(caller, &context, names, pattern).await?
+    };
     let mut to_share = None;
     let work = |live: &mut Live| {
         if !live.become_a(kind) {
@@ -168,8 +223,11 @@ async fn subscribe(
 ) -> Result<(), Fault> {
     let service = caller.service();
     tokio::task::coop::consume_budget().await;
-    let missing =
-        Vec::from_iter(topics.iter().filter(|it| !share::is_subscribed(service, context, group, it)));
+    let missing = Vec::from_iter(
+        topics
+            .iter()
+            .filter(|it| !share::is_subscribed(service, context, group, it)),
+    );
     if missing.is_empty() {
         return Ok(());
     }
@@ -190,7 +248,14 @@ async fn subscribe(
         match share::subscribe(service, context, group, topic, configs).await {
             Ok(true) => {
                 let found = service.sub_identity(context, topic, &share::subscription(group));
-                created.extend(found.map(|(_, it)| (topic.clone(), Created { identity: it.into() })));
+                created.extend(found.map(|(_, it)| {
+                    (
+                        topic.clone(),
+                        Created {
+                            identity: it.into(),
+                        },
+                    )
+                }));
             }
             // It has just been deleted. The client would take this error as fatal.
             Err(fault) if fault.code == Code::UnknownTopicOrPartition => {}
@@ -208,7 +273,11 @@ async fn subscribe(
 impl Live {
     fn beat(&mut self, beat: Beat, caller: &Caller, topics: Vec<Topic>) -> Result<Answer, Fault> {
         let id = beat.id.as_str();
-        let prefix = if self.group.kind() == Kind::Share { "share" } else { "consumer" };
+        let prefix = if self.group.kind() == Kind::Share {
+            "share"
+        } else {
+            "consumer"
+        };
         let [session_ms, interval_ms] = ["session.timeout.ms", "heartbeat.interval.ms"]
             .map(|it| self.configs().number(&format!("{prefix}.{it}")));
         let (mut member, replaced) = self.find_member(&beat)?;
@@ -239,7 +308,11 @@ impl Live {
             self.store();
         }
         for topic in topics {
-            match self.group.topics.binary_search_by(|known| known.name.cmp(&topic.name)) {
+            match self
+                .group
+                .topics
+                .binary_search_by(|known| known.name.cmp(&topic.name))
+            {
                 Ok(at) if self.group.topics[at] == topic => continue,
                 Ok(at) => self.group.topics[at] = topic,
                 Err(at) => self.group.topics.insert(at, topic),
@@ -251,7 +324,11 @@ impl Live {
         }
         self.reconcile(id, beat.owned.as_ref());
         let member = self.touch(id, None)?;
-        Ok((member.epoch, Some(member.assigned.clone()), interval_ms as i32))
+        Ok((
+            member.epoch,
+            Some(member.assigned.clone()),
+            interval_ms as i32,
+        ))
     }
 
     /// The member that has sent a heartbeat, and the id of the static member that it replaces.
@@ -263,11 +340,21 @@ impl Live {
             let is_behind =
                 beat.epoch == member.previous_epoch && beat.owned.iter().flatten().all(is_assigned);
             let is_current = beat.epoch < 0 || beat.epoch == member.epoch || is_behind;
-            return if is_current { Ok((member.clone(), None)) } else { Err(Code::FencedMemberEpoch.into()) };
+            return if is_current {
+                Ok((member.clone(), None))
+            } else {
+                Err(Code::FencedMemberEpoch.into())
+            };
         }
-        let replaced = self.holder_of(beat.instance.as_deref()).filter(|holder| *holder != beat.id);
-        let known =
-            self.group.members.get(replaced.as_ref().unwrap_or(&beat.id)).cloned().unwrap_or_default();
+        let replaced = self
+            .holder_of(beat.instance.as_deref())
+            .filter(|holder| *holder != beat.id);
+        let known = self
+            .group
+            .members
+            .get(replaced.as_ref().unwrap_or(&beat.id))
+            .cloned()
+            .unwrap_or_default();
         if replaced.is_some() && known.epoch != PAUSES {
             return Err(Code::UnreleasedInstanceId.into());
         }
@@ -291,7 +378,12 @@ impl Live {
         self.revocations.remove(id);
         self.group.members.insert(
             id.into(),
-            Member { epoch: PAUSES, assigned: Vec::new(), revoking: Vec::new(), ..member },
+            Member {
+                epoch: PAUSES,
+                assigned: Vec::new(),
+                revoking: Vec::new(),
+                ..member
+            },
         );
         self.store();
     }

@@ -44,7 +44,11 @@ pub(super) async fn topics(
     for name in names {
         caller.spend(1).await?;
         permit(context, Permission::Consume, name)?;
-        match is_name(name).then(|| caller.service().log(context, name)).transpose().map_err(Fault::from) {
+        match is_name(name)
+            .then(|| caller.service().log(context, name))
+            .transpose()
+            .map_err(Fault::from)
+        {
             Err(fault) if fault.code == Code::UnknownTopicOrPartition => {}
             log => found.extend(log?.as_ref().map(Topic::of)),
         }
@@ -54,7 +58,10 @@ pub(super) async fn topics(
         all.retain(|topic| permit(context, Permission::Consume, &topic.name).is_ok());
         let mut known = std::mem::take(&mut *caller.peer.matches.lock());
         let done = known.extend(caller, pattern, &all).await;
-        found.extend(all.into_iter().filter(|topic| known.by_name.get(&hash(&topic.name)) == Some(&true)));
+        found.extend(
+            all.into_iter()
+                .filter(|topic| known.by_name.get(&hash(&topic.name)) == Some(&true)),
+        );
         *caller.peer.matches.lock() = known;
         done?;
     }
@@ -67,21 +74,27 @@ impl Matches {
     /// Tries the new names. If they are too much for one request, the client's retry continues.
     async fn extend(&mut self, caller: &Caller, pattern: &str, all: &[Topic]) -> Result<(), Fault> {
         let is_known = self.pattern == hash(pattern) && self.by_name.len() <= 2 * all.len();
-        let new =
-            Vec::from_iter(all.iter().filter(|it| !is_known || !self.by_name.contains_key(&hash(&it.name))));
+        let new = Vec::from_iter(
+            all.iter()
+                .filter(|it| !is_known || !self.by_name.contains_key(&hash(&it.name))),
+        );
         if is_known && new.is_empty() {
             return Ok(());
         }
-        let (regex, steps) = match (pattern.len() <= SHORT_BYTES_MAX).then(|| compile(pattern, &SIZES[..1])) {
-            Some(Ok(small)) => small,
-            _ if !caller.park() => return Err(Code::CoordinatorLoadInProgress.into()),
-            _ => {
-                let pattern = pattern.to_owned();
-                on_thread(caller, move || compile(&pattern, &SIZES)).await??
-            }
-        };
+        let (regex, steps) =
+            match (pattern.len() <= SHORT_BYTES_MAX).then(|| compile(pattern, &SIZES[..1])) {
+                Some(Ok(small)) => small,
+                _ if !caller.park() => return Err(Code::CoordinatorLoadInProgress.into()),
+                _ => {
+                    let pattern = pattern.to_owned();
+                    on_thread(caller, move || compile(&pattern, &SIZES)).await??
+                }
+            };
         if !is_known {
-            *self = Self { pattern: hash(pattern), by_name: BTreeMap::new() };
+            *self = Self {
+                pattern: hash(pattern),
+                by_name: BTreeMap::new(),
+            };
         }
         for Topic { name, .. } in new {
             let is_match = if steps == 1 {
@@ -93,7 +106,9 @@ impl Matches {
                 on_thread(caller, move || regex.is_match(&name)).await?
             };
             self.by_name.insert(hash(name), is_match);
-            let spent = caller.spend(steps * name.len().div_ceil(NAME_BYTES_PER_STEP)).await;
+            let spent = caller
+                .spend(steps * name.len().div_ceil(NAME_BYTES_PER_STEP))
+                .await;
             spent.or(Err(Code::CoordinatorLoadInProgress))?;
         }
         Ok(())
@@ -105,14 +120,26 @@ async fn on_thread<T: Send + 'static>(
     caller: &Caller,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Fault> {
-    let permit = caller.gateway.pattern_threads.share(&*caller.owner).acquire(1).await;
-    let done = caller.service().run_blocking(move || (work(), permit)).await;
+    let permit = caller
+        .gateway
+        .pattern_threads
+        .share(&*caller.owner)
+        .acquire(1)
+        .await;
+    let done = caller
+        .service()
+        .run_blocking(move || (work(), permit))
+        .await;
     Ok(done.ok_or(Code::CoordinatorLoadInProgress)?.0)
 }
 
 fn compile(pattern: &str, sizes: &[(usize, usize)]) -> Result<(Regex, usize), Fault> {
     let mut problem = "the pattern is too long".to_owned();
-    for (bytes, steps) in sizes.iter().copied().filter(|_| pattern.len() <= PATTERN_BYTES_MAX) {
+    for (bytes, steps) in sizes
+        .iter()
+        .copied()
+        .filter(|_| pattern.len() <= PATTERN_BYTES_MAX)
+    {
         let build = |text: &str| RegexBuilder::new(text).size_limit(bytes).build();
         // librdkafka puts each of its patterns in a group, and captures take memory.
         let plain = without_quotes(pattern).replace("|(^", "|(?:^");

@@ -91,7 +91,12 @@ pub(crate) fn permit(context: &Context, any_of: &[Permission], name: &str) -> Re
     if name.len() > ID_BYTES_MAX {
         return Err(Code::InvalidGroupId.into());
     }
-    permit_key(context, any_of, &format!("kafka/group/{name}"), Code::GroupAuthorizationFailed)
+    permit_key(
+        context,
+        any_of,
+        &format!("kafka/group/{name}"),
+        Code::GroupAuthorizationFailed,
+    )
 }
 
 /// Admits a request for a group.
@@ -120,18 +125,32 @@ async fn with<T>(
 }
 
 fn slot(gateway: &Arc<Shared>, context: &Context, name: &str) -> Result<Arc<Slot>, Fault> {
-    let key = (context.namespace().to_owned(), name.to_owned(), context.shard());
+    let key = (
+        context.namespace().to_owned(),
+        name.to_owned(),
+        context.shard(),
+    );
     let mut slots = gateway.groups.slots.lock();
     if let Some(slot) = slots.get(&key) {
         return Ok(Arc::clone(slot));
     }
     let slot = Arc::<Slot>::default();
     let own = gateway.service.admit_node(key.0.clone())?;
-    gateway.spawn(keep_time(Arc::clone(gateway), own, key.clone(), Arc::clone(&slot)));
+    gateway.spawn(keep_time(
+        Arc::clone(gateway),
+        own,
+        key.clone(),
+        Arc::clone(&slot),
+    ));
     Ok(Arc::clone(slots.entry(key).or_insert(slot)))
 }
 
-async fn load(gateway: &Shared, context: &Context, name: &str, known: Option<Held>) -> Result<Held, Fault> {
+async fn load(
+    gateway: &Shared,
+    context: &Context,
+    name: &str,
+    known: Option<Held>,
+) -> Result<Held, Fault> {
     let service = &gateway.service;
     let share = gateway.groups.budget.share(context.namespace());
     let term = (context.shard(), service.term(context)?);
@@ -139,11 +158,17 @@ async fn load(gateway: &Shared, context: &Context, name: &str, known: Option<Hel
         Some(held) => held,
         None => {
             service.catch_up(context).await?;
-            let (place, group, _) = ledger::load::<state::Group>(service, context, KIND, name).await?;
+            let (place, group, _) =
+                ledger::load::<state::Group>(service, context, KIND, name).await?;
             let permit = share
                 .try_acquire(OVERHEAD_BYTES + group.encoded_len())
                 .ok_or(Code::CoordinatorLoadInProgress)?;
-            Held { term, live: Live::new(name, group, place.version != 0, share), place, permit }
+            Held {
+                term,
+                live: Live::new(name, group, place.version != 0, share),
+                place,
+                permit,
+            }
         }
     };
     held.live.now = Instant::now();
@@ -164,9 +189,18 @@ async fn save(gateway: &Shared, context: &Context, held: &mut Held) -> Result<()
     if std::mem::take(&mut live.is_dirty) {
         // Members have to rejoin at a quota, and a share group frees what it consumes.
         let drains = held.place.version != 0 || live.group.kind() == state::Kind::Share;
-        let quota_use = if drains { QuotaUse::Reserve } else { QuotaUse::Normal };
-        let write = LedgerWrite { quota_use, ..LedgerWrite::default() };
-        held.place.save(&gateway.service, context, (&live.stored(), 0), write).await?;
+        let quota_use = if drains {
+            QuotaUse::Reserve
+        } else {
+            QuotaUse::Normal
+        };
+        let write = LedgerWrite {
+            quota_use,
+            ..LedgerWrite::default()
+        };
+        held.place
+            .save(&gateway.service, context, (&live.stored(), 0), write)
+            .await?;
     }
     live.answer_syncs();
     Ok(())
@@ -192,7 +226,10 @@ async fn keep_time(gateway: Arc<Shared>, context: Context, key: SlotKey, slot: A
             if matches!(woken, Ok(Either::Right(_))) {
                 *slot.held.lock().await = None;
             }
-        } else if timeout_at(Instant::now() + IDLE_FOR, changed).await.is_err() {
+        } else if timeout_at(Instant::now() + IDLE_FOR, changed)
+            .await
+            .is_err()
+        {
             let mut slots = gateway.groups.slots.lock();
             // Only the map and this task have it.
             if Arc::strong_count(&slot) == 2

@@ -16,8 +16,8 @@ use kafka_protocol::messages::offset_fetch_response::{
     OffsetFetchResponseTopic, OffsetFetchResponseTopics,
 };
 use kafka_protocol::messages::{
-    OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse, OffsetFetchRequest,
-    OffsetFetchResponse,
+    OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse,
+    OffsetFetchRequest, OffsetFetchResponse,
 };
 use kafka_protocol::protocol::StrBytes;
 use quorate_machine::command::{Permission, Put, QuotaUse};
@@ -72,12 +72,26 @@ impl Offset {
         metadata: Option<&StrBytes>,
     ) -> Self {
         let metadata = metadata.map(ToString::to_string).unwrap_or_default();
-        Self { topic: topic.into(), partition, offset, leader_epoch, metadata, ..Self::default() }
+        Self {
+            topic: topic.into(),
+            partition,
+            offset,
+            leader_epoch,
+            metadata,
+            ..Self::default()
+        }
     }
 
     pub(super) fn of(entry: &KvEntry) -> Option<Self> {
         let own: Self = serde_json::from_slice(&entry.value).ok()?;
-        Some(Self { version: if own.version == 0 { entry.version } else { own.version }, ..own })
+        Some(Self {
+            version: if own.version == 0 {
+                entry.version
+            } else {
+                own.version
+            },
+            ..own
+        })
     }
 
     fn first_commit_ms(&self) -> u64 {
@@ -93,7 +107,11 @@ impl Offset {
     pub(super) fn is_current(&self, service: &Service, context: &Context) -> Result<bool, Fault> {
         match service.log(context, &self.topic).map_err(Fault::from) {
             Err(fault)
-                if [Code::UnknownTopicOrPartition, Code::TopicAuthorizationFailed].contains(&fault.code) =>
+                if [
+                    Code::UnknownTopicOrPartition,
+                    Code::TopicAuthorizationFailed,
+                ]
+                .contains(&fault.code) =>
             {
                 Ok(false)
             }
@@ -116,9 +134,16 @@ fn pending(group: &str, producer: Option<i64>) -> String {
     )
 }
 
-pub(super) async fn read(service: &Service, context: &Context, prefix: &str) -> Result<Vec<Offset>, Fault> {
+pub(super) async fn read(
+    service: &Service,
+    context: &Context,
+    prefix: &str,
+) -> Result<Vec<Offset>, Fault> {
     let mut all = Vec::new();
-    ledger::scan(service, context, prefix, |entry| all.extend(Offset::of(&entry))).await?;
+    ledger::scan(service, context, prefix, |entry| {
+        all.extend(Offset::of(&entry))
+    })
+    .await?;
     Ok(all)
 }
 
@@ -131,7 +156,11 @@ pub(super) async fn write(
     from: Option<&str>,
     fences: &[Fence],
 ) -> Result<(), Fault> {
-    let quota_use = if from.is_some() { QuotaUse::Exempt } else { QuotaUse::Reserve };
+    let quota_use = if from.is_some() {
+        QuotaUse::Exempt
+    } else {
+        QuotaUse::Reserve
+    };
     let write_some = |some: &[Offset]| {
         let put = |it: &Offset| {
             let put = to.map(|to| Put {
@@ -140,15 +169,27 @@ pub(super) async fn write(
                 ..Put::default()
             });
             // The deletion is first, since it frees the quota that format version 6 needs.
-            from.map(|from| Put { key: it.key(from), delete: true, ..Put::default() }).into_iter().chain(put)
+            from.map(|from| Put {
+                key: it.key(from),
+                delete: true,
+                ..Put::default()
+            })
+            .into_iter()
+            .chain(put)
         };
         let puts = some.iter().flat_map(put).collect();
         service.write_ledger(
             context,
-            LedgerWrite { requires: fences.to_vec(), puts, quota_use, ..LedgerWrite::default() },
+            LedgerWrite {
+                requires: fences.to_vec(),
+                puts,
+                quota_use,
+                ..LedgerWrite::default()
+            },
         )
     };
-    futures::future::try_join_all(Vec::from_iter(offsets.chunks(KEYS_AT_ONCE).map(write_some))).await?;
+    futures::future::try_join_all(Vec::from_iter(offsets.chunks(KEYS_AT_ONCE).map(write_some)))
+        .await?;
     Ok(())
 }
 
@@ -176,7 +217,11 @@ pub(crate) async fn store(
             caller::permit(&context, Permission::Consume, &offset.topic)?;
             let log = service.log(
                 &context,
-                if is_name(&offset.topic) { &offset.topic } else { Err(Code::UnknownTopicOrPartition)? },
+                if is_name(&offset.topic) {
+                    &offset.topic
+                } else {
+                    Err(Code::UnknownTopicOrPartition)?
+                },
             )?;
             match offset.metadata.len() {
                 _ if !(0..log.partitions as i32).contains(&offset.partition) => {
@@ -199,11 +244,15 @@ pub(crate) async fn store(
     let mut valid = Vec::from_iter(valid.into_values());
     keep_first_commits(service, &context, &mut valid).await?;
     let mut attempts = 0;
-    let prefix = transaction
-        .as_ref()
-        .map_or_else(|| committed(group), |(producer, _)| pending(group, Some(*producer)));
+    let prefix = transaction.as_ref().map_or_else(
+        || committed(group),
+        |(producer, _)| pending(group, Some(*producer)),
+    );
     loop {
-        let (_, fence) = with(&caller.gateway, &context, group, |live| live.check_commit(by)).await?;
+        let (_, fence) = with(&caller.gateway, &context, group, |live| {
+            live.check_commit(by)
+        })
+        .await?;
         let fences = Vec::from_iter(transaction.iter().map(|it| it.1.clone()).chain([fence]));
         attempts += 1;
         match write(service, &context, &valid, Some(&prefix), None, &fences).await {
@@ -214,7 +263,11 @@ pub(crate) async fn store(
 }
 
 /// After a loss, the time of a replaced commit tells whether the group was reading its topic before.
-async fn keep_first_commits(service: &Service, context: &Context, all: &mut [Offset]) -> Result<(), Fault> {
+async fn keep_first_commits(
+    service: &Service,
+    context: &Context,
+    all: &mut [Offset],
+) -> Result<(), Fault> {
     // In version 6, a value cannot grow at a quota.
     if service.active_version(context)? < JOINS {
         return Ok(());
@@ -222,7 +275,10 @@ async fn keep_first_commits(service: &Service, context: &Context, all: &mut [Off
     for offset in all {
         consume_budget().await;
         let entry = service.ledger_entry(context, &offset.key(&committed(&offset.group)))?;
-        let replaced = entry.as_ref().and_then(Offset::of).filter(|it| it.origin == offset.origin);
+        let replaced = entry
+            .as_ref()
+            .and_then(Offset::of)
+            .filter(|it| it.origin == offset.origin);
         offset.since_ms = replaced.map(|it| it.first_commit_ms());
     }
     Ok(())
@@ -243,12 +299,22 @@ pub(crate) async fn resolve(
         consume_budget().await;
         // As in Kafka, the offset that was sent last counts, even if its transaction ends first.
         let key = offset.key(&to);
-        let current = service.ledger_entry(context, &key)?.and_then(|entry| Offset::of(&entry));
+        let current = service
+            .ledger_entry(context, &key)?
+            .and_then(|entry| Offset::of(&entry));
         if let Some(later) = current.filter(|it| it.version > offset.version) {
             *offset = later;
         }
     }
-    write(service, context, &offsets, commits.then_some(&to), Some(&from), &[fence]).await
+    write(
+        service,
+        context,
+        &offsets,
+        commits.then_some(&to),
+        Some(&from),
+        &[fence],
+    )
+    .await
 }
 
 /// The code of each offset, or the same for all.
@@ -260,7 +326,12 @@ pub(crate) fn codes(stored: Result<Vec<i16>, Fault>) -> impl FnMut() -> i16 {
 }
 
 async fn store_request(caller: &Caller, request: &OffsetCommitRequest) -> Result<Vec<i16>, Fault> {
-    let counts = Vec::from_iter(request.topics.iter().map(|it| (it.name.as_str(), it.partitions.len())));
+    let counts = Vec::from_iter(
+        request
+            .topics
+            .iter()
+            .map(|it| (it.name.as_str(), it.partitions.len())),
+    );
     caller.spend_on_partitions(counts).await?;
     let mut offsets = Vec::new();
     for topic in &request.topics {
@@ -276,7 +347,12 @@ async fn store_request(caller: &Caller, request: &OffsetCommitRequest) -> Result
     }
     let generation = request.generation_id_or_member_epoch;
     let instance = request.group_instance_id.as_deref();
-    let by = Committer { generation, member: &request.member_id, instance, is_transactional: false };
+    let by = Committer {
+        generation,
+        member: &request.member_id,
+        instance,
+        is_transactional: false,
+    };
     store(caller, &request.group_id, by, offsets, None).await
 }
 
@@ -285,9 +361,15 @@ pub(crate) async fn commit(caller: &Caller, request: OffsetCommitRequest) -> Off
     let mut topics = Vec::new();
     for topic in request.topics {
         let each = topic.partitions.iter().map(|it| {
-            build!(OffsetCommitResponsePartition { partition_index: it.partition_index, error_code: next() })
+            build!(OffsetCommitResponsePartition {
+                partition_index: it.partition_index,
+                error_code: next()
+            })
         });
-        topics.push(build!(OffsetCommitResponseTopic { name: topic.name, partitions: each.collect() }));
+        topics.push(build!(OffsetCommitResponseTopic {
+            name: topic.name,
+            partitions: each.collect()
+        }));
     }
     build!(OffsetCommitResponse { topics })
 }
@@ -304,11 +386,19 @@ async fn find(
     let service = caller.service();
     let context = caller.home().await?;
     permit(&context, LOOK, group)?;
-    let counts = Vec::from_iter(wanted.into_iter().flatten().map(|(topic, each)| (*topic, each.len())));
+    let counts = Vec::from_iter(
+        wanted
+            .into_iter()
+            .flatten()
+            .map(|(topic, each)| (*topic, each.len())),
+    );
     caller.spend_on_partitions(counts).await?;
     // First, so that an offset that is committed meanwhile is seen in one of the two places.
-    let unstable =
-        if needs_stable { read(service, &context, &pending(group, None)).await? } else { Vec::new() };
+    let unstable = if needs_stable {
+        read(service, &context, &pending(group, None)).await?
+    } else {
+        Vec::new()
+    };
     let unstable = BTreeSet::from_iter(unstable.into_iter().map(|it| (it.topic, it.partition)));
     let mut known = BTreeMap::new();
     let mut oldest = BTreeMap::new();
@@ -322,9 +412,10 @@ async fn find(
         }
     }
     let keys: BTreeSet<_> = match wanted {
-        Some(all) => {
-            all.iter().flat_map(|(topic, each)| each.iter().map(|it| ((*topic).to_owned(), *it))).collect()
-        }
+        Some(all) => all
+            .iter()
+            .flat_map(|(topic, each)| each.iter().map(|it| ((*topic).to_owned(), *it)))
+            .collect(),
         None => known.keys().cloned().collect(),
     };
     let mut found = Found::new();
@@ -350,18 +441,34 @@ async fn find(
 /// The two generations of the request have types that differ only in their names.
 macro_rules! fetch_group {
     ($caller:expr, $request:expr, $asked:expr, $topic:ident, $partition:ident) => {{
-        let wanted = $asked
-            .topics
-            .as_ref()
-            .map(|all| Vec::from_iter(all.iter().map(|it| (it.name.as_str(), &it.partition_indexes[..]))));
-        let found = find($caller, &$asked.group_id, wanted.as_deref(), $request.require_stable)
-            .await
-            .map_err(Fault::of_coordinator);
+        let wanted = $asked.topics.as_ref().map(|all| {
+            Vec::from_iter(
+                all.iter()
+                    .map(|it| (it.name.as_str(), &it.partition_indexes[..])),
+            )
+        });
+        let found = find(
+            $caller,
+            &$asked.group_id,
+            wanted.as_deref(),
+            $request.require_stable,
+        )
+        .await
+        .map_err(Fault::of_coordinator);
         let code = found.code();
         // Version 1 has no place for an error but the partitions.
-        let failed = wanted.iter().flatten().filter(|_| $caller.version < 2).map(|(topic, all)| {
-            ((*topic).to_owned(), all.iter().map(|it| (Offset::new("", *it, -1, -1, None), code)).collect())
-        });
+        let failed = wanted
+            .iter()
+            .flatten()
+            .filter(|_| $caller.version < 2)
+            .map(|(topic, all)| {
+                (
+                    (*topic).to_owned(),
+                    all.iter()
+                        .map(|it| (Offset::new("", *it, -1, -1, None), code))
+                        .collect(),
+                )
+            });
         let partition = |(it, error_code): (Offset, i16)| {
             build!($partition {
                 partition_index: it.partition,
@@ -372,23 +479,47 @@ macro_rules! fetch_group {
             })
         };
         let topic = |(name, all): (String, Vec<_>)| {
-            build!($topic { name: topic_name(&name), partitions: all.into_iter().map(partition).collect() })
+            build!($topic {
+                name: topic_name(&name),
+                partitions: all.into_iter().map(partition).collect()
+            })
         };
-        (code, found.unwrap_or_else(|_| failed.collect()).into_iter().map(topic).collect())
+        (
+            code,
+            found
+                .unwrap_or_else(|_| failed.collect())
+                .into_iter()
+                .map(topic)
+                .collect(),
+        )
     }};
 }
 
 pub(crate) async fn fetch(caller: &Caller, request: OffsetFetchRequest) -> OffsetFetchResponse {
     if caller.version < 8 {
-        let (error_code, topics) =
-            fetch_group!(caller, request, request, OffsetFetchResponseTopic, OffsetFetchResponsePartition);
+        let (error_code, topics) = fetch_group!(
+            caller,
+            request,
+            request,
+            OffsetFetchResponseTopic,
+            OffsetFetchResponsePartition
+        );
         return build!(OffsetFetchResponse { error_code, topics });
     }
     let mut groups = Vec::new();
     let mut seen = BTreeSet::new();
-    for asked in request.groups.iter().filter(|it| seen.insert(it.group_id.as_str())) {
-        let (error_code, topics) =
-            fetch_group!(caller, request, asked, OffsetFetchResponseTopics, OffsetFetchResponsePartitions);
+    for asked in request
+        .groups
+        .iter()
+        .filter(|it| seen.insert(it.group_id.as_str()))
+    {
+        let (error_code, topics) = fetch_group!(
+            caller,
+            request,
+            asked,
+            OffsetFetchResponseTopics,
+            OffsetFetchResponsePartitions
+        );
         groups.push(build!(OffsetFetchResponseGroup {
             group_id: asked.group_id.clone(),
             error_code,
@@ -405,7 +536,8 @@ fn subscribed(live: &mut Live) -> Result<BTreeSet<String>, Fault> {
     }
     let mut all = BTreeSet::new();
     for member in live.group.members.values() {
-        let is_consumer = live.group.kind() == Kind::Classic && live.group.protocol_type == "consumer";
+        let is_consumer =
+            live.group.kind() == Kind::Classic && live.group.protocol_type == "consumer";
         match member.subscription().filter(|_| is_consumer) {
             Some(topics) => all.extend(topics.into_iter().map(str::to_owned)),
             None if live.group.kind() == Kind::Consumer => {
@@ -422,7 +554,12 @@ pub(crate) async fn delete(caller: &Caller, request: OffsetDeleteRequest) -> Off
         let service = caller.service();
         let group = request.group_id.as_str();
         let context = admit(caller, USE, group).await?;
-        let counts = Vec::from_iter(request.topics.iter().map(|it| (it.name.as_str(), it.partitions.len())));
+        let counts = Vec::from_iter(
+            request
+                .topics
+                .iter()
+                .map(|it| (it.name.as_str(), it.partitions.len())),
+        );
         caller.spend_on_partitions(counts).await?;
         let (in_use, fence) = with(&caller.gateway, &context, group, subscribed).await?;
         let mut topics = Vec::new();
@@ -443,8 +580,12 @@ pub(crate) async fn delete(caller: &Caller, request: OffsetDeleteRequest) -> Off
                     .map(|it| Offset::new(&topic.name, it, -1, -1, None))
                     .map(|it| (it.key(""), it)),
             );
-            let partitions = indexes()
-                .map(|partition_index| build!(OffsetDeleteResponsePartition { partition_index, error_code }));
+            let partitions = indexes().map(|partition_index| {
+                build!(OffsetDeleteResponsePartition {
+                    partition_index,
+                    error_code
+                })
+            });
             topics.push(build!(OffsetDeleteResponseTopic {
                 name: topic.name.clone(),
                 partitions: partitions.collect()
@@ -462,5 +603,8 @@ pub(crate) async fn delete(caller: &Caller, request: OffsetDeleteRequest) -> Off
         Ok(topics)
     };
     let done = delete.await.map_err(Fault::of_coordinator);
-    build!(OffsetDeleteResponse { error_code: done.code(), topics: done.unwrap_or_default() })
+    build!(OffsetDeleteResponse {
+        error_code: done.code(),
+        topics: done.unwrap_or_default()
+    })
 }

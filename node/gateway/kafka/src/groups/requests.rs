@@ -28,12 +28,25 @@ pub(super) async fn as_member<T>(
     if name.is_empty() {
         return Err(Code::InvalidGroupId.into());
     }
-    let done = async { with(&caller.gateway, &admit(caller, USE, name).await?, name, work).await };
-    done.await.map(|(done, _)| done).map_err(Fault::of_coordinator)
+    let done = async {
+        with(
+            &caller.gateway,
+            &admit(caller, USE, name).await?,
+            name,
+            work,
+        )
+        .await
+    };
+    done.await
+        .map(|(done, _)| done)
+        .map_err(Fault::of_coordinator)
 }
 
 /// A coordinator that loses its leadership drops its waiters.
-async fn answer<T>(caller: &Caller, waits: Result<Receiver<Result<T, Code>>, Fault>) -> Result<T, Fault> {
+async fn answer<T>(
+    caller: &Caller,
+    waits: Result<Receiver<Result<T, Code>>, Fault>,
+) -> Result<T, Fault> {
     // The other members have to be read meanwhile. What is left of the request is in the group's budget.
     caller.usage.lock().request = None;
     Ok(waits?.await.unwrap_or(Err(Code::NotCoordinator))?)
@@ -44,21 +57,32 @@ pub(crate) async fn join(caller: &Caller, request: JoinGroupRequest) -> JoinGrou
     let is_new = request.member_id.is_empty();
     let made_up = || {
         let unique = uuid::Uuid::from_bytes(caller.service().random_id());
-        format!("{}-{unique}", instance.as_ref().unwrap_or(&caller.client_id))
+        format!(
+            "{}-{unique}",
+            instance.as_ref().unwrap_or(&caller.client_id)
+        )
     };
-    let id = if is_new { made_up() } else { request.member_id.to_string() };
+    let id = if is_new {
+        made_up()
+    } else {
+        request.member_id.to_string()
+    };
     let session_ms = request.session_timeout_ms;
     let rebalance_ms = request.rebalance_timeout_ms;
-    let protocols = request
-        .protocols
-        .iter()
-        .map(|it| Protocol { name: it.name.to_string(), metadata: Bytes::copy_from_slice(&it.metadata) });
+    let protocols = request.protocols.iter().map(|it| Protocol {
+        name: it.name.to_string(),
+        metadata: Bytes::copy_from_slice(&it.metadata),
+    });
     let member = Member {
         instance,
         client_id: caller.client_id.clone(),
         host: caller.peer.host.clone(),
         session_ms: session_ms as u32,
-        rebalance_ms: if rebalance_ms < 0 { session_ms } else { rebalance_ms } as u32,
+        rebalance_ms: if rebalance_ms < 0 {
+            session_ms
+        } else {
+            rebalance_ms
+        } as u32,
         protocols: protocols.collect(),
         ..Member::default()
     };
@@ -75,14 +99,30 @@ pub(crate) async fn join(caller: &Caller, request: JoinGroupRequest) -> JoinGrou
     drop(request);
     let joined = match () {
         () if !SESSION_TIMEOUT_MS.contains(&session_ms) => Err(Code::InvalidSessionTimeout.into()),
-        () if id.len().max(join.protocol_type.len()) > ID_BYTES_MAX || join.member.protocols.len() > 64 => {
+        () if id.len().max(join.protocol_type.len()) > ID_BYTES_MAX
+            || join.member.protocols.len() > 64 =>
+        {
             Err(Code::InvalidRequest.into())
         }
-        () => answer(caller, as_member(caller, &group, |live| live.join(join)).await).await,
+        () => {
+            answer(
+                caller,
+                as_member(caller, &group, |live| live.join(join)).await,
+            )
+            .await
+        }
     };
     let error_code = joined.code();
-    let member = if error_code == Code::MemberIdRequired.code() { id } else { given_id };
-    let joined = joined.unwrap_or_else(|_| Joined { member, generation: -1, ..Joined::default() });
+    let member = if error_code == Code::MemberIdRequired.code() {
+        id
+    } else {
+        given_id
+    };
+    let joined = joined.unwrap_or_else(|_| Joined {
+        member,
+        generation: -1,
+        ..Joined::default()
+    });
     let listed = |(id, instance, metadata): (String, Option<String>, _)| {
         build!(JoinGroupResponseMember {
             member_id: id.into(),
@@ -105,7 +145,11 @@ pub(crate) async fn join(caller: &Caller, request: JoinGroupRequest) -> JoinGrou
 pub(crate) async fn sync(caller: &Caller, request: SyncGroupRequest) -> SyncGroupResponse {
     let mut protocol = (None, None);
     let waits = as_member(caller, &request.group_id, |live| {
-        live.check_member(&request.member_id, request.group_instance_id.as_deref(), request.generation_id)?;
+        live.check_member(
+            &request.member_id,
+            request.group_instance_id.as_deref(),
+            request.generation_id,
+        )?;
         let differs = |given: Option<&str>, own: &str| given.is_some_and(|given| given != own);
         let group = &live.group;
         if differs(request.protocol_type.as_deref(), &group.protocol_type)
@@ -113,8 +157,14 @@ pub(crate) async fn sync(caller: &Caller, request: SyncGroupRequest) -> SyncGrou
         {
             return Err(Code::InconsistentGroupProtocol.into());
         }
-        protocol = (Some(text(&group.protocol_type)), Some(text(&group.protocol)));
-        let assignments = request.assignments.iter().map(|it| (it.member_id.as_str(), &it.assignment[..]));
+        protocol = (
+            Some(text(&group.protocol_type)),
+            Some(text(&group.protocol)),
+        );
+        let assignments = request
+            .assignments
+            .iter()
+            .map(|it| (it.member_id.as_str(), &it.assignment[..]));
         live.sync(&request.member_id, assignments.collect())
     });
     let waits = waits.await;
@@ -122,28 +172,45 @@ pub(crate) async fn sync(caller: &Caller, request: SyncGroupRequest) -> SyncGrou
     let synced = answer(caller, waits).await;
     let error_code = synced.code();
     let assignment = synced.unwrap_or_default();
-    build!(SyncGroupResponse { error_code, protocol_type: protocol.0, protocol_name: protocol.1, assignment })
+    build!(SyncGroupResponse {
+        error_code,
+        protocol_type: protocol.0,
+        protocol_name: protocol.1,
+        assignment
+    })
 }
 
 pub(crate) async fn heartbeat(caller: &Caller, request: HeartbeatRequest) -> HeartbeatResponse {
     let check = |live: &mut Live| {
-        live.check_member(&request.member_id, request.group_instance_id.as_deref(), request.generation_id)
+        live.check_member(
+            &request.member_id,
+            request.group_instance_id.as_deref(),
+            request.generation_id,
+        )
     };
-    build!(HeartbeatResponse { error_code: as_member(caller, &request.group_id, check).await.code() })
+    build!(HeartbeatResponse {
+        error_code: as_member(caller, &request.group_id, check).await.code()
+    })
 }
 
 pub(crate) async fn leave(caller: &Caller, request: LeaveGroupRequest) -> LeaveGroupResponse {
     let all = if caller.version < 3 {
-        vec![build!(MemberIdentity { member_id: request.member_id })]
+        vec![build!(MemberIdentity {
+            member_id: request.member_id
+        })]
     } else {
         request.members
     };
     if all.len() > MEMBERS_MAX {
-        return build!(LeaveGroupResponse { error_code: Code::InvalidRequest.code() });
+        return build!(LeaveGroupResponse {
+            error_code: Code::InvalidRequest.code()
+        });
     }
     let left = as_member(caller, &request.group_id, |live| {
         let leave = |one: MemberIdentity| {
-            let error_code = live.leave(&one.member_id, one.group_instance_id.as_deref()).code();
+            let error_code = live
+                .leave(&one.member_id, one.group_instance_id.as_deref())
+                .code();
             build!(MemberResponse {
                 member_id: one.member_id,
                 group_instance_id: one.group_instance_id,
@@ -154,7 +221,11 @@ pub(crate) async fn leave(caller: &Caller, request: LeaveGroupRequest) -> LeaveG
     });
     match left.await {
         Ok(members) if caller.version >= 3 => build!(LeaveGroupResponse { members }),
-        Ok(members) => build!(LeaveGroupResponse { error_code: members[0].error_code }),
-        Err(fault) => build!(LeaveGroupResponse { error_code: fault.code.code() }),
+        Ok(members) => build!(LeaveGroupResponse {
+            error_code: members[0].error_code
+        }),
+        Err(fault) => build!(LeaveGroupResponse {
+            error_code: fault.code.code()
+        }),
     }
 }

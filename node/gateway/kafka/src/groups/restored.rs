@@ -67,7 +67,10 @@ pub(super) async fn correct_all(
             if commit.offset < 0 && may_replace_lost_topic(service, context, &commit.topic)? {
                 commit.offset = 0;
             }
-            suspects.insert((commit.topic.clone(), partition), (commit, lost_at_ms, first.origin));
+            suspects.insert(
+                (commit.topic.clone(), partition),
+                (commit, lost_at_ms, first.origin),
+            );
         }
     }
     let wanted = suspects.keys().cloned().collect();
@@ -75,13 +78,22 @@ pub(super) async fn correct_all(
     let mut known = caller.gateway.groups.known_ends.lock();
     for (place, (commit, lost_at_ms, origin)) in suspects {
         let was_reading = |end: &End| {
-            oldest.get(&place.0).is_some_and(|time_ms| *time_ms < end.created_at_ms.max(lost_at_ms))
+            oldest
+                .get(&place.0)
+                .is_some_and(|time_ms| *time_ms < end.created_at_ms.max(lost_at_ms))
         };
         let namespace = context.namespace().to_owned();
-        let question = Question { lost_at_ms, namespace, place: place.clone(), origin };
+        let question = Question {
+            lost_at_ms,
+            namespace,
+            place: place.clone(),
+            origin,
+        };
         match known.update(question, ends.remove(&place)) {
             // It read the topic before the loss, or before this partition existed.
-            Some(end) if commit.offset < 0 && was_reading(end) => commit.offset = end.start.cast_signed(),
+            Some(end) if commit.offset < 0 && was_reading(end) => {
+                commit.offset = end.start.cast_signed()
+            }
             Some(end) => commit.offset = corrected(commit, end, lost_at_ms),
             // A late start would make a group that is new to the topic skip records of healthy partitions.
             None if commit.offset < 0 && !oldest.contains_key(&place.0) => {}
@@ -101,7 +113,11 @@ pub(super) fn corrected(commit: &Offset, partition: &End, lost_at_ms: u64) -> i6
     let is_outdated = match commit.offset {
         _ if !may_precede(commit, lost_at_ms) => false,
         // The commit may have been lost together with the partition.
-        ..0 => is_new(partition.created_at_ms, partition.skipped.first() == Some(&0), lost_at_ms),
+        ..0 => is_new(
+            partition.created_at_ms,
+            partition.skipped.first() == Some(&0),
+            lost_at_ms,
+        ),
         offset => offset < start || commit.committed_at_ms < partition.created_at_ms,
     };
     if is_outdated { start } else { commit.offset }
@@ -113,18 +129,32 @@ pub(crate) fn share_start(
     context: &Context,
     topic: &str,
 ) -> Result<(StartKind, u64), Fault> {
-    Ok(match service.loss_time_ms(context, 0)?.filter(|at_ms| is_recent(service, context, *at_ms)) {
-        None => (StartKind::Latest, 0),
-        Some(_) if may_replace_lost_topic(service, context, topic)? => (StartKind::Earliest, 0),
-        Some(lost_at_ms) => (StartKind::Time, lost_at_ms.min(service.time_ms(context))),
-    })
+    Ok(
+        match service
+            .loss_time_ms(context, 0)?
+            .filter(|at_ms| is_recent(service, context, *at_ms))
+        {
+            None => (StartKind::Latest, 0),
+            Some(_) if may_replace_lost_topic(service, context, topic)? => (StartKind::Earliest, 0),
+            Some(lost_at_ms) => (StartKind::Time, lost_at_ms.min(service.time_ms(context))),
+        },
+    )
 }
 
 /// Whether a topic is newer than a recent loss. A group that seems new to it may have been reading it.
-fn may_replace_lost_topic(service: &Service, context: &Context, topic: &str) -> Result<bool, Fault> {
-    let Some(lost_at_ms) = service.loss_time_ms(context, 0)? else { return Ok(false) };
-    let Ok(log) = service.log(context, topic) else { return Ok(false) };
-    Ok(is_recent(service, context, lost_at_ms) && is_new(log.created_at_ms, log.may_replace_lost, lost_at_ms))
+fn may_replace_lost_topic(
+    service: &Service,
+    context: &Context,
+    topic: &str,
+) -> Result<bool, Fault> {
+    let Some(lost_at_ms) = service.loss_time_ms(context, 0)? else {
+        return Ok(false);
+    };
+    let Ok(log) = service.log(context, topic) else {
+        return Ok(false);
+    };
+    Ok(is_recent(service, context, lost_at_ms)
+        && is_new(log.created_at_ms, log.may_replace_lost, lost_at_ms))
 }
 
 fn is_recent(service: &Service, context: &Context, lost_at_ms: u64) -> bool {
@@ -148,15 +178,47 @@ mod tests {
     #[test]
     fn known_ends_are_bounded_and_apply_only_to_their_own_loss_and_topic() {
         let mut known = KnownEnds::default();
-        let about =
-            |partition: usize| Question { place: ("t".into(), partition as u32), ..Question::default() };
+        let about = |partition: usize| Question {
+            place: ("t".into(), partition as u32),
+            ..Question::default()
+        };
         for partition in 0..=KNOWN_ENDS_MAX {
             known.update(about(partition), Some(End::default()));
         }
         assert_eq!(known.0.len(), KNOWN_ENDS_MAX);
         assert!(known.update(about(1), None).is_some());
-        assert!(known.update(Question { lost_at_ms: 1, ..about(1) }, None).is_none());
-        assert!(known.update(Question { origin: 1, ..about(1) }, None).is_none());
-        assert!(known.update(Question { namespace: "other".into(), ..about(1) }, None).is_none());
+        assert!(
+            known
+                .update(
+                    Question {
+                        lost_at_ms: 1,
+                        ..about(1)
+                    },
+                    None
+                )
+                .is_none()
+        );
+        assert!(
+            known
+                .update(
+                    Question {
+                        origin: 1,
+                        ..about(1)
+                    },
+                    None
+                )
+                .is_none()
+        );
+        assert!(
+            known
+                .update(
+                    Question {
+                        namespace: "other".into(),
+                        ..about(1)
+                    },
+                    None
+                )
+                .is_none()
+        );
     }
 }

@@ -135,7 +135,11 @@ pub(super) struct Partition {
 impl Partition {
     pub(super) fn new(topic: uuid::Uuid, index: i32) -> Self {
         let (origin, name) = topic.as_u64_pair();
-        Self { origin, name, index }
+        Self {
+            origin,
+            name,
+            index,
+        }
     }
 
     pub(super) fn topic(&self) -> uuid::Uuid {
@@ -178,12 +182,23 @@ impl Live {
     /// Sessions start anew, since the members may have been looking for this coordinator.
     pub(super) fn new(name: &str, group: Group, exists: bool, share: Share) -> Self {
         let now = Instant::now();
-        let sessions =
-            group.members.iter().map(|(id, it)| (id.clone(), now + millis(it.session_ms))).collect();
-        let revoking = group.members.iter().filter(|(_, it)| !it.revoking.is_empty());
-        let revocations = revoking.map(|(id, it)| (id.clone(), now + millis(it.rebalance_ms))).collect();
+        let sessions = group
+            .members
+            .iter()
+            .map(|(id, it)| (id.clone(), now + millis(it.session_ms)))
+            .collect();
+        let revoking = group
+            .members
+            .iter()
+            .filter(|(_, it)| !it.revoking.is_empty());
+        let revocations = revoking
+            .map(|(id, it)| (id.clone(), now + millis(it.rebalance_ms)))
+            .collect();
         let (phase, waiters, is_dirty, has_grown, now_ms) = Default::default();
-        let group = Group { name: name.into(), ..group };
+        let group = Group {
+            name: name.into(),
+            ..group
+        };
         let mut live = Self {
             group,
             exists,
@@ -212,14 +227,23 @@ impl Live {
     pub(super) fn delete(&mut self) {
         *self = Self {
             is_dirty: true,
-            ..Self::new(&self.group.name, Group::default(), false, self.share.clone())
+            ..Self::new(
+                &self.group.name,
+                Group::default(),
+                false,
+                self.share.clone(),
+            )
         };
     }
 
     pub(super) fn stored(&mut self) -> Vec<u8> {
         self.group.is_rebalancing = self.phase != Phase::Stable;
         self.group.changed_at_ms = self.now_ms;
-        if self.exists { self.group.encode_to_vec() } else { Vec::new() }
+        if self.exists {
+            self.group.encode_to_vec()
+        } else {
+            Vec::new()
+        }
     }
 
     pub(super) fn configs(&self) -> Configs<'_> {
@@ -244,18 +268,30 @@ impl Live {
             return Err(Code::GroupMaxSizeReached.into());
         }
         // The other half is for the assignments.
-        self.check_growth(member.encoded_len().saturating_sub(known.unwrap_or(0)), STATE_BYTES_MAX / 2)
+        self.check_growth(
+            member.encoded_len().saturating_sub(known.unwrap_or(0)),
+            STATE_BYTES_MAX / 2,
+        )
     }
 
     pub(super) fn check_growth(&self, more: usize, bytes_max: usize) -> Result<(), Fault> {
-        let fits = more == 0 || self.group.encoded_len() + more <= bytes_max && self.share.fits(more);
-        if fits { Ok(()) } else { Err(Code::GroupMaxSizeReached.into()) }
+        let fits =
+            more == 0 || self.group.encoded_len() + more <= bytes_max && self.share.fits(more);
+        if fits {
+            Ok(())
+        } else {
+            Err(Code::GroupMaxSizeReached.into())
+        }
     }
 
     /// The id of the static member with this instance id.
     pub(super) fn holder_of(&self, instance: Option<&str>) -> Option<String> {
         instance?;
-        self.group.members.iter().find(|(_, it)| it.instance.as_deref() == instance).map(|(id, _)| id.clone())
+        self.group
+            .members
+            .iter()
+            .find(|(_, it)| it.instance.as_deref() == instance)
+            .map(|(id, _)| id.clone())
     }
 
     /// Checks that a member is one, and renews its session.
@@ -264,7 +300,8 @@ impl Live {
             return Err(Code::FencedInstanceId.into());
         }
         let member = self.group.members.get(id).ok_or(Code::UnknownMemberId)?;
-        self.sessions.insert(id.into(), self.now + millis(member.session_ms));
+        self.sessions
+            .insert(id.into(), self.now + millis(member.session_ms));
         Ok(member)
     }
 
@@ -286,19 +323,29 @@ impl Live {
     }
 
     fn timers(&self) -> impl Iterator<Item = (&String, &Instant)> {
-        self.sessions.iter().filter(|(id, _)| !self.waiters.has(id)).chain(&self.revocations)
+        self.sessions
+            .iter()
+            .filter(|(id, _)| !self.waiters.has(id))
+            .chain(&self.revocations)
     }
 
     /// Carries out what is due.
     pub(super) fn advance(&mut self) {
-        for id in Vec::from_iter(self.timers().filter(|(_, at)| **at <= self.now).map(|(id, _)| id.clone())) {
+        for id in Vec::from_iter(
+            self.timers()
+                .filter(|(_, at)| **at <= self.now)
+                .map(|(id, _)| id.clone()),
+        ) {
             self.remove(&id);
         }
         self.advance_rebalance();
     }
 
     pub(super) fn deadline(&self) -> Option<Instant> {
-        self.timers().map(|(_, at)| *at).chain(self.rebalance_deadline()).min()
+        self.timers()
+            .map(|(_, at)| *at)
+            .chain(self.rebalance_deadline())
+            .min()
     }
 
     pub(super) fn check_commit(&mut self, by: Committer<'_>) -> Result<(), Fault> {
@@ -307,7 +354,8 @@ impl Live {
         if kind == Kind::Share {
             return Err(Code::GroupIdNotFound.into());
         }
-        if by.generation < 0 && self.group.members.is_empty() || is_anonymous && by.is_transactional {
+        if by.generation < 0 && self.group.members.is_empty() || is_anonymous && by.is_transactional
+        {
             if !self.exists {
                 self.store();
             }
@@ -318,27 +366,34 @@ impl Live {
         }
         let epoch = self.touch(by.member, by.instance)?.epoch;
         match kind {
-            Kind::Classic if by.generation != self.group.generation => Err(Code::IllegalGeneration.into()),
+            Kind::Classic if by.generation != self.group.generation => {
+                Err(Code::IllegalGeneration.into())
+            }
             Kind::Classic if matches!(self.phase, Phase::Syncing(_)) && !by.is_transactional => {
                 Err(Code::RebalanceInProgress.into())
             }
-            Kind::Consumer if by.generation != epoch => {
-                Err(if by.is_transactional { Code::IllegalGeneration } else { Code::StaleMemberEpoch }.into())
+            Kind::Consumer if by.generation != epoch => Err(if by.is_transactional {
+                Code::IllegalGeneration
+            } else {
+                Code::StaleMemberEpoch
             }
+            .into()),
             _ => Ok(()),
         }
     }
 
     /// As Kafka names it.
     pub(super) fn state_name(&self) -> &'static str {
-        let is_settled = |it: &Member| it.epoch == self.group.generation && it.assigned == it.target;
+        let is_settled =
+            |it: &Member| it.epoch == self.group.generation && it.assigned == it.target;
         match self.phase {
             _ if !self.exists && self.group.members.is_empty() => "Dead",
             _ if self.group.members.is_empty() => "Empty",
             Phase::Joining { .. } => "PreparingRebalance",
             Phase::Syncing(_) => "CompletingRebalance",
             Phase::Stable
-                if self.group.kind() == Kind::Consumer && !self.group.members.values().all(is_settled) =>
+                if self.group.kind() == Kind::Consumer
+                    && !self.group.members.values().all(is_settled) =>
             {
                 "Reconciling"
             }

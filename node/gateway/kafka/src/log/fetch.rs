@@ -56,7 +56,9 @@ async fn find_sources(caller: &Caller, request: &mut FetchRequest) -> Vec<Source
     let mut partitions = caller.partitions(true);
     let mut sources = Vec::new();
     for topic in &mut request.topics {
-        names.get(&topic.topic_id).inspect(|name| topic.topic = topic_name(name));
+        names
+            .get(&topic.topic_id)
+            .inspect(|name| topic.topic = topic_name(name));
         for one in &topic.partitions {
             let found = match sources.len() {
                 REQUEST_PARTITIONS_MAX.. => Err(Code::InvalidRequest.into()),
@@ -67,9 +69,9 @@ async fn find_sources(caller: &Caller, request: &mut FetchRequest) -> Vec<Source
                 Ok((_, log)) if is_by_id && Topic::of(&log).id() != topic.topic_id => {
                     Err(Code::UnknownTopicId.into())
                 }
-                found => {
-                    found.map(|(context, log)| (context.clone(), caller.service().watch_log(&context, &log)))
-                }
+                found => found.map(|(context, log)| {
+                    (context.clone(), caller.service().watch_log(&context, &log))
+                }),
             });
         }
     }
@@ -78,21 +80,35 @@ async fn find_sources(caller: &Caller, request: &mut FetchRequest) -> Vec<Source
 
 pub(crate) async fn fetch(caller: &Caller, mut request: FetchRequest) -> FetchResponse {
     if request.session_id != 0 {
-        return build!(FetchResponse { error_code: Code::FetchSessionIdNotFound.code() });
+        return build!(FetchResponse {
+            error_code: Code::FetchSessionIdNotFound.code()
+        });
     }
-    let mut deadline =
-        Instant::now() + FETCH_WAIT_MAX.min(Duration::from_millis(request.max_wait_ms.max(0) as u64));
+    let mut deadline = Instant::now()
+        + FETCH_WAIT_MAX.min(Duration::from_millis(request.max_wait_ms.max(0) as u64));
     let service = caller.service();
     let sources = find_sources(caller, &mut request).await;
     let may_wait = caller.park();
     let mut shards = BTreeMap::new();
-    shards.extend(sources.iter().flatten().map(|(context, _)| (context.shard(), context)));
-    let owner = shards.values().next().map_or(&*caller.owner, |context| context.owner());
+    shards.extend(
+        sources
+            .iter()
+            .flatten()
+            .map(|(context, _)| (context.shard(), context)),
+    );
+    let owner = shards
+        .values()
+        .next()
+        .map_or(&*caller.owner, |context| context.owner());
     let mut reread_after = REREAD_AFTER;
     loop {
         // Before the read, so that no change is missed.
         let changes = Vec::from_iter(
-            sources.iter().flatten().flat_map(|(_, watch)| watch).map(|it| Box::pin(it.changed())),
+            sources
+                .iter()
+                .flatten()
+                .flat_map(|(_, watch)| watch)
+                .map(|it| Box::pin(it.changed())),
         );
         let mut read_time = Duration::ZERO;
         let read = || {
@@ -100,14 +116,21 @@ pub(crate) async fn fetch(caller: &Caller, mut request: FetchRequest) -> FetchRe
             let (response, bytes, has_failed) = read_all(caller, &request, &sources);
             read_time = began.elapsed();
             // The response is copied once more when it is encoded.
-            ((response, bytes, has_failed), 2 * bytes + ITEM_BYTES * (sources.len() + request.topics.len()))
+            (
+                (response, bytes, has_failed),
+                2 * bytes + ITEM_BYTES * (sources.len() + request.topics.len()),
+            )
         };
         let ((response, bytes, has_failed), permit) = service.within_send_budget(owner, read).await;
         let is_enough = bytes >= (request.min_bytes.max(0) as usize).min(FETCH_BYTES_MAX / 2);
         let is_due = is_enough || has_failed || sources.is_empty() || Instant::now() >= deadline;
         if is_due || !may_wait {
             caller.permits.lock().extend(permit);
-            return response.with_throttle_time_ms(if is_due { 0 } else { caller.throttle(POLL_INTERVAL) });
+            return response.with_throttle_time_ms(if is_due {
+                0
+            } else {
+                caller.throttle(POLL_INTERVAL)
+            });
         }
         drop((response, permit));
         if changes.len() < sources.len() {
@@ -115,20 +138,30 @@ pub(crate) async fn fetch(caller: &Caller, mut request: FetchRequest) -> FetchRe
             continue;
         }
         if bytes > 0 {
-            sleep_until(deadline.min(Instant::now() + reread_after.max(REREAD_FACTOR * read_time))).await;
+            sleep_until(deadline.min(Instant::now() + reread_after.max(REREAD_FACTOR * read_time)))
+                .await;
             reread_after = POLL_INTERVAL.min(2 * reread_after);
         }
-        let deposed =
-            select_all(Vec::from_iter(shards.values().map(|context| Box::pin(service.deposed(context)))));
+        let deposed = select_all(Vec::from_iter(
+            shards
+                .values()
+                .map(|context| Box::pin(service.deposed(context))),
+        ));
         // A node that is stopping may still count as the leader, so waiting again would never yield.
-        if let Ok(Either::Right(_)) = timeout_at(deadline, select(select_all(changes), deposed)).await {
+        if let Ok(Either::Right(_)) =
+            timeout_at(deadline, select(select_all(changes), deposed)).await
+        {
             deadline = Instant::now();
         }
     }
 }
 
 /// Returns the response, the size of its records, and whether a partition has an error.
-fn read_all(caller: &Caller, request: &FetchRequest, sources: &[Source]) -> (FetchResponse, usize, bool) {
+fn read_all(
+    caller: &Caller,
+    request: &FetchRequest,
+    sources: &[Source],
+) -> (FetchResponse, usize, bool) {
     let mut sources = sources.iter();
     let mut bytes = 0;
     let mut has_failed = false;
@@ -139,17 +172,30 @@ fn read_all(caller: &Caller, request: &FetchRequest, sources: &[Source]) -> (Fet
     for topic in &request.topics {
         let mut partitions = Vec::new();
         for (one, source) in topic.partitions.iter().zip(&mut sources) {
-            let bytes_max = bytes_max.saturating_sub(bytes).min(one.partition_max_bytes.max(0) as usize);
-            let wanted = Wanted { bytes_max, needs_one: bytes == 0, is_committed, ..Wanted::default() };
+            let bytes_max = bytes_max
+                .saturating_sub(bytes)
+                .min(one.partition_max_bytes.max(0) as usize);
+            let wanted = Wanted {
+                bytes_max,
+                needs_one: bytes == 0,
+                is_committed,
+                ..Wanted::default()
+            };
             let source = source.as_ref().map_err(Clone::clone);
-            let read = source
-                .and_then(|(context, _)| read(caller, context, &topic.topic, one, wanted, &mut gap_reads));
+            let read = source.and_then(|(context, _)| {
+                read(caller, context, &topic.topic, one, wanted, &mut gap_reads)
+            });
             let read = read.map_err(Fault::of_read);
             let partition_index = one.partition;
             let error_code = read.code();
-            let offset =
-                |of: fn(&LogBounds) -> u64| read.as_ref().map_or(-1, |(bounds, _)| of(bounds).cast_signed());
-            let records = read.as_ref().map(|(_, records)| records.clone()).unwrap_or_default();
+            let offset = |of: fn(&LogBounds) -> u64| {
+                read.as_ref()
+                    .map_or(-1, |(bounds, _)| of(bounds).cast_signed())
+            };
+            let records = read
+                .as_ref()
+                .map(|(_, records)| records.clone())
+                .unwrap_or_default();
             bytes = bytes + records.len();
             has_failed = has_failed || read.is_err();
             partitions.push(build!(PartitionData {
@@ -187,16 +233,27 @@ fn read(
     if caller.version < 4 && is_in_gap(&records) {
         let queue = service.log(context, topic)?.queue;
         let known = caller.peer.gaps.lock().remove(&(context.shard(), queue));
-        records.next = known.filter(|gap| gap.start == offset).map_or(records.next, |gap| gap.end);
+        records.next = known
+            .filter(|gap| gap.start == offset)
+            .map_or(records.next, |gap| gap.end);
     }
     // Other clients pass a long gap only with the record after it.
     let mut from = offset;
     let may_skip = skips_markers || *gap_reads == 0;
     while !skips_markers && *gap_reads < GAP_READS_MAX {
-        if !records.stretches.is_empty() || std::mem::replace(&mut from, records.next) == records.next {
+        if !records.stretches.is_empty()
+            || std::mem::replace(&mut from, records.next) == records.next
+        {
             break;
         }
-        records = service.records(context, topic, Wanted { offset: from, ..wanted })?;
+        records = service.records(
+            context,
+            topic,
+            Wanted {
+                offset: from,
+                ..wanted
+            },
+        )?;
         // A gap at the end is read by every fetch, and must not keep the others from their turn.
         *gap_reads += usize::from(records.next > from);
     }
@@ -210,14 +267,27 @@ fn read(
             }
             gaps.insert((context.shard(), log.queue), offset..records.next);
         }
-        return Ok((log.bounds, message_set(&records, u8::from(caller.version >= 2), wanted.bytes_max)));
+        return Ok((
+            log.bounds,
+            message_set(&records, u8::from(caller.version >= 2), wanted.bytes_max),
+        ));
     }
-    let bytes = records.stretches.iter().map(|it| it.messages.len() + 4 * it.lengths.len()).sum();
+    let bytes = records
+        .stretches
+        .iter()
+        .map(|it| it.messages.len() + 4 * it.lengths.len())
+        .sum();
     let mut writer = Writer::new(bytes, Configs::of(&log).has_append_times());
     for stretch in &records.stretches {
-        messages(stretch).for_each(|(offset, message)| writer.push(offset, stretch.published_at_ms, message));
+        messages(stretch)
+            .for_each(|(offset, message)| writer.push(offset, stretch.published_at_ms, message));
     }
-    let is_at_end = records.next >= if wanted.is_committed { log.bounds.stable } else { log.bounds.end };
+    let is_at_end = records.next
+        >= if wanted.is_committed {
+            log.bounds.stable
+        } else {
+            log.bounds.end
+        };
     let is_stuck = may_skip && records.stretches.is_empty() && records.next > from && !is_at_end;
     if is_stuck || is_at_end && skips_markers {
         writer.skip_to(offset, records.next);

@@ -42,9 +42,15 @@ pub(crate) async fn list(caller: &Caller, request: ListOffsetsRequest) -> ListOf
                 let (context, log) = led.find_once(&topic.name, one.partition_index).await?;
                 match one.timestamp {
                     EARLIEST | EARLIEST_LOCAL => Ok((-1, log.bounds.start.cast_signed())),
-                    LATEST => {
-                        Ok((-1, if is_committed { log.bounds.stable } else { log.bounds.end }.cast_signed()))
-                    }
+                    LATEST => Ok((
+                        -1,
+                        if is_committed {
+                            log.bounds.stable
+                        } else {
+                            log.bounds.end
+                        }
+                        .cast_signed(),
+                    )),
                     LATEST_TIME => latest(caller, (&context, &log), is_committed).await,
                     LATEST_TIERED => Ok((-1, -1)),
                     time @ 0.. if caller.version == 0 => {
@@ -57,7 +63,11 @@ pub(crate) async fn list(caller: &Caller, request: ListOffsetsRequest) -> ListOf
             let found = find.await.map_err(Fault::of_read);
             let error_code = found.code();
             let (timestamp, offset) = found.unwrap_or((-1, -1));
-            let leader_epoch = if caller.version >= 4 && offset >= 0 { LEADER_EPOCH } else { -1 };
+            let leader_epoch = if caller.version >= 4 && offset >= 0 {
+                LEADER_EPOCH
+            } else {
+                -1
+            };
             let partition_index = one.partition_index;
             partitions.push(build!(ListOffsetsPartitionResponse {
                 partition_index,
@@ -67,7 +77,10 @@ pub(crate) async fn list(caller: &Caller, request: ListOffsetsRequest) -> ListOf
                 leader_epoch
             }));
         }
-        topics.push(build!(ListOffsetsTopicResponse { name: topic.name, partitions }));
+        topics.push(build!(ListOffsetsTopicResponse {
+            name: topic.name,
+            partitions
+        }));
     }
     build!(ListOffsetsResponse { topics })
 }
@@ -86,10 +99,25 @@ async fn search_in_version_0(
     let last = caller.service().records(
         context,
         &log.name,
-        Wanted { offset, needs_one: true, ..Wanted::default() },
+        Wanted {
+            offset,
+            needs_one: true,
+            ..Wanted::default()
+        },
     )?;
-    let has_later = last.stretches.iter().any(|it| it.published_at_ms > time.cast_unsigned());
-    Ok((-1, if has_later { log.bounds.start } else { log.bounds.end }.cast_signed()))
+    let has_later = last
+        .stretches
+        .iter()
+        .any(|it| it.published_at_ms > time.cast_unsigned());
+    Ok((
+        -1,
+        if has_later {
+            log.bounds.start
+        } else {
+            log.bounds.end
+        }
+        .cast_signed(),
+    ))
 }
 
 /// A log knows its latest time, so it is read only if that record was deleted or aborted.
@@ -99,8 +127,13 @@ async fn latest(
     is_committed: bool,
 ) -> Result<(i64, i64), Fault> {
     if source.1.settings.is_some()
-        && let found @ (_, 0..) =
-            search(caller, source, source.1.latest_ms.cast_signed(), is_committed).await?
+        && let found @ (_, 0..) = search(
+            caller,
+            source,
+            source.1.latest_ms.cast_signed(),
+            is_committed,
+        )
+        .await?
     {
         return Ok(found);
     }
@@ -126,15 +159,26 @@ async fn search(
     while offset < log.bounds.end {
         tokio::task::yield_now().await;
         caller.spend(1).await?;
-        let wanted = Wanted { offset, bytes_max: PAGE_BYTES, needs_one: true, is_committed, from_time_ms };
-        let records = match service.records(context, &log.name, wanted).map_err(Fault::from) {
+        let wanted = Wanted {
+            offset,
+            bytes_max: PAGE_BYTES,
+            needs_one: true,
+            is_committed,
+            from_time_ms,
+        };
+        let records = match service
+            .records(context, &log.name, wanted)
+            .map_err(Fault::from)
+        {
             // Retention has overtaken the search. Clients retry this code.
             Err(fault) if fault.code == Code::OffsetOutOfRange => Err(Code::KafkaStorageError)?,
             records => records?,
         };
         for stretch in &records.stretches {
             for (offset, message) in messages(stretch) {
-                let time_ms = Record::of(message).time_ms.unwrap_or(stretch.published_at_ms as i64);
+                let time_ms = Record::of(message)
+                    .time_ms
+                    .unwrap_or(stretch.published_at_ms as i64);
                 if time_ms >= from_time_ms.cast_signed() {
                     found = (time_ms, offset.cast_signed());
                     from_time_ms = time_ms.cast_unsigned() + 1;
@@ -163,18 +207,33 @@ pub(crate) async fn for_leader_epoch(
     for topic in request.topics {
         let mut partitions = Vec::new();
         for partition in topic.partitions.iter().map(|one| one.partition) {
-            let found = led.find(&topic.topic, partition).await.map_err(Fault::of_read);
+            let found = led
+                .find(&topic.topic, partition)
+                .await
+                .map_err(Fault::of_read);
             let error_code = found.code();
-            let (leader_epoch, end_offset) =
-                found.map_or((-1, -1), |(_, log)| (LEADER_EPOCH, log.bounds.end.cast_signed()));
-            partitions.push(build!(EpochEndOffset { error_code, partition, leader_epoch, end_offset }));
+            let (leader_epoch, end_offset) = found.map_or((-1, -1), |(_, log)| {
+                (LEADER_EPOCH, log.bounds.end.cast_signed())
+            });
+            partitions.push(build!(EpochEndOffset {
+                error_code,
+                partition,
+                leader_epoch,
+                end_offset
+            }));
         }
-        topics.push(build!(OffsetForLeaderTopicResult { topic: topic.topic, partitions }));
+        topics.push(build!(OffsetForLeaderTopicResult {
+            topic: topic.topic,
+            partitions
+        }));
     }
     build!(OffsetForLeaderEpochResponse { topics })
 }
 
-pub(crate) async fn delete_records(caller: &Caller, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
+pub(crate) async fn delete_records(
+    caller: &Caller,
+    request: DeleteRecordsRequest,
+) -> DeleteRecordsResponse {
     let mut led = caller.partitions(true);
     let mut topics = Vec::new();
     for topic in request.topics {
@@ -185,9 +244,15 @@ pub(crate) async fn delete_records(caller: &Caller, request: DeleteRecordsReques
                 if log.settings.is_none() || !Configs::of(&log).has_policy("delete") {
                     return Err(Code::PolicyViolation.into());
                 }
-                let offset = (one.offset != LATEST).then(|| u64::try_from(one.offset)).transpose();
+                let offset = (one.offset != LATEST)
+                    .then(|| u64::try_from(one.offset))
+                    .transpose();
                 let offset = offset.map_err(|_| Code::OffsetOutOfRange)?;
-                Ok(caller.service().trim_log(&context, &topic.name, offset).await?.cast_signed())
+                Ok(caller
+                    .service()
+                    .trim_log(&context, &topic.name, offset)
+                    .await?
+                    .cast_signed())
             };
             let trimmed: Result<i64, Fault> = trim.await;
             let partition_index = one.partition_index;
@@ -199,7 +264,10 @@ pub(crate) async fn delete_records(caller: &Caller, request: DeleteRecordsReques
                 low_watermark
             }));
         }
-        topics.push(build!(DeleteRecordsTopicResult { name: topic.name, partitions }));
+        topics.push(build!(DeleteRecordsTopicResult {
+            name: topic.name,
+            partitions
+        }));
     }
     build!(DeleteRecordsResponse { topics })
 }

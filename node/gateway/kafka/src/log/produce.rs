@@ -48,12 +48,25 @@ pub(crate) async fn start(
     if request.acks != 0 && caller.peer.is_gone.load(Ordering::Relaxed) {
         return None;
     }
-    let items: usize = request.topics.iter().map(|(_, batches)| 1 + batches.len()).sum();
-    let response_bytes =
-        4 * ITEM_BYTES * items + request.topics.iter().map(|(name, _)| 2 * name.len()).sum::<usize>();
+    let items: usize = request
+        .topics
+        .iter()
+        .map(|(_, batches)| 1 + batches.len())
+        .sum();
+    let response_bytes = 4 * ITEM_BYTES * items
+        + request
+            .topics
+            .iter()
+            .map(|(name, _)| 2 * name.len())
+            .sum::<usize>();
     if response_bytes > SMALL_BYTES_MAX {
         // Responses need no further memory to leave, so this cannot deadlock.
-        let permit = caller.gateway.responses.share(&*caller.owner).acquire(response_bytes).await;
+        let permit = caller
+            .gateway
+            .responses
+            .share(&*caller.owner)
+            .acquire(response_bytes)
+            .await;
         caller.usage.lock().memory.push(permit);
     }
     let mut start = Start {
@@ -89,13 +102,19 @@ pub(crate) async fn start(
                 has_failed |= stored.is_err();
                 partition_responses.push(answer(index, stored));
             }
-            responses.push(build!(TopicProduceResponse { name, partition_responses }));
+            responses.push(build!(TopicProduceResponse {
+                name,
+                partition_responses
+            }));
         }
         if acks == 0 {
             // Closing the connection is the only way to tell such a producer.
             return (!has_failed).then(Response::default);
         }
-        let mut response = head.respond(&build!(ProduceResponse { responses, throttle_time_ms }))?;
+        let mut response = head.respond(&build!(ProduceResponse {
+            responses,
+            throttle_time_ms
+        }))?;
         response.memory = memory;
         Some(response)
     }))
@@ -103,9 +122,10 @@ pub(crate) async fn start(
 
 fn for_version(version: i16, fault: Fault) -> Fault {
     match fault.code {
-        Code::KafkaStorageError if version < RETRIES_STORAGE_ERRORS => {
-            Fault { code: Code::NotEnoughReplicas, ..fault }
-        }
+        Code::KafkaStorageError if version < RETRIES_STORAGE_ERRORS => Fault {
+            code: Code::NotEnoughReplicas,
+            ..fault
+        },
         _ => fault,
     }
 }
@@ -113,8 +133,14 @@ fn for_version(version: i16, fault: Fault) -> Fault {
 fn answer(index: i32, stored: Stored) -> PartitionProduceResponse {
     let error_code = stored.code();
     let error_message = stored.message();
-    let records = stored.as_ref().err().into_iter().flat_map(|fault| &fault.records);
-    let record_errors = records.map(|at| build!(BatchIndexAndErrorMessage { batch_index: *at })).collect();
+    let records = stored
+        .as_ref()
+        .err()
+        .into_iter()
+        .flat_map(|fault| &fault.records);
+    let record_errors = records
+        .map(|at| build!(BatchIndexAndErrorMessage { batch_index: *at }))
+        .collect();
     let (base_offset, log_append_time_ms, log_start_offset) = stored.unwrap_or((-1, -1, -1));
     build!(PartitionProduceResponse {
         index,
@@ -137,14 +163,26 @@ struct Start<'a> {
 }
 
 impl Start<'_> {
-    async fn append(&mut self, topic: &str, partition: i32, bytes: &[u8]) -> BoxFuture<'static, Stored> {
+    async fn append(
+        &mut self,
+        topic: &str,
+        partition: i32,
+        bytes: &[u8],
+    ) -> BoxFuture<'static, Stored> {
         // No topic has a longer name, and the connection would keep it in memory.
         let sequence = wire::decode::sequence(bytes)
             .filter(|_| topic.len() <= QUEUE_NAME_BYTES_MAX && !message_sets::is_one(bytes));
-        let batch = sequence.map(|Sequence { producer, epoch, first, .. }| {
-            ((topic.to_owned(), partition, producer, epoch), first)
-        });
-        let follows = batch.clone().is_some_and(|(lane, first)| self.unconfirmed.begin(lane, first));
+        let batch = sequence.map(
+            |Sequence {
+                 producer,
+                 epoch,
+                 first,
+                 ..
+             }| { ((topic.to_owned(), partition, producer, epoch), first) },
+        );
+        let follows = batch
+            .clone()
+            .is_some_and(|(lane, first)| self.unconfirmed.begin(lane, first));
         let started = self.propose(topic, partition, bytes, follows).await;
         let unconfirmed = Arc::clone(self.unconfirmed);
         Box::pin(async move {
@@ -156,24 +194,44 @@ impl Start<'_> {
         })
     }
 
-    async fn decode(&mut self, context: &Context, bytes: &[u8], keeps_times: bool) -> Result<Batch, Fault> {
+    async fn decode(
+        &mut self,
+        context: &Context,
+        bytes: &[u8],
+        keeps_times: bool,
+    ) -> Result<Batch, Fault> {
         let is_old = self.caller.version < 3 && message_sets::is_one(bytes);
-        let (is_compressed, is_transactional) =
-            if is_old { (true, false) } else { wire::decode::claims(bytes) };
+        let (is_compressed, is_transactional) = if is_old {
+            (true, false)
+        } else {
+            wire::decode::claims(bytes)
+        };
         if is_transactional {
             transactions::requests::permit(context, &[Permission::Publish], self.transactional_id)
-                .map_err(|fault| Fault { code: Code::TransactionalIdAuthorizationFailed, ..fault })?;
+                .map_err(|fault| Fault {
+                    code: Code::TransactionalIdAuthorizationFailed,
+                    ..fault
+                })?;
         }
         if !is_compressed {
             return wire::decode::batch(bytes, keeps_times, &mut self.budget);
         }
         // A few bytes can cost much time, so a namespace gets only its share of the threads.
-        let thread = self.caller.gateway.threads.share(context.owner()).acquire(1).await;
+        let thread = self
+            .caller
+            .gateway
+            .threads
+            .share(context.owner())
+            .acquire(1)
+            .await;
         let mut budget = self.budget;
         let mut unpack = move |bytes: &[u8]| {
-            let converted = is_old.then(|| message_sets::to_batch(bytes, &mut budget)).transpose();
-            let batch = converted
-                .and_then(|it| wire::decode::batch(it.as_deref().unwrap_or(bytes), keeps_times, &mut budget));
+            let converted = is_old
+                .then(|| message_sets::to_batch(bytes, &mut budget))
+                .transpose();
+            let batch = converted.and_then(|it| {
+                wire::decode::batch(it.as_deref().unwrap_or(bytes), keeps_times, &mut budget)
+            });
             (batch, budget)
         };
         let (batch, left) = if bytes.len() <= INLINE_BYTES_MAX {
@@ -182,7 +240,10 @@ impl Start<'_> {
             done
         } else {
             let bytes = bytes.to_vec();
-            let work = self.caller.service().run_blocking(move || (unpack(&bytes), thread));
+            let work = self
+                .caller
+                .service()
+                .run_blocking(move || (unpack(&bytes), thread));
             work.await.ok_or(Code::NotEnoughReplicas)?.0
         };
         self.budget = left;
@@ -194,8 +255,15 @@ impl Start<'_> {
         if ["producer", "uncompressed"].contains(&Configs::of(log).text("compression.type")) {
             return sent.len();
         }
-        let _thread = self.caller.gateway.threads.share(&*self.caller.owner).acquire(1).await;
-        let compressed = zstd::bulk::compress(&batch.append.messages, zstd::DEFAULT_COMPRESSION_LEVEL);
+        let _thread = self
+            .caller
+            .gateway
+            .threads
+            .share(&*self.caller.owner)
+            .acquire(1)
+            .await;
+        let compressed =
+            zstd::bulk::compress(&batch.append.messages, zstd::DEFAULT_COMPRESSION_LEVEL);
         tokio::task::yield_now().await;
         compressed.map_or(sent.len(), |bytes| bytes.len().min(sent.len()))
     }
@@ -221,23 +289,38 @@ impl Start<'_> {
         }
         let mut batch = self.decode(&context, bytes, !has_append_times).await?;
         if configs.has_policy("compact") && batch.append.lacks_keys {
-            let fault = Fault::new(Code::InvalidRecord, "a record of a compacted topic needs a key");
-            let has_memory = self.caller.reserve(batch.keyless.len() * ITEM_BYTES).is_ok();
-            return Err(if has_memory { Fault { records: batch.keyless, ..fault } } else { fault });
+            let fault = Fault::new(
+                Code::InvalidRecord,
+                "a record of a compacted topic needs a key",
+            );
+            let has_memory = self
+                .caller
+                .reserve(batch.keyless.len() * ITEM_BYTES)
+                .is_ok();
+            return Err(if has_memory {
+                Fault {
+                    records: batch.keyless,
+                    ..fault
+                }
+            } else {
+                fault
+            });
         }
         let now_ms = service.time_ms(&context).cast_signed();
-        let is_early =
-            now_ms.saturating_sub(batch.times.0) > configs.time_limit("message.timestamp.before.max.ms");
-        let is_late =
-            batch.times.1.saturating_sub(now_ms) > configs.time_limit("message.timestamp.after.max.ms");
+        let is_early = now_ms.saturating_sub(batch.times.0)
+            > configs.time_limit("message.timestamp.before.max.ms");
+        let is_late = batch.times.1.saturating_sub(now_ms)
+            > configs.time_limit("message.timestamp.after.max.ms");
         if (is_early && batch.times.0 != -1 || is_late) && !has_append_times {
             return Err(Fault::new(
                 Code::InvalidTimestamp,
                 "a timestamp is outside the range that the topic allows",
             ));
         }
-        let pause = service.charge_publish(&context, batch.append.lengths.len() as u64, THROTTLE_MAX);
-        self.caller.throttle(*pause.as_ref().unwrap_or(&THROTTLE_MAX));
+        let pause =
+            service.charge_publish(&context, batch.append.lengths.len() as u64, THROTTLE_MAX);
+        self.caller
+            .throttle(*pause.as_ref().unwrap_or(&THROTTLE_MAX));
         pause.map_err(CommandError::from)?;
         batch.append.queue = topic.into();
         batch.append.sent_bytes = Some(self.counted_bytes(&log, bytes, &batch).await as u32);
@@ -248,16 +331,25 @@ impl Start<'_> {
         }
         let start = log.bounds.start.cast_signed();
         let of_record = |fault: Fault| match fault.code {
-            Code::InvalidRequest => Fault { code: Code::InvalidRecord, ..fault },
+            Code::InvalidRequest => Fault {
+                code: Code::InvalidRecord,
+                ..fault
+            },
             _ => fault,
         };
-        let pending = service.append(&context, batch.append, batch.has_amqp_properties).await;
+        let pending = service
+            .append(&context, batch.append, batch.has_amqp_properties)
+            .await;
         let pending = pending.map_err(|error| of_record(error.into()))?;
         Ok(Box::pin(async move {
             match pending.await.map_err(|error| of_record(error.into()))? {
                 Appended::Stored { offset, time_ms } => Ok((
                     offset.cast_signed(),
-                    if has_append_times { time_ms.cast_signed() } else { -1 },
+                    if has_append_times {
+                        time_ms.cast_signed()
+                    } else {
+                        -1
+                    },
                     start,
                 )),
                 Appended::OutOfOrder => Err(Code::OutOfOrderSequenceNumber.into()),

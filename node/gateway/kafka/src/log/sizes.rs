@@ -13,7 +13,10 @@ use crate::limits::ITEM_BYTES;
 use crate::topics;
 use crate::wire::topic_name;
 
-pub(crate) async fn describe(caller: &Caller, request: DescribeLogDirsRequest) -> DescribeLogDirsResponse {
+pub(crate) async fn describe(
+    caller: &Caller,
+    request: DescribeLogDirsRequest,
+) -> DescribeLogDirsResponse {
     let found = sizes(caller, &request).await;
     // Partitions have no directories of their own, and a node's paths are not for every user.
     let result = build!(DescribeLogDirsResult {
@@ -21,7 +24,9 @@ pub(crate) async fn describe(caller: &Caller, request: DescribeLogDirsRequest) -
         log_dir: format!("/{}", caller.login.namespace).into(),
         topics: found.unwrap_or_default(),
     });
-    build!(DescribeLogDirsResponse { results: vec![result] })
+    build!(DescribeLogDirsResponse {
+        results: vec![result]
+    })
 }
 
 async fn sizes(
@@ -32,7 +37,10 @@ async fn sizes(
     let mut wanted = BTreeMap::<&str, BTreeSet<i32>>::new();
     for topic in request.topics.iter().flatten() {
         caller.spend(topic.partitions.len() / 16).await?;
-        wanted.entry(&topic.topic).or_default().extend(&topic.partitions);
+        wanted
+            .entry(&topic.topic)
+            .or_default()
+            .extend(&topic.partitions);
     }
     let mut found = Vec::new();
     for topic in topics::find(caller, None).await.0 {
@@ -45,13 +53,21 @@ async fn sizes(
         caller.spend(indexes.len()).await?;
         caller.reserve(indexes.len() * ITEM_BYTES)?;
         let describe = |partition_index| {
-            let bytes =
-                caller.service().log_bytes(&caller.replica(partition_index).ok()?, &topic.name).ok()?;
-            Some(build!(DescribeLogDirsPartition { partition_index, partition_size: bytes.cast_signed() }))
+            let bytes = caller
+                .service()
+                .log_bytes(&caller.replica(partition_index).ok()?, &topic.name)
+                .ok()?;
+            Some(build!(DescribeLogDirsPartition {
+                partition_index,
+                partition_size: bytes.cast_signed()
+            }))
         };
         let partitions = Vec::from_iter(indexes.into_iter().filter_map(describe));
         if !partitions.is_empty() {
-            found.push(build!(DescribeLogDirsTopic { name: topic_name(&topic.name), partitions }));
+            found.push(build!(DescribeLogDirsTopic {
+                name: topic_name(&topic.name),
+                partitions
+            }));
         }
     }
     Ok(found)

@@ -35,7 +35,13 @@ impl Unconfirmed {
         if all.len() > REQUEST_PARTITIONS_MAX {
             all.clear();
         }
-        all.entry(lane).or_insert(Batches { oldest: sequence, gaps: 0 }).oldest != sequence
+        all.entry(lane)
+            .or_insert(Batches {
+                oldest: sequence,
+                gaps: 0,
+            })
+            .oldest
+            != sequence
     }
 
     /// Returns the answer for the client. Call it in the order of the responses.
@@ -43,7 +49,12 @@ impl Unconfirmed {
     /// A gap is retriable at first, because the missing batch has usually just failed, here or on the former
     /// leader. After `OUT_OF_ORDER_SEQUENCE_NUMBER`, librdkafka resends all its unconfirmed batches under a
     /// new epoch, which duplicates those that were stored.
-    pub(super) fn end<T>(&self, lane: Lane, sequence: u32, result: Result<T, Fault>) -> Result<T, Fault> {
+    pub(super) fn end<T>(
+        &self,
+        lane: Lane,
+        sequence: u32,
+        result: Result<T, Fault>,
+    ) -> Result<T, Fault> {
         let mut all = self.0.lock();
         let is_gap = |fault: &Fault| fault.code == Code::OutOfOrderSequenceNumber;
         let fault = match result {
@@ -53,12 +64,20 @@ impl Unconfirmed {
                 return result;
             }
         };
-        let batches = all.entry(lane).or_insert(Batches { oldest: sequence, gaps: 0 });
-        batches.gaps = if is_gap(&fault) { batches.gaps.saturating_add(1) } else { 0 };
+        let batches = all.entry(lane).or_insert(Batches {
+            oldest: sequence,
+            gaps: 0,
+        });
+        batches.gaps = if is_gap(&fault) {
+            batches.gaps.saturating_add(1)
+        } else {
+            0
+        };
         match batches.gaps {
-            1..=GAPS_MAX => {
-                Err(Fault::new(Code::NotEnoughReplicas, "an earlier batch must be retried first"))
-            }
+            1..=GAPS_MAX => Err(Fault::new(
+                Code::NotEnoughReplicas,
+                "an earlier batch must be retried first",
+            )),
             _ => Err(fault),
         }
     }

@@ -11,8 +11,9 @@ use futures::future::select_all;
 use futures::stream::FuturesUnordered;
 use kafka_protocol::ResponseError as Code;
 use kafka_protocol::messages::{
-    GroupId, ShareAcknowledgeRequest, ShareAcknowledgeResponse, ShareFetchRequest, ShareFetchResponse,
-    share_acknowledge_response as acknowledged, share_fetch_response as fetched,
+    GroupId, ShareAcknowledgeRequest, ShareAcknowledgeResponse, ShareFetchRequest,
+    ShareFetchResponse, share_acknowledge_response as acknowledged,
+    share_fetch_response as fetched,
 };
 use kafka_protocol::protocol::StrBytes;
 use quorate_machine::command::{CreateSub, LogConfig, OnExhausted, Settings, Start, StartKind};
@@ -60,10 +61,19 @@ struct Session {
 /// The name of a group's subscription. It is the group's own if that is allowed.
 pub(crate) fn subscription(group: &str) -> String {
     let is_allowed = quorate_terms::names::is_name(group) && group.len() <= NAME_BYTES_MAX;
-    if is_allowed { group.into() } else { format!("share-{}", ledger::hashed(group)) }
+    if is_allowed {
+        group.into()
+    } else {
+        format!("share-{}", ledger::hashed(group))
+    }
 }
 
-pub(crate) fn is_subscribed(service: &Service, context: &Context, group: &str, topic: &str) -> bool {
+pub(crate) fn is_subscribed(
+    service: &Service,
+    context: &Context,
+    group: &str,
+    topic: &str,
+) -> bool {
     service
         .in_partition(context, 0)
         .is_some_and(|first| service.ready(&first, topic, &subscription(group)).is_ok())
@@ -94,9 +104,21 @@ pub(crate) async fn subscribe(
         "earliest" => (StartKind::Earliest, 0),
         _ => groups::restored::share_start(service, context, topic)?,
     };
-    let start = Start { kind: kind.into(), at };
+    let start = Start {
+        kind: kind.into(),
+        at,
+    };
     Ok(service
-        .share_log(context, CreateSub { queue: topic.into(), name, settings, start, ..CreateSub::default() })
+        .share_log(
+            context,
+            CreateSub {
+                queue: topic.into(),
+                name,
+                settings,
+                start,
+                ..CreateSub::default()
+            },
+        )
         .await?)
 }
 
@@ -114,7 +136,9 @@ pub(crate) async fn unsubscribe(
         found => found?,
     };
     // For a group of an older release, only the unusual backoff tells.
-    if identity.map_or(settings.backoff_last_ms == BACKOFF_MS, |known| known == found) {
+    if identity.map_or(settings.backoff_last_ms == BACKOFF_MS, |known| {
+        known == found
+    }) {
         service.unshare_log(context, topic, &name).await?;
     }
     Ok(())
@@ -131,8 +155,9 @@ async fn enter(
     if partitions > REQUEST_PARTITIONS_MAX {
         return Err(Fault::new(Code::InvalidRequest, "too many partitions"));
     }
-    let (group, member) =
-        group.zip(member.filter(|it| it.len() <= ID_BYTES_MAX)).ok_or(Code::InvalidRequest)?;
+    let (group, member) = group
+        .zip(member.filter(|it| it.len() <= ID_BYTES_MAX))
+        .ok_or(Code::InvalidRequest)?;
     groups::permit(&caller.anywhere().await?, groups::USE, group)?;
     let is_own = |it: &Session| it.group == group.as_str() && it.member == member.as_str();
     if epoch == OPENS && !caller.peer.share.0.lock().as_ref().is_none_or(is_own) {
@@ -150,9 +175,10 @@ async fn enter(
                 ..Session::default()
             })
         }
-        Some(next) if [next, CLOSES].contains(&epoch) => {
-            Ok(Session { epoch: next.checked_add(1).unwrap_or(1), ..held.take().unwrap_or_default() })
-        }
+        Some(next) if [next, CLOSES].contains(&epoch) => Ok(Session {
+            epoch: next.checked_add(1).unwrap_or(1),
+            ..held.take().unwrap_or_default()
+        }),
         Some(_) => Err(Code::InvalidShareSessionEpoch.into()),
         None => Err(Code::ShareSessionNotFound.into()),
     }
@@ -167,10 +193,20 @@ async fn leave(caller: &Caller, session: Session, epoch: i32) {
 
 /// Ends the connection's session, and returns its records to the group.
 pub(crate) async fn release_all(caller: &Caller) {
-    let Some(mut session) = caller.peer.share.0.lock().take() else { return };
-    let release =
-        |leases: &Leases| leases.keys().map(|offset| (*offset, *offset, vec![partition::RELEASE])).collect();
-    let all = session.leases.iter().map(|(key, leases)| (*key, release(leases))).collect();
+    let Some(mut session) = caller.peer.share.0.lock().take() else {
+        return;
+    };
+    let release = |leases: &Leases| {
+        leases
+            .keys()
+            .map(|offset| (*offset, *offset, vec![partition::RELEASE]))
+            .collect()
+    };
+    let all = session
+        .leases
+        .iter()
+        .map(|(key, leases)| (*key, release(leases)))
+        .collect();
     // What fails here is released when its lease ends.
     session.acknowledge(caller, all).await;
 }
@@ -189,14 +225,21 @@ impl Session {
             for ((key, source), acks) in parts.by_ref().take(AT_ONCE - pending.len()) {
                 let mut leases = self.leases.remove(&key).unwrap_or_default();
                 pending.push(async move {
-                    let done =
-                        async { source?.acknowledge(caller.service(), &mut leases, &acks).await }.await;
+                    let done = async {
+                        source?
+                            .acknowledge(caller.service(), &mut leases, &acks)
+                            .await
+                    }
+                    .await;
                     (key, done, leases)
                 });
             }
-            let Some((key, done, leases)) = pending.next().await else { return results };
+            let Some((key, done, leases)) = pending.next().await else {
+                return results;
+            };
             results.insert(key, done);
-            self.leases.extend((!leases.is_empty()).then_some((key, leases)));
+            self.leases
+                .extend((!leases.is_empty()).then_some((key, leases)));
             tokio::task::coop::consume_budget().await;
         }
     }
@@ -207,8 +250,8 @@ impl Session {
         caller: &Caller,
         request: &ShareFetchRequest,
     ) -> BTreeMap<Key, Result<partition::Acquired, Fault>> {
-        let deadline =
-            Instant::now() + FETCH_WAIT_MAX.min(Duration::from_millis(request.max_wait_ms.max(0) as u64));
+        let deadline = Instant::now()
+            + FETCH_WAIT_MAX.min(Duration::from_millis(request.max_wait_ms.max(0) as u64));
         let mut sources =
             Vec::from_iter(Source::find(caller, &self.group, self.wanted.iter().copied()).await);
         self.turn = (self.turn + 1) % sources.len().max(1);
@@ -225,7 +268,11 @@ impl Session {
         let may_wait = caller.park();
         while count > 0 && bytes > 0 && !sources.is_empty() {
             let changes = Vec::from_iter(
-                sources.iter().flat_map(|it| &it.1).flat_map(|it| &it.watch).map(|it| Box::pin(it.changed())),
+                sources
+                    .iter()
+                    .flat_map(|it| &it.1)
+                    .flat_map(|it| &it.watch)
+                    .map(|it| Box::pin(it.changed())),
             );
             for (key, source) in &sources {
                 if count == 0 || bytes == 0 {
@@ -242,7 +289,9 @@ impl Session {
                         .await
                 };
                 if let Some(acquired) = acquired.await.transpose() {
-                    let (more, size) = acquired.as_ref().map_or((0, 0), |it| (it.count, it.records.len()));
+                    let (more, size) = acquired
+                        .as_ref()
+                        .map_or((0, 0), |it| (it.count, it.records.len()));
                     count = count.saturating_sub(more);
                     bytes = bytes.saturating_sub(size);
                     found.insert(*key, acquired.map_err(Fault::of_read));
@@ -268,7 +317,13 @@ macro_rules! acks {
         BTreeMap::from_iter($request.topics.iter().flat_map(|topic| {
             topic.partitions.iter().map(|one| {
                 let batches = one.acknowledgement_batches.iter();
-                let acks = batches.map(|it| (it.first_offset, it.last_offset, it.acknowledge_types.clone()));
+                let acks = batches.map(|it| {
+                    (
+                        it.first_offset,
+                        it.last_offset,
+                        it.acknowledge_types.clone(),
+                    )
+                });
                 ((topic.topic_id, one.partition_index), Acks::from_iter(acks))
             })
         }))
@@ -278,31 +333,45 @@ macro_rules! acks {
 /// Groups the answers for partitions by topic.
 fn by_topic<T>(all: impl IntoIterator<Item = (Key, T)>) -> BTreeMap<Uuid, Vec<T>> {
     let mut topics = BTreeMap::<_, Vec<_>>::new();
-    all.into_iter().for_each(|((topic, _), one)| topics.entry(topic).or_default().push(one));
+    all.into_iter()
+        .for_each(|((topic, _), one)| topics.entry(topic).or_default().push(one));
     topics
 }
 
 pub(crate) async fn fetch(caller: &Caller, request: ShareFetchRequest) -> ShareFetchResponse {
     let epoch = request.share_session_epoch;
     let mut acks = acks!(request);
-    let mut session =
-        match enter(caller, request.group_id.as_ref(), request.member_id.as_ref(), epoch, acks.len()).await {
-            Ok(session) => session,
-            Err(fault) => {
-                return build!(ShareFetchResponse {
-                    error_code: fault.code.code(),
-                    error_message: Some(fault.message.into())
-                });
-            }
-        };
-    session.wanted.extend(acks.keys().take(REQUEST_PARTITIONS_MAX.saturating_sub(session.wanted.len())));
+    let mut session = match enter(
+        caller,
+        request.group_id.as_ref(),
+        request.member_id.as_ref(),
+        epoch,
+        acks.len(),
+    )
+    .await
+    {
+        Ok(session) => session,
+        Err(fault) => {
+            return build!(ShareFetchResponse {
+                error_code: fault.code.code(),
+                error_message: Some(fault.message.into())
+            });
+        }
+    };
+    session.wanted.extend(
+        acks.keys()
+            .take(REQUEST_PARTITIONS_MAX.saturating_sub(session.wanted.len())),
+    );
     for topic in &request.forgotten_topics_data {
         for index in &topic.partitions {
             session.wanted.remove(&(topic.topic_id, *index));
         }
     }
     let new = |key: &Key| {
-        build!(fetched::PartitionData { partition_index: key.1, records: Some(Default::default()) })
+        build!(fetched::PartitionData {
+            partition_index: key.1,
+            records: Some(Default::default())
+        })
     };
     let mut all = BTreeMap::from_iter(acks.keys().map(|key| (*key, new(key))));
     acks.retain(|_, acks| !acks.is_empty());
@@ -311,7 +380,11 @@ pub(crate) async fn fetch(caller: &Caller, request: ShareFetchRequest) -> ShareF
         data.acknowledge_error_code = done.code();
         data.acknowledge_error_message = done.message();
     }
-    let acquired = if epoch == CLOSES { BTreeMap::new() } else { session.acquire(caller, &request).await };
+    let acquired = if epoch == CLOSES {
+        BTreeMap::new()
+    } else {
+        session.acquire(caller, &request).await
+    };
     let mut lease_ms = 0;
     for (key, acquired) in acquired {
         let data = all.entry(key).or_insert_with(|| new(&key));
@@ -323,8 +396,12 @@ pub(crate) async fn fetch(caller: &Caller, request: ShareFetchRequest) -> ShareF
         lease_ms = lease_ms.max(acquired.lease_ms);
     }
     leave(caller, session, epoch).await;
-    let listed =
-        |(topic_id, partitions)| build!(fetched::ShareFetchableTopicResponse { topic_id, partitions });
+    let listed = |(topic_id, partitions)| {
+        build!(fetched::ShareFetchableTopicResponse {
+            topic_id,
+            partitions
+        })
+    };
     let responses = by_topic(all).into_iter().map(listed).collect();
     build!(ShareFetchResponse {
         error_message: None,
@@ -342,8 +419,14 @@ pub(crate) async fn acknowledge(
         let epoch = Some(request.share_session_epoch)
             .filter(|it| *it != OPENS)
             .ok_or(Code::InvalidShareSessionEpoch)?;
-        let mut session =
-            enter(caller, request.group_id.as_ref(), request.member_id.as_ref(), epoch, acks.len()).await?;
+        let mut session = enter(
+            caller,
+            request.group_id.as_ref(),
+            request.member_id.as_ref(),
+            epoch,
+            acks.len(),
+        )
+        .await?;
         let results = session.acknowledge(caller, acks).await;
         leave(caller, session, epoch).await;
         Ok::<_, Fault>(results)
@@ -361,9 +444,19 @@ pub(crate) async fn acknowledge(
             }),
         )
     };
-    let listed =
-        |(topic_id, partitions)| build!(acknowledged::ShareAcknowledgeTopicResponse { topic_id, partitions });
-    let responses =
-        by_topic(done.unwrap_or_default().into_iter().map(told)).into_iter().map(listed).collect();
-    build!(ShareAcknowledgeResponse { error_code, error_message, responses })
+    let listed = |(topic_id, partitions)| {
+        build!(acknowledged::ShareAcknowledgeTopicResponse {
+            topic_id,
+            partitions
+        })
+    };
+    let responses = by_topic(done.unwrap_or_default().into_iter().map(told))
+        .into_iter()
+        .map(listed)
+        .collect();
+    build!(ShareAcknowledgeResponse {
+        error_code,
+        error_message,
+        responses
+    })
 }

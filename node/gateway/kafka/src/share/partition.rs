@@ -64,8 +64,9 @@ impl Source {
         let mut found = BTreeMap::new();
         for key @ (topic, partition) in keys {
             let find = async {
-                let (context, log) =
-                    led.find(names.get(&topic).ok_or(Code::UnknownTopicId)?, partition).await?;
+                let (context, log) = led
+                    .find(names.get(&topic).ok_or(Code::UnknownTopicId)?, partition)
+                    .await?;
                 if Topic::of(&log).id() != topic {
                     return Err(Code::UnknownTopicId.into());
                 }
@@ -100,13 +101,21 @@ impl Source {
         }
         // With an earlier partition's send budget, waiting for more could deadlock.
         let memory = caller.gateway.responses.share(&*caller.owner);
-        let reserved = if needs_one { None } else { memory.try_acquire(bytes) };
+        let reserved = if needs_one {
+            None
+        } else {
+            memory.try_acquire(bytes)
+        };
         if !needs_one && reserved.is_none() {
             return Ok(None);
         }
         let leased = Noted::default();
         let encode = encoder(&self.log, bytes, needs_one, Arc::clone(&leased));
-        let name = member.chars().filter(char::is_ascii_graphic).take(64).collect();
+        let name = member
+            .chars()
+            .filter(char::is_ascii_graphic)
+            .take(64)
+            .collect();
         let wanted = Receive {
             queue,
             subscription: self.subscription.clone(),
@@ -117,19 +126,38 @@ impl Source {
             ..Receive::default()
         };
         let (records, permit) = service.receive(&self.context, wanted, encode).await?;
-        caller.permits.lock().extend(permit.filter(|_| !records.is_empty()));
-        caller.usage.lock().memory.extend(reserved.map(|_| memory.charge(records.len())));
-        let mut acquired = Acquired { records, ..Acquired::default() };
+        caller
+            .permits
+            .lock()
+            .extend(permit.filter(|_| !records.is_empty()));
+        caller
+            .usage
+            .lock()
+            .memory
+            .extend(reserved.map(|_| memory.charge(records.len())));
+        let mut acquired = Acquired {
+            records,
+            ..Acquired::default()
+        };
         let (mut leased, fitting) = std::mem::take(&mut *leased.lock());
-        self.release(service, leased.split_off(fitting).into_iter().map(|it| (it.0, it.1))).await;
+        self.release(
+            service,
+            leased.split_off(fitting).into_iter().map(|it| (it.0, it.1)),
+        )
+        .await;
         for (position, token, attempt, left_ms) in leased {
             let offset = (position - self.log.bounds.base).cast_signed();
-            leases.insert(offset, (token, Instant::now() + Duration::from_millis(left_ms)));
+            leases.insert(
+                offset,
+                (token, Instant::now() + Duration::from_millis(left_ms)),
+            );
             acquired.count = acquired.count + 1;
             acquired.lease_ms = acquired.lease_ms.max(left_ms);
             let delivery_count = attempt.min(i16::MAX as u32) as i16;
             match acquired.ranges.last_mut() {
-                Some(last) if (last.last_offset + 1, last.delivery_count) == (offset, delivery_count) => {
+                Some(last)
+                    if (last.last_offset + 1, last.delivery_count) == (offset, delivery_count) =>
+                {
                     last.last_offset = offset
                 }
                 _ => acquired.ranges.push(build!(AcquiredRecords {
@@ -157,7 +185,11 @@ impl Source {
         for some in Vec::from_iter(leases.map(range)).chunks(SETTLE_RANGES_MAX) {
             // If this fails, the leases expire.
             let source = (self.log.name.as_str(), self.subscription.as_str());
-            drop(service.settle_leases(&self.context, source, some.to_vec()).await);
+            drop(
+                service
+                    .settle_leases(&self.context, source, some.to_vec())
+                    .await,
+            );
         }
     }
 
@@ -187,12 +219,13 @@ impl Source {
             is_stale |= held + gaps < count;
             for (offset, (first_token, _)) in leases.range(first..=last) {
                 // Quorate's own release counts no attempt, and a delay of 0 would mean the backoff.
-                let (outcome, delay_ms, reason) = match types[(offset - first) as usize % types.len()] {
-                    GAP | ACCEPT => (Outcome::Ack, 0, ""),
-                    RELEASE => (Outcome::Retry, 1, ""),
-                    REJECT => (Outcome::Park, 0, "rejected by a share consumer"),
-                    _ => return Err(Code::InvalidRequest.into()),
-                };
+                let (outcome, delay_ms, reason) =
+                    match types[(offset - first) as usize % types.len()] {
+                        GAP | ACCEPT => (Outcome::Ack, 0, ""),
+                        RELEASE => (Outcome::Retry, 1, ""),
+                        REJECT => (Outcome::Park, 0, "rejected by a share consumer"),
+                        _ => return Err(Code::InvalidRequest.into()),
+                    };
                 let first_position = self.log.bounds.base + offset.cast_unsigned();
                 let reason = reason.into();
                 ranges.insert(
@@ -210,14 +243,25 @@ impl Source {
             }
         }
         let (offsets, ranges): (Vec<_>, Vec<_>) = ranges.into_iter().unzip();
-        for (offsets, some) in offsets.chunks(SETTLE_RANGES_MAX).zip(ranges.chunks(SETTLE_RANGES_MAX)) {
+        for (offsets, some) in offsets
+            .chunks(SETTLE_RANGES_MAX)
+            .zip(ranges.chunks(SETTLE_RANGES_MAX))
+        {
             let results = service
-                .settle_leases(&self.context, (&self.log.name, &self.subscription), some.to_vec())
+                .settle_leases(
+                    &self.context,
+                    (&self.log.name, &self.subscription),
+                    some.to_vec(),
+                )
                 .await?;
             is_stale |= results.iter().any(Result::is_err);
             leases.retain(|offset, _| offsets.binary_search(offset).is_err());
         }
-        if is_stale { Err(Code::InvalidRecordState.into()) } else { Ok(()) }
+        if is_stale {
+            Err(Code::InvalidRecordState.into())
+        } else {
+            Ok(())
+        }
     }
 }
 
@@ -240,8 +284,12 @@ fn encoder(log: &LogInfo, bytes: usize, needs_one: bool, noted: Noted) -> Encode
             fitting = fitting + 1;
         }
         let mut writer = Writer::new(size, has_append_times);
-        all[..fitting].iter().for_each(|it| writer.push(it.position - base, it.published_at_ms, &it.message));
-        let each = all.iter().map(|it| (it.position, it.token, it.attempt, it.lease_left_ms));
+        all[..fitting]
+            .iter()
+            .for_each(|it| writer.push(it.position - base, it.published_at_ms, &it.message));
+        let each = all
+            .iter()
+            .map(|it| (it.position, it.token, it.attempt, it.lease_left_ms));
         *noted.lock() = (Vec::from_iter(each), fitting);
         Ok::<_, CommandError>(writer.finish())
     })

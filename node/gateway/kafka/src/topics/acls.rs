@@ -4,8 +4,9 @@ use kafka_protocol::ResponseError as Code;
 use kafka_protocol::messages::create_acls_response::AclCreationResult;
 use kafka_protocol::messages::delete_acls_response::DeleteAclsFilterResult;
 use kafka_protocol::messages::{
-    CreateAclsRequest, CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse, DescribeAclsRequest,
-    DescribeAclsResponse, DescribeClientQuotasRequest, DescribeClientQuotasResponse,
+    CreateAclsRequest, CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse,
+    DescribeAclsRequest, DescribeAclsResponse, DescribeClientQuotasRequest,
+    DescribeClientQuotasResponse,
 };
 
 use crate::caller::Caller;
@@ -14,17 +15,30 @@ const CODE: i16 = Code::SecurityDisabled.code();
 const ADVICE: &str = "Quorate has no Kafka ACLs; manage permissions with `quorate grant`";
 
 pub(crate) async fn describe(_: &Caller, _: DescribeAclsRequest) -> DescribeAclsResponse {
-    build!(DescribeAclsResponse { error_code: CODE, error_message: Some(ADVICE.into()) })
+    build!(DescribeAclsResponse {
+        error_code: CODE,
+        error_message: Some(ADVICE.into())
+    })
 }
 
 pub(crate) async fn create(_: &Caller, request: CreateAclsRequest) -> CreateAclsResponse {
-    let refused = build!(AclCreationResult { error_code: CODE, error_message: Some(ADVICE.into()) });
-    build!(CreateAclsResponse { results: vec![refused; request.creations.len()] })
+    let refused = build!(AclCreationResult {
+        error_code: CODE,
+        error_message: Some(ADVICE.into())
+    });
+    build!(CreateAclsResponse {
+        results: vec![refused; request.creations.len()]
+    })
 }
 
 pub(crate) async fn delete(_: &Caller, request: DeleteAclsRequest) -> DeleteAclsResponse {
-    let refused = build!(DeleteAclsFilterResult { error_code: CODE, error_message: Some(ADVICE.into()) });
-    build!(DeleteAclsResponse { filter_results: vec![refused; request.filters.len()] })
+    let refused = build!(DeleteAclsFilterResult {
+        error_code: CODE,
+        error_message: Some(ADVICE.into())
+    });
+    build!(DeleteAclsResponse {
+        filter_results: vec![refused; request.filters.len()]
+    })
 }
 
 /// `kafka-configs` asks for them when it lists SCRAM credentials.
@@ -32,5 +46,8 @@ pub(crate) async fn describe_quotas(
     _: &Caller,
     _: DescribeClientQuotasRequest,
 ) -> DescribeClientQuotasResponse {
-    build!(DescribeClientQuotasResponse { error_message: None, entries: Some(Vec::new()) })
+    build!(DescribeClientQuotasResponse {
+        error_message: None,
+        entries: Some(Vec::new())
+    })
 }

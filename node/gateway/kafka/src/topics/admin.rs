@@ -8,7 +8,9 @@ use kafka_protocol::ResponseError as Code;
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
-use kafka_protocol::messages::create_topics_response::{CreatableTopicConfigs, CreatableTopicResult};
+use kafka_protocol::messages::create_topics_response::{
+    CreatableTopicConfigs, CreatableTopicResult,
+};
 use kafka_protocol::messages::delete_topics_response::DeletableTopicResult;
 use kafka_protocol::messages::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse,
@@ -54,25 +56,47 @@ pub(crate) async fn create_by_default(caller: &Caller, name: &str) -> Result<(),
     if withheld::is_withheld(caller, name).await? {
         return Err(Code::UnknownTopicOrPartition.into());
     }
-    let topic = build!(CreatableTopic { name: topic_name(name), num_partitions: -1, replication_factor: -1 });
-    create(caller, &topic, (false, deadline(0)), &Mutex::default()).await.map(drop)
+    let topic = build!(CreatableTopic {
+        name: topic_name(name),
+        num_partitions: -1,
+        replication_factor: -1
+    });
+    create(caller, &topic, (false, deadline(0)), &Mutex::default())
+        .await
+        .map(drop)
 }
 
-pub(crate) async fn create_topics(caller: &Caller, request: CreateTopicsRequest) -> CreateTopicsResponse {
+pub(crate) async fn create_topics(
+    caller: &Caller,
+    request: CreateTopicsRequest,
+) -> CreateTopicsResponse {
     let how = (request.validate_only, deadline(request.timeout_ms));
     let widening = &Mutex::default();
     let one = |topic: CreatableTopic| async move {
-        let created = create(caller, &topic, how, widening).await.map_err(Fault::of_controller);
-        if !request.validate_only && created.as_ref().is_err_and(|fault| REFUSALS.contains(&fault.code)) {
+        let created = create(caller, &topic, how, widening)
+            .await
+            .map_err(Fault::of_controller);
+        if !request.validate_only
+            && created
+                .as_ref()
+                .is_err_and(|fault| REFUSALS.contains(&fault.code))
+        {
             withheld::refuse(caller, &topic.name).await;
         }
         let error_code = created.code();
         let error_message = created.message();
-        let result = created.unwrap_or_default().with_name(topic.name).with_error_code(error_code);
+        let result = created
+            .unwrap_or_default()
+            .with_name(topic.name)
+            .with_error_code(error_code);
         result.with_error_message(error_message)
     };
     build!(CreateTopicsResponse {
-        topics: stream::iter(request.topics).map(one).buffered(AT_ONCE).collect().await
+        topics: stream::iter(request.topics)
+            .map(one)
+            .buffered(AT_ONCE)
+            .collect()
+            .await
     })
 }
 
@@ -87,12 +111,17 @@ async fn create(
     let context = caller.home().await?;
     let name = topic.name.as_str();
     if !is_name(name) {
-        let rule = format!("a topic name has 1 to {QUEUE_NAME_BYTES_MAX} characters from a-z A-Z 0-9 . _ -");
+        let rule = format!(
+            "a topic name has 1 to {QUEUE_NAME_BYTES_MAX} characters from a-z A-Z 0-9 . _ -"
+        );
         return Err(Fault::new(Code::InvalidTopicException, rule));
     }
     permit(&context, Permission::Manage, name)?;
     if service.log(&context, name).is_ok() {
-        return Err(Fault::new(Code::TopicAlreadyExists, format!("Topic '{name}' already exists.")));
+        return Err(Fault::new(
+            Code::TopicAlreadyExists,
+            format!("Topic '{name}' already exists."),
+        ));
     }
     if !topic.assignments.is_empty() {
         return Err(Fault::new(Code::InvalidReplicaAssignment, PLACEMENT));
@@ -104,20 +133,33 @@ async fn create(
     };
     let replicas = service.replica_nodes(context.shard()).len() as i16;
     if topic.replication_factor != -1 && !(1..=replicas).contains(&topic.replication_factor) {
-        let problem =
-            format!("the replication factor must be 1 to {replicas}; every topic gets {replicas} replicas");
+        let problem = format!(
+            "the replication factor must be 1 to {replicas}; every topic gets {replicas} replicas"
+        );
         return Err(Fault::new(Code::InvalidReplicationFactor, problem));
     }
     let given = topic.configs.iter().filter_map(|it| {
-        Some(LogConfig { name: it.name.to_string(), value: it.value.as_ref()?.to_string() })
+        Some(LogConfig {
+            name: it.name.to_string(),
+            value: it.value.as_ref()?.to_string(),
+        })
     });
     let settings = settings::resolve(given.collect(), replicas as usize)?;
     caller.reserve(settings::TOPIC.len() * ITEM_BYTES)?;
     let listed = |(name, value, is_set): (&str, &str, bool)| {
         let config_source = settings::source(is_set);
-        build!(CreatableTopicConfigs { name: text(name), value: Some(text(value)), config_source })
+        build!(CreatableTopicConfigs {
+            name: text(name),
+            value: Some(text(value)),
+            config_source
+        })
     };
-    let configs = Some(Configs::new(settings::TOPIC, &settings.configs).all().map(listed).collect());
+    let configs = Some(
+        Configs::new(settings::TOPIC, &settings.configs)
+            .all()
+            .map(listed)
+            .collect(),
+    );
     let mut result = build!(CreatableTopicResult {
         num_partitions: partitions as i32,
         replication_factor: replicas,
@@ -127,18 +169,30 @@ async fn create(
         let alone = widening.lock().await;
         widen(caller, &context, partitions).await?;
         drop(alone);
-        let done = service.create_log(&context, (name, partitions), settings).await;
-        service.await_partitions(&context, (name, deadline), done).await?;
+        let done = service
+            .create_log(&context, (name, partitions), settings)
+            .await;
+        service
+            .await_partitions(&context, (name, deadline), done)
+            .await?;
         withheld::forget_refusal(caller, &context, name).await;
-        result.topic_id = service.log(&context, name).map(|log| Topic::of(&log).id()).unwrap_or_default();
+        result.topic_id = service
+            .log(&context, name)
+            .map(|log| Topic::of(&log).id())
+            .unwrap_or_default();
     }
     Ok(result)
 }
 
 fn count(given: i32) -> Result<u32, Fault> {
-    let count = u32::try_from(given).ok().filter(|it| (1..=PARTITIONS_MAX).contains(it));
+    let count = u32::try_from(given)
+        .ok()
+        .filter(|it| (1..=PARTITIONS_MAX).contains(it));
     count.ok_or_else(|| {
-        Fault::new(Code::InvalidPartitions, format!("a topic has 1 to {PARTITIONS_MAX} partitions"))
+        Fault::new(
+            Code::InvalidPartitions,
+            format!("a topic has 1 to {PARTITIONS_MAX} partitions"),
+        )
     })
 }
 
@@ -161,7 +215,10 @@ async fn widen(caller: &Caller, context: &Context, partitions: u32) -> Result<()
     let deadline = Instant::now() + CALL_TIMEOUT;
     while caller.service().partition_shards(context).await?.len() < partitions as usize {
         if Instant::now() >= deadline {
-            return Err(Fault::new(Code::RequestTimedOut, "the new partitions are not ready yet"));
+            return Err(Fault::new(
+                Code::RequestTimedOut,
+                "the new partitions are not ready yet",
+            ));
         }
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
@@ -175,7 +232,9 @@ pub(crate) async fn create_partitions(
     let mut results = Vec::new();
     let how = (request.validate_only, deadline(request.timeout_ms));
     for topic in request.topics {
-        let done = raise(caller, &topic, how).await.map_err(Fault::of_controller);
+        let done = raise(caller, &topic, how)
+            .await
+            .map_err(Fault::of_controller);
         results.push(build!(CreatePartitionsTopicResult {
             name: topic.name,
             error_code: done.code(),
@@ -202,21 +261,40 @@ async fn raise(
             format!("the topic has {before} partitions already"),
         ));
     }
-    if topic.assignments.as_ref().is_some_and(|all| !all.is_empty()) {
+    if topic
+        .assignments
+        .as_ref()
+        .is_some_and(|all| !all.is_empty())
+    {
         return Err(Fault::new(Code::InvalidReplicaAssignment, PLACEMENT));
     }
     if !only_validates {
         widen(caller, &context, partitions).await?;
-        let done = service.raise_partitions(&context, topic.name.to_string(), partitions).await;
-        service.await_partitions(&context, (&topic.name, deadline), done).await?;
+        let done = service
+            .raise_partitions(&context, topic.name.to_string(), partitions)
+            .await;
+        service
+            .await_partitions(&context, (&topic.name, deadline), done)
+            .await?;
     }
     Ok(())
 }
 
-pub(crate) async fn delete_topics(caller: &Caller, request: DeleteTopicsRequest) -> DeleteTopicsResponse {
-    let by_name = request.topic_names.into_iter().map(|name| (Some(name), uuid::Uuid::nil()));
-    let all = Vec::from_iter(by_name.chain(request.topics.into_iter().map(|it| (it.name, it.topic_id))));
-    let ids = Vec::from_iter(all.iter().filter(|(name, _)| name.is_none()).map(|(_, id)| *id));
+pub(crate) async fn delete_topics(
+    caller: &Caller,
+    request: DeleteTopicsRequest,
+) -> DeleteTopicsResponse {
+    let by_name = request
+        .topic_names
+        .into_iter()
+        .map(|name| (Some(name), uuid::Uuid::nil()));
+    let all =
+        Vec::from_iter(by_name.chain(request.topics.into_iter().map(|it| (it.name, it.topic_id))));
+    let ids = Vec::from_iter(
+        all.iter()
+            .filter(|(name, _)| name.is_none())
+            .map(|(_, id)| *id),
+    );
     let known = &names_of(caller, &ids).await;
     let deadline = deadline(request.timeout_ms);
     let one = |(name, topic_id): (Option<TopicName>, uuid::Uuid)| async move {
@@ -224,23 +302,31 @@ pub(crate) async fn delete_topics(caller: &Caller, request: DeleteTopicsRequest)
             let service = caller.service();
             let context = caller.home().await?;
             let named = name.as_ref().map(|name| name.as_str());
-            let found =
-                named.or_else(|| known.get(&topic_id).map(String::as_str)).ok_or(Code::UnknownTopicId)?;
+            let found = named
+                .or_else(|| known.get(&topic_id).map(String::as_str))
+                .ok_or(Code::UnknownTopicId)?;
             if !is_name(found) {
                 return Err(Code::UnknownTopicOrPartition.into());
             }
             if named.is_none()
-                && !service.log(&context, found).is_ok_and(|log| Topic::of(&log).id() == topic_id)
+                && !service
+                    .log(&context, found)
+                    .is_ok_and(|log| Topic::of(&log).id() == topic_id)
             {
                 return Err(Code::UnknownTopicId.into());
             }
             caller.spend_on_change(0, found).await?;
             permit(&context, Permission::Manage, found)?;
             if service.log(&context, found).is_ok() {
-                caller.gateway.withheld.add(&caller.login.namespace, found, Why::Deleted);
+                caller
+                    .gateway
+                    .withheld
+                    .add(&caller.login.namespace, found, Why::Deleted);
             }
             let done = service.delete_queue(&context, found.into()).await;
-            Ok(service.await_partitions(&context, (found, deadline), done).await?)
+            Ok(service
+                .await_partitions(&context, (found, deadline), done)
+                .await?)
         };
         let done = delete.await.map_err(Fault::of_controller);
         build!(DeletableTopicResult {
@@ -250,5 +336,7 @@ pub(crate) async fn delete_topics(caller: &Caller, request: DeleteTopicsRequest)
             error_message: done.message()
         })
     };
-    build!(DeleteTopicsResponse { responses: stream::iter(all).map(one).buffered(AT_ONCE).collect().await })
+    build!(DeleteTopicsResponse {
+        responses: stream::iter(all).map(one).buffered(AT_ONCE).collect().await
+    })
 }

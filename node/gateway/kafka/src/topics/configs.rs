@@ -58,18 +58,32 @@ fn entries(
         entry(
             name,
             value,
-            if is_set { source } else { settings::source(false) },
+            if is_set {
+                source
+            } else {
+                settings::source(false)
+            },
             known.2.type_code(),
             read_only,
         )
     };
-    Configs::new(table, given).all().zip(table).map(one).collect()
+    Configs::new(table, given)
+        .all()
+        .zip(table)
+        .map(one)
+        .collect()
 }
 
-async fn of_broker(caller: &Caller, context: &Context, id: &str) -> Vec<DescribeConfigsResourceResult> {
+async fn of_broker(
+    caller: &Caller,
+    context: &Context,
+    id: &str,
+) -> Vec<DescribeConfigsResourceResult> {
     let view = brokers::view(&caller.gateway, caller.login.listener, &[]).await;
     let broker = view.brokers.iter().find(|it| id.parse() == Ok(it.id));
-    let listener = broker.map(|it| format!("CLIENT://{}:{}", it.host, it.port)).unwrap_or_default();
+    let listener = broker
+        .map(|it| format!("CLIENT://{}:{}", it.host, it.port))
+        .unwrap_or_default();
     let config = &caller.gateway.config;
     let topic = Configs::new(settings::TOPIC, &[]);
     let replicas = caller.service().replica_nodes(context.shard()).len();
@@ -83,17 +97,25 @@ async fn of_broker(caller: &Caller, context: &Context, id: &str) -> Vec<Describe
         ("log.cleanup.policy", &topic.text("cleanup.policy")),
         ("log.retention.ms", &topic.text("retention.ms")),
         ("log.retention.bytes", &topic.text("retention.bytes")),
-        ("log.message.timestamp.type", &topic.text("message.timestamp.type")),
+        (
+            "log.message.timestamp.type",
+            &topic.text("message.timestamp.type"),
+        ),
         ("message.max.bytes", &topic.text("max.message.bytes")),
         ("offsets.retention.minutes", &(RETENTION_MS / 60_000)),
         ("group.min.session.timeout.ms", SESSION_TIMEOUT_MS.start()),
         ("group.max.session.timeout.ms", SESSION_TIMEOUT_MS.end()),
         ("transaction.max.timeout.ms", &TRANSACTION_TIMEOUT_MS_MAX),
     ];
-    all.into_iter().map(|(name, value)| entry(name, &value.to_string(), 4, 2, true)).collect()
+    all.into_iter()
+        .map(|(name, value)| entry(name, &value.to_string(), 4, 2, true))
+        .collect()
 }
 
-pub(crate) async fn describe(caller: &Caller, request: DescribeConfigsRequest) -> DescribeConfigsResponse {
+pub(crate) async fn describe(
+    caller: &Caller,
+    request: DescribeConfigsRequest,
+) -> DescribeConfigsResponse {
     let home = caller.home().await;
     let mut results = Vec::new();
     for one in request.resources {
@@ -101,15 +123,24 @@ pub(crate) async fn describe(caller: &Caller, request: DescribeConfigsRequest) -
             caller.spend(1).await?;
             let context = home.clone()?;
             let name = one.resource_name.as_str();
-            let asked = one.configuration_keys.as_ref().map(Vec::len).filter(|count| *count > 0);
+            let asked = one
+                .configuration_keys
+                .as_ref()
+                .map(Vec::len)
+                .filter(|count| *count > 0);
             caller.reserve(asked.unwrap_or(usize::MAX).min(settings::TOPIC.len()) * ITEM_BYTES)?;
             match one.resource_type {
                 TOPIC if !topics::is_name(name) => Err(Code::InvalidTopicException.into()),
                 TOPIC => Ok(match caller.service().log(&context, name)?.settings {
-                    Some(own) => entries(settings::TOPIC, &own.configs, settings::source(true), false),
+                    Some(own) => {
+                        entries(settings::TOPIC, &own.configs, settings::source(true), false)
+                    }
                     None => entries(
                         settings::TOPIC,
-                        &[LogConfig { name: "retention.ms".into(), value: "-1".into() }],
+                        &[LogConfig {
+                            name: "retention.ms".into(),
+                            value: "-1".into(),
+                        }],
                         1,
                         true,
                     ),
@@ -132,14 +163,16 @@ pub(crate) async fn describe(caller: &Caller, request: DescribeConfigsRequest) -
         let error_message = found.message();
         let mut configs = found.unwrap_or_default();
         configs.retain(|it| {
-            one.configuration_keys.as_ref().is_none_or(|keys| keys.is_empty() || keys.contains(&it.name))
+            one.configuration_keys
+                .as_ref()
+                .is_none_or(|keys| keys.is_empty() || keys.contains(&it.name))
         });
         configs.shrink_to_fit();
         if caller.version == 0 {
             // In its place, this version says whether the value is the default.
-            configs
-                .iter_mut()
-                .for_each(|it| it.config_source = (it.config_source == settings::source(false)).into());
+            configs.iter_mut().for_each(|it| {
+                it.config_source = (it.config_source == settings::source(false)).into()
+            });
         }
         let resource_type = one.resource_type;
         let resource_name = one.resource_name;
@@ -157,18 +190,30 @@ pub(crate) async fn describe(caller: &Caller, request: DescribeConfigsRequest) -
 pub(crate) async fn alter(caller: &Caller, request: AlterConfigsRequest) -> AlterConfigsResponse {
     let mut responses = Vec::new();
     for one in &request.resources {
-        let changes = Vec::from_iter(
-            one.configs.iter().map(|it| (it.value.is_none().into(), it.name.as_str(), it.value.as_ref())),
-        );
-        let done =
-            change(caller, one.resource_type, &one.resource_name, true, &changes, request.validate_only)
-                .await;
-        responses.push(build!(alter_configs_response::AlterConfigsResourceResponse {
-            error_code: done.code(),
-            error_message: done.message(),
-            resource_type: one.resource_type,
-            resource_name: one.resource_name.clone(),
+        let changes = Vec::from_iter(one.configs.iter().map(|it| {
+            (
+                it.value.is_none().into(),
+                it.name.as_str(),
+                it.value.as_ref(),
+            )
         }));
+        let done = change(
+            caller,
+            one.resource_type,
+            &one.resource_name,
+            true,
+            &changes,
+            request.validate_only,
+        )
+        .await;
+        responses.push(build!(
+            alter_configs_response::AlterConfigsResourceResponse {
+                error_code: done.code(),
+                error_message: done.message(),
+                resource_type: one.resource_type,
+                resource_name: one.resource_name.clone(),
+            }
+        ));
     }
     build!(AlterConfigsResponse { responses })
 }
@@ -180,17 +225,27 @@ pub(crate) async fn alter_incrementally(
     let mut responses = Vec::new();
     for one in &request.resources {
         let changes = Vec::from_iter(
-            one.configs.iter().map(|it| (it.config_operation, it.name.as_str(), it.value.as_ref())),
+            one.configs
+                .iter()
+                .map(|it| (it.config_operation, it.name.as_str(), it.value.as_ref())),
         );
-        let done =
-            change(caller, one.resource_type, &one.resource_name, false, &changes, request.validate_only)
-                .await;
-        responses.push(build!(incremental_alter_configs_response::AlterConfigsResourceResponse {
-            error_code: done.code(),
-            error_message: done.message(),
-            resource_type: one.resource_type,
-            resource_name: one.resource_name.clone(),
-        }));
+        let done = change(
+            caller,
+            one.resource_type,
+            &one.resource_name,
+            false,
+            &changes,
+            request.validate_only,
+        )
+        .await;
+        responses.push(build!(
+            incremental_alter_configs_response::AlterConfigsResourceResponse {
+                error_code: done.code(),
+                error_message: done.message(),
+                resource_type: one.resource_type,
+                resource_name: one.resource_name.clone(),
+            }
+        ));
     }
     build!(IncrementalAlterConfigsResponse { responses })
 }
@@ -203,7 +258,8 @@ async fn change(
     changes: &[Change<'_>],
     only_validates: bool,
 ) -> Result<(), Fault> {
-    let changed = |table, before: &[LogConfig]| apply(table, if replaces { &[] } else { before }, changes);
+    let changed =
+        |table, before: &[LogConfig]| apply(table, if replaces { &[] } else { before }, changes);
     let alter = async {
         caller.spend_on_change(kind, name).await?;
         caller.spend(changes.len()).await?;
@@ -229,26 +285,48 @@ async fn change(
                 "this is an ordinary queue; change it with `quorate queue update`",
             )
         };
-        let configs = changed(settings::TOPIC, &log.settings.as_ref().ok_or_else(ordinary)?.configs)?;
+        let configs = changed(
+            settings::TOPIC,
+            &log.settings.as_ref().ok_or_else(ordinary)?.configs,
+        )?;
         let settings = settings::resolve(configs, service.replica_nodes(context.shard()).len())?;
-        if only_validates { Ok(()) } else { Ok(service.update_log(&context, log, settings).await?) }
+        if only_validates {
+            Ok(())
+        } else {
+            Ok(service.update_log(&context, log, settings).await?)
+        }
     };
     alter.await.map_err(Fault::of_controller)
 }
 
-fn apply(table: Table, before: &[LogConfig], changes: &[Change<'_>]) -> Result<Vec<LogConfig>, Fault> {
+fn apply(
+    table: Table,
+    before: &[LogConfig],
+    changes: &[Change<'_>],
+) -> Result<Vec<LogConfig>, Fault> {
     let mut all = before.to_vec();
     for &(operation, name, value) in changes {
         let old = Configs::new(table, &all).text(name).to_owned();
         let new = value.map_or("", |it| it.as_str());
-        let is_list = table.iter().any(|it| it.0 == name && matches!(it.2, Values::SomeOf(_)));
-        let items =
-            |list| distinct(str::split(list, ',').map(str::trim).filter(|it| !it.is_empty()).collect());
+        let is_list = table
+            .iter()
+            .any(|it| it.0 == name && matches!(it.2, Values::SomeOf(_)));
+        let items = |list| {
+            distinct(
+                str::split(list, ',')
+                    .map(str::trim)
+                    .filter(|it| !it.is_empty())
+                    .collect(),
+            )
+        };
         let before = items(&old);
         let given = items(new);
         let value = match operation {
             0 | 2 | 3 if value.is_none() => {
-                return Err(Fault::new(Code::InvalidRequest, format!("{name:.100} needs a value")));
+                return Err(Fault::new(
+                    Code::InvalidRequest,
+                    format!("{name:.100} needs a value"),
+                ));
             }
             0 => Some(new.to_owned()),
             1 => None,
@@ -256,10 +334,18 @@ fn apply(table: Table, before: &[LogConfig], changes: &[Change<'_>]) -> Result<V
             3 if is_list => {
                 Some(Vec::from_iter(before.into_iter().filter(|it| !given.contains(it))).join(","))
             }
-            _ => return Err(Fault::new(Code::InvalidConfig, format!("{name:.100} is not a list"))),
+            _ => {
+                return Err(Fault::new(
+                    Code::InvalidConfig,
+                    format!("{name:.100} is not a list"),
+                ));
+            }
         };
         all.retain(|it| it.name != name);
-        all.extend(value.map(|value| LogConfig { name: name.into(), value }));
+        all.extend(value.map(|value| LogConfig {
+            name: name.into(),
+            value,
+        }));
         Configs::new(table, &all).check()?;
     }
     Ok(all)

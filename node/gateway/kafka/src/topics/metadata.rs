@@ -34,14 +34,22 @@ const CREATED_MAX: usize = 16;
 const CREATION_STEPS: usize = 32;
 
 fn cluster_id(caller: &Caller) -> StrBytes {
-    let id = caller.service().member_id().map(|it| it.cluster_id).unwrap_or_default();
-    base64::engine::general_purpose::URL_SAFE_NO_PAD.encode(id).into()
+    let id = caller
+        .service()
+        .member_id()
+        .map(|it| it.cluster_id)
+        .unwrap_or_default();
+    base64::engine::general_purpose::URL_SAFE_NO_PAD
+        .encode(id)
+        .into()
 }
 
 /// Any node forwards administrative requests, so this only saves a hop.
 fn controller(caller: &Caller, view: &View) -> BrokerId {
     let me = || broker_id(caller.service().member_id().map_or(0, |it| it.node_id));
-    view.leader(caller.home_shard()).map_or_else(me, |leader| leader.id).into()
+    view.leader(caller.home_shard())
+        .map_or_else(me, |leader| leader.id)
+        .into()
 }
 
 pub(crate) async fn metadata(caller: &Caller, request: MetadataRequest) -> MetadataResponse {
@@ -50,7 +58,10 @@ pub(crate) async fn metadata(caller: &Caller, request: MetadataRequest) -> Metad
     };
     let mut topics = Vec::new();
     let mut names = None;
-    if let Some(asked) = request.topics.filter(|topics| caller.version > 0 || !topics.is_empty()) {
+    if let Some(asked) = request
+        .topics
+        .filter(|topics| caller.version > 0 || !topics.is_empty())
+    {
         let ids = Vec::from_iter(asked.iter().map(|it| it.topic_id).filter(|id| !id.is_nil()));
         let known = names_of(caller, &ids).await;
         let mut all = BTreeSet::new();
@@ -62,7 +73,11 @@ pub(crate) async fn metadata(caller: &Caller, request: MetadataRequest) -> Metad
                 None => {
                     let error_code = Code::UnknownTopicId.code();
                     let name = (caller.version < 12).then(Default::default);
-                    topics.push(build!(MetadataResponseTopic { error_code, name, topic_id: one.topic_id }));
+                    topics.push(build!(MetadataResponseTopic {
+                        error_code,
+                        name,
+                        topic_id: one.topic_id
+                    }));
                 }
             }
         }
@@ -70,18 +85,34 @@ pub(crate) async fn metadata(caller: &Caller, request: MetadataRequest) -> Metad
     }
     let creates = request.allow_auto_topic_creation && caller.gateway.config.auto_creates;
     let found = look_up(caller, &context, names, creates).await;
-    let widest = found.values().flatten().map(|topic| topic.partitions).max().unwrap_or(0);
-    let shard_of =
-        |partition| caller.service().shard_for(&Target::Namespace(bind(&caller.login.namespace, partition)));
+    let widest = found
+        .values()
+        .flatten()
+        .map(|topic| topic.partitions)
+        .max()
+        .unwrap_or(0);
+    let shard_of = |partition| {
+        caller
+            .service()
+            .shard_for(&Target::Namespace(bind(&caller.login.namespace, partition)))
+    };
     let shards = Vec::from_iter((0..widest).map(shard_of));
     let view = brokers::view(&caller.gateway, caller.login.listener, &shards).await;
-    let partitions =
-        Vec::from_iter((0..).zip(shards).map(|(index, shard)| partition(caller, &view, index, shard)));
+    let partitions = Vec::from_iter(
+        (0..)
+            .zip(shards)
+            .map(|(index, shard)| partition(caller, &view, index, shard)),
+    );
     for (name, topic) in found {
         consume_budget().await;
-        let mut one = build!(MetadataResponseTopic { name: Some(topic_name(&name)) });
+        let mut one = build!(MetadataResponseTopic {
+            name: Some(topic_name(&name))
+        });
         let has_memory = |it: Topic| {
-            caller.reserve(it.partitions as usize * ITEM_BYTES).map(|()| it).or(Err(Code::LeaderNotAvailable))
+            caller
+                .reserve(it.partitions as usize * ITEM_BYTES)
+                .map(|()| it)
+                .or(Err(Code::LeaderNotAvailable))
         };
         match topic.and_then(has_memory) {
             Ok(topic) => {
@@ -96,11 +127,16 @@ pub(crate) async fn metadata(caller: &Caller, request: MetadataRequest) -> Metad
         topics.push(one);
     }
     let listed = |it: &brokers::Broker| {
-        build!(MetadataResponseBroker { node_id: it.id.into(), host: text(&it.host), port: it.port })
+        build!(MetadataResponseBroker {
+            node_id: it.id.into(),
+            host: text(&it.host),
+            port: it.port
+        })
     };
     let brokers = view.brokers.iter().map(listed).collect();
     let controller_id = controller(caller, &view);
-    let cluster_authorized_operations = on_cluster(&context, request.include_cluster_authorized_operations);
+    let cluster_authorized_operations =
+        on_cluster(&context, request.include_cluster_authorized_operations);
     build!(MetadataResponse {
         brokers,
         cluster_id: Some(cluster_id(caller)),
@@ -111,7 +147,11 @@ pub(crate) async fn metadata(caller: &Caller, request: MetadataRequest) -> Metad
 }
 
 fn on_cluster(context: &Context, is_asked: bool) -> i32 {
-    if is_asked { operations::on_cluster(context) } else { operations::NOT_ASKED }
+    if is_asked {
+        operations::on_cluster(context)
+    } else {
+        operations::NOT_ASKED
+    }
 }
 
 async fn look_up(
@@ -121,9 +161,15 @@ async fn look_up(
     creates: bool,
 ) -> BTreeMap<String, Result<Topic, Code>> {
     let is_visible = |name: &str| permit_any(context, name).is_ok();
-    let by_name = |topics: Vec<Topic>| topics.into_iter().map(|topic| (topic.name.clone(), Ok(topic)));
+    let by_name = |topics: Vec<Topic>| {
+        topics
+            .into_iter()
+            .map(|topic| (topic.name.clone(), Ok(topic)))
+    };
     let Some(names) = names else {
-        return by_name(find(caller, None).await.0).filter(|it| is_visible(&it.0)).collect();
+        return by_name(find(caller, None).await.0)
+            .filter(|it| is_visible(&it.0))
+            .collect();
     };
     let mut found = BTreeMap::new();
     let mut wanted = Vec::new();
@@ -144,13 +190,24 @@ async fn look_up(
     let mut created = Vec::new();
     for name in wanted {
         consume_budget().await;
-        let mut code =
-            if is_current && !creates { Code::UnknownTopicOrPartition } else { Code::LeaderNotAvailable };
-        if is_current && creates && created.len() < CREATED_MAX && caller.spend(CREATION_STEPS).await.is_ok()
+        let mut code = if is_current && !creates {
+            Code::UnknownTopicOrPartition
+        } else {
+            Code::LeaderNotAvailable
+        };
+        if is_current
+            && creates
+            && created.len() < CREATED_MAX
+            && caller.spend(CREATION_STEPS).await.is_ok()
         {
-            match cluster::create(caller, &name).await.map_err(|fault| fault.code) {
+            match cluster::create(caller, &name)
+                .await
+                .map_err(|fault| fault.code)
+            {
                 Ok(()) | Err(Code::TopicAlreadyExists) => created.push(name.clone()),
-                Err(Code::NotLeaderOrFollower | Code::RequestTimedOut | Code::NotEnoughReplicas) => {}
+                Err(
+                    Code::NotLeaderOrFollower | Code::RequestTimedOut | Code::NotEnoughReplicas,
+                ) => {}
                 Err(_) => code = Code::UnknownTopicOrPartition,
             }
         }
@@ -162,10 +219,24 @@ async fn look_up(
     found
 }
 
-fn partition(caller: &Caller, view: &View, partition_index: i32, shard: u32) -> MetadataResponsePartition {
-    let replica_nodes =
-        Vec::from_iter(caller.service().replica_nodes(shard).into_iter().map(|it| BrokerId(broker_id(it))));
-    let is_up = |id: &BrokerId| view.brokers.iter().any(|broker| broker.id == id.0 && broker.is_up);
+fn partition(
+    caller: &Caller,
+    view: &View,
+    partition_index: i32,
+    shard: u32,
+) -> MetadataResponsePartition {
+    let replica_nodes = Vec::from_iter(
+        caller
+            .service()
+            .replica_nodes(shard)
+            .into_iter()
+            .map(|it| BrokerId(broker_id(it))),
+    );
+    let is_up = |id: &BrokerId| {
+        view.brokers
+            .iter()
+            .any(|broker| broker.id == id.0 && broker.is_up)
+    };
     let (isr_nodes, offline_replicas) = replica_nodes.iter().copied().partition(is_up);
     let leader = view.leader(shard);
     build!(MetadataResponsePartition {
@@ -186,13 +257,20 @@ pub(crate) async fn describe_cluster(
     let Ok(context) = caller.anywhere().await.inspect_err(|_| caller.close()) else {
         return DescribeClusterResponse::default();
     };
-    let cluster_authorized_operations = on_cluster(&context, request.include_cluster_authorized_operations);
+    let cluster_authorized_operations =
+        on_cluster(&context, request.include_cluster_authorized_operations);
     if request.endpoint_type != 1 {
-        return build!(DescribeClusterResponse { error_code: Code::MismatchedEndpointType.code() });
+        return build!(DescribeClusterResponse {
+            error_code: Code::MismatchedEndpointType.code()
+        });
     }
     let view = brokers::view(&caller.gateway, caller.login.listener, &[]).await;
     let listed = |it: &brokers::Broker| {
-        build!(DescribeClusterBroker { broker_id: it.id.into(), host: text(&it.host), port: it.port })
+        build!(DescribeClusterBroker {
+            broker_id: it.id.into(),
+            host: text(&it.host),
+            port: it.port
+        })
     };
     let brokers = view.brokers.iter().map(listed).collect();
     let controller_id = controller(caller, &view);
@@ -213,14 +291,36 @@ pub(crate) async fn find_coordinator(
     let view = brokers::view(&caller.gateway, caller.login.listener, &[home]).await;
     let (error_code, node_id, host, port) = match view.leader(home) {
         Some(leader) => (0, BrokerId(leader.id), text(&leader.host), leader.port),
-        None => (Code::CoordinatorNotAvailable.code(), BrokerId(-1), text(""), -1),
+        None => (
+            Code::CoordinatorNotAvailable.code(),
+            BrokerId(-1),
+            text(""),
+            -1,
+        ),
     };
     if caller.version < 4 {
-        return build!(FindCoordinatorResponse { error_code, error_message: None, node_id, host, port });
+        return build!(FindCoordinatorResponse {
+            error_code,
+            error_message: None,
+            node_id,
+            host,
+            port
+        });
     }
-    let found =
-        |key| build!(Coordinator { key, error_code, error_message: None, node_id, host: host.clone(), port });
+    let found = |key| {
+        build!(Coordinator {
+            key,
+            error_code,
+            error_message: None,
+            node_id,
+            host: host.clone(),
+            port
+        })
+    };
     build!(FindCoordinatorResponse {
-        coordinators: distinct(request.coordinator_keys).into_iter().map(found).collect()
+        coordinators: distinct(request.coordinator_keys)
+            .into_iter()
+            .map(found)
+            .collect()
     })
 }

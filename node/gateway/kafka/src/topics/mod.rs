@@ -40,7 +40,11 @@ fn hash(name: &str) -> u64 {
 
 impl Topic {
     pub(crate) fn of(log: &LogInfo) -> Self {
-        Self { name: log.name.clone(), origin: log.origin, partitions: log.partitions }
+        Self {
+            name: log.name.clone(),
+            origin: log.origin,
+            partitions: log.partitions,
+        }
     }
 
     /// A queue that is created again gets another.
@@ -55,12 +59,20 @@ pub(crate) async fn list(
     context: &Context,
     names: Option<Vec<String>>,
 ) -> Result<Vec<Topic>, Fault> {
-    let mut logs = if names.is_none() { service.logs(context).await? } else { Vec::new() };
+    let mut logs = if names.is_none() {
+        service.logs(context).await?
+    } else {
+        Vec::new()
+    };
     for name in names.into_iter().flatten() {
         tokio::task::coop::consume_budget().await;
         logs.extend(service.log(context, &name));
     }
-    Ok(logs.iter().filter(|log| is_name(&log.name)).map(Topic::of).collect())
+    Ok(logs
+        .iter()
+        .filter(|log| is_name(&log.name))
+        .map(Topic::of)
+        .collect())
 }
 
 /// On any node: the same, and whether that is current. The caller may not see each of them.
@@ -79,14 +91,23 @@ pub(crate) async fn find(caller: &Caller, names: Option<Vec<String>>) -> (Vec<To
     if !is_current {
         // A follower may lack a new topic that this node has heard of.
         let remembered = keys.iter().filter_map(|key| known.get(key).cloned());
-        let all = BTreeMap::from_iter(topics.into_iter().chain(remembered).map(|it| (it.name.clone(), it)));
+        let all = BTreeMap::from_iter(
+            topics
+                .into_iter()
+                .chain(remembered)
+                .map(|it| (it.name.clone(), it)),
+        );
         return (all.into_values().collect(), false);
     }
     keys.iter().for_each(|key| drop(known.remove(key)));
     if known.len() > KNOWN_MAX {
         known.clear();
     }
-    known.extend(topics.iter().map(|topic| ((namespace.clone(), hash(&topic.name)), topic.clone())));
+    known.extend(
+        topics
+            .iter()
+            .map(|topic| ((namespace.clone(), hash(&topic.name)), topic.clone())),
+    );
     (topics, true)
 }
 
@@ -96,19 +117,32 @@ pub(crate) async fn names_of(caller: &Caller, ids: &[Uuid]) -> BTreeMap<Uuid, St
     if ids.iter().all(|id| found.contains_key(id)) {
         return found;
     }
-    find(caller, None).await.0.into_iter().map(|topic| (topic.id(), topic.name)).collect()
+    find(caller, None)
+        .await
+        .0
+        .into_iter()
+        .map(|topic| (topic.id(), topic.name))
+        .collect()
 }
 
 /// The same for ids with one of their partitions. It reads this node's replicas, so the home may be down.
-pub(crate) async fn names_in_replicas(caller: &Caller, ids: Vec<(Uuid, i32)>) -> BTreeMap<Uuid, String> {
+pub(crate) async fn names_in_replicas(
+    caller: &Caller,
+    ids: Vec<(Uuid, i32)>,
+) -> BTreeMap<Uuid, String> {
     let mut found = known_names(caller, ids.iter().map(|it| it.0));
     let mut searched = BTreeSet::new();
     for (id, partition) in ids {
-        if found.contains_key(&id) || !searched.insert(partition) || caller.spend(1).await.is_err() {
+        if found.contains_key(&id) || !searched.insert(partition) || caller.spend(1).await.is_err()
+        {
             continue;
         }
-        let Ok(context) = caller.replica(partition) else { continue };
-        let topics = list(caller.service(), &context, None).await.unwrap_or_default();
+        let Ok(context) = caller.replica(partition) else {
+            continue;
+        };
+        let topics = list(caller.service(), &context, None)
+            .await
+            .unwrap_or_default();
         // If this was too much, the next step fails.
         drop(caller.spend(topics.len() / 4).await);
         let mut known = caller.gateway.topics.0.lock();
@@ -125,7 +159,12 @@ pub(crate) async fn names_in_replicas(caller: &Caller, ids: Vec<(Uuid, i32)>) ->
 fn known_names(caller: &Caller, ids: impl Iterator<Item = Uuid>) -> BTreeMap<Uuid, String> {
     let name = |id: Uuid| {
         let known = caller.gateway.topics.0.lock();
-        known.get(&(caller.login.namespace.clone(), id.as_u64_pair().1)).map(|it| (it.id(), it.name.clone()))
+        known
+            .get(&(caller.login.namespace.clone(), id.as_u64_pair().1))
+            .map(|it| (it.id(), it.name.clone()))
     };
-    BTreeSet::from_iter(ids).into_iter().filter_map(name).collect()
+    BTreeSet::from_iter(ids)
+        .into_iter()
+        .filter_map(name)
+        .collect()
 }

@@ -34,7 +34,11 @@ pub(crate) const TOPIC: Table = &[
     ("min.compaction.lag.ms", "3600000", NATURAL),
     ("max.compaction.lag.ms", MAX, Long(1, i64::MAX)),
     ("max.message.bytes", "1048588", Long(0, i32::MAX as i64)),
-    ("message.timestamp.type", "CreateTime", OneOf(&["CreateTime", "LogAppendTime"])),
+    (
+        "message.timestamp.type",
+        "CreateTime",
+        OneOf(&["CreateTime", "LogAppendTime"]),
+    ),
     ("message.timestamp.before.max.ms", MAX, NATURAL),
     ("message.timestamp.after.max.ms", MAX, NATURAL),
     ("message.timestamp.difference.max.ms", MAX, NATURAL),
@@ -42,7 +46,11 @@ pub(crate) const TOPIC: Table = &[
     ("segment.bytes", "1073741824", Long(14, i32::MAX as i64)),
     ("segment.ms", "604800000", Long(1, i64::MAX)),
     ("remote.storage.enable", "false", OneOf(&["false"])),
-    ("compression.type", "producer", OneOf(&["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"])),
+    (
+        "compression.type",
+        "producer",
+        OneOf(&["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"]),
+    ),
     // The rest is about Kafka's files and replication, and has no effect here.
     ("compression.gzip.level", "-1", Long(-1, 9)),
     ("compression.lz4.level", "9", Long(1, 17)),
@@ -67,14 +75,30 @@ pub(crate) const TOPIC: Table = &[
 ];
 
 pub(crate) const GROUP: Table = &[
-    ("consumer.session.timeout.ms", "45000", Long(2000, 1_800_000)),
+    (
+        "consumer.session.timeout.ms",
+        "45000",
+        Long(2000, 1_800_000),
+    ),
     ("consumer.heartbeat.interval.ms", "1000", Long(100, 60_000)),
     ("share.session.timeout.ms", "45000", Long(2000, 1_800_000)),
     ("share.heartbeat.interval.ms", "1000", Long(100, 60_000)),
-    ("share.auto.offset.reset", "latest", OneOf(&["latest", "earliest"])),
-    ("share.record.lock.duration.ms", "30000", Long(100, 43_200_000)),
+    (
+        "share.auto.offset.reset",
+        "latest",
+        OneOf(&["latest", "earliest"]),
+    ),
+    (
+        "share.record.lock.duration.ms",
+        "30000",
+        Long(100, 43_200_000),
+    ),
     ("share.delivery.count.limit", "5", Long(1, 1000)),
-    ("share.isolation.level", "read_committed", OneOf(&["read_committed"])),
+    (
+        "share.isolation.level",
+        "read_committed",
+        OneOf(&["read_committed"]),
+    ),
 ];
 
 /// Kafka's number for where a topic's setting comes from.
@@ -107,11 +131,19 @@ impl<'a> Configs<'a> {
     }
 
     pub(crate) fn of(log: &'a LogInfo) -> Self {
-        Self::new(TOPIC, log.settings.as_ref().map_or(&[], |settings| &settings.configs))
+        Self::new(
+            TOPIC,
+            log.settings
+                .as_ref()
+                .map_or(&[], |settings| &settings.configs),
+        )
     }
 
     fn given(self, name: &str) -> Option<&'a str> {
-        self.given.iter().rfind(|it| it.name == name).map(|it| it.value.as_str())
+        self.given
+            .iter()
+            .rfind(|it| it.name == name)
+            .map(|it| it.value.as_str())
     }
 
     pub(crate) fn text(self, name: &str) -> &'a str {
@@ -133,7 +165,9 @@ impl<'a> Configs<'a> {
     }
 
     pub(crate) fn has_policy(self, policy: &str) -> bool {
-        self.text("cleanup.policy").split(',').any(|it| it.trim() == policy)
+        self.text("cleanup.policy")
+            .split(',')
+            .any(|it| it.trim() == policy)
     }
 
     pub(crate) fn has_append_times(self) -> bool {
@@ -143,7 +177,11 @@ impl<'a> Configs<'a> {
     /// Each name with its value, and whether that was given.
     pub(crate) fn all(self) -> impl Iterator<Item = (&'static str, &'a str, bool)> {
         self.table.iter().map(move |(name, default, _)| {
-            (*name, self.given(name).unwrap_or(default), self.given(name).is_some())
+            (
+                *name,
+                self.given(name).unwrap_or(default),
+                self.given(name).is_some(),
+            )
         })
     }
 
@@ -152,7 +190,12 @@ impl<'a> Configs<'a> {
         for LogConfig { name, value } in self.given {
             let problem = match self.table.iter().find(|it| it.0 == name).map(|it| it.2) {
                 None => "is not a known setting".into(),
-                Some(Long(min, max)) if !value.trim().parse().is_ok_and(|it| (min..=max).contains(&it)) => {
+                Some(Long(min, max))
+                    if !value
+                        .trim()
+                        .parse()
+                        .is_ok_and(|it| (min..=max).contains(&it)) =>
+                {
                     format!("must be a number from {min} to {max}")
                 }
                 Some(OneOf(all @ ["true" | "false", ..]))
@@ -160,16 +203,22 @@ impl<'a> Configs<'a> {
                 {
                     continue;
                 }
-                Some(OneOf(all)) if !all.contains(&value.as_str()) => format!("must be {}", all.join(" or ")),
+                Some(OneOf(all)) if !all.contains(&value.as_str()) => {
+                    format!("must be {}", all.join(" or "))
+                }
                 Some(SomeOf(all))
-                    if !value.is_empty() && !value.split(',').all(|it| all.contains(&it.trim())) =>
+                    if !value.is_empty()
+                        && !value.split(',').all(|it| all.contains(&it.trim())) =>
                 {
                     format!("must be a list of {}", all.join(" and "))
                 }
                 Some(_) if value.len() > 256 => "is too long".into(),
                 Some(_) => continue,
             };
-            return Err(Fault::new(Code::InvalidConfig, format!("{name:.100} {problem}")));
+            return Err(Fault::new(
+                Code::InvalidConfig,
+                format!("{name:.100} {problem}"),
+            ));
         }
         Ok(())
     }
@@ -180,14 +229,22 @@ pub(crate) fn resolve(mut given: Vec<LogConfig>, replicas: usize) -> Result<LogS
     given.reverse();
     given.sort_by(|one, other| one.name.cmp(&other.name));
     given.dedup_by(|one, other| one.name == other.name);
-    let is_boolean = |value: &str| ["true", "false"].iter().any(|it| it.eq_ignore_ascii_case(value));
-    given.iter_mut().filter(|it| is_boolean(&it.value)).for_each(|it| it.value.make_ascii_lowercase());
+    let is_boolean = |value: &str| {
+        ["true", "false"]
+            .iter()
+            .any(|it| it.eq_ignore_ascii_case(value))
+    };
+    given
+        .iter_mut()
+        .filter(|it| is_boolean(&it.value))
+        .for_each(|it| it.value.make_ascii_lowercase());
     let configs = Configs::new(TOPIC, &given);
     configs.check()?;
     let majority = replicas / 2 + 1;
     if configs.number("min.insync.replicas") > majority as i64 {
-        let problem =
-            format!("min.insync.replicas must be at most {majority}: a majority confirms each record");
+        let problem = format!(
+            "min.insync.replicas must be at most {majority}: a majority confirms each record"
+        );
         return Err(Fault::new(Code::InvalidConfig, problem));
     }
     let natural = |name| configs.number(name).cast_unsigned();
@@ -202,9 +259,10 @@ pub(crate) fn resolve(mut given: Vec<LogConfig>, replicas: usize) -> Result<LogS
         Some(_) => natural("min.compaction.lag.ms"),
         None => natural("min.compaction.lag.ms").min(natural("max.compaction.lag.ms")),
     };
-    let compaction = configs
-        .has_policy("compact")
-        .then(|| Compaction { lag_ms, tombstone_ms: natural("delete.retention.ms") });
+    let compaction = configs.has_policy("compact").then(|| Compaction {
+        lag_ms,
+        tombstone_ms: natural("delete.retention.ms"),
+    });
     Ok(LogSettings {
         retention_ms: bound("retention.ms"),
         retention_bytes: bound("retention.bytes"),

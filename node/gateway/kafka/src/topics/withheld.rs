@@ -29,7 +29,12 @@ pub(super) enum Why {
 
 impl Why {
     fn until(self) -> Instant {
-        Instant::now() + Duration::from_millis(if self == Self::Deleted { DELETED_MS } else { REFUSED_MS })
+        Instant::now()
+            + Duration::from_millis(if self == Self::Deleted {
+                DELETED_MS
+            } else {
+                REFUSED_MS
+            })
     }
 }
 
@@ -55,8 +60,12 @@ impl Withheld {
     /// A refused topic stays withheld for as long as clients keep asking for it.
     fn contains(&self, namespace: &str, topic: &str) -> bool {
         let mut all = self.0.lock();
-        let found = all.get_mut(namespace).and_then(|own| own.get_mut(&super::hash(topic)));
-        let Some((until, why)) = found.filter(|it| it.0 > Instant::now()) else { return false };
+        let found = all
+            .get_mut(namespace)
+            .and_then(|own| own.get_mut(&super::hash(topic)));
+        let Some((until, why)) = found.filter(|it| it.0 > Instant::now()) else {
+            return false;
+        };
         if *why == Why::Refused {
             *until = why.until();
         }
@@ -69,24 +78,49 @@ fn key(topic: &str) -> String {
 }
 
 async fn write(caller: &Caller, context: &Context, put: Put) -> bool {
-    let write = LedgerWrite { needs_space: !put.delete, puts: vec![put], ..LedgerWrite::default() };
+    let write = LedgerWrite {
+        needs_space: !put.delete,
+        puts: vec![put],
+        ..LedgerWrite::default()
+    };
     caller.service().write_ledger(context, write).await.is_ok()
 }
 
 pub(super) async fn refuse(caller: &Caller, topic: &str) {
     if let Ok(context) = caller.home().await
         && caller.service().deletes_refused_topics(&context)
-        && write(caller, &context, Put { key: key(topic), ttl_ms: REFUSED_MS, ..Put::default() }).await
+        && write(
+            caller,
+            &context,
+            Put {
+                key: key(topic),
+                ttl_ms: REFUSED_MS,
+                ..Put::default()
+            },
+        )
+        .await
     {
         return;
     }
-    caller.gateway.withheld.add(&caller.login.namespace, topic, Why::Refused);
+    caller
+        .gateway
+        .withheld
+        .add(&caller.login.namespace, topic, Why::Refused);
 }
 
 /// The topic has been created after all.
 pub(super) async fn forget_refusal(caller: &Caller, context: &Context, topic: &str) {
     if let Ok(Some(entry)) = caller.service().ledger_entry(context, &key(topic)) {
-        write(caller, context, Put { key: entry.key, delete: true, ..Put::default() }).await;
+        write(
+            caller,
+            context,
+            Put {
+                key: entry.key,
+                delete: true,
+                ..Put::default()
+            },
+        )
+        .await;
     }
 }
 
@@ -94,8 +128,15 @@ pub(super) async fn is_withheld(caller: &Caller, topic: &str) -> Result<bool, Fa
     let context = caller.home().await?;
     let stored = caller.service().ledger_entry(&context, &key(topic))?;
     let renew_before_ms = caller.service().time_ms(&context) + REFUSED_MS * 9 / 10;
-    if stored.as_ref().is_some_and(|entry| entry.expires_ms < renew_before_ms) {
+    if stored
+        .as_ref()
+        .is_some_and(|entry| entry.expires_ms < renew_before_ms)
+    {
         refuse(caller, topic).await;
     }
-    Ok(caller.gateway.withheld.contains(&caller.login.namespace, topic) || stored.is_some())
+    Ok(caller
+        .gateway
+        .withheld
+        .contains(&caller.login.namespace, topic)
+        || stored.is_some())
 }

@@ -12,8 +12,8 @@ use kafka_protocol::messages::write_txn_markers_response::{
 };
 use kafka_protocol::messages::{
     DescribeProducersRequest, DescribeProducersResponse, DescribeTransactionsRequest,
-    DescribeTransactionsResponse, ListTransactionsRequest, ListTransactionsResponse, TransactionalId,
-    WriteTxnMarkersRequest, WriteTxnMarkersResponse, list_transactions_response,
+    DescribeTransactionsResponse, ListTransactionsRequest, ListTransactionsResponse,
+    TransactionalId, WriteTxnMarkersRequest, WriteTxnMarkersResponse, list_transactions_response,
 };
 use quorate_machine::command::{Marker, Permission};
 use quorate_machine::read::AppenderInfo;
@@ -40,10 +40,17 @@ pub(crate) async fn describe(
         let find = async {
             let context = caller.admit().await?;
             permit(&context, LOOK, &transactional_id)?;
-            let mut own = Transaction::read(&caller.gateway, context.clone(), &transactional_id).await?;
-            own.state.partitions.retain(|it| permit_any(&context, &it.topic).is_ok());
+            let mut own =
+                Transaction::read(&caller.gateway, context.clone(), &transactional_id).await?;
+            own.state
+                .partitions
+                .retain(|it| permit_any(&context, &it.topic).is_ok());
             caller.reserve(own.state.partitions.len() * ITEM_BYTES)?;
-            if own.exists() { Ok(own.state) } else { Err(Code::TransactionalIdNotFound.into()) }
+            if own.exists() {
+                Ok(own.state)
+            } else {
+                Err(Code::TransactionalIdNotFound.into())
+            }
         };
         let found = find.await.map_err(Fault::of_coordinator);
         let error_code = found.code();
@@ -66,13 +73,20 @@ pub(crate) async fn describe(
             },
             producer_id: state.producer.into(),
             producer_epoch: state.epoch as i16,
-            topics: state.partitions.chunk_by(|one, other| one.topic == other.topic).map(listed).collect(),
+            topics: state
+                .partitions
+                .chunk_by(|one, other| one.topic == other.topic)
+                .map(listed)
+                .collect(),
         }));
     }
     build!(DescribeTransactionsResponse { transaction_states })
 }
 
-pub(crate) async fn list(caller: &Caller, request: ListTransactionsRequest) -> ListTransactionsResponse {
+pub(crate) async fn list(
+    caller: &Caller,
+    request: ListTransactionsRequest,
+) -> ListTransactionsResponse {
     let service = caller.service();
     let mut transaction_states = Vec::new();
     // Clients ask every node, and join the answers.
@@ -83,33 +97,61 @@ pub(crate) async fn list(caller: &Caller, request: ListTransactionsRequest) -> L
         let context = caller.home().await?;
         let states = BTreeSet::from_iter(request.state_filters.iter().map(|it| it.as_str()));
         let producers = BTreeSet::from_iter(request.producer_id_filters.iter().map(|it| it.0));
-        ledger::states(service, &context, &ledger::prefix(KIND), |_, state: State| {
-            let phase = format!("{:?}", state.phase());
-            let age_ms = service.time_ms(&context).saturating_sub(state.started_at_ms);
-            let is_wanted = (states.is_empty() || states.contains(&*phase))
-                && (producers.is_empty() || producers.contains(&state.producer))
-                && age_ms.cast_signed() > request.duration_filter;
-            if is_wanted && permit(&context, LOOK, &state.id).is_ok() {
-                transaction_states.push(build!(list_transactions_response::TransactionState {
-                    transactional_id: TransactionalId(state.id.into()),
-                    producer_id: state.producer.into(),
-                    transaction_state: phase.into(),
-                }));
-            }
-        })
+        ledger::states(
+            service,
+            &context,
+            &ledger::prefix(KIND),
+            |_, state: State| {
+                let phase = format!("{:?}", state.phase());
+                let age_ms = service
+                    .time_ms(&context)
+                    .saturating_sub(state.started_at_ms);
+                let is_wanted = (states.is_empty() || states.contains(&*phase))
+                    && (producers.is_empty() || producers.contains(&state.producer))
+                    && age_ms.cast_signed() > request.duration_filter;
+                if is_wanted && permit(&context, LOOK, &state.id).is_ok() {
+                    transaction_states.push(build!(list_transactions_response::TransactionState {
+                        transactional_id: TransactionalId(state.id.into()),
+                        producer_id: state.producer.into(),
+                        transaction_state: phase.into(),
+                    }));
+                }
+            },
+        )
         .await?;
-        let bytes = transaction_states.iter().map(|it| ITEM_BYTES + it.transactional_id.len()).sum();
-        caller.reserve(bytes).inspect_err(|_| transaction_states.clear())
+        let bytes = transaction_states
+            .iter()
+            .map(|it| ITEM_BYTES + it.transactional_id.len())
+            .sum();
+        caller
+            .reserve(bytes)
+            .inspect_err(|_| transaction_states.clear())
     };
     let loading = |it: Fault| {
-        if it.is_elsewhere() { Code::CoordinatorLoadInProgress.into() } else { it.of_coordinator() }
+        if it.is_elsewhere() {
+            Code::CoordinatorLoadInProgress.into()
+        } else {
+            it.of_coordinator()
+        }
     };
-    build!(ListTransactionsResponse { error_code: find.await.map_err(loading).code(), transaction_states })
+    build!(ListTransactionsResponse {
+        error_code: find.await.map_err(loading).code(),
+        transaction_states
+    })
 }
 
-async fn producers(caller: &Caller, context: &Context, topic: &str) -> Result<Vec<AppenderInfo>, Fault> {
-    let all = caller.service().appenders(context, topic, PRODUCERS_MAX).await?;
-    caller.spend(all.as_ref().map_or(PRODUCERS_MAX, Vec::len) / 4).await?;
+async fn producers(
+    caller: &Caller,
+    context: &Context,
+    topic: &str,
+) -> Result<Vec<AppenderInfo>, Fault> {
+    let all = caller
+        .service()
+        .appenders(context, topic, PRODUCERS_MAX)
+        .await?;
+    caller
+        .spend(all.as_ref().map_or(PRODUCERS_MAX, Vec::len) / 4)
+        .await?;
     all.ok_or_else(|| Fault::new(Code::InvalidRequest, "the partition has too many producers"))
 }
 
@@ -155,13 +197,19 @@ pub(crate) async fn describe_producers(
                 active_producers
             }));
         }
-        topics.push(build!(TopicResponse { name: topic.name, partitions }));
+        topics.push(build!(TopicResponse {
+            name: topic.name,
+            partitions
+        }));
     }
     build!(DescribeProducersResponse { topics })
 }
 
 /// Unlike Kafka, it aborts the whole transaction. Whoever may manage one of its topics may do this.
-pub(crate) async fn abort(caller: &Caller, request: WriteTxnMarkersRequest) -> WriteTxnMarkersResponse {
+pub(crate) async fn abort(
+    caller: &Caller,
+    request: WriteTxnMarkersRequest,
+) -> WriteTxnMarkersResponse {
     let mut led = caller.partitions(true);
     let mut markers = Vec::new();
     for marker in request.markers {
@@ -171,24 +219,34 @@ pub(crate) async fn abort(caller: &Caller, request: WriteTxnMarkersRequest) -> W
             for partition_index in topic.partition_indexes {
                 let abort = async {
                     let (context, _) = led.find(&topic.name, partition_index).await?;
-                    let producer =
-                        u64::try_from(marker.producer_id.0).ok().filter(|_| !marker.transaction_result);
+                    let producer = u64::try_from(marker.producer_id.0)
+                        .ok()
+                        .filter(|_| !marker.transaction_result);
                     let producer = producer.ok_or(Code::InvalidRequest)?;
                     crate::caller::permit(&context, Permission::Manage, &topic.name)?;
                     caller
-                        .spend_on_change(0, &format!("{producer}/{partition_index}/{}", *topic.name))
+                        .spend_on_change(
+                            0,
+                            &format!("{producer}/{partition_index}/{}", *topic.name),
+                        )
                         .await?;
                     let all = producers(caller, &context, &topic.name).await?;
                     let own = all.iter().filter(|it| it.producer == producer);
-                    let open = Vec::from_iter(
-                        own.filter_map(|it| orphans::report(&context, &topic.name, it, Marker::Abort)),
-                    );
-                    if open.iter().any(|it| i64::from(it.epoch) > marker.producer_epoch.into()) {
+                    let open = Vec::from_iter(own.filter_map(|it| {
+                        orphans::report(&context, &topic.name, it, Marker::Abort)
+                    }));
+                    if open
+                        .iter()
+                        .any(|it| i64::from(it.epoch) > marker.producer_epoch.into())
+                    {
                         return Err(Code::InvalidProducerEpoch.into());
                     }
                     if !open.is_empty() {
                         cluster::resolve(&caller.gateway, context.owner(), open).await?;
-                        caller.service().record_abort(&context, &format!("producer {producer}")).await;
+                        caller
+                            .service()
+                            .record_abort(&context, &format!("producer {producer}"))
+                            .await;
                     }
                     Ok::<_, Fault>(())
                 };
@@ -197,9 +255,15 @@ pub(crate) async fn abort(caller: &Caller, request: WriteTxnMarkersRequest) -> W
                     error_code: abort.await.code()
                 }));
             }
-            topics.push(build!(WritableTxnMarkerTopicResult { name: topic.name, partitions }));
+            topics.push(build!(WritableTxnMarkerTopicResult {
+                name: topic.name,
+                partitions
+            }));
         }
-        markers.push(build!(WritableTxnMarkerResult { producer_id: marker.producer_id, topics }));
+        markers.push(build!(WritableTxnMarkerResult {
+            producer_id: marker.producer_id,
+            topics
+        }));
     }
     build!(WriteTxnMarkersResponse { markers })
 }

@@ -24,7 +24,11 @@ impl Deadlines {
     pub(super) fn add(&self, key: (String, String), in_ms: u64) {
         // The request that has decided it usually completes it before this.
         let at = Instant::now() + Duration::from_millis(in_ms).max(INTERVAL);
-        self.0.lock().entry(key).and_modify(|known| *known = at.min(*known)).or_insert(at);
+        self.0
+            .lock()
+            .entry(key)
+            .and_modify(|known| *known = at.min(*known))
+            .or_insert(at);
     }
 }
 
@@ -40,8 +44,14 @@ pub(crate) async fn keep_deadlines(gateway: Arc<Shared>) {
             }
         }
         let now = Instant::now();
-        let due =
-            Vec::from_iter(gateway.deadlines.0.lock().extract_if(.., |_, at| *at <= now).map(|(key, _)| key));
+        let due = Vec::from_iter(
+            gateway
+                .deadlines
+                .0
+                .lock()
+                .extract_if(.., |_, at| *at <= now)
+                .map(|(key, _)| key),
+        );
         if !due.is_empty() {
             // A task, so that one that waits for a shard delays no later deadline.
             let own = Arc::clone(&gateway);
@@ -58,21 +68,31 @@ async fn search(gateway: &Shared, shard: u32) -> Result<(), Fault> {
     let service = &gateway.service;
     let prefix = ledger::prefix(KIND);
     for namespace in service.ledger_namespaces(shard, &prefix).await? {
-        ledger::states(service, &service.admit_node(namespace.clone())?, &prefix, |_, state: State| {
-            if state.due_ms(state.data_loss_epoch).is_some() {
-                gateway.deadlines.add((namespace.clone(), state.id), 0);
-            }
-        })
+        ledger::states(
+            service,
+            &service.admit_node(namespace.clone())?,
+            &prefix,
+            |_, state: State| {
+                if state.due_ms(state.data_loss_epoch).is_some() {
+                    gateway.deadlines.add((namespace.clone(), state.id), 0);
+                }
+            },
+        )
         .await?;
     }
     Ok(())
 }
 
 async fn look(gateway: Arc<Shared>, key: (String, String)) {
-    let Ok(context) = gateway.service.admit_node(key.0.clone()) else { return };
+    let Ok(context) = gateway.service.admit_node(key.0.clone()) else {
+        return;
+    };
     let shard = context.shard();
     let again_in_ms = match Transaction::load(&gateway, context, &key.1).await {
-        Ok(own) => own.state.due_ms(own.data_loss_epoch).map(|due_ms| due_ms.saturating_sub(own.now_ms())),
+        Ok(own) => own
+            .state
+            .due_ms(own.data_loss_epoch)
+            .map(|due_ms| due_ms.saturating_sub(own.now_ms())),
         Err(fault) if fault.code == kafka_protocol::ResponseError::UnknownTopicOrPartition => None,
         Err(_) => (!gateway.service.is_follower(shard)).then_some(0),
     };

@@ -42,7 +42,11 @@ pub(crate) fn owner(context: &Context, transactional_id: Option<&str>) -> u64 {
     };
     // Users choose their ids, so they must not be able to find a collision.
     let digest = ring::digest::digest(&ring::digest::SHA256, name.as_bytes());
-    digest.as_ref().first_chunk().copied().map_or(0, u64::from_be_bytes)
+    digest
+        .as_ref()
+        .first_chunk()
+        .copied()
+        .map_or(0, u64::from_be_bytes)
 }
 
 /// The variants have Kafka's names.
@@ -125,7 +129,10 @@ impl Transaction {
     /// Reads it linearizably, and aborts or completes what is due.
     async fn load(gateway: &Arc<Shared>, context: Context, id: &str) -> Result<Self, Fault> {
         let mut own = Self::read(gateway, context, id).await?;
-        let is_late = own.state.due_ms(own.data_loss_epoch).is_some_and(|due| due <= own.now_ms());
+        let is_late = own
+            .state
+            .due_ms(own.data_loss_epoch)
+            .is_some_and(|due| due <= own.now_ms());
         // After a data loss, its producer may be in a transaction of which records or partitions are missing.
         let is_lost = own.exists() && own.state.data_loss_epoch != own.data_loss_epoch;
         if is_lost {
@@ -134,25 +141,35 @@ impl Transaction {
         } else if own.state.phase() == Phase::Ongoing && (is_late || own.may_lack_records()) {
             own.fence(true).await?;
         }
-        own.complete().await.map_err(|fault| Fault { code: Code::ConcurrentTransactions, ..fault })?;
+        own.complete().await.map_err(|fault| Fault {
+            code: Code::ConcurrentTransactions,
+            ..fault
+        })?;
         Ok(own)
     }
 
     async fn read(gateway: &Arc<Shared>, context: Context, id: &str) -> Result<Self, Fault> {
         gateway.service.catch_up(&context).await?;
-        let (place, state, data_loss_epoch) = ledger::load(&gateway.service, &context, KIND, id).await?;
+        let (place, state, data_loss_epoch) =
+            ledger::load(&gateway.service, &context, KIND, id).await?;
         Ok(Self {
             gateway: Arc::clone(gateway),
             context,
             place,
-            state: State { id: id.into(), ..state },
+            state: State {
+                id: id.into(),
+                ..state
+            },
             data_loss_epoch,
         })
     }
 
     fn may_lack_records(&self) -> bool {
         let directory = self.gateway.service.directory();
-        self.state.recoveries.iter().any(|(shard, known)| directory.last_recovery(*shard) != *known)
+        self.state
+            .recoveries
+            .iter()
+            .any(|(shard, known)| directory.last_recovery(*shard) != *known)
     }
 
     fn exists(&self) -> bool {
@@ -168,20 +185,34 @@ impl Transaction {
         let due_ms = self.state.due_ms(self.data_loss_epoch);
         let key = (self.context.namespace().to_owned(), self.state.id.clone());
         // Before the write, whose outcome may stay unknown.
-        due_ms.inspect(|due_ms| self.gateway.deadlines.add(key, due_ms.saturating_sub(self.now_ms())));
+        due_ms.inspect(|due_ms| {
+            self.gateway
+                .deadlines
+                .add(key, due_ms.saturating_sub(self.now_ms()))
+        });
         let quota_use = match self.state.phase() {
             _ if !self.exists() => QuotaUse::Normal,
             Phase::Ongoing => QuotaUse::Reserve,
             _ => QuotaUse::Exempt,
         };
-        let write = LedgerWrite { is_decision: due_ms == Some(0), quota_use, ..LedgerWrite::default() };
-        let state = (&self.state.encode_to_vec()[..], if due_ms.is_some() { 0 } else { RETENTION_MS });
-        self.place.save(&self.gateway.service, &self.context, state, write).await
+        let write = LedgerWrite {
+            is_decision: due_ms == Some(0),
+            quota_use,
+            ..LedgerWrite::default()
+        };
+        let state = (
+            &self.state.encode_to_vec()[..],
+            if due_ms.is_some() { 0 } else { RETENTION_MS },
+        );
+        self.place
+            .save(&self.gateway.service, &self.context, state, write)
+            .await
     }
 
     /// Raises the epoch, which aborts an open transaction.
     async fn fence(&mut self, may_return: bool) -> Result<(), Fault> {
-        self.fence_with((self.state.epoch + 1).min(i16::MAX.into()), may_return).await
+        self.fence_with((self.state.epoch + 1).min(i16::MAX.into()), may_return)
+            .await
     }
 
     async fn fence_with(&mut self, epoch: i32, may_return: bool) -> Result<(), Fault> {
@@ -194,7 +225,12 @@ impl Transaction {
     }
 
     async fn mark(&self, partitions: &[Partition], marker: Marker) -> Result<(), Fault> {
-        let State { producer, epoch, serial, .. } = self.state;
+        let State {
+            producer,
+            epoch,
+            serial,
+            ..
+        } = self.state;
         let owner = owner(&self.context, Some(&self.state.id));
         let mark = |it: &Partition| Mark {
             namespace: bind(self.context.namespace(), it.index),
@@ -205,7 +241,11 @@ impl Transaction {
             marker: marker.into(),
             owner,
         };
-        cluster::mark(&self.gateway, Vec::from_iter(partitions.iter().map(mark)).into_iter()).await
+        cluster::mark(
+            &self.gateway,
+            Vec::from_iter(partitions.iter().map(mark)).into_iter(),
+        )
+        .await
     }
 
     /// Carries a decision to the partitions and the groups, if there is one.

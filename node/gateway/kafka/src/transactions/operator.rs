@@ -27,16 +27,23 @@ pub(crate) async fn list(
     let mut oldest = BTreeSet::new();
     let mut has_more = false;
     let note = |_, state: State| {
-        if state.due_ms(state.data_loss_epoch).is_none() || permit(&context, LOOK, &state.id).is_err() {
+        if state.due_ms(state.data_loss_epoch).is_none()
+            || permit(&context, LOOK, &state.id).is_err()
+        {
             return;
         }
-        let topics = state.partitions.chunk_by(|one, other| one.topic == other.topic);
+        let topics = state
+            .partitions
+            .chunk_by(|one, other| one.topic == other.topic);
         let topics = topics.filter(|all| permit_any(&context, &all[0].topic).is_ok());
         let open = OpenTransaction {
             state: format!("{:?}", state.phase()),
             age_ms: now_ms.saturating_sub(state.started_at_ms),
             timeout_ms: state.timeout_ms as u64,
-            topics: topics.take(TOPICS_MAX).map(|all| all[0].topic.clone()).collect(),
+            topics: topics
+                .take(TOPICS_MAX)
+                .map(|all| all[0].topic.clone())
+                .collect(),
             id: state.id,
         };
         oldest.insert((Reverse(open.age_ms), open));
@@ -49,8 +56,14 @@ pub(crate) async fn list(
 }
 
 /// Returns whether the id had an undecided transaction. The service has checked the permission.
-pub(crate) async fn abort(gateway: Arc<Shared>, context: Context, id: String) -> Result<bool, CommandError> {
-    let mut own = Transaction::read(&gateway, context, &id).await.or(Err(Unavailable::NoQuorum))?;
+pub(crate) async fn abort(
+    gateway: Arc<Shared>,
+    context: Context,
+    id: String,
+) -> Result<bool, CommandError> {
+    let mut own = Transaction::read(&gateway, context, &id)
+        .await
+        .or(Err(Unavailable::NoQuorum))?;
     if own.state.phase() != Phase::Ongoing {
         return Ok(false);
     }

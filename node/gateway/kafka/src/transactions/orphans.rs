@@ -29,7 +29,12 @@ const REPORTS_PER_CALL: usize = 256;
 const PRODUCERS_MAX: usize = 1 << 20;
 
 /// The report of a producer's open transaction. `wish` is `Abort` to end it even if it is still in use.
-pub(super) fn report(context: &Context, topic: &str, appender: &AppenderInfo, wish: Marker) -> Option<Mark> {
+pub(super) fn report(
+    context: &Context,
+    topic: &str,
+    appender: &AppenderInfo,
+    wish: Marker,
+) -> Option<Mark> {
     appender.open_from.map(|_| Mark {
         namespace: context.namespace().into(),
         queue: topic.into(),
@@ -84,7 +89,11 @@ async fn search_namespace(gateway: &Arc<Shared>, partitions: &[String]) -> Resul
         let mut logs = service.logs(&context).await?;
         logs.retain(|log| log.bounds.stable < log.bounds.end);
         for log in logs {
-            for appender in service.appenders(&context, &log.name, PRODUCERS_MAX).await?.unwrap_or_default() {
+            for appender in service
+                .appenders(&context, &log.name, PRODUCERS_MAX)
+                .await?
+                .unwrap_or_default()
+            {
                 open.extend(report(&context, &log.name, &appender, Marker::Begin));
                 if open.len() == REPORTS_PER_CALL {
                     cluster::resolve(gateway, namespace, std::mem::take(&mut open)).await?;
@@ -92,7 +101,11 @@ async fn search_namespace(gateway: &Arc<Shared>, partitions: &[String]) -> Resul
             }
         }
     }
-    if open.is_empty() { Ok(()) } else { cluster::resolve(gateway, namespace, open).await }
+    if open.is_empty() {
+        Ok(())
+    } else {
+        cluster::resolve(gateway, namespace, open).await
+    }
 }
 
 /// On the coordinator: ends the reported transactions, except those that may go on.
@@ -102,14 +115,28 @@ pub(crate) async fn resolve(
     reports: Vec<Mark>,
 ) -> Result<(), Fault> {
     gateway.service.catch_up(&context).await?;
-    let ids = ids_of(gateway, &context, reports.iter().map(|report| report.owner).collect()).await?;
+    let ids = ids_of(
+        gateway,
+        &context,
+        reports.iter().map(|report| report.owner).collect(),
+    )
+    .await?;
     let mut marks = Vec::new();
     for report in reports {
         let marker = match ids.get(&report.owner) {
-            Some(id) => decide(Transaction::load(gateway, context.clone(), id).await?, &report).await?,
+            Some(id) => {
+                decide(
+                    Transaction::load(gateway, context.clone(), id).await?,
+                    &report,
+                )
+                .await?
+            }
             None => Some(Marker::Abort),
         };
-        marks.extend(marker.map(|marker| Mark { marker: marker.into(), ..report }));
+        marks.extend(marker.map(|marker| Mark {
+            marker: marker.into(),
+            ..report
+        }));
     }
     cluster::mark(gateway, marks.into_iter()).await
 }

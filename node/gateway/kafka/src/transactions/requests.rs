@@ -10,9 +10,9 @@ use kafka_protocol::messages::txn_offset_commit_response::{
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
 use kafka_protocol::messages::{
-    AddOffsetsToTxnRequest, AddOffsetsToTxnResponse, AddPartitionsToTxnRequest, AddPartitionsToTxnResponse,
-    EndTxnRequest, EndTxnResponse, InitProducerIdRequest, InitProducerIdResponse, ProducerId,
-    TxnOffsetCommitRequest, TxnOffsetCommitResponse,
+    AddOffsetsToTxnRequest, AddOffsetsToTxnResponse, AddPartitionsToTxnRequest,
+    AddPartitionsToTxnResponse, EndTxnRequest, EndTxnResponse, InitProducerIdRequest,
+    InitProducerIdResponse, ProducerId, TxnOffsetCommitRequest, TxnOffsetCommitResponse,
 };
 use quorate_machine::command::{Marker, Permission, Put, Subject};
 use quorate_node::service::Context;
@@ -34,7 +34,12 @@ pub(crate) fn permit(context: &Context, any_of: &[Permission], id: &str) -> Resu
     if !(1..=ID_BYTES_MAX).contains(&id.len()) {
         return Err(Code::InvalidRequest.into());
     }
-    permit_key(context, any_of, &format!("kafka/transaction/{id}"), Code::TransactionalIdAuthorizationFailed)
+    permit_key(
+        context,
+        any_of,
+        &format!("kafka/transaction/{id}"),
+        Code::TransactionalIdAuthorizationFailed,
+    )
 }
 
 /// `PRODUCER_FENCED` exists from a version on, which differs by request.
@@ -61,7 +66,9 @@ impl Transaction {
             }
             epoch if epoch == self.state.epoch => Ok(()),
             // It has timed out. With this code the Java client aborts, and asks for the new epoch.
-            epoch if Some(epoch) == self.state.former_epoch => Err(Code::InvalidProducerEpoch.into()),
+            epoch if Some(epoch) == self.state.former_epoch => {
+                Err(Code::InvalidProducerEpoch.into())
+            }
             _ => Err(Code::ProducerFenced.into()),
         }
     }
@@ -69,7 +76,11 @@ impl Transaction {
     /// Opens a transaction unless one is open, and adds to it.
     async fn add(&mut self, partitions: &[Partition], group: Option<&str>) -> Result<(), Fault> {
         let now_ms = self.now_ms();
-        let before = (self.state.phase(), self.state.partitions.len(), self.state.groups.len());
+        let before = (
+            self.state.phase(),
+            self.state.partitions.len(),
+            self.state.groups.len(),
+        );
         let state = &mut self.state;
         if state.phase() != Phase::Ongoing {
             // By the clock, so that it also grows across a restore.
@@ -80,11 +91,17 @@ impl Transaction {
         }
         let directory = self.gateway.service.directory();
         for index in BTreeSet::from_iter(partitions.iter().map(|it| it.index)) {
-            let shard = directory.catalogue().shard_of(&bind(self.context.namespace(), index));
-            state.recoveries.entry(shard).or_insert_with(|| directory.last_recovery(shard));
+            let shard = directory
+                .catalogue()
+                .shard_of(&bind(self.context.namespace(), index));
+            state
+                .recoveries
+                .entry(shard)
+                .or_insert_with(|| directory.last_recovery(shard));
         }
-        state.partitions =
-            BTreeSet::from_iter(state.partitions.iter().chain(partitions).cloned()).into_iter().collect();
+        state.partitions = BTreeSet::from_iter(state.partitions.iter().chain(partitions).cloned())
+            .into_iter()
+            .collect();
         let group = group.filter(|group| state.groups.iter().all(|known| known != group));
         state.groups.extend(group.map(str::to_owned));
         if before != (state.phase(), state.partitions.len(), state.groups.len()) {
@@ -92,7 +109,10 @@ impl Transaction {
         }
         self.mark(partitions, Marker::Begin)
             .await
-            .map_err(|fault| Fault { code: Code::ConcurrentTransactions, ..fault })
+            .map_err(|fault| Fault {
+                code: Code::ConcurrentTransactions,
+                ..fault
+            })
     }
 }
 
@@ -101,13 +121,27 @@ const FIRST_PRODUCER_MAX: u64 = 1 << 50;
 
 /// The versions of a namespace's KV never repeat, also after a restore. Deleting an absent key takes one.
 async fn new_producer(caller: &Caller, context: &Context) -> Result<i64, Fault> {
-    let puts = vec![Put { key: ledger::prefix("producer"), delete: true, ..Put::default() }];
-    let version =
-        caller.service().write_ledger(context, LedgerWrite { puts, ..LedgerWrite::default() }).await?;
+    let puts = vec![Put {
+        key: ledger::prefix("producer"),
+        delete: true,
+        ..Put::default()
+    }];
+    let version = caller
+        .service()
+        .write_ledger(
+            context,
+            LedgerWrite {
+                puts,
+                ..LedgerWrite::default()
+            },
+        )
+        .await?;
     // Before format version 7, a data shard that is created again after a restore repeats its versions.
     let catalogue = caller.service().directory().catalogue();
-    let identity =
-        catalogue.layout.shard(context.shard()).map_or(0, |shard| XxHash3_64::oneshot(&shard.cluster_id));
+    let identity = catalogue
+        .layout
+        .shard(context.shard())
+        .map_or(0, |shard| XxHash3_64::oneshot(&shard.cluster_id));
     Ok((version + identity % FIRST_PRODUCER_MAX).cast_signed())
 }
 
@@ -120,30 +154,45 @@ pub(crate) async fn init_producer_id(
         None => {
             let allocate = async {
                 let context = caller.admit().await?;
-                let permitted = context
-                    .principal()
-                    .permit(context.namespace(), Need::To(Permission::Publish, Subject::Some));
+                let permitted = context.principal().permit(
+                    context.namespace(),
+                    Need::To(Permission::Publish, Subject::Some),
+                );
                 permitted.map_err(|_| Code::ClusterAuthorizationFailed)?;
                 Ok((new_producer(caller, &context).await?, 0))
             };
             // Without a transactional id there is no coordinator to look for.
-            let retried =
-                |it: Fault| if it.code.is_retriable() { Code::CoordinatorLoadInProgress.into() } else { it };
+            let retried = |it: Fault| {
+                if it.code.is_retriable() {
+                    Code::CoordinatorLoadInProgress.into()
+                } else {
+                    it
+                }
+            };
             allocate.await.map_err(retried)
         }
     };
     let error_code = done.code();
     let (producer, epoch) = done.unwrap_or((-1, -1));
-    build!(InitProducerIdResponse { error_code, producer_id: producer.into(), producer_epoch: epoch as i16 })
+    build!(InitProducerIdResponse {
+        error_code,
+        producer_id: producer.into(),
+        producer_epoch: epoch as i16
+    })
 }
 
-async fn init(caller: &Caller, id: &str, request: &InitProducerIdRequest) -> Result<(i64, i32), Fault> {
+async fn init(
+    caller: &Caller,
+    id: &str,
+    request: &InitProducerIdRequest,
+) -> Result<(i64, i32), Fault> {
     if !(1..=TRANSACTION_TIMEOUT_MS_MAX).contains(&request.transaction_timeout_ms) {
         return Err(Code::InvalidTransactionTimeout.into());
     }
     let mut own = load(caller, id).await?;
     // A producer that names its epoch wants to go on after an error, and must not replace a newer one.
-    let claimed = (request.producer_id.0 >= 0 && own.exists()).then_some(i32::from(request.producer_epoch));
+    let claimed =
+        (request.producer_id.0 >= 0 && own.exists()).then_some(i32::from(request.producer_epoch));
     let is_repeat = claimed.is_some() && claimed == own.state.former_epoch;
     if claimed.is_some_and(|epoch| {
         request.producer_id.0 != own.state.producer || epoch != own.state.epoch && !is_repeat
@@ -156,7 +205,10 @@ async fn init(caller: &Caller, id: &str, request: &InitProducerIdRequest) -> Res
             own.state.set_phase(Phase::Empty);
         }
         own.fence(claimed.is_some()).await?;
-        own.complete().await.map_err(|fault| Fault { code: Code::ConcurrentTransactions, ..fault })?;
+        own.complete().await.map_err(|fault| Fault {
+            code: Code::ConcurrentTransactions,
+            ..fault
+        })?;
         if own.state.phase() != Phase::Empty {
             own.state.set_phase(Phase::Empty);
             own.save().await?;
@@ -181,15 +233,22 @@ pub(crate) async fn add_partitions(
     let mut codes = Vec::new();
     let add = async {
         let mut own = load(caller, &request.v3_and_below_transactional_id).await?;
-        own.check(request.v3_and_below_producer_id, request.v3_and_below_producer_epoch)?;
+        own.check(
+            request.v3_and_below_producer_id,
+            request.v3_and_below_producer_epoch,
+        )?;
         let mut partitions = BTreeSet::new();
-        let counts = Vec::from_iter(topics.iter().map(|it| (it.name.as_str(), it.partitions.len())));
+        let counts = Vec::from_iter(
+            topics
+                .iter()
+                .map(|it| (it.name.as_str(), it.partitions.len())),
+        );
         caller.spend_on_partitions(counts).await?;
         for topic in topics {
             for index in &topic.partitions {
                 tokio::task::coop::consume_budget().await;
-                let checked =
-                    check_partition(caller, &own.context, &topic.name, *index).map_err(Fault::of_coordinator);
+                let checked = check_partition(caller, &own.context, &topic.name, *index)
+                    .map_err(Fault::of_coordinator);
                 codes.push(checked.code());
                 partitions.extend(checked);
             }
@@ -205,30 +264,53 @@ pub(crate) async fn add_partitions(
     for topic in topics {
         let each = topic.partitions.iter().map(|index| {
             let partition_error_code = codes.next().filter(|code| *code != 0).unwrap_or(for_all);
-            build!(AddPartitionsToTxnPartitionResult { partition_index: *index, partition_error_code })
+            build!(AddPartitionsToTxnPartitionResult {
+                partition_index: *index,
+                partition_error_code
+            })
         });
         results.push(build!(AddPartitionsToTxnTopicResult {
             name: topic.name.clone(),
             results_by_partition: each.collect()
         }));
     }
-    build!(AddPartitionsToTxnResponse { results_by_topic_v3_and_below: results })
+    build!(AddPartitionsToTxnResponse {
+        results_by_topic_v3_and_below: results
+    })
 }
 
-fn check_partition(caller: &Caller, context: &Context, topic: &str, index: i32) -> Result<Partition, Fault> {
+fn check_partition(
+    caller: &Caller,
+    context: &Context,
+    topic: &str,
+    index: i32,
+) -> Result<Partition, Fault> {
     caller::permit(context, Permission::Publish, topic)?;
-    let log = caller
-        .service()
-        .log(context, if is_name(topic) { topic } else { Err(Code::UnknownTopicOrPartition)? })?;
-    let index =
-        u32::try_from(index).ok().filter(|it| *it < log.partitions).ok_or(Code::UnknownTopicOrPartition)?;
+    let log = caller.service().log(
+        context,
+        if is_name(topic) {
+            topic
+        } else {
+            Err(Code::UnknownTopicOrPartition)?
+        },
+    )?;
+    let index = u32::try_from(index)
+        .ok()
+        .filter(|it| *it < log.partitions)
+        .ok_or(Code::UnknownTopicOrPartition)?;
     // An open transaction would hold up the workers of an ordinary queue.
     log.settings
-        .map(|_| Partition { topic: topic.into(), index })
+        .map(|_| Partition {
+            topic: topic.into(),
+            index,
+        })
         .ok_or_else(|| Code::InvalidTopicException.into())
 }
 
-pub(crate) async fn add_offsets(caller: &Caller, request: AddOffsetsToTxnRequest) -> AddOffsetsToTxnResponse {
+pub(crate) async fn add_offsets(
+    caller: &Caller,
+    request: AddOffsetsToTxnRequest,
+) -> AddOffsetsToTxnResponse {
     let add = async {
         let mut own = load(caller, &request.transactional_id).await?;
         groups::permit(&own.context, groups::USE, &request.group_id)?;
@@ -237,7 +319,9 @@ pub(crate) async fn add_offsets(caller: &Caller, request: AddOffsetsToTxnRequest
         stalls::announce(caller, &request.transactional_id);
         Ok(())
     };
-    build!(AddOffsetsToTxnResponse { error_code: add.await.map_err(told(caller, 2)).code() })
+    build!(AddOffsetsToTxnResponse {
+        error_code: add.await.map_err(told(caller, 2)).code()
+    })
 }
 
 /// `serial` keeps a second attempt within the transaction of the first.
@@ -250,12 +334,17 @@ async fn store_offsets(
     let group = request.group_id.as_str();
     stalls::cancel(caller, &request.transactional_id);
     own.check(request.producer_id, request.producer_epoch)?;
-    let is_open =
-        own.state.phase() == Phase::Ongoing && *serial.get_or_insert(own.state.serial) == own.state.serial;
+    let is_open = own.state.phase() == Phase::Ongoing
+        && *serial.get_or_insert(own.state.serial) == own.state.serial;
     if !is_open || own.state.groups.iter().all(|known| known != group) {
         return Err(Code::InvalidTxnState.into());
     }
-    let counts = Vec::from_iter(request.topics.iter().map(|it| (it.name.as_str(), it.partitions.len())));
+    let counts = Vec::from_iter(
+        request
+            .topics
+            .iter()
+            .map(|it| (it.name.as_str(), it.partitions.len())),
+    );
     caller.spend_on_partitions(counts).await?;
     let mut all = Vec::new();
     for topic in &request.topics {
@@ -271,8 +360,20 @@ async fn store_offsets(
     }
     let generation = request.generation_id_or_member_epoch;
     let instance = request.group_instance_id.as_deref();
-    let by = Committer { generation, member: &request.member_id, instance, is_transactional: true };
-    offsets::store(caller, group, by, all, Some((own.state.producer, own.place.unchanged()))).await
+    let by = Committer {
+        generation,
+        member: &request.member_id,
+        instance,
+        is_transactional: true,
+    };
+    offsets::store(
+        caller,
+        group,
+        by,
+        all,
+        Some((own.state.producer, own.place.unchanged())),
+    )
+    .await
 }
 
 pub(crate) async fn commit_offsets(
@@ -286,7 +387,11 @@ pub(crate) async fn commit_offsets(
         stored = store_offsets(caller, &request, &mut serial).await;
     }
     let retried = |it: Fault| {
-        if it.code == Code::ConcurrentTransactions { Code::CoordinatorLoadInProgress.into() } else { it }
+        if it.code == Code::ConcurrentTransactions {
+            Code::CoordinatorLoadInProgress.into()
+        } else {
+            it
+        }
     };
     let mut next = offsets::codes(stored.map_err(told(caller, i16::MAX)).map_err(retried));
     let mut topics = Vec::new();
@@ -312,7 +417,11 @@ pub(crate) async fn end(caller: &Caller, request: EndTxnRequest) -> EndTxnRespon
         stalls::cancel(caller, &request.transactional_id);
         match (own.state.phase(), request.committed) {
             (Phase::Ongoing, commits) => {
-                own.state.set_phase(if commits { Phase::PrepareCommit } else { Phase::PrepareAbort });
+                own.state.set_phase(if commits {
+                    Phase::PrepareCommit
+                } else {
+                    Phase::PrepareAbort
+                });
                 own.save().await?;
                 // It is durable. If a partition is down, a later request or the deadline completes it.
                 drop(own.complete().await);
@@ -322,5 +431,7 @@ pub(crate) async fn end(caller: &Caller, request: EndTxnRequest) -> EndTxnRespon
             _ => Err(Code::InvalidTxnState.into()),
         }
     };
-    build!(EndTxnResponse { error_code: end.await.map_err(told(caller, 2)).code() })
+    build!(EndTxnResponse {
+        error_code: end.await.map_err(told(caller, 2)).code()
+    })
 }

@@ -33,12 +33,21 @@ pub(super) fn announce(caller: &Caller, id: &str) {
     let key = (caller.login.namespace.clone(), id.to_owned());
     let deadline = Instant::now() + ANNOUNCED_OFFSETS_WAIT;
     gateway.announced.0.lock().insert(key.clone(), deadline);
-    *caller.announcement.lock() = Some(Announcement { gateway, key, deadline });
+    *caller.announcement.lock() = Some(Announcement {
+        gateway,
+        key,
+        deadline,
+    });
 }
 
 /// The offsets have arrived, or the transaction ends without them.
 pub(super) fn cancel(caller: &Caller, id: &str) {
-    caller.gateway.announced.0.lock().remove(&(caller.login.namespace.clone(), id.to_owned()));
+    caller
+        .gateway
+        .announced
+        .0
+        .lock()
+        .remove(&(caller.login.namespace.clone(), id.to_owned()));
 }
 
 /// Returns `Some` if the offsets do not arrive in time. It is cancel safe.

@@ -14,7 +14,11 @@ const GZIP_STEP_BYTES: usize = 32 << 10;
 /// What a gzip stream may have beyond twice its output.
 const GZIP_PADDING_BYTES: usize = 256 << 10;
 
-pub(super) fn decompress(codec: u16, bytes: &[u8], bytes_max: usize) -> Result<Cow<'_, [u8]>, Fault> {
+pub(super) fn decompress(
+    codec: u16,
+    bytes: &[u8],
+    bytes_max: usize,
+) -> Result<Cow<'_, [u8]>, Fault> {
     let mut out = Vec::new();
     let mut read = |from: &mut dyn Read| from.take(bytes_max as u64 + 1).read_to_end(&mut out);
     let length = match codec {
@@ -26,9 +30,10 @@ pub(super) fn decompress(codec: u16, bytes: &[u8], bytes_max: usize) -> Result<C
         _ => return Err(Code::UnsupportedCompressionType.into()),
     };
     match length {
-        Err(error) => {
-            Err(Fault::new(Code::InvalidRecord, format!("the batch cannot be decompressed: {error}")))
-        }
+        Err(error) => Err(Fault::new(
+            Code::InvalidRecord,
+            format!("the batch cannot be decompressed: {error}"),
+        )),
         Ok(length) if length > bytes_max => Err(Fault::new(
             Code::MessageTooLarge,
             format!("the records exceed {bytes_max} bytes when decompressed"),
@@ -43,8 +48,14 @@ fn gzip(bytes: &[u8], bytes_max: usize, out: &mut Vec<u8>) -> io::Result<usize> 
     while out.len() <= bytes_max {
         let consumed = bytes.len() - decoder.get_ref().get_ref().len();
         let allowed = 2 * (out.len() + GZIP_STEP_BYTES) + GZIP_PADDING_BYTES;
-        decoder.get_mut().set_limit(allowed.saturating_sub(consumed) as u64);
-        if (&mut decoder).take(GZIP_STEP_BYTES as u64).read_to_end(out)? == 0 {
+        decoder
+            .get_mut()
+            .set_limit(allowed.saturating_sub(consumed) as u64);
+        if (&mut decoder)
+            .take(GZIP_STEP_BYTES as u64)
+            .read_to_end(out)?
+            == 0
+        {
             break;
         }
     }
@@ -56,8 +67,14 @@ fn snappy(bytes: &[u8], bytes_max: usize, out: &mut Vec<u8>) -> io::Result<usize
     let framed = bytes.strip_prefix(XERIAL).and_then(|rest| rest.get(8..));
     let mut rest = Reader(framed.unwrap_or(bytes));
     while !rest.0.is_empty() {
-        let length = if framed.is_some() { rest.i32().map(|it| it as usize) } else { Some(rest.0.len()) };
-        let block = length.and_then(|length| rest.take(length)).ok_or(io::ErrorKind::UnexpectedEof)?;
+        let length = if framed.is_some() {
+            rest.i32().map(|it| it as usize)
+        } else {
+            Some(rest.0.len())
+        };
+        let block = length
+            .and_then(|length| rest.take(length))
+            .ok_or(io::ErrorKind::UnexpectedEof)?;
         let at = out.len();
         let more = snap::raw::decompress_len(block)?;
         if at + more > bytes_max {

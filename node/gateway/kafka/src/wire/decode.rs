@@ -9,8 +9,8 @@ use quorate_terms::routing::AMQP_PROPERTIES_HEADER;
 use super::compression::decompress;
 use super::reader::{Reader, put_varint, varint_len, zigzag};
 use super::{
-    BODY, CHECKED_FROM, CONTROL, EMPTY_KEY, HEADER, HEADER_BYTES, HEADER_NAME, HEADER_VALUE, KEY, NULL_BODY,
-    NULL_HEADER, TIME, TRANSACTIONAL, checksum,
+    BODY, CHECKED_FROM, CONTROL, EMPTY_KEY, HEADER, HEADER_BYTES, HEADER_NAME, HEADER_VALUE, KEY,
+    NULL_BODY, NULL_HEADER, TIME, TRANSACTIONAL, checksum,
 };
 use crate::fault::Fault;
 use crate::limits::{BATCH_BYTES_MAX, HEADERS_MAX, KEY_BYTES_MAX};
@@ -53,22 +53,28 @@ pub fn batch(bytes: &[u8], keeps_times: bool, budget: &mut usize) -> Result<Batc
     let records = decompress(head.attributes & 7, &bytes[HEADER_BYTES..], bytes_max);
     *budget -= records.as_ref().map_or(bytes_max, |records| records.len());
     let records = records?;
-    let mut batch = Batch { times: (i64::MAX, i64::MIN), ..Batch::default() };
+    let mut batch = Batch {
+        times: (i64::MAX, i64::MIN),
+        ..Batch::default()
+    };
     // The timestamps take more space here, since they are not relative.
     let mut rest = Reader(&records);
     let mut out = Vec::with_capacity(records.len() + 8 * head.count);
     for nth in 0..head.count {
         let before = out.len();
         let record = rest.record_bytes().flatten();
-        let converted =
-            record.and_then(|it| convert(Reader(it), &head, nth, keeps_times, &mut batch, &mut out));
+        let converted = record
+            .and_then(|it| convert(Reader(it), &head, nth, keeps_times, &mut batch, &mut out));
         converted.ok_or_else(|| invalid(format!("record {nth} is malformed")))??;
         if out.len() == before {
             out.extend_from_slice(EMPTY_MESSAGE);
         }
         batch.append.lengths.push((out.len() - before) as u32);
         if out.len() > PUBLISH_BYTES_MAX {
-            return Err(Fault::new(Code::MessageTooLarge, "the records exceed 16 MiB when stored"));
+            return Err(Fault::new(
+                Code::MessageTooLarge,
+                "the records exceed 16 MiB when stored",
+            ));
         }
     }
     if !rest.0.is_empty() {
@@ -87,13 +93,21 @@ pub(crate) fn sequence(bytes: &[u8]) -> Option<Sequence> {
     let producer = from.i64()?.try_into().ok()?;
     let epoch = from.i16()? as u32;
     let first = from.i32()? as u32;
-    Some(Sequence { producer, epoch, first, ..Sequence::default() })
+    Some(Sequence {
+        producer,
+        epoch,
+        first,
+        ..Sequence::default()
+    })
 }
 
 /// Whether a batch claims to be compressed, and to be part of a transaction.
 pub(crate) fn claims(bytes: &[u8]) -> (bool, bool) {
-    let attributes =
-        bytes.get(CHECKED_FROM..).and_then(|rest| Reader(rest).i16()).unwrap_or(0).cast_unsigned();
+    let attributes = bytes
+        .get(CHECKED_FROM..)
+        .and_then(|rest| Reader(rest).i16())
+        .unwrap_or(0)
+        .cast_unsigned();
     (attributes & 7 != 0, attributes & TRANSACTIONAL != 0)
 }
 
@@ -104,7 +118,10 @@ fn head(bytes: &[u8]) -> Option<Result<Head, Fault>> {
     let _leader_epoch = from.i32()?;
     let [magic] = from.array()?;
     if magic != 2 {
-        return Some(Err(Fault::new(Code::UnsupportedForMessageFormat, "only record format 2 is supported")));
+        return Some(Err(Fault::new(
+            Code::UnsupportedForMessageFormat,
+            "only record format 2 is supported",
+        )));
     }
     let crc = from.i32()?.cast_unsigned();
     let attributes = from.i16()?.cast_unsigned();
@@ -117,22 +134,43 @@ fn head(bytes: &[u8]) -> Option<Result<Head, Fault>> {
     let count = from.i32()?;
     let is_transactional = attributes & TRANSACTIONAL != 0;
     Some(if i64::from(length) + 12 != bytes.len() as i64 {
-        Err(invalid("a partition takes exactly one record batch per request"))
+        Err(invalid(
+            "a partition takes exactly one record batch per request",
+        ))
     } else if crc != checksum(&bytes[CHECKED_FROM..]) {
-        Err(Fault::new(Code::CorruptMessage, "the record batch has a wrong checksum"))
+        Err(Fault::new(
+            Code::CorruptMessage,
+            "the record batch has a wrong checksum",
+        ))
     } else if attributes & CONTROL != 0 {
         Err(invalid("clients cannot write control records"))
     } else if count < 1 || last_delta != count - 1 {
-        Err(invalid("the record count does not match the last offset delta"))
+        Err(invalid(
+            "the record count does not match the last offset delta",
+        ))
     } else if count as usize > APPEND_MESSAGES_MAX {
-        Err(Fault::new(Code::MessageTooLarge, format!("a batch has at most {APPEND_MESSAGES_MAX} records")))
-    } else if if producer < 0 { is_transactional } else { epoch < 0 || first < 0 } {
-        Err(invalid("the producer id, epoch or sequence number is negative"))
+        Err(Fault::new(
+            Code::MessageTooLarge,
+            format!("a batch has at most {APPEND_MESSAGES_MAX} records"),
+        ))
+    } else if if producer < 0 {
+        is_transactional
+    } else {
+        epoch < 0 || first < 0
+    } {
+        Err(invalid(
+            "the producer id, epoch or sequence number is negative",
+        ))
     } else {
         let epoch = epoch as u32;
         let first = first as u32;
-        let sequence =
-            |producer| Sequence { producer, epoch, first, is_transactional, ..Sequence::default() };
+        let sequence = |producer| Sequence {
+            producer,
+            epoch,
+            first,
+            is_transactional,
+            ..Sequence::default()
+        };
         Ok(Head {
             attributes,
             time_ms,
@@ -156,7 +194,9 @@ fn convert(
     let key = record.record_bytes()?;
     let body = record.record_bytes()?;
     let headers = record.zigzag()?;
-    if key.is_some_and(|key| key.len() > KEY_BYTES_MAX) || usize::try_from(headers).ok()? > HEADERS_MAX {
+    if key.is_some_and(|key| key.len() > KEY_BYTES_MAX)
+        || usize::try_from(headers).ok()? > HEADERS_MAX
+    {
         return Some(Err(invalid(format!(
             "a record has at most {KEY_BYTES_MAX} bytes of key and {HEADERS_MAX} headers"
         ))));
@@ -171,8 +211,18 @@ fn convert(
         let name = str::from_utf8(record.record_bytes()??).ok()?;
         let value = record.record_bytes()?;
         batch.has_amqp_properties |= name == AMQP_PROPERTIES_HEADER;
-        let size = |it: &[u8]| if it.is_empty() { 0 } else { 1 + varint_len(it.len() as u64) + it.len() };
-        put_number(out, HEADER, (size(name.as_bytes()) + size(value.unwrap_or_default())) as u64);
+        let size = |it: &[u8]| {
+            if it.is_empty() {
+                0
+            } else {
+                1 + varint_len(it.len() as u64) + it.len()
+            }
+        };
+        put_number(
+            out,
+            HEADER,
+            (size(name.as_bytes()) + size(value.unwrap_or_default())) as u64,
+        );
         put_bytes(out, HEADER_NAME, name.as_bytes());
         match value {
             Some(value) => put_bytes(out, HEADER_VALUE, value),

@@ -25,7 +25,10 @@ pub struct Record<'a> {
 impl<'a> Record<'a> {
     /// Reads an encoded message. The node has admitted it, so it is well formed.
     pub fn of(message: &'a [u8]) -> Self {
-        let mut record = Self { value: Some(&[]), ..Self::default() };
+        let mut record = Self {
+            value: Some(&[]),
+            ..Self::default()
+        };
         let mut rest = Reader(message);
         while !rest.0.is_empty() && record.read_field(&mut rest).is_some() {}
         record
@@ -51,9 +54,11 @@ impl<'a> Record<'a> {
             TIME => self.time_ms = Some(from.zigzag()?),
             EMPTY_KEY => self.key = self.key.or((from.varint()? != 0).then_some(&[])),
             NULL_BODY => self.value = self.value.filter(|_| from.varint() == Some(0)),
-            NULL_HEADER => {
-                self.headers.get_mut(from.varint()? as usize).into_iter().for_each(|it| it.1 = None)
-            }
+            NULL_HEADER => self
+                .headers
+                .get_mut(from.varint()? as usize)
+                .into_iter()
+                .for_each(|it| it.1 = None),
             other => skip(from, other)?,
         }
         Some(())
@@ -74,7 +79,12 @@ fn skip(from: &mut Reader<'_>, field: u64) -> Option<()> {
 /// Each message of a stretch, with its offset.
 pub fn messages(stretch: &Stretch) -> impl Iterator<Item = (u64, &[u8])> {
     let mut rest = Reader(&stretch.messages);
-    (stretch.offset..).zip(stretch.lengths.iter().map_while(move |length| rest.take(*length as usize)))
+    (stretch.offset..).zip(
+        stretch
+            .lengths
+            .iter()
+            .map_while(move |length| rest.take(*length as usize)),
+    )
 }
 
 /// Writes record batches.
@@ -100,27 +110,54 @@ struct Open {
 impl Writer {
     /// For about so many bytes of messages.
     pub fn new(bytes: usize, has_append_times: bool) -> Self {
-        let capacity = if bytes == 0 { 0 } else { bytes + bytes / 16 + 2 * HEADER_BYTES };
-        Self { out: Vec::with_capacity(capacity), has_append_times, ..Self::default() }
+        let capacity = if bytes == 0 {
+            0
+        } else {
+            bytes + bytes / 16 + 2 * HEADER_BYTES
+        };
+        Self {
+            out: Vec::with_capacity(capacity),
+            has_append_times,
+            ..Self::default()
+        }
     }
 
     /// Adds a stored message. Offsets have to ascend.
     pub fn push(&mut self, offset: u64, published_at_ms: u64, message: &[u8]) {
         let record = Record::of(message);
-        let attributes = if self.has_append_times && record.time_ms.is_none() { APPEND_TIME } else { 0 };
-        self.write(offset, record.time_ms.unwrap_or(published_at_ms as i64), attributes, &record);
+        let attributes = if self.has_append_times && record.time_ms.is_none() {
+            APPEND_TIME
+        } else {
+            0
+        };
+        self.write(
+            offset,
+            record.time_ms.unwrap_or(published_at_ms as i64),
+            attributes,
+            &record,
+        );
     }
 
     /// Moves the reader to `next`, if the last record does not. It writes a commit marker, because many
     /// clients do not follow an empty batch.
     pub fn skip_to(&mut self, from: u64, next: u64) {
         if next > self.next.max(from) {
-            let marker = Record { key: Some(&[0, 0, 0, 1]), value: Some(&[0; 6]), ..Record::default() };
+            let marker = Record {
+                key: Some(&[0, 0, 0, 1]),
+                value: Some(&[0; 6]),
+                ..Record::default()
+            };
             self.write(next - 1, 0, TRANSACTIONAL | CONTROL, &marker);
         }
     }
 
-    pub(super) fn write(&mut self, offset: u64, time_ms: i64, attributes: u16, record: &Record<'_>) {
+    pub(super) fn write(
+        &mut self,
+        offset: u64,
+        time_ms: i64,
+        attributes: u16,
+        record: &Record<'_>,
+    ) {
         let fits = |open: &Open| {
             let has_time = attributes != APPEND_TIME || open.time_ms == time_ms;
             open.attributes == attributes && has_time && offset - open.offset < i32::MAX as u64
@@ -131,18 +168,33 @@ impl Writer {
         let out = &mut self.out;
         let open = self.open.get_or_insert_with(|| {
             out.put_bytes(0, HEADER_BYTES);
-            Open { at: out.len() - HEADER_BYTES, offset, time_ms, latest_ms: time_ms, count: 0, attributes }
+            Open {
+                at: out.len() - HEADER_BYTES,
+                offset,
+                time_ms,
+                latest_ms: time_ms,
+                count: 0,
+                attributes,
+            }
         });
         open.count = open.count + 1;
         open.latest_ms = open.latest_ms.max(time_ms);
         self.next = offset + 1;
         let time = zigzag(time_ms.wrapping_sub(open.time_ms));
         let delta = (offset - open.offset) << 1;
-        let size = |it: Option<&[u8]>| it.map_or(1, |it| varint_len((it.len() as u64) << 1) + it.len());
+        let size =
+            |it: Option<&[u8]>| it.map_or(1, |it| varint_len((it.len() as u64) << 1) + it.len());
         let count = (record.headers.len() as u64) << 1;
-        let headers: usize = record.headers.iter().map(|(name, value)| size(Some(name)) + size(*value)).sum();
+        let headers: usize = record
+            .headers
+            .iter()
+            .map(|(name, value)| size(Some(name)) + size(*value))
+            .sum();
         let numbers = varint_len(time) + varint_len(delta) + varint_len(count);
-        put_varint(out, ((1 + numbers + size(record.key) + size(record.value) + headers) as u64) << 1);
+        put_varint(
+            out,
+            ((1 + numbers + size(record.key) + size(record.value) + headers) as u64) << 1,
+        );
         out.push(0);
         put_varint(out, time);
         put_varint(out, delta);

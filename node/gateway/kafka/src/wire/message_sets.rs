@@ -27,7 +27,11 @@ pub fn is_one(records: &[u8]) -> bool {
 /// It is malformed, damaged or too large.
 pub fn to_batch(set: &[u8], budget: &mut usize) -> Result<Bytes, Fault> {
     let allowed = BATCH_BYTES_MAX.min(*budget);
-    let mut conversion = Conversion { writer: Writer::default(), count: 0, left: allowed };
+    let mut conversion = Conversion {
+        writer: Writer::default(),
+        count: 0,
+        left: allowed,
+    };
     let done = conversion.add(set, false);
     *budget -= allowed - conversion.left;
     done.map(|()| conversion.writer.finish())
@@ -45,17 +49,25 @@ impl Conversion {
         let mut rest = Reader(set);
         // An empty set is malformed too.
         loop {
-            let (codec, record) =
-                read(&mut rest).filter(|it| it.0 == 0 || !is_inner).ok_or(Code::CorruptMessage)?;
+            let (codec, record) = read(&mut rest)
+                .filter(|it| it.0 == 0 || !is_inner)
+                .ok_or(Code::CorruptMessage)?;
             if self.count == APPEND_MESSAGES_MAX {
                 return Err(Code::MessageTooLarge.into());
             }
             if codec == 0 {
-                self.writer.write(self.count as u64, record.time_ms.unwrap_or(-1), 0, &record);
+                self.writer
+                    .write(self.count as u64, record.time_ms.unwrap_or(-1), 0, &record);
                 self.count += 1;
             } else {
-                let setup = if self.count == 0 { 0 } else { FURTHER_FRAME_BYTES };
-                let left = std::mem::take(&mut self.left).checked_sub(setup).ok_or(Code::MessageTooLarge)?;
+                let setup = if self.count == 0 {
+                    0
+                } else {
+                    FURTHER_FRAME_BYTES
+                };
+                let left = std::mem::take(&mut self.left)
+                    .checked_sub(setup)
+                    .ok_or(Code::MessageTooLarge)?;
                 let inner = decompress(codec, record.value.unwrap_or_default(), left)?;
                 self.left = left - inner.len();
                 self.add(&inner, true)?;
@@ -73,18 +85,45 @@ fn read<'a>(set: &mut Reader<'a>) -> Option<(u16, Record<'a>)> {
     let _offset = set.i64()?;
     let mut from = Reader(blob(set)??);
     (from.i32()?.cast_unsigned() == crc_fast::crc32_iso_hdlc(from.0)).then_some(())?;
-    let [format @ (0 | 1), attributes] = from.array()? else { return None };
+    let [format @ (0 | 1), attributes] = from.array()? else {
+        return None;
+    };
     let time_ms = if format == 1 { Some(from.i64()?) } else { None };
-    let record = Record { key: blob(&mut from)?, value: blob(&mut from)?, headers: Vec::new(), time_ms };
-    from.0.is_empty().then_some((u16::from(attributes & 7), record))
+    let record = Record {
+        key: blob(&mut from)?,
+        value: blob(&mut from)?,
+        headers: Vec::new(),
+        time_ms,
+    };
+    from.0
+        .is_empty()
+        .then_some((u16::from(attributes & 7), record))
 }
 
 /// Appends a stored message. As in Kafka, it loses its headers, and in format 0 its time.
-pub(crate) fn write(out: &mut Vec<u8>, format: u8, offset: u64, published_at_ms: u64, message: &[u8]) {
-    let Record { key, value, time_ms, .. } = Record::of(message);
+pub(crate) fn write(
+    out: &mut Vec<u8>,
+    format: u8,
+    offset: u64,
+    published_at_ms: u64,
+    message: &[u8],
+) {
+    let Record {
+        key,
+        value,
+        time_ms,
+        ..
+    } = Record::of(message);
     let start = out.len();
     out.put_bytes(0, FORMAT_AT);
-    out.extend([format, if format == 1 && time_ms.is_none() { APPEND_TIME as u8 } else { 0 }]);
+    out.extend([
+        format,
+        if format == 1 && time_ms.is_none() {
+            APPEND_TIME as u8
+        } else {
+            0
+        },
+    ]);
     if format == 1 {
         out.put_i64(time_ms.unwrap_or(published_at_ms as i64));
     }

@@ -39,16 +39,32 @@ impl<'a> Fields<'a> {
     }
 
     fn skip_tags(&mut self) -> Option<()> {
-        let count = if self.is_flexible { self.rest.varint()? } else { 0 };
-        (0..count).try_for_each(|_| self.rest.varint().and_then(|_| self.rest.delimited()).map(drop))
+        let count = if self.is_flexible {
+            self.rest.varint()?
+        } else {
+            0
+        };
+        (0..count).try_for_each(|_| {
+            self.rest
+                .varint()
+                .and_then(|_| self.rest.delimited())
+                .map(drop)
+        })
     }
 }
 
 /// The request, without its header. `None` if it is malformed or has too many partitions.
 pub fn request(body: &[u8], version: i16) -> Option<Request<'_>> {
-    let mut from = Fields { rest: Reader(body), is_flexible: version >= 9 };
+    let mut from = Fields {
+        rest: Reader(body),
+        is_flexible: version >= 9,
+    };
     let mut left = 2 * REQUEST_PARTITIONS_MAX;
-    let transactional_id = if version < 3 { "" } else { str::from_utf8(from.bytes(true)?).ok()? };
+    let transactional_id = if version < 3 {
+        ""
+    } else {
+        str::from_utf8(from.bytes(true)?).ok()?
+    };
     let acks = from.rest.i16()?;
     let _timeout_ms = from.rest.i32()?;
     let mut topics = Vec::new();
@@ -64,5 +80,9 @@ pub fn request(body: &[u8], version: i16) -> Option<Request<'_>> {
         left = left.checked_sub(1)?;
         topics.push((name, partitions));
     }
-    Some(Request { transactional_id, acks, topics })
+    Some(Request {
+        transactional_id,
+        acks,
+        topics,
+    })
 }

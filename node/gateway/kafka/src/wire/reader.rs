@@ -36,12 +36,17 @@ impl<'a> Reader<'a> {
     }
 
     pub(crate) fn zigzag(&mut self) -> Option<i64> {
-        self.varint().map(|value| (value >> 1).cast_signed() ^ -(value & 1).cast_signed())
+        self.varint()
+            .map(|value| (value >> 1).cast_signed() ^ -(value & 1).cast_signed())
     }
 
     /// So many bytes, or null for -1.
     pub(crate) fn nullable(&mut self, length: i64) -> Option<Option<&'a [u8]>> {
-        if length == -1 { Some(None) } else { self.take(usize::try_from(length).ok()?).map(Some) }
+        if length == -1 {
+            Some(None)
+        } else {
+            self.take(usize::try_from(length).ok()?).map(Some)
+        }
     }
 
     /// A key, value or header of a record.

@@ -17,24 +17,42 @@ use crate::limits::{BATCH_BYTES_MAX, DECOMPRESSED_BYTES_MAX};
 
 type Nullable = Option<Vec<u8>>;
 
-fn stored(key: &Nullable, value: &Nullable, headers: &[(String, Nullable)], time_ms: i64) -> Vec<u8> {
+fn stored(
+    key: &Nullable,
+    value: &Nullable,
+    headers: &[(String, Nullable)],
+    time_ms: i64,
+) -> Vec<u8> {
     let bytes = |it: &Nullable| Bytes::from(it.clone().unwrap_or_default());
-    let all = headers.iter().map(|(name, value)| Header { name: name.clone(), value: bytes(value) });
-    let message =
-        Message { key: bytes(key), body: bytes(value), headers: all.collect(), ..Message::default() };
+    let all = headers.iter().map(|(name, value)| Header {
+        name: name.clone(),
+        value: bytes(value),
+    });
+    let message = Message {
+        key: bytes(key),
+        body: bytes(value),
+        headers: all.collect(),
+        ..Message::default()
+    };
     let fields = RecordFields {
         key: Bytes::new(),
         time_ms: Some(time_ms),
         has_empty_key: key.as_ref().is_some_and(Vec::is_empty),
         has_null_body: value.is_none(),
-        null_headers: (0..).zip(headers).filter(|(_, it)| it.1.is_none()).map(|(at, _)| at).collect(),
+        null_headers: (0..)
+            .zip(headers)
+            .filter(|(_, it)| it.1.is_none())
+            .map(|(at, _)| at)
+            .collect(),
     };
     [message.encode_to_vec(), fields.encode_to_vec()].concat()
 }
 
 fn batch_of(all: &[Vec<u8>]) -> Bytes {
     let mut writer = Writer::default();
-    (0..).zip(all).for_each(|(offset, message)| writer.push(offset, 7, message));
+    (0..)
+        .zip(all)
+        .for_each(|(offset, message)| writer.push(offset, 7, message));
     writer.finish()
 }
 
@@ -52,14 +70,34 @@ fn with_records(batch: &[u8], codec: u8, records: &[u8]) -> Vec<u8> {
 fn compressed(plain: &[u8]) -> [(u8, Vec<u8>); 5] {
     let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     let mut lz4 = lz4_flex::frame::FrameEncoder::new(Vec::new());
-    gzip.write_all(plain).and_then(|()| lz4.write_all(plain)).expect("memory works");
-    let snappy = |bytes: &[u8]| snap::raw::Encoder::new().compress_vec(bytes).expect("it is short");
-    let block = |bytes: &[u8]| [(snappy(bytes).len() as u32).to_be_bytes().to_vec(), snappy(bytes)].concat();
+    gzip.write_all(plain)
+        .and_then(|()| lz4.write_all(plain))
+        .expect("memory works");
+    let snappy = |bytes: &[u8]| {
+        snap::raw::Encoder::new()
+            .compress_vec(bytes)
+            .expect("it is short")
+    };
+    let block = |bytes: &[u8]| {
+        [
+            (snappy(bytes).len() as u32).to_be_bytes().to_vec(),
+            snappy(bytes),
+        ]
+        .concat()
+    };
     let (first, second) = plain.split_at(plain.len() / 2);
     [
         (1, gzip.finish().expect("memory works")),
         (2, snappy(plain)),
-        (2, [b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01".to_vec(), block(first), block(second)].concat()),
+        (
+            2,
+            [
+                b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01".to_vec(),
+                block(first),
+                block(second),
+            ]
+            .concat(),
+        ),
         (3, lz4.finish().expect("memory works")),
         (4, zstd::encode_all(plain, 1).expect("memory works")),
     ]
@@ -124,7 +162,10 @@ fn decompression_bomb_is_rejected_as_too_large() {
     }
     let mut announced = Vec::new();
     super::reader::put_varint(&mut announced, BATCH_BYTES_MAX as u64 + 1);
-    assert_eq!(converted(&with_records(&batch, 2, &announced)).err(), Some(Code::MessageTooLarge));
+    assert_eq!(
+        converted(&with_records(&batch, 2, &announced)).err(),
+        Some(Code::MessageTooLarge)
+    );
 }
 
 #[test]
@@ -133,35 +174,66 @@ fn damaged_batch_is_refused() {
     for at in CRC_AT..batch.len() {
         let mut damaged = batch.to_vec();
         damaged[at] ^= 1;
-        assert_eq!(converted(&damaged).err(), Some(Code::CorruptMessage), "byte {at}");
+        assert_eq!(
+            converted(&damaged).err(),
+            Some(Code::CorruptMessage),
+            "byte {at}"
+        );
     }
-    assert_eq!(converted(&[&batch[..], &batch[..]].concat()).err(), Some(Code::InvalidRecord));
+    assert_eq!(
+        converted(&[&batch[..], &batch[..]].concat()).err(),
+        Some(Code::InvalidRecord)
+    );
 }
 
 #[test]
 fn record_batch_writer_preserves_offset_gaps() {
     let mut writer = Writer::default();
-    [3, 5, 1 << 40].into_iter().for_each(|offset| writer.push(offset, 7, &[]));
+    [3, 5, 1 << 40]
+        .into_iter()
+        .for_each(|offset| writer.push(offset, 7, &[]));
     writer.skip_to(0, (1 << 40) + 10);
     let batches = RecordBatchDecoder::decode_all(&mut writer.finish()).expect("they are valid");
-    let found =
-        batches.iter().map(|batch| Vec::from_iter(batch.records.iter().map(|it| (it.offset, it.control))));
-    assert!(found.eq([vec![(3, false), (5, false)], vec![(1 << 40, false)], vec![((1 << 40) + 9, true)]]));
+    let found = batches
+        .iter()
+        .map(|batch| Vec::from_iter(batch.records.iter().map(|it| (it.offset, it.control))));
+    assert!(found.eq([
+        vec![(3, false), (5, false)],
+        vec![(1 << 40, false)],
+        vec![((1 << 40) + 9, true)]
+    ]));
 }
 
 #[test]
 fn each_further_compressed_message_of_a_set_costs_budget() {
     let message = |codec: u8, value: &[u8]| {
-        let body = [&[0, codec][..], &[0xff; 4], &(value.len() as u32).to_be_bytes(), value].concat();
+        let body = [
+            &[0, codec][..],
+            &[0xff; 4],
+            &(value.len() as u32).to_be_bytes(),
+            value,
+        ]
+        .concat();
         let length = body.len() as u32 + 4;
-        [&[0; 8][..], &length.to_be_bytes(), &crc_fast::crc32_iso_hdlc(&body).to_be_bytes(), &body].concat()
+        [
+            &[0; 8][..],
+            &length.to_be_bytes(),
+            &crc_fast::crc32_iso_hdlc(&body).to_be_bytes(),
+            &body,
+        ]
+        .concat()
     };
     let [_, _, _, (codec, lz4), _] = compressed(&message(0, b"x"));
     let convert = |count| {
         let set = message(codec, &lz4).repeat(count);
-        super::message_sets::to_batch(&set, &mut { DECOMPRESSED_BYTES_MAX }).err().map(|fault| fault.code)
+        super::message_sets::to_batch(&set, &mut { DECOMPRESSED_BYTES_MAX })
+            .err()
+            .map(|fault| fault.code)
     };
-    assert_eq!([convert(10), convert(100)], [None, Some(Code::MessageTooLarge)]);
+    assert_eq!(
+        [convert(10), convert(100)],
+        [None, Some(Code::MessageTooLarge)]
+    );
 }
 
 #[test]
@@ -169,8 +241,16 @@ fn gzip_stream_that_is_mostly_empty_blocks_is_refused() {
     let batch = batch_of(&[stored(&None, &Some(b"value".to_vec()), &[], 1)]);
     let [(codec, gzip), ..] = compressed(&batch[HEADER_BYTES..]);
     let padded = |count| {
-        let stream = [&gzip[..10], &b"\x02\x08\x20\x80\x00".repeat(count), &gzip[10..]].concat();
+        let stream = [
+            &gzip[..10],
+            &b"\x02\x08\x20\x80\x00".repeat(count),
+            &gzip[10..],
+        ]
+        .concat();
         converted(&with_records(&batch, codec, &stream)).err()
     };
-    assert_eq!([padded(1000), padded(100_000)], [None, Some(Code::InvalidRecord)]);
+    assert_eq!(
+        [padded(1000), padded(100_000)],
+        [None, Some(Code::InvalidRecord)]
+    );
 }

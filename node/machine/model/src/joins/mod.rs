@@ -10,7 +10,9 @@ use quorate_machine::command::{Cargo, Join, JoinKind, JoinOutcome, Put, Reschedu
 use quorate_machine::limits::{DELAY_MS_MAX, JOIN_RETRY_MS, JOIN_TIMER_MARGIN_MS};
 use quorate_machine::message::{Message, attributes};
 use quorate_machine::reply::{Placed, Refusal, Transacted};
-use quorate_terms::joins::{CHILDREN_MAX, EVENT_BYTES_MAX, EVENT_HEADER, KEPT_MS, NO_EVENT, TIMEOUT_HEADER};
+use quorate_terms::joins::{
+    CHILDREN_MAX, EVENT_BYTES_MAX, EVENT_HEADER, KEPT_MS, NO_EVENT, TIMEOUT_HEADER,
+};
 use quorate_terms::partitions::bind;
 use serde_json::{Value, json};
 
@@ -52,7 +54,11 @@ pub(crate) fn validate(join: &Join) -> Result<(), Refusal> {
     require(join.timeout_ms <= DELAY_MS_MAX, "timeout_ms")?;
     require(join.event.len() <= EVENT_BYTES_MAX, "event")?;
     let is_fan_in = matches!(join.kind(), JoinKind::Child | JoinKind::Timeout);
-    require(join.key.starts_with(if is_fan_in { "fan-in/" } else { "event/" }), "key")?;
+    require(
+        join.key
+            .starts_with(if is_fan_in { "fan-in/" } else { "event/" }),
+        "key",
+    )?;
     require(!is_fan_in || (1..=CHILDREN_MAX).contains(&join.of), "of")?;
     require(!is_fan_in || join.index < join.of, "index")?;
     if join.kind() == JoinKind::Signal {
@@ -69,8 +75,15 @@ fn misfit(join: &Join, record: Option<&Record>) -> Option<String> {
     let is_fan_in = matches!(join.kind(), JoinKind::Child | JoinKind::Timeout);
     let problem = match record.filter(|record| record.children().is_some() == is_fan_in) {
         None => "holds a value that is no record of this step; use another name".into(),
-        Some(record) if record.children().is_some_and(|children| children["of"] != join.of) => {
-            format!("was started with another number of children than {}", join.of)
+        Some(record)
+            if record
+                .children()
+                .is_some_and(|children| children["of"] != join.of) =>
+        {
+            format!(
+                "was started with another number of children than {}",
+                join.of
+            )
         }
         Some(record) if join.kind() == JoinKind::Wait && record.kind != "early" => {
             "has had a waiter already; use another name, or delete that key".into()
@@ -99,7 +112,8 @@ impl Naive {
             }
             record => self.decide(&mut home, join, record)?,
         };
-        done.published.extend(home.published.map(|placed| Placed { nth, ..placed }));
+        done.published
+            .extend(home.published.map(|placed| Placed { nth, ..placed }));
         done.versions.push(version);
         done.outcomes.push(outcome.into());
         Ok(())
@@ -112,41 +126,76 @@ impl Naive {
         }
         let mut home = Home::new(namespace, true);
         let reason = match self.record(&home, join) {
-            Ok(record) => return self.atomically(|own| own.decide(&mut home, join, record)).map(drop),
+            Ok(record) => {
+                return self
+                    .atomically(|own| own.decide(&mut home, join, record))
+                    .map(drop);
+            }
             Err(reason) => reason,
         };
         if join.kind() == JoinKind::Wait {
-            let message =
-                Message { id: String::new(), delay_ms: join.timeout_ms, ..decode(join.message.clone()) };
-            self.publish_decided(&mut home, &join.queue, &with_header(message, TIMEOUT_HEADER, &reason))?;
+            let message = Message {
+                id: String::new(),
+                delay_ms: join.timeout_ms,
+                ..decode(join.message.clone())
+            };
+            self.publish_decided(
+                &mut home,
+                &join.queue,
+                &with_header(message, TIMEOUT_HEADER, &reason),
+            )?;
         }
         let known = self.kv.get(&path(namespace, REJECTED));
-        let known: Value =
-            known.and_then(|kept| serde_json::from_slice(&kept.value).ok()).unwrap_or_default();
+        let known: Value = known
+            .and_then(|kept| serde_json::from_slice(&kept.value).ok())
+            .unwrap_or_default();
         let mut last = known["last"].as_array().cloned().unwrap_or_default();
         last.push(json!({ "key": join.key, "queue": join.queue, "reason": reason }));
         let count = known["count"].as_u64().unwrap_or(0) + 1;
-        let value = record::render(&json!({ "count": count, "last": last[last.len().saturating_sub(16)..] }));
-        let put = Put { key: REJECTED.into(), value: value.into(), delete: false, ttl_ms: KEPT_MS };
+        let value = record::render(
+            &json!({ "count": count, "last": last[last.len().saturating_sub(16)..] }),
+        );
+        let put = Put {
+            key: REJECTED.into(),
+            value: value.into(),
+            delete: false,
+            ttl_ms: KEPT_MS,
+        };
         self.put(namespace, &put, true, false).map(drop)
     }
 
     /// Null if the queue does not exist.
     fn epoch(&self, home: &Home, queue: &str) -> Value {
-        json!(self.queues.get(&path(&home.namespace, queue)).map(|queue| [queue.id, queue.purges]))
+        json!(
+            self.queues
+                .get(&path(&home.namespace, queue))
+                .map(|queue| [queue.id, queue.purges])
+        )
     }
 
     /// The message of a waiter without a timer, unless its queue was purged or deleted.
     fn kept_message(&self, home: &Home, then: &Value) -> Option<Message> {
-        let is_current = then["epoch"].is_null() || then["epoch"] == self.epoch(home, text(&then["queue"]));
-        is_current.then(|| with_header(decode(record::bytes(&then["message"])), TIMEOUT_HEADER, NO_EVENT))
+        let is_current =
+            then["epoch"].is_null() || then["epoch"] == self.epoch(home, text(&then["queue"]));
+        is_current.then(|| {
+            with_header(
+                decode(record::bytes(&then["message"])),
+                TIMEOUT_HEADER,
+                NO_EVENT,
+            )
+        })
     }
 
     /// The step's record, or why the step does not fit it.
     fn record(&self, home: &Home, join: &Join) -> Result<Option<Record>, String> {
-        let Some(kept) = self.kv.get(&path(&home.namespace, &join.key)) else { return Ok(None) };
+        let Some(kept) = self.kv.get(&path(&home.namespace, &join.key)) else {
+            return Ok(None);
+        };
         let record = Record::of(kept);
-        if record.as_ref().is_some_and(|record| record.kind == "relayed") {
+        if record
+            .as_ref()
+            .is_some_and(|record| record.kind == "relayed")
+        {
             return Ok(None);
         }
         misfit(join, record.as_ref()).map_or(Ok(record), Err)
@@ -154,19 +203,39 @@ impl Naive {
 
     fn relay_join(&mut self, here: &Home, join: &Join) -> Result<u64, Refusal> {
         let own = partition(&here.namespace);
-        let way = Way { target: join.home, ..Way::to_first(&here.namespace, Cargo::Joins, "") };
+        let way = Way {
+            target: join.home,
+            ..Way::to_first(&here.namespace, Cargo::Joins, "")
+        };
         self.check_outbox(&way)?;
         let mut join = join.clone();
         let message = decode(join.message.clone());
-        let is_free = message.partition.is_none() && message.key.is_empty() && message.id.is_empty();
-        if is_free && own > 0 && self.queues.contains_key(&path(&here.namespace, &join.queue)) {
-            join.message = Message { partition: Some(own), ..message }.encode_to_vec().into();
+        let is_free =
+            message.partition.is_none() && message.key.is_empty() && message.id.is_empty();
+        if is_free
+            && own > 0
+            && self
+                .queues
+                .contains_key(&path(&here.namespace, &join.queue))
+        {
+            join.message = Message {
+                partition: Some(own),
+                ..message
+            }
+            .encode_to_vec()
+            .into();
         }
         self.send_parcel(Parcel::new(way, vec![join.encode_to_vec().into()]));
         if own == 0 {
             return Ok(0);
         }
-        self.write_record(here, &join.key, &Record::new("relayed", Value::Null), join.timeout_ms, false)
+        self.write_record(
+            here,
+            &join.key,
+            &Record::new("relayed", Value::Null),
+            join.timeout_ms,
+            false,
+        )
     }
 
     fn write_record(
@@ -177,8 +246,17 @@ impl Naive {
         waits_ms: u64,
         needs_quota: bool,
     ) -> Result<u64, Refusal> {
-        let ttl_ms = if record.is_open_fan_in() { 0 } else { waits_ms + KEPT_MS };
-        let put = Put { key: key.into(), value: record.encode(), delete: false, ttl_ms };
+        let ttl_ms = if record.is_open_fan_in() {
+            0
+        } else {
+            waits_ms + KEPT_MS
+        };
+        let put = Put {
+            key: key.into(),
+            value: record.encode(),
+            delete: false,
+            ttl_ms,
+        };
         self.put(&home.namespace, &put, true, needs_quota)
     }
 
@@ -190,7 +268,8 @@ impl Naive {
         record: Option<Record>,
     ) -> Result<(JoinOutcome, u64), Refusal> {
         let needs_quota = record.is_none() && !home.is_accepted;
-        if join.kind() == JoinKind::Timeout && !home.is_accepted && partition(&home.namespace) == 0 {
+        if join.kind() == JoinKind::Timeout && !home.is_accepted && partition(&home.namespace) == 0
+        {
             let queue = self.whole_queue(&home.namespace, &join.queue)?;
             queue.check_messages(
                 std::slice::from_ref(&join.message),
@@ -201,8 +280,15 @@ impl Naive {
             JoinKind::Child | JoinKind::Timeout => self.decide_fan_in(home, join, record)?,
             JoinKind::Wait | JoinKind::Signal => self.decide_event(home, join, record)?,
         };
-        let waits_ms = if record.kind.starts_with("waiting") { join.timeout_ms } else { 0 };
-        Ok((outcome, self.write_record(home, &join.key, &record, waits_ms, needs_quota)?))
+        let waits_ms = if record.kind.starts_with("waiting") {
+            join.timeout_ms
+        } else {
+            0
+        };
+        Ok((
+            outcome,
+            self.write_record(home, &join.key, &record, waits_ms, needs_quota)?,
+        ))
     }
 
     fn decide_fan_in(
@@ -237,7 +323,14 @@ impl Naive {
             false => record = Record::new("fan_in", children),
         }
         if was_done || is_open {
-            return Ok((record, if was_done { JoinOutcome::Duplicate } else { JoinOutcome::Kept }));
+            return Ok((
+                record,
+                if was_done {
+                    JoinOutcome::Duplicate
+                } else {
+                    JoinOutcome::Kept
+                },
+            ));
         }
         self.publish_decided(home, &join.queue, &decode(join.message.clone()))?;
         Ok((record, JoinOutcome::Delivered))
@@ -249,7 +342,9 @@ impl Naive {
         join: &Join,
         record: Option<Record>,
     ) -> Result<(Record, JoinOutcome), Refusal> {
-        let Some(record) = record else { return self.begin_event(home, join) };
+        let Some(record) = record else {
+            return self.begin_event(home, join);
+        };
         let mut queue = text(&record.body["queue"]);
         let mut event = join.event.as_str();
         let message = match record.kind.as_str() {
@@ -266,23 +361,36 @@ impl Naive {
         let Some(mut message) = message else {
             return Ok((Record::new("late", event.into()), JoinOutcome::Late));
         };
-        message.headers.retain(|header| header.name != TIMEOUT_HEADER);
+        message
+            .headers
+            .retain(|header| header.name != TIMEOUT_HEADER);
         let placing = self.transit.placing;
         if record.kind == "waiting_without_timer" && !home.is_paired {
             home.is_accepted = true;
             self.transit.placing = Placing::Passing;
         }
         self.transit.replaces_timer = record.kind == "waiting";
-        let published = self.publish_decided(home, queue, &with_header(message, EVENT_HEADER, event));
+        let published =
+            self.publish_decided(home, queue, &with_header(message, EVENT_HEADER, event));
         self.transit.replaces_timer = false;
         self.transit.placing = placing;
         published?;
-        Ok((Record::new("delivered", Value::Null), JoinOutcome::Delivered))
+        Ok((
+            Record::new("delivered", Value::Null),
+            JoinOutcome::Delivered,
+        ))
     }
 
-    fn begin_event(&mut self, home: &mut Home, join: &Join) -> Result<(Record, JoinOutcome), Refusal> {
+    fn begin_event(
+        &mut self,
+        home: &mut Home,
+        join: &Join,
+    ) -> Result<(Record, JoinOutcome), Refusal> {
         if join.kind() == JoinKind::Signal {
-            return Ok((Record::new("early", join.event.clone().into()), JoinOutcome::Kept));
+            return Ok((
+                Record::new("early", join.event.clone().into()),
+                JoinOutcome::Kept,
+            ));
         }
         let due_ms = self.now_ms + join.timeout_ms.max(1);
         let (kind, due_ms) = match self.set_timer(home, join) {
@@ -303,11 +411,22 @@ impl Naive {
 
     /// Carries out the first timeout that is due at this time.
     pub(crate) fn time_out_join(&mut self, time_ms: u64) {
-        let due = self.kv.iter().filter(|(_, kept)| kept.join_due_ms() == Some(time_ms));
-        let order =
-            |path: &String| (self.space(parts(path).0).map_or(0, |space| space.id), parts(path).1.to_owned());
-        let Some((path, kept)) = due.min_by_key(|(path, _)| order(path)) else { return };
-        let Some(record) = Record::of(kept) else { return };
+        let due = self
+            .kv
+            .iter()
+            .filter(|(_, kept)| kept.join_due_ms() == Some(time_ms));
+        let order = |path: &String| {
+            (
+                self.space(parts(path).0).map_or(0, |space| space.id),
+                parts(path).1.to_owned(),
+            )
+        };
+        let Some((path, kept)) = due.min_by_key(|(path, _)| order(path)) else {
+            return;
+        };
+        let Some(record) = Record::of(kept) else {
+            return;
+        };
         let key = parts(path).1.to_owned();
         let mut home = Home::new(parts(path).0, true);
         let placing = std::mem::replace(&mut self.transit.placing, Placing::Passing);
@@ -315,7 +434,10 @@ impl Naive {
             .time_out(&mut home, &key, record)
             .and_then(|it| self.write_record(&home, &key, &it, 0, false));
         self.transit.placing = placing;
-        self.wrong = self.wrong.take().or_else(|| done.err().map(|refusal| format!("a timeout: {refusal}")));
+        self.wrong = self
+            .wrong
+            .take()
+            .or_else(|| done.err().map(|refusal| format!("a timeout: {refusal}")));
     }
 
     fn time_out(&mut self, home: &mut Home, key: &str, record: Record) -> Result<Record, Refusal> {
@@ -324,12 +446,21 @@ impl Naive {
         let kept = decode(record::bytes(&then["message"]));
         if let Some(children) = record.children() {
             let done = record::done(children);
-            let missing =
-                Vec::from_iter((0..done.len()).filter(|index| !done[*index]).map(|it| it.to_string()));
-            let listed =
-                [&missing[..missing.len().min(10)], &["...".to_owned()][..usize::from(missing.len() > 10)]];
+            let missing = Vec::from_iter(
+                (0..done.len())
+                    .filter(|index| !done[*index])
+                    .map(|it| it.to_string()),
+            );
+            let listed = [
+                &missing[..missing.len().min(10)],
+                &["...".to_owned()][..usize::from(missing.len() > 10)],
+            ];
             let count = done.len() - missing.len();
-            let state = format!("{count} of {} done; missing: {}", done.len(), listed.concat().join(", "));
+            let state = format!(
+                "{count} of {} done; missing: {}",
+                done.len(),
+                listed.concat().join(", ")
+            );
             self.publish_decided(home, &queue, &with_header(kept, TIMEOUT_HEADER, &state))?;
             return Ok(Record::new("expired_fan_in", children.clone()));
         }
@@ -354,14 +485,26 @@ impl Naive {
         position: u64,
         due_ms: u64,
     ) -> Result<u64, Refusal> {
-        let kept = self.kv.get(&path(&command.namespace, id)).filter(|kept| kept.is_join);
-        let is_its = |it: &Record| it.body["timer"] == position && it.body["queue"] == command.queue;
-        let Some(mut record) = kept.and_then(Record::of).filter(is_its) else { return Ok(due_ms) };
+        let kept = self
+            .kv
+            .get(&path(&command.namespace, id))
+            .filter(|kept| kept.is_join);
+        let is_its =
+            |it: &Record| it.body["timer"] == position && it.body["queue"] == command.queue;
+        let Some(mut record) = kept.and_then(Record::of).filter(is_its) else {
+            return Ok(due_ms);
+        };
         let is_foreign = record.body["due_ms"] != 0;
         if is_foreign {
             record.body["due_ms"] = due_ms.into();
         }
-        self.write_record(&Home::new(&command.namespace, true), id, &record, due_ms - self.now_ms, false)?;
+        self.write_record(
+            &Home::new(&command.namespace, true),
+            id,
+            &record,
+            due_ms - self.now_ms,
+            false,
+        )?;
         Ok(due_ms + u64::from(is_foreign) * JOIN_TIMER_MARGIN_MS)
     }
 }

@@ -23,7 +23,10 @@ pub(super) fn decode(bytes: impl Into<Bytes>) -> Message {
 
 pub(super) fn with_header(mut message: Message, name: &str, value: &str) -> Message {
     message.headers.retain(|header| header.name != name);
-    message.headers.push(Header { name: name.into(), value: value.to_owned().into() });
+    message.headers.push(Header {
+        name: name.into(),
+        value: value.to_owned().into(),
+    });
     message
 }
 
@@ -37,7 +40,10 @@ impl Naive {
     ) -> Result<(), Refusal> {
         let encoded = vec![Bytes::from(message.encode_to_vec())];
         let way = Way::to_first(&home.namespace, Cargo::Unplaced, queue);
-        let partitioning = self.queues.get(&path(&home.namespace, queue)).and_then(|it| it.partitioning);
+        let partitioning = self
+            .queues
+            .get(&path(&home.namespace, queue))
+            .and_then(|it| it.partitioning);
         let lacks_queue = |source| partitioning.is_none_or(|row| source >= row.count);
         let stored = match home.is_accepted {
             true if self.has_outbox(&way) || self.transit.behind.is_some_and(lacks_queue) => None,
@@ -51,7 +57,11 @@ impl Naive {
             self.send_parcel(Parcel::new(way, encoded));
             vec![RELAYED]
         });
-        home.published = Some(Placed { queue: queue.into(), positions, nth: 0 });
+        home.published = Some(Placed {
+            queue: queue.into(),
+            positions,
+            nth: 0,
+        });
         Ok(())
     }
 
@@ -62,8 +72,11 @@ impl Naive {
         message: &Message,
     ) -> Result<Vec<PositionRun>, Refusal> {
         let encoded = [Bytes::from(message.encode_to_vec())];
-        self.whole_queue(&home.namespace, queue)?.check_messages(&encoded, attributes(message))?;
-        let step = home.is_accepted.then(|| take_first(&mut self.told, |step| step.kind == Kind::JoinStores));
+        self.whole_queue(&home.namespace, queue)?
+            .check_messages(&encoded, attributes(message))?;
+        let step = home
+            .is_accepted
+            .then(|| take_first(&mut self.told, |step| step.kind == Kind::JoinStores));
         if step.flatten().is_some_and(|step| step.first == 1) {
             self.refuse_for_bytes(&home.namespace)?;
         }
@@ -75,27 +88,54 @@ impl Naive {
 
     /// Stores a waiter's message here, delayed. Returns whether it belongs to another partition, or `None`
     /// if it gets no timer.
-    pub(super) fn set_timer(&mut self, home: &mut Home, join: &Join) -> Result<Option<bool>, Refusal> {
+    pub(super) fn set_timer(
+        &mut self,
+        home: &mut Home,
+        join: &Join,
+    ) -> Result<Option<bool>, Refusal> {
         let message = with_header(decode(join.message.clone()), TIMEOUT_HEADER, NO_EVENT);
         let is_elsewhere = match self.whole_queue(&home.namespace, &join.queue)?.partitioning {
             Some(row) => self.home(&message, row)? != Some(row.own),
             None => false,
         };
         let queue = self.whole_queue(&home.namespace, &join.queue)?;
-        let Retain { for_ms, bytes, count, latest_per_key, .. } = queue.settings.retain;
+        let Retain {
+            for_ms,
+            bytes,
+            count,
+            latest_per_key,
+            ..
+        } = queue.settings.retain;
         let has_lag_limit = queue.subs.values().any(|sub| sub.settings.max_lag > 0);
-        let has_limit = !queue.subs.is_empty() && queue.settings.max_length | queue.settings.max_bytes != 0;
-        let is_bounded = has_limit || [for_ms, bytes, count] != [0; 3] || latest_per_key || has_lag_limit;
+        let has_limit =
+            !queue.subs.is_empty() && queue.settings.max_length | queue.settings.max_bytes != 0;
+        let is_bounded =
+            has_limit || [for_ms, bytes, count] != [0; 3] || latest_per_key || has_lag_limit;
         if home.is_paired || is_elsewhere && is_bounded {
             queue.check_messages(std::slice::from_ref(&join.message), attributes(&message))?;
-            home.published = Some(Placed { queue: join.queue.clone(), positions: vec![RELAYED], nth: 0 });
+            home.published = Some(Placed {
+                queue: join.queue.clone(),
+                positions: vec![RELAYED],
+                nth: 0,
+            });
             return Ok(None);
         }
         let delay_ms = join.timeout_ms.max(1) + u64::from(is_elsewhere) * JOIN_TIMER_MARGIN_MS;
         let placing = std::mem::replace(&mut self.transit.placing, Placing::Chosen);
-        let positions = self.store_decided(home, &join.queue, &Message { delay_ms, ..message });
+        let positions = self.store_decided(
+            home,
+            &join.queue,
+            &Message {
+                delay_ms,
+                ..message
+            },
+        );
         self.transit.placing = placing;
-        home.published = Some(Placed { queue: join.queue.clone(), positions: positions?, nth: 0 });
+        home.published = Some(Placed {
+            queue: join.queue.clone(),
+            positions: positions?,
+            nth: 0,
+        });
         Ok(Some(is_elsewhere))
     }
 
@@ -107,16 +147,34 @@ impl Naive {
         id: &str,
     ) -> Result<Option<Message>, Refusal> {
         let queue = text(&then["queue"]);
-        let Some(found) = self.queues.get(&path(&home.namespace, queue)) else { return Ok(None) };
-        let position =
-            then["timer"].as_u64().or_else(|| found.find_id(id).filter(|_| then["epoch"].is_null()));
-        let Some(position) = position.filter(|at| found.keeps_unseen(*at)) else { return Ok(None) };
-        if found.subs.values().any(|sub| sub.find(position).is_some_and(|row| row.at == At::Unseen)) {
+        let Some(found) = self.queues.get(&path(&home.namespace, queue)) else {
+            return Ok(None);
+        };
+        let position = then["timer"]
+            .as_u64()
+            .or_else(|| found.find_id(id).filter(|_| then["epoch"].is_null()));
+        let Some(position) = position.filter(|at| found.keeps_unseen(*at)) else {
+            return Ok(None);
+        };
+        if found
+            .subs
+            .values()
+            .any(|sub| sub.find(position).is_some_and(|row| row.at == At::Unseen))
+        {
             return Err(Refusal::Postponed);
         }
-        let message = Message { delay_ms: 0, deliver_at_ms: 0, ..found.message(position).content.clone() };
+        let message = Message {
+            delay_ms: 0,
+            deliver_at_ms: 0,
+            ..found.message(position).content.clone()
+        };
         let namespace = home.namespace.clone();
-        let cancel = Reschedule { namespace, queue: queue.into(), position, ..Reschedule::default() };
+        let cancel = Reschedule {
+            namespace,
+            queue: queue.into(),
+            position,
+            ..Reschedule::default()
+        };
         Ok(self.reschedule(&cancel).ok().map(|_| message))
     }
 }

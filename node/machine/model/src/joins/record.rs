@@ -36,7 +36,10 @@ pub(super) struct Record {
 
 impl Record {
     pub(super) fn new(kind: &str, body: Value) -> Self {
-        Self { kind: kind.into(), body }
+        Self {
+            kind: kind.into(),
+            body,
+        }
     }
 
     /// `None` if the value is no record. What publishes by itself counts only if a step wrote it.
@@ -45,7 +48,10 @@ impl Record {
             Value::String(kind) if ["delivered", "relayed"].contains(&kind.as_str()) => {
                 Self::new(&kind, Value::Null)
             }
-            Value::Object(fields) => fields.into_iter().map(|(kind, body)| Self { kind, body }).next()?,
+            Value::Object(fields) => fields
+                .into_iter()
+                .map(|(kind, body)| Self { kind, body })
+                .next()?,
             _ => return None,
         };
         match record.kind.as_str() {
@@ -74,12 +80,19 @@ impl Record {
     }
 
     pub(super) fn is_open_fan_in(&self) -> bool {
-        self.kind != "expired_fan_in" && self.children().is_some_and(|children| children["remaining"] != 0)
+        self.kind != "expired_fan_in"
+            && self
+                .children()
+                .is_some_and(|children| children["remaining"] != 0)
     }
 
     /// The message that it keeps for later.
     pub(super) fn then(&self) -> &Value {
-        if self.kind == "timed_fan_in" { &self.body["timeout"] } else { &self.body }
+        if self.kind == "timed_fan_in" {
+            &self.body["timeout"]
+        } else {
+            &self.body
+        }
     }
 }
 
@@ -87,15 +100,18 @@ impl Kept {
     /// When the timeout of its fan-in or waiter is due.
     pub(crate) fn join_due_ms(&self) -> Option<u64> {
         let record = self.is_join.then(|| Record::of(self))??;
-        record.then()["due_ms"].as_u64().filter(|due_ms| *due_ms > 0)
+        record.then()["due_ms"]
+            .as_u64()
+            .filter(|due_ms| *due_ms > 0)
     }
 }
 
 pub(super) fn render(value: &Value) -> String {
     match value {
         Value::Object(fields) => {
-            let each =
-                FIELDS.iter().filter_map(|name| Some(format!("\"{name}\":{}", render(fields.get(*name)?))));
+            let each = FIELDS
+                .iter()
+                .filter_map(|name| Some(format!("\"{name}\":{}", render(fields.get(*name)?))));
             format!("{{{}}}", Vec::from_iter(each).join(","))
         }
         Value::Array(items) => format!("[{}]", Vec::from_iter(items.iter().map(render)).join(",")),
@@ -115,11 +131,20 @@ pub(super) fn bytes(value: &Value) -> Vec<u8> {
 pub(super) fn done(children: &Value) -> Vec<bool> {
     let bits = bytes(&children["done"]);
     let of = children["of"].as_u64().unwrap_or(0) as usize;
-    (0..of).map(|index| bits.get(index / 8).is_some_and(|byte| byte >> (index % 8) & 1 == 1)).collect()
+    (0..of)
+        .map(|index| {
+            bits.get(index / 8)
+                .is_some_and(|byte| byte >> (index % 8) & 1 == 1)
+        })
+        .collect()
 }
 
 pub(super) fn children(done: &[bool], queue: &str) -> Value {
-    let byte = |some: &[bool]| some.iter().rev().fold(0, |byte, is_done| byte * 2 + u8::from(*is_done));
+    let byte = |some: &[bool]| {
+        some.iter()
+            .rev()
+            .fold(0, |byte, is_done| byte * 2 + u8::from(*is_done))
+    };
     let bits = STANDARD.encode(Vec::from_iter(done.chunks(8).map(byte)));
     let remaining = done.iter().filter(|is_done| !**is_done).count();
     json!({ "of": done.len(), "remaining": remaining, "done": bits, "queue": queue })

@@ -26,10 +26,17 @@ impl Naive {
         keeps_open: bool,
     ) -> Result<bool, Refusal> {
         let is_vacant = !self.kv.contains_key(&path(namespace, key))
-            || self.record_at(namespace, key).is_some_and(|record| record.kind == "relayed");
+            || self
+                .record_at(namespace, key)
+                .is_some_and(|record| record.kind == "relayed");
         if self.has_joins && is_vacant && partition(namespace) > 0 {
-            let join =
-                Join { key: key.into(), queue: queue.into(), removes: true, keeps_open, ..Join::default() };
+            let join = Join {
+                key: key.into(),
+                queue: queue.into(),
+                removes: true,
+                keeps_open,
+                ..Join::default()
+            };
             let way = Way::to_first(namespace, Cargo::Joins, "");
             self.check_outbox(&way)?;
             self.send_parcel(Parcel::new(way, vec![join.encode_to_vec().into()]));
@@ -43,18 +50,39 @@ impl Naive {
         if self.record_at(namespace, &key).is_none() {
             Ok(())
         } else if queue.is_empty() {
-            let put = Put { key, delete: true, ..Put::default() };
+            let put = Put {
+                key,
+                delete: true,
+                ..Put::default()
+            };
             self.write_key(namespace, &put, join.keeps_open).map(drop)
         } else if self.queues.contains_key(&path(namespace, &queue)) {
-            self.cancel(namespace, &Cancel { queue, id: key, if_delayed: true, ..Cancel::default() })
+            self.cancel(
+                namespace,
+                &Cancel {
+                    queue,
+                    id: key,
+                    if_delayed: true,
+                    ..Cancel::default()
+                },
+            )
         } else {
             Ok(())
         }
     }
 
     /// A client's write, which may delete a name.
-    pub(crate) fn write_key(&mut self, namespace: &str, put: &Put, keeps_open: bool) -> Result<u64, Refusal> {
-        if put.delete && ["fan-in/", "event/"].iter().any(|prefix| put.key.starts_with(prefix)) {
+    pub(crate) fn write_key(
+        &mut self,
+        namespace: &str,
+        put: &Put,
+        keeps_open: bool,
+    ) -> Result<u64, Refusal> {
+        if put.delete
+            && ["fan-in/", "event/"]
+                .iter()
+                .any(|prefix| put.key.starts_with(prefix))
+        {
             let is_open = |record: Record| {
                 record.is_open_fan_in()
                     || record.kind.starts_with("waiting")
@@ -71,25 +99,44 @@ impl Naive {
 
     /// Deleting a record leaves its waiter as a delayed message in its own partition.
     fn detach_waiter(&mut self, namespace: &str, put: &Put) -> Result<(), Refusal> {
-        let Some(Record { kind, body }) = self.record_at(namespace, &put.key) else { return Ok(()) };
-        let Some(due_ms @ 1..) = body["due_ms"].as_u64() else { return Ok(()) };
+        let Some(Record { kind, body }) = self.record_at(namespace, &put.key) else {
+            return Ok(());
+        };
+        let Some(due_ms @ 1..) = body["due_ms"].as_u64() else {
+            return Ok(());
+        };
         let mut home = Home::new(namespace, true);
         let message = match kind.as_str() {
             "waiting" => self.take_timer(&home, &body, &put.key)?,
             _ => self.kept_message(&home, &body),
         };
-        let Some(message) = message else { return Ok(()) };
+        let Some(message) = message else {
+            return Ok(());
+        };
         let delay_ms = due_ms.saturating_sub(self.now_ms);
         let placing = std::mem::replace(&mut self.transit.placing, Placing::Passing);
-        let published =
-            self.publish_decided(&mut home, text(&body["queue"]), &Message { delay_ms, ..message });
+        let published = self.publish_decided(
+            &mut home,
+            text(&body["queue"]),
+            &Message {
+                delay_ms,
+                ..message
+            },
+        );
         self.transit.placing = placing;
         published
     }
 
     /// Returns whether no message is left to cancel here.
-    pub(crate) fn cancel_waiter(&mut self, namespace: &str, cancel: &Cancel) -> Result<bool, Refusal> {
-        if cancel.position != 0 || !cancel.id.starts_with("event/") || fields::key(&cancel.id).is_err() {
+    pub(crate) fn cancel_waiter(
+        &mut self,
+        namespace: &str,
+        cancel: &Cancel,
+    ) -> Result<bool, Refusal> {
+        if cancel.position != 0
+            || !cancel.id.starts_with("event/")
+            || fields::key(&cancel.id).is_err()
+        {
             return Ok(false);
         }
         let is_relayed =

@@ -18,7 +18,9 @@ impl Naive {
         id: &str,
         due_ms: u64,
     ) -> Result<bool, Refusal> {
-        let Some(Record { mut kind, mut body }) = self.record_at(namespace, id) else { return Ok(false) };
+        let Some(Record { mut kind, mut body }) = self.record_at(namespace, id) else {
+            return Ok(false);
+        };
         let home = Home::new(namespace, true);
         if kind != "waiting_without_timer"
             || body["queue"] != queue
@@ -33,14 +35,26 @@ impl Naive {
             body["cancelled_ms"] = self.now_ms.into();
         }
         let waits_ms = due_ms.saturating_sub(self.now_ms);
-        self.write_record(&home, id, &Record { kind, body }, waits_ms, false).map(|_| true)
+        self.write_record(&home, id, &Record { kind, body }, waits_ms, false)
+            .map(|_| true)
     }
 
     /// Before a queue gets limits, other partitions' waiters lose their timers. Returns whether all have.
-    pub(crate) fn withdraw_timers(&mut self, namespace: &str, queue: &str, op: &Op) -> Result<bool, Refusal> {
+    pub(crate) fn withdraw_timers(
+        &mut self,
+        namespace: &str,
+        queue: &str,
+        op: &Op,
+    ) -> Result<bool, Refusal> {
         let limits = match op {
             Op::UpdateQueue(one) => {
-                let Retain { for_ms, bytes, count, latest_per_key, .. } = one.queue.retain;
+                let Retain {
+                    for_ms,
+                    bytes,
+                    count,
+                    latest_per_key,
+                    ..
+                } = one.queue.retain;
                 one.queue.max_length
                     | one.queue.max_bytes
                     | for_ms
@@ -54,24 +68,41 @@ impl Naive {
             _ => 0,
         };
         let prefix = path(namespace, "event/");
-        let timed = self.kv.iter().filter(|(path, _)| limits != 0 && path.starts_with(&prefix));
+        let timed = self
+            .kv
+            .iter()
+            .filter(|(path, _)| limits != 0 && path.starts_with(&prefix));
         let mut waiters: Vec<_> = timed
             .filter_map(|(path, kept)| {
-                Some((parts(path).1.to_owned(), kept.join_due_ms()?, Record::of(kept)?))
+                Some((
+                    parts(path).1.to_owned(),
+                    kept.join_due_ms()?,
+                    Record::of(kept)?,
+                ))
             })
             .filter(|(.., record)| record.kind == "waiting" && record.body["queue"] == queue)
             .collect();
-        let most = TIMERS_WITHDRAWN_MAX.div_ceil(self.whole_queue(namespace, queue)?.subs.len().max(1));
+        let most =
+            TIMERS_WITHDRAWN_MAX.div_ceil(self.whole_queue(namespace, queue)?.subs.len().max(1));
         let home = Home::new(namespace, true);
         for (key, due_ms, mut record) in waiters.drain(..most.min(waiters.len())) {
             if self.take_timer(&home, &record.body, &key)?.is_some() {
                 record.kind = "waiting_without_timer".into();
                 record.body["epoch"] = self.epoch(&home, queue);
-                record.body.as_object_mut().and_then(|fields| fields.remove("timer"));
+                record
+                    .body
+                    .as_object_mut()
+                    .and_then(|fields| fields.remove("timer"));
             } else {
                 record.body["due_ms"] = 0.into();
             }
-            self.write_record(&home, &key, &record, due_ms.saturating_sub(self.now_ms), false)?;
+            self.write_record(
+                &home,
+                &key,
+                &record,
+                due_ms.saturating_sub(self.now_ms),
+                false,
+            )?;
         }
         Ok(waiters.is_empty())
     }

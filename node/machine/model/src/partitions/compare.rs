@@ -17,21 +17,58 @@ use crate::publish::cut;
 pub(crate) fn outboxes(store: &impl Read, naive: &Naive) -> Same {
     let mut expected = BTreeMap::<&Way, Vec<(u64, &Parcel)>>::new();
     for (number, parcel) in &naive.transit.parcels {
-        expected.entry(&parcel.way).or_default().push((*number, parcel));
+        expected
+            .entry(&parcel.way)
+            .or_default()
+            .push((*number, parcel));
     }
     let found = read::outboxes(store, None).map_err(failed)?;
-    same("the number of outboxes to other partitions", &found.len(), &expected.len())?;
+    same(
+        "the number of outboxes to other partitions",
+        &found.len(),
+        &expected.len(),
+    )?;
     for outbox in found {
         let waiting = read::waiting(store, &outbox.key).map_err(failed)?;
-        let first = waiting.first().and_then(|first| naive.transit.parcels.get(&first.numbers.start));
-        let way = &first.ok_or_else(|| format!("the model lacks the first parcel of {outbox:?}"))?.way;
-        let messages = expected[way].iter().map(|(_, parcel)| parcel.messages.len() as u64).sum();
-        let Way { namespace, source, target, cargo, queue, .. } = way.clone();
+        let first = waiting
+            .first()
+            .and_then(|first| naive.transit.parcels.get(&first.numbers.start));
+        let way = &first
+            .ok_or_else(|| format!("the model lacks the first parcel of {outbox:?}"))?
+            .way;
+        let messages = expected[way]
+            .iter()
+            .map(|(_, parcel)| parcel.messages.len() as u64)
+            .sum();
+        let Way {
+            namespace,
+            source,
+            target,
+            cargo,
+            queue,
+            ..
+        } = way.clone();
         let key = outbox.key.clone();
-        same("an outbox", &outbox, &Outbound { key, namespace, source, target, cargo, queue, messages })?;
+        same(
+            "an outbox",
+            &outbox,
+            &Outbound {
+                key,
+                namespace,
+                source,
+                target,
+                cargo,
+                queue,
+                messages,
+            },
+        )?;
         for (given, (number, parcel)) in waiting.iter().zip(&expected[way]) {
             let numbers = *number..number + parcel.messages.len() as u64;
-            same("a parcel", &(&given.numbers, &given.targets), &(&numbers, &naive.targets_of(parcel)))?;
+            same(
+                "a parcel",
+                &(&given.numbers, &given.targets),
+                &(&numbers, &naive.targets_of(parcel)),
+            )?;
             if !given.targets.is_empty() {
                 content(store, naive, &outbox, *number)?;
             }
@@ -43,14 +80,35 @@ pub(crate) fn outboxes(store: &impl Read, naive: &Naive) -> Same {
 fn content(store: &impl Read, naive: &Naive, outbox: &Outbound, number: u64) -> Same {
     let parcel = &naive.transit.parcels[&number];
     let relay = read::relay(store, outbox, outbox.target, &[number]).map_err(failed)?;
-    let given = relay.parcels.first().ok_or_else(|| format!("parcel {number} cannot be relayed"))?;
+    let given = relay
+        .parcels
+        .first()
+        .ok_or_else(|| format!("parcel {number} cannot be relayed"))?;
     let what = format!("parcel {number}");
-    same(&what, &cut(&given.lengths, &given.messages), &parcel.messages)?;
+    same(
+        &what,
+        &cut(&given.lengths, &given.messages),
+        &parcel.messages,
+    )?;
     let routed_to = given.is_routed.then_some(given.origin);
-    same(&what, &(given.is_forwarded, routed_to), &(parcel.is_forwarded, parcel.routed_to))?;
-    let queue = naive.queues.get(&path(&bind(&outbox.namespace, outbox.source), &outbox.queue));
-    match queue.and_then(|queue| queue.partitioning).filter(|_| outbox.cargo == Cargo::Placed) {
-        Some(row) => same(&what, &(given.origin, given.defined), &(row.origin, row.defined)),
+    same(
+        &what,
+        &(given.is_forwarded, routed_to),
+        &(parcel.is_forwarded, parcel.routed_to),
+    )?;
+    let queue = naive.queues.get(&path(
+        &bind(&outbox.namespace, outbox.source),
+        &outbox.queue,
+    ));
+    match queue
+        .and_then(|queue| queue.partitioning)
+        .filter(|_| outbox.cargo == Cargo::Placed)
+    {
+        Some(row) => same(
+            &what,
+            &(given.origin, given.defined),
+            &(row.origin, row.defined),
+        ),
         None => Ok(()),
     }
 }

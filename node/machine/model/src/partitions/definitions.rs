@@ -2,8 +2,8 @@
 
 use prost::Message as _;
 use quorate_machine::command::{
-    Cargo, CreateQueue, CreateSub, Definition, DeleteQueue, Forward, Op, Order, PartitionQueue, Pause, Role,
-    SetSubOptions, Start, StartKind, SubDefinition, UpdateQueue, UpdateSub,
+    Cargo, CreateQueue, CreateSub, Definition, DeleteQueue, Forward, Op, Order, PartitionQueue,
+    Pause, Role, SetSubOptions, Start, StartKind, SubDefinition, UpdateQueue, UpdateSub,
 };
 use quorate_machine::reply::{Outcome, Refusal, Reply};
 use quorate_terms::partitions::bind;
@@ -36,7 +36,11 @@ fn sub_definition((name, sub): (&String, &Sub)) -> SubDefinition {
         settings: sub.settings,
         filter: sub.filter.clone(),
         forward: sub.forward.clone(),
-        owner: if sub.forward == Forward::default() { 0 } else { sub.owner },
+        owner: if sub.forward == Forward::default() {
+            0
+        } else {
+            sub.owner
+        },
         options: sub.options.clone(),
         is_paused: sub.is_paused,
         start: Start::default(),
@@ -45,18 +49,36 @@ fn sub_definition((name, sub): (&String, &Sub)) -> SubDefinition {
 
 /// The subscriptions of one definition that the other lacks, or has with other settings.
 fn differing(one: &Definition, other: &Definition) -> Vec<String> {
-    one.subs.iter().filter(|sub| !other.subs.contains(sub)).map(|sub| sub.name.clone()).collect()
+    one.subs
+        .iter()
+        .filter(|sub| !other.subs.contains(sub))
+        .map(|sub| sub.name.clone())
+        .collect()
 }
 
 impl Naive {
     /// The definition of a queue in a partition. A missing queue has no partitions.
     pub fn definition(&self, namespace: &str, name: &str) -> Definition {
-        let key_partitions = self.space(namespace).map_or(0, |space| space.key_partitions);
-        let missing = Definition { name: name.into(), key_partitions, ..Definition::default() };
-        let Some(queue) = self.queues.get(&path(namespace, name)) else { return missing };
+        let key_partitions = self
+            .space(namespace)
+            .map_or(0, |space| space.key_partitions);
+        let missing = Definition {
+            name: name.into(),
+            key_partitions,
+            ..Definition::default()
+        };
+        let Some(queue) = self.queues.get(&path(namespace, name)) else {
+            return missing;
+        };
         let Partitioning { count, origin, .. } = queue.partitioning.unwrap_or_default();
         let subs = queue.subs.iter().map(sub_definition).collect();
-        Definition { partitions: count, origin, queue: queue.settings, subs, ..missing }
+        Definition {
+            partitions: count,
+            origin,
+            queue: queue.settings,
+            subs,
+            ..missing
+        }
     }
 
     /// Carries out an operation that changes a partitioned queue, and sends the result. `None` for any other.
@@ -70,9 +92,14 @@ impl Naive {
                 Op::CreateSub(one) if one.start.kind() == StartKind::Position => {
                     return Err(invalid("start"));
                 }
-                Op::RemoveQueue(one) if one.if_empty || one.if_unused => return Err(invalid("queue")),
+                Op::RemoveQueue(one) if one.if_empty || one.if_unused => {
+                    return Err(invalid("queue"));
+                }
                 Op::CreateSub(one) if one.start.kind() == StartKind::Latest && own.has_joins => {
-                    Start { at: own.now_ms, ..one.start }
+                    Start {
+                        at: own.now_ms,
+                        ..one.start
+                    }
                 }
                 Op::CreateSub(one) => one.start,
                 _ => Start::default(),
@@ -85,13 +112,18 @@ impl Naive {
             own.check_partitionable(namespace, name)?;
             let mut after = own.definition(namespace, name);
             if after != before {
-                for sub in
-                    after.subs.iter_mut().filter(|sub| before.subs.iter().all(|it| it.name != sub.name))
+                for sub in after
+                    .subs
+                    .iter_mut()
+                    .filter(|sub| before.subs.iter().all(|it| it.name != sub.name))
                 {
                     sub.start = start;
                 }
-                after.changed_subs = [differing(&before, &after), differing(&after, &before)].concat();
-                before.subs.retain(|sub| after.changed_subs.contains(&sub.name));
+                after.changed_subs =
+                    [differing(&before, &after), differing(&after, &before)].concat();
+                before
+                    .subs
+                    .retain(|sub| after.changed_subs.contains(&sub.name));
                 after.before = Some(before.into());
                 own.send_definition(namespace, after, count)?;
             }
@@ -101,9 +133,15 @@ impl Naive {
     }
 
     pub(crate) fn partition_queue(&mut self, command: &PartitionQueue) -> Outcome {
-        let CreateQueue { namespace, name, .. } = &command.create;
+        let CreateQueue {
+            namespace, name, ..
+        } = &command.create;
         self.atomically(|own| {
-            let reply = if command.raises { Reply::Done } else { own.create(&command.create)? };
+            let reply = if command.raises {
+                Reply::Done
+            } else {
+                own.create(&command.create)?
+            };
             let queue = own.whole_queue(namespace, name)?;
             let before = queue.partitioning.map_or(0, |row| row.count);
             match reply {
@@ -112,7 +150,11 @@ impl Naive {
                 }
                 Reply::QueueCreated { created: false, .. } => {
                     let settings = "partitions".into();
-                    return Err(Refusal::SettingsDiffer { is_queue: true, name: name.clone(), settings });
+                    return Err(Refusal::SettingsDiffer {
+                        is_queue: true,
+                        name: name.clone(),
+                        settings,
+                    });
                 }
                 Reply::Done if before != command.partitions => {
                     let can_move = command.remaps_keys && !queue.settings.retain.latest_per_key;
@@ -125,41 +167,66 @@ impl Naive {
     }
 
     fn set_count(&mut self, command: &PartitionQueue, before: u32) -> Result<(), Refusal> {
-        let CreateQueue { namespace, name, .. } = &command.create;
+        let CreateQueue {
+            namespace, name, ..
+        } = &command.create;
         let count = command.partitions;
         let mut space = self.space(namespace)?;
-        let has_others = self.queues.values().any(|it| it.namespace == space.id && it.partitioning.is_some());
+        let has_others = self
+            .queues
+            .values()
+            .any(|it| it.namespace == space.id && it.partitioning.is_some());
         let keys_before = if has_others { space.key_partitions } else { 0 };
         let is_retry = command.is_idempotent && before == count;
-        if keys_before == 0 || command.remaps_keys && !is_retry && [keys_before, count].contains(&before) {
+        if keys_before == 0
+            || command.remaps_keys && !is_retry && [keys_before, count].contains(&before)
+        {
             space.key_partitions = count;
             self.set_space(namespace, space);
         }
         let queue = self.whole_queue(namespace, name)?;
         let row = queue.partitioning.unwrap_or_default();
-        queue.partitioning = Some(Partitioning { count, turn: 0, origin: queue.id, ..row });
+        queue.partitioning = Some(Partitioning {
+            count,
+            turn: 0,
+            origin: queue.id,
+            ..row
+        });
         self.check_partitionable(namespace, name)?;
         if command.lacks_partitions {
             return Err(Refusal::TooFewPartitions(count));
         }
         // Partitions without the queue have to learn that the local keys are placed differently now.
-        let targets_end = if space.key_partitions == keys_before { count } else { count.max(keys_before) };
+        let targets_end = if space.key_partitions == keys_before {
+            count
+        } else {
+            count.max(keys_before)
+        };
         self.send_definition(namespace, self.definition(namespace, name), targets_end)
     }
 
     /// Refuses what needs a view of the whole queue.
     fn check_partitionable(&self, namespace: &str, name: &str) -> Result<(), Refusal> {
-        let Some(queue) = self.queues.get(&path(namespace, name)) else { return Ok(()) };
+        let Some(queue) = self.queues.get(&path(namespace, name)) else {
+            return Ok(());
+        };
         for sub in queue.subs.values() {
             require(sub.order() != Order::Total, "order")?;
-            require(sub.options.rate == 0 && sub.options.max_concurrency == 0, "limits")?;
+            require(
+                sub.options.rate == 0 && sub.options.max_concurrency == 0,
+                "limits",
+            )?;
         }
         let options = &queue.declared.options;
         let has_lifetime = options.auto_delete || options.expires_ms > 0;
         let has_others =
             options.single_active || options.ready_limit.is_some() || options.dead_letter.is_some();
         require(!has_lifetime && !has_others, "options")?;
-        require(self.active(queue.id).all(|(_, consumer)| consumer.role != Role::Exclusive), "role")
+        require(
+            self.active(queue.id)
+                .all(|(_, consumer)| consumer.role != Role::Exclusive),
+            "role",
+        )
     }
 
     fn send_definition(
@@ -171,7 +238,11 @@ impl Naive {
         let way = Way::to_first(namespace, Cargo::Definitions, "");
         self.check_outbox(&way)?;
         let place = path(namespace, &definition.name);
-        if let Some(row) = self.queues.get_mut(&place).and_then(|queue| queue.partitioning.as_mut()) {
+        if let Some(row) = self
+            .queues
+            .get_mut(&place)
+            .and_then(|queue| queue.partitioning.as_mut())
+        {
             if row.defined <= self.numbers_from {
                 row.known = row.defined;
             }
@@ -179,13 +250,20 @@ impl Naive {
             definition.lost_below = self.numbers_from;
         }
         let parcel = Parcel::new(way, vec![definition.encode_to_vec().into()]);
-        let number = self.send_parcel(Parcel { targets: 1..targets_end, ..parcel });
+        let number = self.send_parcel(Parcel {
+            targets: 1..targets_end,
+            ..parcel
+        });
         self.set_defined(&place, number);
         Ok(())
     }
 
     fn set_defined(&mut self, place: &str, number: u64) {
-        if let Some(row) = self.queues.get_mut(place).and_then(|queue| queue.partitioning.as_mut()) {
+        if let Some(row) = self
+            .queues
+            .get_mut(place)
+            .and_then(|queue| queue.partitioning.as_mut())
+        {
             row.defined = number;
         }
     }
@@ -198,18 +276,28 @@ impl Naive {
     ) -> Result<(), Refusal> {
         let place = path(namespace, &sent.name);
         let row = self.queues.get(&place).and_then(|queue| queue.partitioning);
-        let is_outdated = |row: Partitioning| sent.known < row.defined && row.defined < sent.lost_below;
+        let is_outdated =
+            |row: Partitioning| sent.known < row.defined && row.defined < sent.lost_below;
         if partition(namespace) == 0 || sent.partitions > 0 && row.is_some_and(is_outdated) {
             self.complain(format!(
                 "partition 0 has lost a definition of {}, which is not modelled",
                 sent.name
             ));
         }
-        self.set_space(namespace, Space { key_partitions: sent.key_partitions, ..self.space(namespace)? });
+        self.set_space(
+            namespace,
+            Space {
+                key_partitions: sent.key_partitions,
+                ..self.space(namespace)?
+            },
+        );
         if partition(namespace) < sent.partitions {
             self.adopt(&place, sent)?;
         } else if self.queues.contains_key(&place) {
-            self.delete(&DeleteQueue { namespace: namespace.into(), name: sent.name })?;
+            self.delete(&DeleteQueue {
+                namespace: namespace.into(),
+                name: sent.name,
+            })?;
         }
         self.set_defined(&place, number);
         Ok(())
@@ -218,12 +306,23 @@ impl Naive {
     /// Creates or changes this partition's queue.
     fn adopt(&mut self, place: &str, wanted: Definition) -> Result<(), Refusal> {
         let (namespace, name) = parts(place);
-        let main = wanted.subs.iter().find(|sub| sub.name == "default").or_else(|| wanted.subs.first());
+        let main = wanted
+            .subs
+            .iter()
+            .find(|sub| sub.name == "default")
+            .or_else(|| wanted.subs.first());
         let settings = main.ok_or(Refusal::LastSubscription)?.settings;
         if !self.queues.contains_key(place) {
-            let names =
-                CreateQueue { namespace: namespace.into(), name: name.into(), ..CreateQueue::default() };
-            self.create(&CreateQueue { settings, queue: wanted.queue, ..names })?;
+            let names = CreateQueue {
+                namespace: namespace.into(),
+                name: name.into(),
+                ..CreateQueue::default()
+            };
+            self.create(&CreateQueue {
+                settings,
+                queue: wanted.queue,
+                ..names
+            })?;
         }
         let queue = self.whole_queue(namespace, name)?;
         queue.partitioning = Some(Partitioning {
@@ -233,27 +332,66 @@ impl Naive {
             origin: wanted.origin,
             ..queue.partitioning.unwrap_or_default()
         });
-        let identity =
-            |sub: &SubDefinition| (sub.name.clone(), sub.settings.order, sub.settings.per_key_inflight);
+        let identity = |sub: &SubDefinition| {
+            (
+                sub.name.clone(),
+                sub.settings.order,
+                sub.settings.per_key_inflight,
+            )
+        };
         let mut old = self.definition(namespace, name).subs;
-        for gone in old.extract_if(.., |old| wanted.subs.iter().all(|sub| identity(sub) != identity(old))) {
+        for gone in old.extract_if(.., |old| {
+            wanted.subs.iter().all(|sub| identity(sub) != identity(old))
+        }) {
             self.remove_sub(namespace, name, &gone.name)?;
         }
         for sub in wanted.subs.into_iter().filter(|sub| !old.contains(sub)) {
             let exists = old.iter().any(|old| old.name == sub.name);
-            self.whole_queue(namespace, name)?.settings.priorities &= exists || wanted.queue.priorities;
+            self.whole_queue(namespace, name)?.settings.priorities &=
+                exists || wanted.queue.priorities;
             self.adopt_sub(place, sub, exists)?;
         }
-        let names = UpdateQueue { namespace: namespace.into(), name: name.into(), ..UpdateQueue::default() };
-        self.update(&UpdateQueue { queue: wanted.queue, ..names }).map(drop)
+        let names = UpdateQueue {
+            namespace: namespace.into(),
+            name: name.into(),
+            ..UpdateQueue::default()
+        };
+        self.update(&UpdateQueue {
+            queue: wanted.queue,
+            ..names
+        })
+        .map(drop)
     }
 
-    fn adopt_sub(&mut self, place: &str, wanted: SubDefinition, exists: bool) -> Result<(), Refusal> {
-        let SubDefinition { name, settings, filter, forward, owner, options, is_paused, mut start } = wanted;
-        if start.kind() == StartKind::Latest && start.at != 0 && self.now_ms.saturating_sub(start.at) > 1000 {
+    fn adopt_sub(
+        &mut self,
+        place: &str,
+        wanted: SubDefinition,
+        exists: bool,
+    ) -> Result<(), Refusal> {
+        let SubDefinition {
+            name,
+            settings,
+            filter,
+            forward,
+            owner,
+            options,
+            is_paused,
+            mut start,
+        } = wanted;
+        if start.kind() == StartKind::Latest
+            && start.at != 0
+            && self.now_ms.saturating_sub(start.at) > 1000
+        {
             start.set_kind(StartKind::Time);
         }
-        let names = || (parts(place).0.to_owned(), parts(place).1.to_owned(), name.clone());
+        let names = || {
+            (
+                parts(place).0.to_owned(),
+                parts(place).1.to_owned(),
+                name.clone(),
+            )
+        };
         self.owner = owner;
         let (namespace, queue, name) = names();
         match exists {
@@ -278,8 +416,19 @@ impl Naive {
             })?,
         };
         let (namespace, queue, name) = names();
-        self.set_sub_options(&SetSubOptions { namespace, queue, name, options })?;
+        self.set_sub_options(&SetSubOptions {
+            namespace,
+            queue,
+            name,
+            options,
+        })?;
         let (namespace, queue, name) = names();
-        self.pause(&Pause { namespace, queue, name, paused: is_paused }).map(drop)
+        self.pause(&Pause {
+            namespace,
+            queue,
+            name,
+            paused: is_paused,
+        })
+        .map(drop)
     }
 }

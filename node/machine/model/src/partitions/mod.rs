@@ -69,14 +69,20 @@ pub(crate) fn validate(op: &Op) -> Result<(), Refusal> {
         Op::AvoidPartitions(command) => {
             require(is_namespace(&command.namespace), "namespace")?;
             let ascend = command.partitions.windows(2).all(|pair| pair[0] < pair[1]);
-            require(ascend && command.partitions.iter().all(|one| *one < PARTITIONS_MAX), "partitions")
+            require(
+                ascend && command.partitions.iter().all(|one| *one < PARTITIONS_MAX),
+                "partitions",
+            )
         }
         _ => Ok(()),
     }
 }
 
 fn validate_count(command: &PartitionQueue) -> Result<(), Refusal> {
-    require((2..=PARTITIONS_MAX).contains(&command.partitions), "partitions")?;
+    require(
+        (2..=PARTITIONS_MAX).contains(&command.partitions),
+        "partitions",
+    )?;
     if !command.raises {
         return validate_op(&Op::CreateQueue(command.create.clone()));
     }

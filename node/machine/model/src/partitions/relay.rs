@@ -2,7 +2,9 @@
 
 use bytes::Bytes;
 use prost::Message as _;
-use quorate_machine::command::{Cargo, Definition, Join, Parcel, Publish, PublishTo, Relay, Transact};
+use quorate_machine::command::{
+    Cargo, Definition, Join, Parcel, Publish, PublishTo, Relay, Transact,
+};
 use quorate_machine::message::Message;
 use quorate_machine::reply::{Outcome, Refusal, Reply, Span};
 
@@ -24,8 +26,17 @@ impl Naive {
         let space = self.space(&command.namespace)?.id;
         let is_by_name = self.has_joins && command.cargo() == Cargo::Unplaced;
         let name = (space, command.source, command.queue.clone());
-        let known = [self.transit.passed.get(&name), self.transit.floors.get(&(space, command.source))];
-        let passed = known.into_iter().flatten().copied().max().filter(|_| is_by_name).unwrap_or(0);
+        let known = [
+            self.transit.passed.get(&name),
+            self.transit.floors.get(&(space, command.source)),
+        ];
+        let passed = known
+            .into_iter()
+            .flatten()
+            .copied()
+            .max()
+            .filter(|_| is_by_name)
+            .unwrap_or(0);
         let queue = match command.queue.as_str() {
             "" => 0,
             name => match self.queue(&command.namespace, name) {
@@ -39,29 +50,55 @@ impl Naive {
         let key = (space, queue, command.source, command.cargo());
         let before = self.transit.markers.get(&key).copied().unwrap_or_default();
         let passes = matches!(command.cargo(), Cargo::Unplaced | Cargo::Joins);
-        self.transit.placing = if passes { Placing::Passing } else { Placing::Arrived };
+        self.transit.placing = if passes {
+            Placing::Passing
+        } else {
+            Placing::Arrived
+        };
         let mut next = before.next.max(passed);
         let blocked = self.take_all(command, &mut next).err().map(Box::new);
         if is_by_name {
             self.transit.passed.insert(name, next);
-            let floor = self.transit.floors.entry((space, command.source)).or_default();
+            let floor = self
+                .transit
+                .floors
+                .entry((space, command.source))
+                .or_default();
             *floor = command.floor.max(*floor);
-            return Ok(Reply::Relayed { next, blocked, onward: None });
+            return Ok(Reply::Relayed {
+                next,
+                blocked,
+                onward: None,
+            });
         }
-        let is_repeat = command.parcels.first().is_some_and(|first| first.number < before.next);
-        let sent = self.transit.span.filter(|_| command.cargo() != Cargo::Definitions && !self.is_passing());
+        let is_repeat = command
+            .parcels
+            .first()
+            .is_some_and(|first| first.number < before.next);
+        let sent = self
+            .transit
+            .span
+            .filter(|_| command.cargo() != Cargo::Definitions && !self.is_passing());
         let onward = Span::join(before.onward.filter(|_| is_repeat), sent);
         if next > before.next {
             self.transit.markers.insert(key, Marker { next, onward });
         }
-        Ok(Reply::Relayed { next, blocked, onward })
+        Ok(Reply::Relayed {
+            next,
+            blocked,
+            onward,
+        })
     }
 
     /// What a queue took before version 7 stays taken when it is deleted.
     pub(crate) fn keep_older_markers(&mut self, queue: u64, name: &str) {
         for (&(space, id, source, cargo), marker) in &self.transit.markers {
             if self.has_joins && id == queue && cargo == Cargo::Unplaced {
-                let next = self.transit.passed.entry((space, source, name.into())).or_default();
+                let next = self
+                    .transit
+                    .passed
+                    .entry((space, source, name.into()))
+                    .or_default();
                 *next = marker.next.max(*next);
             }
         }
@@ -69,24 +106,48 @@ impl Naive {
 
     /// An exchange's copies end with their queue, and what is below `passed` was taken. The rest waits.
     fn discard_routed(&mut self, command: &Relay, passed: u64, missing: Refusal) -> Outcome {
-        let gone =
-            Vec::from_iter(command.parcels.iter().take_while(|one| one.is_routed || one.end() <= passed));
-        let Some(last) = gone.last() else { return Err(missing) };
+        let gone = Vec::from_iter(
+            command
+                .parcels
+                .iter()
+                .take_while(|one| one.is_routed || one.end() <= passed),
+        );
+        let Some(last) = gone.last() else {
+            return Err(missing);
+        };
         for parcel in gone.iter().filter(|parcel| parcel.end() > passed) {
-            self.note_taken(command, parcel.number, &cut(&parcel.lengths, &parcel.messages), true);
+            self.note_taken(
+                command,
+                parcel.number,
+                &cut(&parcel.lengths, &parcel.messages),
+                true,
+            );
         }
         let blocked = (gone.len() < command.parcels.len()).then(|| Box::new(missing));
-        Ok(Reply::Relayed { next: last.end().max(passed), blocked, onward: None })
+        Ok(Reply::Relayed {
+            next: last.end().max(passed),
+            blocked,
+            onward: None,
+        })
     }
 
     /// Placed messages wait until both partitions have the same queue, and the target all its changes.
     fn check_definition(&mut self, command: &Relay) -> Result<(), Refusal> {
         let row = self.queue(&command.namespace, &command.queue)?.partitioning;
-        if command.parcels.iter().any(|parcel| Some(parcel.origin) != row.map(|row| row.origin)) {
+        if command
+            .parcels
+            .iter()
+            .any(|parcel| Some(parcel.origin) != row.map(|row| row.origin))
+        {
             return Err(Refusal::UnknownQueue(command.queue.clone()));
         }
-        let is_ahead = |parcel: &Parcel| row.is_some_and(|row| row.own > 0 && parcel.defined > row.defined);
-        if command.parcels.iter().any(is_ahead) { Err(invalid("queue")) } else { Ok(()) }
+        let is_ahead =
+            |parcel: &Parcel| row.is_some_and(|row| row.own > 0 && parcel.defined > row.defined);
+        if command.parcels.iter().any(is_ahead) {
+            Err(invalid("queue"))
+        } else {
+            Ok(())
+        }
     }
 
     /// Takes each parcel whole, or else message by message.
@@ -125,8 +186,13 @@ impl Naive {
         {
             self.refuse_for_bytes(&command.namespace)?;
         }
-        let source = if parcel.is_forwarded { Source::Rule } else { Source::Outbox };
-        let is_stored = self.with_source(source, |own| own.store_relayed(command, parcel, messages))?;
+        let source = if parcel.is_forwarded {
+            Source::Rule
+        } else {
+            Source::Outbox
+        };
+        let is_stored =
+            self.with_source(source, |own| own.store_relayed(command, parcel, messages))?;
         self.note_taken(command, number, messages, !is_stored);
         Ok(())
     }
@@ -138,9 +204,14 @@ impl Naive {
         parcel: &Parcel,
         messages: &[Bytes],
     ) -> Result<bool, Refusal> {
-        let Relay { namespace, queue: name, .. } = command;
+        let Relay {
+            namespace,
+            queue: name,
+            ..
+        } = command;
         if command.cargo() == Cargo::Definitions {
-            let definition = Definition::decode(messages[0].clone()).map_err(|_| invalid("parcels"))?;
+            let definition =
+                Definition::decode(messages[0].clone()).map_err(|_| invalid("parcels"))?;
             self.atomically(|own| own.take_definition(namespace, parcel.number, definition))?;
             return Ok(true);
         }
@@ -153,21 +224,38 @@ impl Naive {
         }
         if name.is_empty() {
             let (lengths, messages) = Publish::pack(messages);
-            let publish =
-                vec![PublishTo { lengths, messages, attributes: parcel.attributes, ..PublishTo::default() }];
-            let routing = Transact { namespace: namespace.clone(), publish, ..Transact::default() };
-            return self.with_source(Source::Client, |own| own.transact(&routing)).map(|_| true);
+            let publish = vec![PublishTo {
+                lengths,
+                messages,
+                attributes: parcel.attributes,
+                ..PublishTo::default()
+            }];
+            let routing = Transact {
+                namespace: namespace.clone(),
+                publish,
+                ..Transact::default()
+            };
+            return self
+                .with_source(Source::Client, |own| own.transact(&routing))
+                .map(|_| true);
         }
         let is_passing = self.is_passing();
         let queue = self.queue(namespace, name)?;
         let stays = !is_passing || queue.partitioning.is_none();
-        queue.pressure.clone().filter(|_| stays && !parcel.is_forwarded).map_or(Ok(()), Err)?;
+        queue
+            .pressure
+            .clone()
+            .filter(|_| stays && !parcel.is_forwarded)
+            .map_or(Ok(()), Err)?;
         if parcel.is_routed && parcel.origin != queue.id {
             return Ok(false);
         }
         if parcel.is_routed {
-            let decoded =
-                Vec::from_iter(messages.iter().map(|it| Message::decode(it.clone()).unwrap_or_default()));
+            let decoded = Vec::from_iter(
+                messages
+                    .iter()
+                    .map(|it| Message::decode(it.clone()).unwrap_or_default()),
+            );
             return self.deliver((namespace, name), &decoded).map(|_| true);
         }
         // A queue without priorities still takes them: their publisher can no longer be refused.
@@ -178,12 +266,18 @@ impl Naive {
     }
 
     fn note_taken(&mut self, command: &Relay, first: u64, messages: &[Bytes], is_discarded: bool) {
-        self.transit.movements.extend((first..).zip(messages).map(|(number, message)| Movement::Taken {
-            target: command.namespace.clone(),
-            source: command.source,
-            number,
-            message: message.clone(),
-            is_discarded,
-        }));
+        self.transit
+            .movements
+            .extend(
+                (first..)
+                    .zip(messages)
+                    .map(|(number, message)| Movement::Taken {
+                        target: command.namespace.clone(),
+                        source: command.source,
+                        number,
+                        message: message.clone(),
+                        is_discarded,
+                    }),
+            );
     }
 }

@@ -26,12 +26,26 @@ impl Naive {
             return Ok(row.turn);
         }
         let queue_id = self.whole_queue(namespace, name)?.id;
-        let down = self.transit.avoided.get(&self.space(namespace)?.id).cloned().unwrap_or_default();
+        let down = self
+            .transit
+            .avoided
+            .get(&self.space(namespace)?.id)
+            .cloned()
+            .unwrap_or_default();
         let is_stalled = |target| {
-            let way = Way { target, queue_id, ..Way::to_first(namespace, Cargo::Placed, name) };
-            self.has_outbox(&way) && self.transit.progress_ms[&way] + STALLED_OUTBOX_MS <= self.now_ms
+            let way = Way {
+                target,
+                queue_id,
+                ..Way::to_first(namespace, Cargo::Placed, name)
+            };
+            self.has_outbox(&way)
+                && self.transit.progress_ms[&way] + STALLED_OUTBOX_MS <= self.now_ms
         };
-        let is_out = |target| down.contains(&target) || is_full && target == row.own || is_stalled(target);
-        Ok((row.turn..row.count).chain(0..row.turn).find(|target| !is_out(*target)).unwrap_or(row.own))
+        let is_out =
+            |target| down.contains(&target) || is_full && target == row.own || is_stalled(target);
+        Ok((row.turn..row.count)
+            .chain(0..row.turn)
+            .find(|target| !is_out(*target))
+            .unwrap_or(row.own))
     }
 }

@@ -14,7 +14,11 @@ use crate::naive::{Naive, invalid};
 use crate::namespaces::path;
 
 /// The receipt of a message that has its position in another partition.
-pub(crate) const RELAYED: PositionRun = PositionRun { first_position: 0, count: 1, duplicate: false };
+pub(crate) const RELAYED: PositionRun = PositionRun {
+    first_position: 0,
+    count: 1,
+    duplicate: false,
+};
 
 /// Where the messages of a command go.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -60,7 +64,11 @@ fn decode(bytes: &Bytes) -> Message {
 
 impl Naive {
     /// Runs `work` with messages of another source.
-    pub(crate) fn with_source<T>(&mut self, source: Source, work: impl FnOnce(&mut Self) -> T) -> T {
+    pub(crate) fn with_source<T>(
+        &mut self,
+        source: Source,
+        work: impl FnOnce(&mut Self) -> T,
+    ) -> T {
         let before = std::mem::replace(&mut self.transit.source, source);
         let result = work(self);
         self.transit.source = before;
@@ -100,44 +108,80 @@ impl Naive {
         else {
             return self.store_here(namespace, name, messages);
         };
-        let homes: Vec<Option<u32>> =
-            messages.iter().map(|message| self.home(&decode(message), row)).collect::<Result<_, _>>()?;
+        let homes: Vec<Option<u32>> = messages
+            .iter()
+            .map(|message| self.home(&decode(message), row))
+            .collect::<Result<_, _>>()?;
         let rotates = self.transit.placing != Placing::Local && homes.contains(&None);
-        let turn = if rotates { self.next_in_turn(namespace, name, row, is_full)? } else { row.own };
+        let turn = if rotates {
+            self.next_in_turn(namespace, name, row, is_full)?
+        } else {
+            row.own
+        };
         let homes = Vec::from_iter(homes.iter().map(|it| it.unwrap_or(turn)));
         let mut batches = BTreeMap::<u32, Vec<Bytes>>::new();
         for (home, message) in homes.iter().zip(messages) {
             batches.entry(*home).or_default().push(message.clone());
         }
         let here = Some(row.own).filter(|_| !self.is_passing());
-        let local = here.and_then(|own| batches.remove(&own)).unwrap_or_default();
-        let way = |target| Way { target, queue_id, ..Way::to_first(namespace, Cargo::Placed, name) };
+        let local = here
+            .and_then(|own| batches.remove(&own))
+            .unwrap_or_default();
+        let way = |target| Way {
+            target,
+            queue_id,
+            ..Way::to_first(namespace, Cargo::Placed, name)
+        };
         for (target, batch) in &batches {
             self.check_outbox(&way(*target))?;
-            let more = batch.iter().map(|message| message.len() as u64).max().unwrap_or(0);
+            let more = batch
+                .iter()
+                .map(|message| message.len() as u64)
+                .max()
+                .unwrap_or(0);
             if limit > 0 && more > limit && self.transit.placing != Placing::Passing {
-                return Err(Refusal::QueueFull { what: "bytes", holds: 0, more, limit });
+                return Err(Refusal::QueueFull {
+                    what: "bytes",
+                    holds: 0,
+                    more,
+                    limit,
+                });
             }
         }
         let mut stored = self.store_here(namespace, name, &local)?.into_iter();
         for (target, batch) in batches {
             let is_forwarded = self.transit.source == Source::Rule;
-            self.send_parcel(Parcel { is_forwarded, ..Parcel::new(way(target), batch) });
+            self.send_parcel(Parcel {
+                is_forwarded,
+                ..Parcel::new(way(target), batch)
+            });
         }
         if rotates {
             let turn = (turn + 1) % row.count;
             self.whole_queue(namespace, name)?.partitioning = Some(Partitioning { turn, ..row });
         }
-        let position = |home: &u32| if Some(*home) == here { stored.next() } else { Some(RELAYED) };
+        let position = |home: &u32| {
+            if Some(*home) == here {
+                stored.next()
+            } else {
+                Some(RELAYED)
+            }
+        };
         Ok(homes.iter().filter_map(position).collect())
     }
 
     /// The partition that a message's content demands.
-    pub(crate) fn home(&self, message: &Message, row: Partitioning) -> Result<Option<u32>, Refusal> {
+    pub(crate) fn home(
+        &self,
+        message: &Message,
+        row: Partitioning,
+    ) -> Result<Option<u32>, Refusal> {
         let can_be_refused =
             self.transit.source == Source::Client && self.transit.placing != Placing::Passing;
         Ok(match message.partition {
-            Some(given) if given >= row.count && can_be_refused => return Err(invalid("partition")),
+            Some(given) if given >= row.count && can_be_refused => {
+                return Err(invalid("partition"));
+            }
             Some(given) => Some(given % row.count),
             None if !message.key.is_empty() => Some(of_key(&message.key, row.count)),
             None if !message.id.is_empty() => Some(of_key(message.id.as_bytes(), row.count)),
@@ -152,15 +196,26 @@ impl Naive {
         messages: &[Bytes],
     ) -> Result<Vec<PositionRun>, Refusal> {
         self.note_free_credit();
-        let Self { queues, told, effects, transit, now_ms, is_first_version, .. } = self;
-        let queue = queues.get_mut(&path(namespace, name)).expect("the caller has found it");
+        let Self {
+            queues,
+            told,
+            effects,
+            transit,
+            now_ms,
+            is_first_version,
+            ..
+        } = self;
+        let queue = queues
+            .get_mut(&path(namespace, name))
+            .expect("the caller has found it");
         // Pending copies never keep a forwarded message out.
         let pressure = queue.pressure.take_if(|_| transit.source == Source::Rule);
         let positions = queue.take_in(messages, transit, *now_ms, told, effects);
         queue.pressure = pressure.or_else(|| queue.pressure.take());
         for run in positions.iter().flatten().filter(|run| !run.duplicate) {
             let index = (run.first_position - 1 - queue.before) as usize;
-            queue.messages[index].was_forwarded = transit.source == Source::Rule && !*is_first_version;
+            queue.messages[index].was_forwarded =
+                transit.source == Source::Rule && !*is_first_version;
         }
         positions
     }
@@ -180,7 +235,10 @@ impl Naive {
         let way = Way::to_first(namespace, Cargo::Unplaced, queue);
         self.check_outbox(&way)?;
         let is_forwarded = self.transit.source == Source::Rule;
-        self.send_parcel(Parcel { is_forwarded, ..Parcel::new(way, messages.to_vec()) });
+        self.send_parcel(Parcel {
+            is_forwarded,
+            ..Parcel::new(way, messages.to_vec())
+        });
         Ok(vec![RELAYED; messages.len()])
     }
 
@@ -195,18 +253,28 @@ impl Naive {
         for message in messages {
             let subject = decode(message).subject;
             let route = command.routes.iter().find(|route| route.subject == subject);
-            let route = route.filter(|route| !route.queues.is_empty()).ok_or(Refusal::Unroutable(subject))?;
-            route.queues.iter().for_each(|queue| batches.entry(queue).or_default().push(message.clone()));
+            let route = route
+                .filter(|route| !route.queues.is_empty())
+                .ok_or(Refusal::Unroutable(subject))?;
+            route
+                .queues
+                .iter()
+                .for_each(|queue| batches.entry(queue).or_default().push(message.clone()));
         }
         let mut placed = Vec::new();
         for (queue, batch) in batches {
-            let attributes =
-                batch.iter().fold(0, |all, it| all | quorate_machine::message::attributes(&decode(it)));
+            let attributes = batch.iter().fold(0, |all, it| {
+                all | quorate_machine::message::attributes(&decode(it))
+            });
             let positions = match self.passes(&command.namespace, queue) {
                 true => self.pass(&command.namespace, queue, &batch)?,
                 false => self.publish_to((&command.namespace, queue), &batch, attributes)?,
             };
-            placed.push(Placed { queue: queue.clone(), positions, nth });
+            placed.push(Placed {
+                queue: queue.clone(),
+                positions,
+                nth,
+            });
         }
         Ok(placed)
     }
@@ -223,7 +291,9 @@ impl Naive {
         let routed_before = earlier.iter().filter(|batch| batch.queue == "$exchanges");
         let first: u32 = routed_before.map(|batch| batch.lengths.len() as u32).sum();
         for route in &command.exchange_routes {
-            let own = (first..).zip(messages).filter(|(number, _)| route.numbers.contains(number));
+            let own = (first..)
+                .zip(messages)
+                .filter(|(number, _)| route.numbers.contains(number));
             let batch = Vec::from_iter(own.map(|(_, message)| message.clone()));
             if batch.is_empty() {
                 continue;
@@ -231,16 +301,29 @@ impl Naive {
             let way = Way::to_first(&command.namespace, Cargo::Unplaced, &route.queue);
             self.check_outbox(&way)?;
             let positions = vec![RELAYED; batch.len()];
-            self.send_parcel(Parcel { routed_to: Some(route.id), ..Parcel::new(way, batch) });
-            done.published.push(Placed { queue: route.queue.clone(), positions, nth });
+            self.send_parcel(Parcel {
+                routed_to: Some(route.id),
+                ..Parcel::new(way, batch)
+            });
+            done.published.push(Placed {
+                queue: route.queue.clone(),
+                positions,
+                nth,
+            });
         }
         let before: u32 = earlier.iter().map(|batch| batch.lengths.len() as u32).sum();
         for (at, message) in (0..).zip(messages) {
-            if command.exchange_routes.iter().any(|route| route.numbers.contains(&(first + at))) {
+            if command
+                .exchange_routes
+                .iter()
+                .any(|route| route.numbers.contains(&(first + at)))
+            {
                 continue;
             }
             if command.tolerance() == Tolerance::None {
-                return Err(Refusal::Unroutable(decode(message).routing_keys()[0].to_string()));
+                return Err(Refusal::Unroutable(
+                    decode(message).routing_keys()[0].to_string(),
+                ));
             }
             done.unroutable.push(before + at);
         }
@@ -259,14 +342,24 @@ impl Naive {
             }
         }
         used.retain(|key| !key.starts_with(REPLY_PREFIX) && !key.starts_with(IDEMPOTENCY_PREFIX));
-        if used.is_empty() || plain(&command.namespace) == command.namespace || command.namespace.is_empty() {
+        if used.is_empty()
+            || plain(&command.namespace) == command.namespace
+            || command.namespace.is_empty()
+        {
             return Ok(());
         }
         let keys = self.space(&command.namespace)?.key_partitions;
         for queue in leased {
             let row = self.whole_queue(&command.namespace, queue)?.partitioning;
-            if let Some(Partitioning { count: partitions, .. }) = row.filter(|row| row.count != keys) {
-                return Err(Refusal::CrossPartition { queue: queue.clone(), partitions, keys });
+            if let Some(Partitioning {
+                count: partitions, ..
+            }) = row.filter(|row| row.count != keys)
+            {
+                return Err(Refusal::CrossPartition {
+                    queue: queue.clone(),
+                    partitions,
+                    keys,
+                });
             }
         }
         Ok(())

@@ -59,7 +59,13 @@ pub struct Parcel {
 
 impl Parcel {
     pub(crate) fn new(way: Way, messages: Vec<Bytes>) -> Self {
-        Self { targets: way.target..way.target + 1, way, messages, is_forwarded: false, routed_to: None }
+        Self {
+            targets: way.target..way.target + 1,
+            way,
+            messages,
+            is_forwarded: false,
+            routed_to: None,
+        }
     }
 }
 
@@ -140,12 +146,19 @@ impl Naive {
 
     /// Whether a partition has anything in transit.
     pub(crate) fn has_parcels(&self, namespace: &str) -> bool {
-        let is_own = |way: &Way| way.namespace == plain(namespace) && way.source == partition(namespace);
-        self.transit.parcels.values().any(|parcel| is_own(&parcel.way))
+        let is_own =
+            |way: &Way| way.namespace == plain(namespace) && way.source == partition(namespace);
+        self.transit
+            .parcels
+            .values()
+            .any(|parcel| is_own(&parcel.way))
     }
 
     pub(crate) fn has_outbox(&self, way: &Way) -> bool {
-        self.transit.parcels.values().any(|parcel| parcel.way == *way)
+        self.transit
+            .parcels
+            .values()
+            .any(|parcel| parcel.way == *way)
     }
 
     /// Whether the current messages were accepted elsewhere, and only pass through this partition.
@@ -154,14 +167,20 @@ impl Naive {
     }
 
     fn note_progress(&mut self, way: &Way) {
-        self.transit.progress_ms.insert(way.clone(), if self.has_joins { self.now_ms } else { 0 });
+        self.transit
+            .progress_ms
+            .insert(way.clone(), if self.has_joins { self.now_ms } else { 0 });
     }
 
     pub(crate) fn check_outbox(&self, way: &Way) -> Result<(), Refusal> {
         if self.is_passing() {
             return Ok(());
         }
-        let parcels = self.transit.parcels.values().filter(|parcel| parcel.way == *way);
+        let parcels = self
+            .transit
+            .parcels
+            .values()
+            .filter(|parcel| parcel.way == *way);
         let all = parcels.flat_map(|parcel| &parcel.messages);
         let messages = all.clone().count() as u64;
         let bytes = all.map(|message| message.len() as u64).sum();
@@ -169,10 +188,17 @@ impl Naive {
             && (messages >= DEFINITIONS_IN_TRANSIT_MAX || bytes >= TRANSIT_BYTES_MAX)
         {
             let what = "changes of queues that wait for a partition";
-            return Err(Refusal::LimitReached { what, limit: DEFINITIONS_IN_TRANSIT_MAX });
+            return Err(Refusal::LimitReached {
+                what,
+                limit: DEFINITIONS_IN_TRANSIT_MAX,
+            });
         }
         if messages >= PENDING_COPIES_MAX || bytes >= TRANSIT_BYTES_MAX {
-            return Err(Refusal::TransitFull { partition: way.target, messages, bytes });
+            return Err(Refusal::TransitFull {
+                partition: way.target,
+                messages,
+                bytes,
+            });
         }
         Ok(())
     }
@@ -186,8 +212,14 @@ impl Naive {
         let number = transit.last_number.max(self.numbers_from) + 1;
         transit.last_number = number + parcel.messages.len() as u64 - 1;
         let first = transit.span.map_or(number, |span| span.first);
-        transit.span = Some(Span { first, last: transit.last_number });
-        transit.movements.push(Movement::Sent { number, parcel: parcel.clone() });
+        transit.span = Some(Span {
+            first,
+            last: transit.last_number,
+        });
+        transit.movements.push(Movement::Sent {
+            number,
+            parcel: parcel.clone(),
+        });
         transit.parcels.insert(number, parcel);
         number
     }
@@ -196,8 +228,13 @@ impl Naive {
         for &number in &command.numbers {
             if let Some(parcel) = self.transit.parcels.remove(&number) {
                 self.note_progress(&parcel.way);
-                let parcel = Parcel { targets: self.targets_of(&parcel), ..parcel };
-                self.transit.movements.push(Movement::Trimmed { number, parcel });
+                let parcel = Parcel {
+                    targets: self.targets_of(&parcel),
+                    ..parcel
+                };
+                self.transit
+                    .movements
+                    .push(Movement::Trimmed { number, parcel });
             }
         }
         Ok(Reply::Done)

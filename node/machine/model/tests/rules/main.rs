@@ -11,8 +11,8 @@ use bytes::Bytes;
 use prost::Message as _;
 use quorate_machine::command::{
     Action, Attach, Batch, CreateQueue, CreateSub, OnExhausted, Op, Order, Outcome as To, Publish,
-    QueueSettings, Selector, Settings, Settle, SettleRange, Start, StartKind, TakeParked, Tick, Transact,
-    Unpark,
+    QueueSettings, Selector, Settings, Settle, SettleRange, Start, StartKind, TakeParked, Tick,
+    Transact, Unpark,
 };
 use quorate_machine::effect::Effect;
 use quorate_machine::message::{Message, attributes};
@@ -39,13 +39,28 @@ fn settings(order: Order) -> Settings {
 }
 
 fn exhausting(order: Order, max_attempts: u32, on_exhausted: OnExhausted) -> Settings {
-    Settings { max_attempts, on_exhausted: on_exhausted.into(), ..settings(order) }
+    Settings {
+        max_attempts,
+        on_exhausted: on_exhausted.into(),
+        ..settings(order)
+    }
 }
 
 /// A message of each key; `-` stands for none.
 fn keyed(keys: &str) -> Vec<Message> {
-    let key = |key: char| if key == '-' { Bytes::new() } else { Bytes::from(vec![key as u8]) };
-    keys.chars().map(|one| Message { key: key(one), ..Message::default() }).collect()
+    let key = |key: char| {
+        if key == '-' {
+            Bytes::new()
+        } else {
+            Bytes::from(vec![key as u8])
+        }
+    };
+    keys.chars()
+        .map(|one| Message {
+            key: key(one),
+            ..Message::default()
+        })
+        .collect()
 }
 
 impl World {
@@ -54,7 +69,10 @@ impl World {
     }
 
     fn with(settings: Settings, queue: QueueSettings) -> Self {
-        let mut world = World { naive: Naive::default(), now_ms: 10_000 };
+        let mut world = World {
+            naive: Naive::default(),
+            now_ms: 10_000,
+        };
         let namespace = String::new();
         let name = "q".into();
         world.done(Op::CreateQueue(CreateQueue {
@@ -86,7 +104,10 @@ impl World {
     }
 
     fn add_sub(&mut self, name: &str, settings: Settings, kind: StartKind, at: u64) -> Outcome {
-        let start = Start { kind: kind.into(), at };
+        let start = Start {
+            kind: kind.into(),
+            at,
+        };
         self.entry(Op::CreateSub(CreateSub {
             namespace: String::new(),
             queue: "q".into(),
@@ -98,11 +119,22 @@ impl World {
     }
 
     fn publish(&mut self, messages: &[Message]) {
-        let encoded: Vec<Vec<u8>> = messages.iter().map(|message| message.encode_to_vec()).collect();
+        let encoded: Vec<Vec<u8>> = messages
+            .iter()
+            .map(|message| message.encode_to_vec())
+            .collect();
         let (lengths, packed) = Publish::pack(&encoded);
-        let attributes = messages.iter().map(attributes).fold(0, |all, one| all | one);
-        let publish =
-            Publish { queue: "q".into(), lengths, messages: packed, attributes, ..Publish::default() };
+        let attributes = messages
+            .iter()
+            .map(attributes)
+            .fold(0, |all, one| all | one);
+        let publish = Publish {
+            queue: "q".into(),
+            lengths,
+            messages: packed,
+            attributes,
+            ..Publish::default()
+        };
         self.done(Op::Publish(publish));
     }
 
@@ -114,7 +146,9 @@ impl World {
             credit,
             ..Attach::default()
         }));
-        let Reply::Attached(attached) = reply else { panic!("{reply:?}") };
+        let Reply::Attached(attached) = reply else {
+            panic!("{reply:?}")
+        };
         attached.consumer
     }
 
@@ -133,13 +167,23 @@ impl World {
             reason: u32::from(!reason.is_empty()),
         };
         let ranges = ranges.iter().map(range).collect();
-        let reply = self.done(Op::Settle(Settle { consumer, ranges, reasons: vec![reason.into()] }));
-        let Reply::Settled(settled) = reply else { panic!("{reply:?}") };
+        let reply = self.done(Op::Settle(Settle {
+            consumer,
+            ranges,
+            reasons: vec![reason.into()],
+        }));
+        let Reply::Settled(settled) = reply else {
+            panic!("{reply:?}")
+        };
         settled
     }
 
     fn settle_one(&mut self, consumer: u64, outcome: To, position: u64) {
-        assert_eq!(self.settle(consumer, &[(outcome, position, position)], "").refused, []);
+        assert_eq!(
+            self.settle(consumer, &[(outcome, position, position)], "")
+                .refused,
+            []
+        );
     }
 
     fn tick_after(&mut self, ms: u64) {
@@ -157,7 +201,9 @@ impl World {
             selector,
             per_second: 0,
         }));
-        let Reply::Unparked { messages, job: 0 } = reply else { panic!("{reply:?}") };
+        let Reply::Unparked { messages, job: 0 } = reply else {
+            panic!("{reply:?}")
+        };
         messages
     }
 
@@ -171,7 +217,9 @@ impl World {
             State::Parked => 'p',
             State::Done => '.',
             State::Leased => match row.at {
-                At::Leased { consumer, .. } => char::from_digit(consumer as u32, 10).expect("a digit"),
+                At::Leased { consumer, .. } => {
+                    char::from_digit(consumer as u32, 10).expect("a digit")
+                }
                 at => panic!("{at:?}"),
             },
         };
@@ -203,10 +251,17 @@ impl World {
 
 /// What a key's messages are selected by.
 fn of_key(key: &'static str) -> Selector {
-    Selector { key: Some(key.into()), ..Selector::default() }
+    Selector {
+        key: Some(key.into()),
+        ..Selector::default()
+    }
 }
 
 /// One position.
 fn at(position: u64) -> Selector {
-    Selector { from_position: position, to_position: position, ..Selector::default() }
+    Selector {
+        from_position: position,
+        to_position: position,
+        ..Selector::default()
+    }
 }

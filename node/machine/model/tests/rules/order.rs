@@ -3,7 +3,10 @@
 use super::*;
 
 fn key(per_key_inflight: u32) -> Settings {
-    Settings { per_key_inflight, ..settings(Order::Key) }
+    Settings {
+        per_key_inflight,
+        ..settings(Order::Key)
+    }
 }
 
 #[test]
@@ -28,7 +31,10 @@ fn consumer_receives_messages_with_the_same_key_up_to_the_per_key_in_flight_limi
     world.publish(&keyed("aaaab"));
     let one = world.attach("", 1, 9);
     // First a round: 1 and 5; then the continuations.
-    assert_eq!((world.states("default"), world.assigned()), ("111r1".into(), vec![1, 5, 2, 3]));
+    assert_eq!(
+        (world.states("default"), world.assigned()),
+        ("111r1".into(), vec![1, 5, 2, 3])
+    );
     world.attach("", 2, 9);
     world.publish(&keyed("ba"));
     // Position 6 follows 5, which the first holds.
@@ -44,7 +50,12 @@ fn messages_for_keys_a_consumer_already_holds_are_delivered_before_other_keys() 
         let namespace = String::new();
         let queue = "q".into();
         let name = String::new();
-        Op::Pause(quorate_machine::command::Pause { namespace, queue, name, paused })
+        Op::Pause(quorate_machine::command::Pause {
+            namespace,
+            queue,
+            name,
+            paused,
+        })
     };
     let holders = [world.attach("", 1, 1), world.attach("", 2, 1)];
     world.publish(&keyed("ab"));
@@ -52,11 +63,19 @@ fn messages_for_keys_a_consumer_already_holds_are_delivered_before_other_keys() 
     assert_eq!(world.states("default"), "12rrr");
     world.done(pause(true));
     for consumer in holders {
-        let credit = quorate_machine::command::Credit { consumer, generation: 1, credit: 5, away: 0 };
+        let credit = quorate_machine::command::Credit {
+            consumer,
+            generation: 1,
+            credit: 5,
+            away: 0,
+        };
         world.done(Op::Credit(credit));
     }
     world.done(pause(false));
-    assert_eq!((world.states("default"), world.assigned()), ("12121".into(), vec![5, 4, 3]));
+    assert_eq!(
+        (world.states("default"), world.assigned()),
+        ("12121".into(), vec![5, 4, 3])
+    );
 }
 
 #[test]
@@ -66,12 +85,18 @@ fn retry_revokes_the_leases_of_later_messages_only_if_they_have_the_same_key() {
     let one = world.attach("", 1, 9);
     assert_eq!(world.states("default"), "111111");
     world.settle_one(one, To::Retry, 3);
-    assert_eq!((world.states("default"), world.revoked()), ("11tr11".into(), vec![4]));
+    assert_eq!(
+        (world.states("default"), world.revoked()),
+        ("11tr11".into(), vec![4])
+    );
     // What is before it in the key goes on being leased; the one behind waits for it.
     world.settle_one(one, To::Ack, 1);
     assert_eq!(world.states("default"), ".1tr11");
     world.tick_after(100);
-    assert_eq!((world.states("default"), world.assigned()), (".11111".into(), vec![3, 4]));
+    assert_eq!(
+        (world.states("default"), world.assigned()),
+        (".11111".into(), vec![3, 4])
+    );
 }
 
 #[test]
@@ -80,27 +105,45 @@ fn dead_lettering_or_discarding_a_message_does_not_revoke_leases_of_later_messag
     world.publish(&keyed("--"));
     let one = world.attach("", 1, 9);
     world.settle_one(one, To::Retry, 1);
-    assert_eq!((world.states("default"), world.revoked()), ("p1".into(), vec![]));
+    assert_eq!(
+        (world.states("default"), world.revoked()),
+        ("p1".into(), vec![])
+    );
     let mut world = World::new(exhausting(Order::Total, 1, OnExhausted::Discard));
     world.publish(&keyed("---"));
     let one = world.attach("", 1, 9);
     world.settle_one(one, To::Retry, 2);
-    assert_eq!((world.states("default"), world.stat("default").counts.discarded), ("1.1".into(), 1));
+    assert_eq!(
+        (
+            world.states("default"),
+            world.stat("default").counts.discarded
+        ),
+        ("1.1".into(), 1)
+    );
 }
 
 #[test]
 fn delayed_message_becoming_due_does_not_revoke_leases_of_later_messages() {
     let mut world = World::new(settings(Order::Total));
-    let late = Message { delay_ms: 50, ..Message::default() };
+    let late = Message {
+        delay_ms: 50,
+        ..Message::default()
+    };
     world.publish(&[late, Message::default(), Message::default()]);
     let one = world.attach("", 1, 1);
     assert_eq!(world.states("default"), "d1r");
     world.tick_after(50);
-    assert_eq!((world.states("default"), world.revoked()), ("r1r".into(), vec![]));
+    assert_eq!(
+        (world.states("default"), world.revoked()),
+        ("r1r".into(), vec![])
+    );
     world.settle_one(one, To::Ack, 2);
     assert_eq!(world.states("default"), "1.r");
     world.settle_one(one, To::Release, 1);
-    assert_eq!((world.states("default"), world.sub("default").last_token), ("1.r".into(), 3));
+    assert_eq!(
+        (world.states("default"), world.sub("default").last_token),
+        ("1.r".into(), 3)
+    );
 }
 
 #[test]
@@ -116,12 +159,21 @@ fn key_leased_to_a_consumer_without_credit_is_not_delivered_to_other_consumers()
 
 #[test]
 fn delivery_is_ordered_by_priority_then_position() {
-    let queue = QueueSettings { priorities: true, ..QueueSettings::default() };
+    let queue = QueueSettings {
+        priorities: true,
+        ..QueueSettings::default()
+    };
     let mut world = World::with(settings(Order::None), queue);
-    let messages = [0, 3, 9, 3].map(|priority| Message { priority, ..Message::default() });
+    let messages = [0, 3, 9, 3].map(|priority| Message {
+        priority,
+        ..Message::default()
+    });
     world.publish(&messages);
     world.attach("", 1, 3);
-    assert_eq!((world.states("default"), world.assigned()), ("r111".into(), vec![3, 2, 4]));
+    assert_eq!(
+        (world.states("default"), world.assigned()),
+        ("r111".into(), vec![3, 2, 4])
+    );
 }
 
 #[test]

@@ -3,7 +3,10 @@
 use super::*;
 
 fn parking_keys(max_attempts: u32) -> Settings {
-    Settings { per_key_inflight: 3, ..exhausting(Order::Key, max_attempts, OnExhausted::ParkKey) }
+    Settings {
+        per_key_inflight: 3,
+        ..exhausting(Order::Key, max_attempts, OnExhausted::ParkKey)
+    }
 }
 
 #[test]
@@ -16,12 +19,24 @@ fn message_that_fails_its_last_attempt_is_dead_lettered_with_its_failure_reasons
     world.tick_after(1000);
     assert_eq!(world.states("default"), "p");
     let row = world.sub("default").row(1);
-    let said: Vec<_> =
-        row.failures.iter().map(|one| (one.time_ms, one.attempt, one.reason.as_str())).collect();
-    assert_eq!((row.attempt, said), (2, vec![(10_000, 1, "no luck"), (11_100, 2, "lease expired")]));
+    let said: Vec<_> = row
+        .failures
+        .iter()
+        .map(|one| (one.time_ms, one.attempt, one.reason.as_str()))
+        .collect();
+    assert_eq!(
+        (row.attempt, said),
+        (
+            2,
+            vec![(10_000, 1, "no luck"), (11_100, 2, "lease expired")]
+        )
+    );
     assert_eq!(world.unpark(Action::Redrive, Selector::default()), 1);
     let row = world.sub("default").row(1);
-    assert_eq!((world.states("default"), row.attempt, row.failures.len()), ("1".into(), 1, 2));
+    assert_eq!(
+        (world.states("default"), row.attempt, row.failures.len()),
+        ("1".into(), 1, 2)
+    );
 }
 
 #[test]
@@ -33,7 +48,13 @@ fn only_the_last_eight_failure_reasons_are_kept() {
         world.settle(one, &[(To::Retry, 1, 1)], if at == 5 { "" } else { "so" });
         world.tick_after(350);
     }
-    let attempts: Vec<u32> = world.sub("default").row(1).failures.iter().map(|one| one.attempt).collect();
+    let attempts: Vec<u32> = world
+        .sub("default")
+        .row(1)
+        .failures
+        .iter()
+        .map(|one| one.attempt)
+        .collect();
     assert_eq!(attempts, [2, 3, 4, 5, 7, 8, 9, 10]);
 }
 
@@ -44,14 +65,20 @@ fn dead_lettering_a_key_includes_its_later_messages_but_not_earlier_leased_messa
     let one = world.attach("", 1, 9);
     assert_eq!(world.states("default"), "1111");
     world.settle_one(one, To::Retry, 2);
-    assert_eq!((world.states("default"), world.revoked()), ("1pp1".into(), vec![3]));
+    assert_eq!(
+        (world.states("default"), world.revoked()),
+        ("1pp1".into(), vec![3])
+    );
     world.publish(&keyed("a"));
     assert_eq!(world.states("default"), "1pp1p");
     let stat = world.stat("default");
     assert_eq!((stat.parked, stat.ready, stat.length), (3, 0, 5));
     // What was before it goes on, and comes back to a parked key.
     world.settle_one(one, To::Release, 1);
-    assert_eq!((world.states("default"), world.sub("default").row(1).attempt), ("ppp1p".into(), 1));
+    assert_eq!(
+        (world.states("default"), world.sub("default").row(1).attempt),
+        ("ppp1p".into(), 1)
+    );
     assert_eq!(world.unpark(Action::Redrive, of_key("a")), 4);
     assert_eq!(world.states("default"), "1111r");
 }
@@ -65,7 +92,10 @@ fn redriving_one_message_of_a_dead_lettered_key_resumes_delivery_for_the_key() {
     assert_eq!(world.states("default"), "ppp");
     // The first was parked itself, and so was the second.
     assert_eq!(world.unpark(Action::Redrive, at(2)), 2);
-    assert_eq!((world.states("default"), world.assigned()), ("p11".into(), vec![2, 3]));
+    assert_eq!(
+        (world.states("default"), world.assigned()),
+        ("p11".into(), vec![2, 3])
+    );
     assert_eq!(world.unpark(Action::Redrive, at(3)), 0);
 }
 
@@ -80,7 +110,13 @@ fn key_stays_dead_lettered_when_its_failed_message_is_discarded_by_position() {
     assert_eq!(world.states("default"), ".p1");
     assert_eq!(world.unpark(Action::Discard, at(2)), 0);
     assert_eq!(world.unpark(Action::Discard, of_key("a")), 1);
-    assert_eq!((world.states("default"), world.stat("default").counts.discarded), ("..1".into(), 2));
+    assert_eq!(
+        (
+            world.states("default"),
+            world.stat("default").counts.discarded
+        ),
+        ("..1".into(), 2)
+    );
     world.publish(&keyed("a"));
     assert_eq!(world.states("default"), "..11");
 }
@@ -113,17 +149,32 @@ fn removing_a_dead_letter_unblocks_later_messages() {
         assert_eq!(world.states("default"), before, "{order:?}");
         // What is parked with its key only is not taken.
         let found = Found::NotParked(2);
-        let refused = Refusal::PreconditionFailed { part: Part::TakeParked, nth: 0, found };
+        let refused = Refusal::PreconditionFailed {
+            part: Part::TakeParked,
+            nth: 0,
+            found,
+        };
         assert_eq!(world.entry(take(2)), Err(refused));
         world.done(take(1));
-        assert_eq!(world.states("default").replace('r', "1"), after, "{order:?}");
+        assert_eq!(
+            world.states("default").replace('r', "1"),
+            after,
+            "{order:?}"
+        );
         assert!(world.entry(take(1)).is_err());
     }
 }
 
 fn take(position: u64) -> Op {
-    let take_parked = vec![TakeParked { queue: "q".into(), subscription: String::new(), position }];
-    Op::Transact(Transact { take_parked, ..Transact::default() })
+    let take_parked = vec![TakeParked {
+        queue: "q".into(),
+        subscription: String::new(),
+        position,
+    }];
+    Op::Transact(Transact {
+        take_parked,
+        ..Transact::default()
+    })
 }
 
 #[test]
@@ -134,8 +185,16 @@ fn message_dead_lettered_only_because_of_its_key_keeps_its_attempt_count() {
     world.tick_after(1000);
     world.settle_one(one, To::Park, 1);
     assert_eq!(world.unpark(Action::Redrive, of_key("a")), 2);
-    let attempts: Vec<u32> = world.sub("default").rows.iter().map(|row| row.attempt).collect();
-    assert_eq!((world.states("default"), attempts), ("11".into(), vec![1, 2]));
+    let attempts: Vec<u32> = world
+        .sub("default")
+        .rows
+        .iter()
+        .map(|row| row.attempt)
+        .collect();
+    assert_eq!(
+        (world.states("default"), attempts),
+        ("11".into(), vec![1, 2])
+    );
 }
 
 #[test]
@@ -151,7 +210,11 @@ fn dead_lettering_a_message_without_a_key_affects_no_other_message() {
 #[test]
 fn delayed_messages_and_retries_of_a_dead_lettered_key_are_dead_lettered_when_due() {
     let mut world = World::new(parking_keys(2));
-    let late = Message { key: "a".into(), delay_ms: 500, ..Message::default() };
+    let late = Message {
+        key: "a".into(),
+        delay_ms: 500,
+        ..Message::default()
+    };
     world.publish(&keyed("aa"));
     world.publish(&[late]);
     let one = world.attach("", 1, 9);
@@ -161,7 +224,10 @@ fn delayed_messages_and_retries_of_a_dead_lettered_key_are_dead_lettered_when_du
     world.tick_after(100);
     assert_eq!(world.states("default"), "ppd");
     world.tick_after(400);
-    assert_eq!((world.states("default"), world.sub("default").row(1).attempt), ("ppp".into(), 2));
+    assert_eq!(
+        (world.states("default"), world.sub("default").row(1).attempt),
+        ("ppp".into(), 2)
+    );
 }
 
 #[test]
@@ -171,7 +237,10 @@ fn blocking_dead_letter_holds_back_later_messages_until_it_is_redriven_or_discar
         world.publish(&keyed("---"));
         let one = world.attach("", 1, 9);
         world.settle_one(one, To::Retry, 2);
-        assert_eq!((world.states("default"), world.revoked()), ("1pr".into(), vec![3]));
+        assert_eq!(
+            (world.states("default"), world.revoked()),
+            ("1pr".into(), vec![3])
+        );
         world.publish(&keyed("-"));
         assert_eq!(world.states("default"), "1prr");
         assert_eq!(world.unpark(action, Selector::default()), 1);
@@ -186,10 +255,16 @@ fn message_explicitly_dead_lettered_by_a_consumer_does_not_block_later_messages(
     let one = world.attach("", 1, 9);
     world.settle_one(one, To::Park, 2);
     world.publish(&keyed("-"));
-    assert_eq!((world.states("default"), world.revoked()), ("1p11".into(), vec![]));
+    assert_eq!(
+        (world.states("default"), world.revoked()),
+        ("1p11".into(), vec![])
+    );
     // It goes back to its place, and waits for nobody but takes nothing away.
     world.unpark(Action::Redrive, Selector::default());
-    assert_eq!((world.states("default"), world.assigned()), ("1111".into(), vec![2]));
+    assert_eq!(
+        (world.states("default"), world.assigned()),
+        ("1111".into(), vec![2])
+    );
 }
 
 #[test]
@@ -200,14 +275,25 @@ fn discard_by_filter_skips_messages_dead_lettered_only_because_of_their_key() {
         subject: subject.into(),
         ..Message::default()
     };
-    world.publish(&[message("a", "x"), message("a", "x"), message("b", "y"), message("", "x")]);
+    world.publish(&[
+        message("a", "x"),
+        message("a", "x"),
+        message("b", "y"),
+        message("", "x"),
+    ]);
     let one = world.attach("", 1, 9);
     for position in [1, 3, 4] {
         world.settle_one(one, To::Park, position);
     }
     assert_eq!(world.states("default"), "pppp");
-    let filter = quorate_machine::command::Filter { subject: "x".into(), headers: Vec::new() };
-    let of_subject = Selector { filter: Some(filter), ..Selector::default() };
+    let filter = quorate_machine::command::Filter {
+        subject: "x".into(),
+        headers: Vec::new(),
+    };
+    let of_subject = Selector {
+        filter: Some(filter),
+        ..Selector::default()
+    };
     assert_eq!(world.unpark(Action::Discard, of_subject), 2);
     assert_eq!(world.states("default"), ".pp.");
     assert_eq!(world.unpark(Action::Redrive, Selector::default()), 2);

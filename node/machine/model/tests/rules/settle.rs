@@ -12,8 +12,16 @@ fn retrying_adjacent_messages_in_one_request_counts_an_attempt_for_each() {
     let one = world.attach("", 1, 9);
     // Given one by one, but they continue each other: the first does not revoke the second.
     world.settle(one, &[(To::Retry, 1, 1), (To::Retry, 2, 2)], "");
-    assert_eq!((world.states("default"), world.revoked()), ("ttrr".into(), vec![3, 4]));
-    let attempts: Vec<u32> = world.sub("default").rows.iter().map(|row| row.attempt).collect();
+    assert_eq!(
+        (world.states("default"), world.revoked()),
+        ("ttrr".into(), vec![3, 4])
+    );
+    let attempts: Vec<u32> = world
+        .sub("default")
+        .rows
+        .iter()
+        .map(|row| row.attempt)
+        .collect();
     assert_eq!(attempts, [2, 2, 1, 1]);
 }
 
@@ -22,10 +30,19 @@ fn acks_are_applied_before_retries_and_dead_lettering_in_the_same_request() {
     let mut world = World::new(settings(Order::Total));
     world.publish(&keyed("---"));
     let one = world.attach("", 1, 9);
-    let refused = world.settle(one, &[(To::Retry, 1, 1), (To::Ack, 3, 3), (To::Park, 2, 2)], "").refused;
+    let refused = world
+        .settle(
+            one,
+            &[(To::Retry, 1, 1), (To::Ack, 3, 3), (To::Park, 2, 2)],
+            "",
+        )
+        .refused;
     // The retry came before the parking, and had revoked the second by then.
     assert_eq!((refused.len(), refused[0].first_position), (1, 2));
-    assert_eq!((refused[0].refusal.clone(), world.states("default")), (Refusal::StaleLease, "tr.".into()));
+    assert_eq!(
+        (refused[0].refusal.clone(), world.states("default")),
+        (Refusal::StaleLease, "tr.".into())
+    );
 }
 
 #[test]
@@ -39,9 +56,26 @@ fn messages_retried_together_each_use_their_own_attempt_count() {
     assert_eq!(world.states("default"), "111");
     // The first is exhausted and leaves, the second goes back: what is behind that one is revoked.
     let settled = world.settle(one, &[(To::Retry, 1, 2)], "");
-    assert_eq!((world.states("default"), world.revoked()), ("ptr".into(), vec![3]));
-    assert_eq!(settled.left, [Left { first_position: 1, count: 1, how: LeftHow::Parked }]);
-    assert_eq!(settled.revoked.iter().map(|lease| lease.first_position).collect::<Vec<_>>(), [3]);
+    assert_eq!(
+        (world.states("default"), world.revoked()),
+        ("ptr".into(), vec![3])
+    );
+    assert_eq!(
+        settled.left,
+        [Left {
+            first_position: 1,
+            count: 1,
+            how: LeftHow::Parked
+        }]
+    );
+    assert_eq!(
+        settled
+            .revoked
+            .iter()
+            .map(|lease| lease.first_position)
+            .collect::<Vec<_>>(),
+        [3]
+    );
 }
 
 #[test]
@@ -74,7 +108,8 @@ fn backoff_doubles_up_to_the_maximum_and_jitter_shortens_it() {
         bytes[7] = 1; // the token of the first
         bytes[8..].copy_from_slice(&10_000u64.to_be_bytes());
         let h = XxHash3_64::oneshot(&bytes) % 1001;
-        let less = u128::from(backoff_first_ms) * u128::from(jitter_percent) * u128::from(h) / 100_000;
+        let less =
+            u128::from(backoff_first_ms) * u128::from(jitter_percent) * u128::from(h) / 100_000;
         assert_eq!(u128::from(at(&world)), u128::from(backoff_first_ms) - less);
         assert!(less > 0);
         let rows = &world.sub("default").rows;
@@ -95,13 +130,47 @@ fn invalid_failure_reasons_are_rejected_when_settling_messages() {
         delay_ms: 0,
         reason,
     };
-    let ranges = vec![range(1, To::Retry, 2), range(2, To::Park, 3), range(3, To::Ack, 3)];
+    let ranges = vec![
+        range(1, To::Retry, 2),
+        range(2, To::Park, 3),
+        range(3, To::Ack, 3),
+    ];
     let reasons = vec!["x".repeat(257)];
-    let refused = world.entry(Op::Settle(Settle { consumer, ranges: ranges.clone(), reasons }));
-    assert!(matches!(refused, Err(Refusal::Invalid { field: "reason", .. })), "{refused:?}");
-    let reply = world.done(Op::Settle(Settle { consumer, ranges, reasons: vec!["fine".into()] }));
-    let Reply::Settled(Settled { refused, .. }) = reply else { panic!("{reply:?}") };
-    let is_reason = |refusal: &Refusal| matches!(refusal, Refusal::Invalid { field: "reason", .. });
-    assert!(refused.len() == 2 && refused.iter().all(|part| is_reason(&part.refusal)), "{refused:?}");
+    let refused = world.entry(Op::Settle(Settle {
+        consumer,
+        ranges: ranges.clone(),
+        reasons,
+    }));
+    assert!(
+        matches!(
+            refused,
+            Err(Refusal::Invalid {
+                field: "reason",
+                ..
+            })
+        ),
+        "{refused:?}"
+    );
+    let reply = world.done(Op::Settle(Settle {
+        consumer,
+        ranges,
+        reasons: vec!["fine".into()],
+    }));
+    let Reply::Settled(Settled { refused, .. }) = reply else {
+        panic!("{reply:?}")
+    };
+    let is_reason = |refusal: &Refusal| {
+        matches!(
+            refusal,
+            Refusal::Invalid {
+                field: "reason",
+                ..
+            }
+        )
+    };
+    assert!(
+        refused.len() == 2 && refused.iter().all(|part| is_reason(&part.refusal)),
+        "{refused:?}"
+    );
     assert_eq!(world.states("default"), "11.");
 }

@@ -7,7 +7,10 @@ use quorate_machine::work::{Kind, Step};
 use super::*;
 
 fn expiring(ttl_ms: u64) -> Message {
-    Message { ttl_ms, ..Message::default() }
+    Message {
+        ttl_ms,
+        ..Message::default()
+    }
 }
 
 fn reschedule(world: &mut World, position: u64, deliver_at_ms: u64) -> Outcome {
@@ -23,9 +26,17 @@ fn reschedule(world: &mut World, position: u64, deliver_at_ms: u64) -> Outcome {
 
 #[test]
 fn message_past_its_ttl_is_not_removed_until_its_lease_ends() {
-    let mut world =
-        World::with(settings(Order::None), QueueSettings { ttl_ms: 150, ..QueueSettings::default() });
-    let late = Message { delay_ms: 120, ..Message::default() };
+    let mut world = World::with(
+        settings(Order::None),
+        QueueSettings {
+            ttl_ms: 150,
+            ..QueueSettings::default()
+        },
+    );
+    let late = Message {
+        delay_ms: 120,
+        ..Message::default()
+    };
     world.publish(&[expiring(0), expiring(50), late, expiring(9000)]);
     let one = world.attach("", 1, 2);
     assert_eq!(world.states("default"), "11dr");
@@ -35,9 +46,18 @@ fn message_past_its_ttl_is_not_removed_until_its_lease_ends() {
     assert_eq!(view::next_deadline(&world.naive), Some(10_050));
     world.tick_after(50);
     // A leased one stays; its expiry has passed, and the next deadline is the retry.
-    assert_eq!((world.states("default"), view::next_deadline(&world.naive)), ("t1d1".into(), Some(10_100)));
+    assert_eq!(
+        (world.states("default"), view::next_deadline(&world.naive)),
+        ("t1d1".into(), Some(10_100))
+    );
     world.settle_one(one, To::Release, 2);
-    assert_eq!((world.states("default"), world.stat("default").counts.expired), ("t.d1".into(), 1));
+    assert_eq!(
+        (
+            world.states("default"),
+            world.stat("default").counts.expired
+        ),
+        ("t.d1".into(), 1)
+    );
 }
 
 #[test]
@@ -47,11 +67,23 @@ fn retrying_a_message_past_its_ttl_does_not_revoke_the_leases_of_later_messages(
     let one = world.attach("", 1, 9);
     world.tick_after(60);
     world.settle_one(one, To::Retry, 1);
-    assert_eq!((world.states("default"), world.revoked()), (".11".into(), vec![]));
+    assert_eq!(
+        (world.states("default"), world.revoked()),
+        (".11".into(), vec![])
+    );
     // All three leases end: the second has expired, the third counts its attempt.
     world.tick_after(1000);
-    assert_eq!((world.states("default"), world.revoked()), ("..1".into(), vec![2, 3]));
-    assert_eq!((world.sub("default").row(3).attempt, world.stat("default").counts.expired), (2, 2));
+    assert_eq!(
+        (world.states("default"), world.revoked()),
+        ("..1".into(), vec![2, 3])
+    );
+    assert_eq!(
+        (
+            world.sub("default").row(3).attempt,
+            world.stat("default").counts.expired
+        ),
+        (2, 2)
+    );
 }
 
 #[test]
@@ -64,14 +96,23 @@ fn redriven_dead_letter_is_no_longer_subject_to_its_ttl() {
     world.tick_after(60);
     world.settle_one(one, To::Release, 1);
     world.tick_after(1);
-    assert_eq!((world.states("default"), world.stat("default").counts.expired), ("1".into(), 0));
+    assert_eq!(
+        (
+            world.states("default"),
+            world.stat("default").counts.expired
+        ),
+        ("1".into(), 0)
+    );
 }
 
 #[test]
 fn message_dead_lettered_only_because_of_its_key_does_not_expire() {
     for (wait_ms, states) in [(60, "1r"), (40, "1.")] {
         let mut world = World::new(exhausting(Order::Key, 1, OnExhausted::ParkKey));
-        let message = Message { key: "a".into(), ..expiring(50) };
+        let message = Message {
+            key: "a".into(),
+            ..expiring(50)
+        };
         world.publish(&[message.clone(), message]);
         let one = world.attach("", 1, 9);
         world.settle_one(one, To::Park, 1);
@@ -90,34 +131,70 @@ fn failed_message_past_its_ttl_expires_instead_of_blocking_the_queue() {
     let one = world.attach("", 1, 9);
     world.now_ms += 50;
     world.settle_one(one, To::Retry, 1);
-    assert_eq!((world.states("default"), world.revoked()), (".1".into(), vec![]));
+    assert_eq!(
+        (world.states("default"), world.revoked()),
+        (".1".into(), vec![])
+    );
 }
 
 #[test]
 fn queue_ttl_starts_when_a_message_becomes_due() {
-    let mut world =
-        World::with(settings(Order::None), QueueSettings { ttl_ms: 100, ..QueueSettings::default() });
-    let late = Message { deliver_at_ms: 10_500, ..Message::default() };
-    let past = Message { deliver_at_ms: 3, ..Message::default() };
+    let mut world = World::with(
+        settings(Order::None),
+        QueueSettings {
+            ttl_ms: 100,
+            ..QueueSettings::default()
+        },
+    );
+    let late = Message {
+        deliver_at_ms: 10_500,
+        ..Message::default()
+    };
+    let past = Message {
+        deliver_at_ms: 3,
+        ..Message::default()
+    };
     world.publish(&[late, past]);
     assert_eq!(world.states("default"), "dr");
-    let expiries: Vec<_> = world.queue().messages.iter().map(|message| message.expires_ms()).collect();
+    let expiries: Vec<_> = world
+        .queue()
+        .messages
+        .iter()
+        .map(|message| message.expires_ms())
+        .collect();
     assert_eq!(expiries, [Some(10_600), Some(10_100)]);
 }
 
 #[test]
 fn delayed_message_can_be_rescheduled_or_cancelled() {
     let mut world = World::new(settings(Order::None));
-    let late = Message { delay_ms: 500, ..expiring(100) };
+    let late = Message {
+        delay_ms: 500,
+        ..expiring(100)
+    };
     world.publish(&[late.clone(), late, Message::default()]);
-    world.add_sub("b", settings(Order::None), StartKind::Position, 2).expect("it is fine");
+    world
+        .add_sub("b", settings(Order::None), StartKind::Position, 2)
+        .expect("it is fine");
     assert_eq!(reschedule(&mut world, 1, 10_200), Ok(Reply::Done));
     assert_eq!(view::next_deadline(&world.naive), Some(10_200));
     assert_eq!(reschedule(&mut world, 2, 0), Ok(Reply::Done));
-    assert_eq!((world.states("default"), world.states("b")), ("d.r".into(), "..r".into()));
-    assert_eq!(reschedule(&mut world, 2, 10_900), Err(Refusal::UnknownMessage(2)));
-    assert_eq!(reschedule(&mut world, 9, 10_900), Err(Refusal::UnknownMessage(9)));
-    assert_eq!(reschedule(&mut world, 3, 10_900), Err(Refusal::NotDelayed(3)));
+    assert_eq!(
+        (world.states("default"), world.states("b")),
+        ("d.r".into(), "..r".into())
+    );
+    assert_eq!(
+        reschedule(&mut world, 2, 10_900),
+        Err(Refusal::UnknownMessage(2))
+    );
+    assert_eq!(
+        reschedule(&mut world, 9, 10_900),
+        Err(Refusal::UnknownMessage(9))
+    );
+    assert_eq!(
+        reschedule(&mut world, 3, 10_900),
+        Err(Refusal::NotDelayed(3))
+    );
     // At or before now: due at once, with its whole time to live.
     assert_eq!(reschedule(&mut world, 1, 1), Ok(Reply::Done));
     assert_eq!(world.states("default"), "r.r");
@@ -129,7 +206,10 @@ fn delayed_message_can_be_rescheduled_or_cancelled() {
 
 #[test]
 fn lease_expiry_revokes_the_leases_of_later_messages_with_the_same_key() {
-    let settings = Settings { per_key_inflight: 9, ..settings(Order::Key) };
+    let settings = Settings {
+        per_key_inflight: 9,
+        ..settings(Order::Key)
+    };
     let mut world = World::new(settings);
     let one = world.attach("", 1, 9);
     world.publish(&keyed("aaab"));
@@ -139,9 +219,17 @@ fn lease_expiry_revokes_the_leases_of_later_messages_with_the_same_key() {
     world.now_ms += 500;
     world.done(Op::Tick(Tick {}));
     assert_eq!(world.revoked(), [2, 3, 4]);
-    let attempts: Vec<u32> = world.sub("default").rows.iter().map(|row| row.attempt).collect();
+    let attempts: Vec<u32> = world
+        .sub("default")
+        .rows
+        .iter()
+        .map(|row| row.attempt)
+        .collect();
     // The key that is held goes on before the round.
-    assert_eq!((attempts, world.assigned()), (vec![1, 2, 1, 2], vec![2, 3, 4]));
+    assert_eq!(
+        (attempts, world.assigned()),
+        (vec![1, 2, 1, 2], vec![2, 3, 4])
+    );
 }
 
 #[test]
@@ -150,19 +238,28 @@ fn lease_expiry_on_the_last_attempt_blocks_later_messages() {
     world.attach("", 1, 2);
     world.publish(&keyed("---"));
     world.tick_after(1000);
-    assert_eq!((world.states("default"), world.revoked()), ("ppr".into(), vec![1, 2]));
+    assert_eq!(
+        (world.states("default"), world.revoked()),
+        ("ppr".into(), vec![1, 2])
+    );
 }
 
 /// What is due at one time is carried out by namespace first, whichever queue is the older one.
 #[test]
 fn timers_due_at_the_same_time_fire_in_namespace_then_queue_order() {
-    let mut world = World { naive: Naive::default(), now_ms: 10_000 };
+    let mut world = World {
+        naive: Naive::default(),
+        now_ms: 10_000,
+    };
     world.done(Op::PutNamespace(PutNamespace {
         name: "shop".into(),
         revision: 0,
         quotas: Some(Quotas::default()),
     }));
-    let delayed = [Message { delay_ms: 50, ..Message::default() }];
+    let delayed = [Message {
+        delay_ms: 50,
+        ..Message::default()
+    }];
     for namespace in ["shop", ""].map(String::from) {
         let name = "q".to_owned();
         let settings = settings(Order::Total);
@@ -175,15 +272,44 @@ fn timers_due_at_the_same_time_fire_in_namespace_then_queue_order() {
         world.done(Op::CreateQueue(created));
         let (lengths, messages) = Publish::pack(&delayed.each_ref().map(|one| one.encode_to_vec()));
         let attributes = attributes(&delayed[0]);
-        let publish = Publish { namespace, queue: name, lengths, messages, attributes, ..Publish::default() };
+        let publish = Publish {
+            namespace,
+            queue: name,
+            lengths,
+            messages,
+            attributes,
+            ..Publish::default()
+        };
         world.done(Op::Publish(publish));
     }
-    let due = |queue| Step { time_ms: 10_050, kind: Kind::Delay, queue, sub: 1, first: 1, end: 2 };
-    let tick = Step { time_ms: 10_050, kind: Kind::Tick, queue: 0, sub: 0, first: 0, end: 0 };
+    let due = |queue| Step {
+        time_ms: 10_050,
+        kind: Kind::Delay,
+        queue,
+        sub: 1,
+        first: 1,
+        end: 2,
+    };
+    let tick = Step {
+        time_ms: 10_050,
+        kind: Kind::Tick,
+        queue: 0,
+        sub: 0,
+        first: 0,
+        end: 0,
+    };
     for (second, first) in [(1, 2), (2, 1)] {
-        let mut world = World { naive: world.naive.clone(), ..world };
+        let mut world = World {
+            naive: world.naive.clone(),
+            ..world
+        };
         world.naive.told = Some(vec![tick, due(first), due(second)]);
         world.tick_after(50);
-        assert_eq!(world.naive.wrong.is_some(), first == 1, "{:?}", world.naive.wrong);
+        assert_eq!(
+            world.naive.wrong.is_some(),
+            first == 1,
+            "{:?}",
+            world.naive.wrong
+        );
     }
 }

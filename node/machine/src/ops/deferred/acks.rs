@@ -43,16 +43,27 @@ pub(super) fn check<S: Store>(
     }
     let before = tx.deferred.acks.acked.range(..(sub, range.end)).next_back();
     if before.is_some_and(|((of, _), end)| *of == sub && *end > range.first)
-        || acks.iter().any(|ack| ack.sub == sub && ack.first < range.end && range.first < ack.end)
+        || acks
+            .iter()
+            .any(|ack| ack.sub == sub && ack.first < range.end && range.first < ack.end)
     {
         return Ok(None);
     }
     let mut first = range.first;
     let mut holder = None;
     while first < range.end {
-        let Some(run) = run_at(tx, sub, first)? else { return Ok(None) };
+        let Some(run) = run_at(tx, sub, first)? else {
+            return Ok(None);
+        };
         let end = run.end().min(range.end);
-        let State::Leased { consumer, first_token, .. } = run.part(first, end).state else { return Ok(None) };
+        let State::Leased {
+            consumer,
+            first_token,
+            ..
+        } = run.part(first, end).state
+        else {
+            return Ok(None);
+        };
         if first_token != range.token(first) || *holder.get_or_insert(consumer) != consumer {
             return Ok(None);
         }
@@ -62,7 +73,11 @@ pub(super) fn check<S: Store>(
     Ok(holder)
 }
 
-fn run_at<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, position: u64) -> Result<Option<Run>, StoreError> {
+fn run_at<S: Store>(
+    tx: &mut Tx<'_, S>,
+    sub: SubId,
+    position: u64,
+) -> Result<Option<Run>, StoreError> {
     let known = &mut tx.deferred.acks.runs;
     if let Some(((of, _), run)) = known.range(..=(sub, position)).next_back()
         && *of == sub
@@ -77,7 +92,10 @@ fn run_at<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, position: u64) -> Result<Opt
 
 /// Notes the acknowledgements of a command that has passed its checks.
 pub(super) fn push<S: Store>(tx: &mut Tx<'_, S>, acks: Vec<Ack>) {
-    tx.deferred.acks.acked.extend(acks.into_iter().map(|ack| ((ack.sub, ack.first), ack.end)));
+    tx.deferred
+        .acks
+        .acked
+        .extend(acks.into_iter().map(|ack| ((ack.sub, ack.first), ack.end)));
 }
 
 pub(super) fn write<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {

@@ -52,7 +52,11 @@ struct Pending {
 
 impl Target {
     fn rows(&self, messages: Messages<'_>) -> u64 {
-        let keyed = if messages.attributes & KEYED == 0 { 0 } else { messages.lengths.len() as u64 };
+        let keyed = if messages.attributes & KEYED == 0 {
+            0
+        } else {
+            messages.lengths.len() as u64
+        };
         CHUNK_ROWS + keyed * self.keyed_subs * rows_per_message(true)
     }
 }
@@ -74,7 +78,9 @@ pub(in crate::ops) fn admits<S: Store>(
         if messages.attributes & !KEYED != 0 || messages.lengths.is_empty() {
             return Ok(false);
         }
-        let Some(target) = target(tx, *queue)? else { return Ok(false) };
+        let Some(target) = target(tx, *queue)? else {
+            return Ok(false);
+        };
         rows += target.rows(*messages);
         bytes += messages.size();
         if !matches!(split::homes(tx, *queue, *messages, false), Ok(None)) {
@@ -85,32 +91,49 @@ pub(in crate::ops) fn admits<S: Store>(
     Ok(rows < tx.room(1) && quotas::check_bytes(tx.namespace(namespace)?, bytes).is_ok())
 }
 
-fn target<'t, S: Store>(tx: &'t mut Tx<'_, S>, id: QueueId) -> Result<Option<&'t mut Target>, StoreError> {
+fn target<'t, S: Store>(
+    tx: &'t mut Tx<'_, S>,
+    id: QueueId,
+) -> Result<Option<&'t mut Target>, StoreError> {
     if !tx.deferred.appends.queues.contains_key(&id) {
         let target = look_at(tx, id)?;
         tx.deferred.appends.queues.insert(id, target);
     }
-    Ok(tx.deferred.appends.queues.get_mut(&id).and_then(Option::as_mut))
+    Ok(tx
+        .deferred
+        .appends
+        .queues
+        .get_mut(&id)
+        .and_then(Option::as_mut))
 }
 
 fn look_at<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<Option<Target>, StoreError> {
     let row = tx.queue(queue)?;
     let settings = row.settings;
     let subs = row.subs.len();
-    let is_limited = settings.max_length != 0 || settings.max_bytes != 0 || settings.retain.has_bounds();
-    if is_limited || row.pending > 0 || settings.trace_bytes > 0 || !(1..=SUBS_MAX).contains(&subs) {
+    let is_limited =
+        settings.max_length != 0 || settings.max_bytes != 0 || settings.retain.has_bounds();
+    if is_limited || row.pending > 0 || settings.trace_bytes > 0 || !(1..=SUBS_MAX).contains(&subs)
+    {
         return Ok(None);
     }
     let mut keyed_subs = 0;
     for at in 0..subs {
-        let id = SubId { queue, sub: tx.queue(queue)?.subs[at] };
+        let id = SubId {
+            queue,
+            sub: tx.queue(queue)?.subs[at],
+        };
         let sub = tx.sub(id)?;
         if sub.filtered || sub.settings.max_lag != 0 {
             return Ok(None);
         }
         keyed_subs += u64::from(sub.is_keyed());
     }
-    Ok(Some(Target { next_position: tx.next_position(queue)?, keyed_subs, chunks: Vec::new() }))
+    Ok(Some(Target {
+        next_position: tx.next_position(queue)?,
+        keyed_subs,
+        chunks: Vec::new(),
+    }))
 }
 
 /// Notes a publish that [`admits`] accepted. Returns its positions.
@@ -119,8 +142,14 @@ pub(in crate::ops) fn push<S: Store>(
     queue: QueueId,
     messages: Messages<'_>,
 ) -> Result<Vec<PositionRun>, StoreError> {
-    let Messages { lengths, bytes, attributes, .. } = messages;
-    let target = target(tx, queue)?.ok_or_else(|| StoreError(format!("{queue:?} cannot defer a publish")))?;
+    let Messages {
+        lengths,
+        bytes,
+        attributes,
+        ..
+    } = messages;
+    let target = target(tx, queue)?
+        .ok_or_else(|| StoreError(format!("{queue:?} cannot defer a publish")))?;
     let first = target.next_position;
     let rows = target.rows(messages);
     target.next_position += lengths.len() as u64;
@@ -140,16 +169,30 @@ pub(in crate::ops) fn push<S: Store>(
     } else {
         let lengths = lengths.to_vec();
         let parts = vec![bytes.clone()];
-        target.chunks.push(Pending { attributes, lengths, parts, bytes: bytes.len() });
+        target.chunks.push(Pending {
+            attributes,
+            lengths,
+            parts,
+            bytes: bytes.len(),
+        });
     }
     tx.deferred.appends.rows += rows;
     tx.deferred.appends.bytes += messages.size();
-    Ok(vec![PositionRun { first_position: first, count: lengths.len() as u32, duplicate: false }])
+    Ok(vec![PositionRun {
+        first_position: first,
+        count: lengths.len() as u32,
+        duplicate: false,
+    }])
 }
 
 pub(super) fn write<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     for (queue, target) in std::mem::take(&mut tx.deferred.appends).queues {
-        for Pending { attributes, lengths, parts, .. } in target.into_iter().flat_map(|target| target.chunks)
+        for Pending {
+            attributes,
+            lengths,
+            parts,
+            ..
+        } in target.into_iter().flat_map(|target| target.chunks)
         {
             let bytes = &concatenated(&tx.deferred.entry, &parts);
             let messages = Messages::new(&lengths, bytes, attributes, 0);

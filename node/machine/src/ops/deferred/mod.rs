@@ -36,7 +36,10 @@ pub(crate) struct Deferred {
 
 impl Deferred {
     pub(crate) fn of(entry: &Bytes) -> Self {
-        Self { entry: entry.clone(), ..Self::default() }
+        Self {
+            entry: entry.clone(),
+            ..Self::default()
+        }
     }
 }
 

@@ -35,11 +35,21 @@ fn find<P: PartialEq, T: Copy>(
 }
 
 pub(super) fn namespace<S: Store>(tx: &mut Tx<'_, S>, name: &str) -> Result<u32, Stop> {
-    find(&mut tx.deferred.names.namespaces, (), name, || lookup::namespace(&tx.rows, name))
+    find(&mut tx.deferred.names.namespaces, (), name, || {
+        lookup::namespace(&tx.rows, name)
+    })
 }
 
-pub(super) fn queue<S: Store>(tx: &mut Tx<'_, S>, space: &str, name: &str) -> Result<QueueId, Stop> {
-    Ok(lookup::in_partition(whole_queue(tx, space, name)?, space, name)?)
+pub(super) fn queue<S: Store>(
+    tx: &mut Tx<'_, S>,
+    space: &str,
+    name: &str,
+) -> Result<QueueId, Stop> {
+    Ok(lookup::in_partition(
+        whole_queue(tx, space, name)?,
+        space,
+        name,
+    )?)
 }
 
 pub(in crate::ops) fn whole_queue<S: Store>(
@@ -48,9 +58,13 @@ pub(in crate::ops) fn whole_queue<S: Store>(
     name: &str,
 ) -> Result<(QueueId, u32), Stop> {
     let parent = namespace(tx, space)?;
-    find(&mut tx.deferred.names.queues, parent, name, || lookup::whole_queue(&tx.rows, space, name))
+    find(&mut tx.deferred.names.queues, parent, name, || {
+        lookup::whole_queue(&tx.rows, space, name)
+    })
 }
 
 pub(super) fn sub<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId, name: &str) -> Result<SubId, Stop> {
-    find(&mut tx.deferred.names.subs, queue, name, || lookup::sub(&tx.rows, queue, name))
+    find(&mut tx.deferred.names.subs, queue, name, || {
+        lookup::sub(&tx.rows, queue, name)
+    })
 }

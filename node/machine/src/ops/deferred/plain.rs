@@ -24,7 +24,15 @@ const _: () = assert!((PARTS_MAX * appends::SUBS_MAX) as u64 <= TRANSACTION_REAC
 
 /// Whether it reads nothing that deferred commands change, but for the leases that it acknowledges.
 fn is_plain(command: &Transact) -> bool {
-    let Transact { require, settle, publish, put, cancel, take_parked, .. } = command;
+    let Transact {
+        require,
+        settle,
+        publish,
+        put,
+        cancel,
+        take_parked,
+        ..
+    } = command;
     let is_version = |one: &Require| matches!(one.condition, Some(Condition::Version(_)));
     cancel.is_empty()
         && command.reports.is_empty()
@@ -33,14 +41,22 @@ fn is_plain(command: &Transact) -> bool {
         && take_parked.is_empty()
         && require.len().max(publish.len()).max(put.len()) <= PARTS_MAX
         && require.iter().all(is_version)
-        && settle.iter().map(|lease| u64::from(lease.range.count)).sum::<u64>() <= ACKS_MAX
-        && publish
+        && settle
             .iter()
-            .all(|publish| !["", quorate_terms::routing::EXCHANGES].contains(&publish.queue.as_str()))
+            .map(|lease| u64::from(lease.range.count))
+            .sum::<u64>()
+            <= ACKS_MAX
+        && publish.iter().all(|publish| {
+            !["", quorate_terms::routing::EXCHANGES].contains(&publish.queue.as_str())
+        })
 }
 
-pub(super) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Result<Option<Reply>, Stop> {
-    if !is_plain(command) || tx.version >= JOINS && command.put.iter().any(joins::may_delete_record) {
+pub(super) fn transact<S: Store>(
+    tx: &mut Tx<'_, S>,
+    command: &Transact,
+) -> Result<Option<Reply>, Stop> {
+    if !is_plain(command) || tx.version >= JOINS && command.put.iter().any(joins::may_delete_record)
+    {
         return Ok(None);
     }
     let namespace = names::namespace(tx, &command.namespace)?;
@@ -50,16 +66,32 @@ pub(super) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Resu
     }
     split::check_keys(tx, namespace, command)?;
     let mut publishes = Vec::with_capacity(command.publish.len());
-    for PublishTo { queue, lengths, messages: bytes, attributes } in &command.publish {
+    for PublishTo {
+        queue,
+        lengths,
+        messages: bytes,
+        attributes,
+    } in &command.publish
+    {
         let messages = Messages::new(lengths, bytes, *attributes, command.producer);
-        publishes.push((names::whole_queue(tx, &command.namespace, queue)?.0, messages));
+        publishes.push((
+            names::whole_queue(tx, &command.namespace, queue)?.0,
+            messages,
+        ));
     }
-    let put_bytes = command.put.iter().map(|put| (put.key.len() + put.value.len()) as u64).sum();
+    let put_bytes = command
+        .put
+        .iter()
+        .map(|put| (put.key.len() + put.value.len()) as u64)
+        .sum();
     if !appends::admits(tx, namespace, &publishes, put_bytes)? {
         return Ok(None);
     }
     let Some((acks, versions)) = check_and_put(tx, namespace, command)? else {
-        if let Some((queue, messages)) = publishes.first().filter(|_| planted(Bug::RefusedStepPublishes)) {
+        if let Some((queue, messages)) = publishes
+            .first()
+            .filter(|_| planted(Bug::RefusedStepPublishes))
+        {
             appends::push(tx, *queue, *messages)?;
         }
         return Ok(None);
@@ -68,9 +100,23 @@ pub(super) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Resu
     let mut published = Vec::with_capacity(publishes.len());
     for ((nth, publish), (queue, messages)) in (0..).zip(&command.publish).zip(publishes) {
         let positions = appends::push(tx, queue, messages)?;
-        published.push(Placed { queue: publish.queue.clone(), positions, nth });
+        published.push(Placed {
+            queue: publish.queue.clone(),
+            positions,
+            nth,
+        });
     }
-    committed(tx, command, acked_seq, Transacted { published, versions, ..Transacted::default() }).map(Some)
+    committed(
+        tx,
+        command,
+        acked_seq,
+        Transacted {
+            published,
+            versions,
+            ..Transacted::default()
+        },
+    )
+    .map(Some)
 }
 
 /// The leases that a transaction acknowledges, and the versions of the keys that it has written.
@@ -86,7 +132,12 @@ fn check_and_put<S: Store>(
         require::require(tx, command, nth, condition)?;
     }
     let mut acks = Vec::with_capacity(command.settle.len());
-    for SettleLease { queue, subscription, range } in &command.settle {
+    for SettleLease {
+        queue,
+        subscription,
+        range,
+    } in &command.settle
+    {
         let queue = names::queue(tx, &command.namespace, queue)?;
         let sub = names::sub(tx, queue, subscription)?;
         match acks::check(tx, sub, &Range::check(range, &command.reasons)?, &mut acks)? {
@@ -94,15 +145,27 @@ fn check_and_put<S: Store>(
             _ => return Ok(None),
         }
     }
-    let versions = tx.whole(|tx| command.put.iter().map(|put| put::put(tx, namespace, put)).collect())?;
+    let versions = tx.whole(|tx| {
+        command
+            .put
+            .iter()
+            .map(|put| put::put(tx, namespace, put))
+            .collect()
+    })?;
     Ok(Some((acks, versions)))
 }
 
-pub(super) fn settle<S: Store>(tx: &mut Tx<'_, S>, command: &Settle) -> Result<Option<Reply>, Stop> {
-    let Some(sub) = tx.sub_of(command.consumer)? else { return Ok(None) };
+pub(super) fn settle<S: Store>(
+    tx: &mut Tx<'_, S>,
+    command: &Settle,
+) -> Result<Option<Reply>, Stop> {
+    let Some(sub) = tx.sub_of(command.consumer)? else {
+        return Ok(None);
+    };
     let mut acks = Vec::with_capacity(command.ranges.len());
     for range in &command.ranges {
-        if acks::check(tx, sub, &Range::check(range, &command.reasons)?, &mut acks)? != Some(command.consumer)
+        if acks::check(tx, sub, &Range::check(range, &command.reasons)?, &mut acks)?
+            != Some(command.consumer)
         {
             return Ok(None);
         }

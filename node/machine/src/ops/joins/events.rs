@@ -38,16 +38,29 @@ pub(super) fn wait<S: Store>(
     let message = decode(join.message.clone());
     if let Some(Record::Early(event)) = record {
         home.publish(tx, &join.queue, &with_header(message, EVENT_HEADER, &event))?;
-        return Ok(Decision { record: Record::Delivered, outcome: JoinOutcome::Delivered });
+        return Ok(Decision {
+            record: Record::Delivered,
+            outcome: JoinOutcome::Delivered,
+        });
     }
     let due_ms = tx.now_ms.saturating_add(join.timeout_ms.max(1));
-    let timer = match set_timer(tx, home, join, with_header(message, TIMEOUT_HEADER, NO_EVENT)) {
+    let timer = match set_timer(
+        tx,
+        home,
+        join,
+        with_header(message, TIMEOUT_HEADER, NO_EVENT),
+    ) {
         Err(Stop::Refused(_)) if home.is_accepted => Timer::None,
         timer => timer?,
     };
     let mut then = Continuation::of(join, due_ms, home.name());
-    let stored = home.published.as_ref().and_then(|placed| placed.positions.first());
-    then.timer = stored.map(|run| run.first_position).filter(|position| *position != 0);
+    let stored = home
+        .published
+        .as_ref()
+        .and_then(|placed| placed.positions.first());
+    then.timer = stored
+        .map(|run| run.first_position)
+        .filter(|position| *position != 0);
     let record = match timer {
         Timer::Own => Record::Waiting(then.due_at(0)),
         Timer::Foreign => Record::Waiting(then),
@@ -56,7 +69,10 @@ pub(super) fn wait<S: Store>(
             Record::WaitingWithoutTimer(then)
         }
     };
-    Ok(Decision { record, outcome: JoinOutcome::Kept })
+    Ok(Decision {
+        record,
+        outcome: JoinOutcome::Kept,
+    })
 }
 
 /// The timer that a waiter has in this partition.
@@ -73,7 +89,9 @@ pub(super) fn epoch<S: Store>(
     home: &Home,
     queue: &str,
 ) -> Result<Option<[u64; 2]>, Stop> {
-    let Some(id) = home.queue(&tx.rows, queue)? else { return Ok(None) };
+    let Some(id) = home.queue(&tx.rows, queue)? else {
+        return Ok(None);
+    };
     Ok(Some(joins::epoch(id, tx.queue(id)?)))
 }
 
@@ -83,25 +101,52 @@ fn set_timer<S: Store>(
     join: &Join,
     message: Message,
 ) -> Result<Timer, Stop> {
-    let queue =
-        home.queue(&tx.rows, &join.queue)?.ok_or_else(|| Refusal::UnknownQueue(join.queue.clone()))?;
+    let queue = home
+        .queue(&tx.rows, &join.queue)?
+        .ok_or_else(|| Refusal::UnknownQueue(join.queue.clone()))?;
     tx.queue(queue)?;
     let homes = split::homes(tx, queue, Encoded::of(&message).messages(), false)?;
     let is_elsewhere = homes.is_some_and(|homes| homes.each != [home.partition]);
-    let would_displace =
-        is_elsewhere && (tx.queue(queue)?.settings.retain.has_bounds() || capacity::is_limited(tx, queue)?);
+    let would_displace = is_elsewhere
+        && (tx.queue(queue)?.settings.retain.has_bounds() || capacity::is_limited(tx, queue)?);
     // A signal waits until its timer is scanned, which may take until after its own transaction.
     if would_displace || home.is_paired {
-        Encoded::of(&message).messages().check_attributes(tx, queue)?;
-        home.published = Some(Placed { queue: join.queue.clone(), positions: in_transit(), nth: 0 });
+        Encoded::of(&message)
+            .messages()
+            .check_attributes(tx, queue)?;
+        home.published = Some(Placed {
+            queue: join.queue.clone(),
+            positions: in_transit(),
+            nth: 0,
+        });
         return Ok(Timer::None);
     }
-    let delay_ms = join.timeout_ms.max(1) + if is_elsewhere { JOIN_TIMER_MARGIN_MS } else { 0 };
+    let delay_ms = join.timeout_ms.max(1)
+        + if is_elsewhere {
+            JOIN_TIMER_MARGIN_MS
+        } else {
+            0
+        };
     let outer = std::mem::replace(&mut tx.placing, Placing::Chosen);
-    let positions = home.store(tx, queue, &Encoded::of(&Message { delay_ms, ..message }));
+    let positions = home.store(
+        tx,
+        queue,
+        &Encoded::of(&Message {
+            delay_ms,
+            ..message
+        }),
+    );
     tx.placing = outer;
-    home.published = Some(Placed { queue: join.queue.clone(), positions: positions?, nth: 0 });
-    Ok(if is_elsewhere { Timer::Foreign } else { Timer::Own })
+    home.published = Some(Placed {
+        queue: join.queue.clone(),
+        positions: positions?,
+        nth: 0,
+    });
+    Ok(if is_elsewhere {
+        Timer::Foreign
+    } else {
+        Timer::Own
+    })
 }
 
 pub(super) fn signal<S: Store>(
@@ -114,14 +159,19 @@ pub(super) fn signal<S: Store>(
         None => (Record::Early(join.event.clone()), JoinOutcome::Kept),
         Some(Record::Waiting(then)) => match take_timer(tx, home, &join.key, &then)? {
             Some(mut message) => {
-                message.headers.retain(|header| header.name != TIMEOUT_HEADER);
+                message
+                    .headers
+                    .retain(|header| header.name != TIMEOUT_HEADER);
                 let message = with_header(message, EVENT_HEADER, &join.event);
-                Joining::Replacing.during(tx, |tx| replace_timer(tx, home, &then.queue, &message))?;
+                Joining::Replacing
+                    .during(tx, |tx| replace_timer(tx, home, &then.queue, &message))?;
                 (Record::Delivered, JoinOutcome::Delivered)
             }
             None => (Record::Late(join.event.clone()), JoinOutcome::Late),
         },
-        Some(Record::WaitingWithoutTimer(then)) if then.is_current(epoch(tx, home, &then.queue)?) => {
+        Some(Record::WaitingWithoutTimer(then))
+            if then.is_current(epoch(tx, home, &then.queue)?) =>
+        {
             let message = with_header(decode(then.message()), EVENT_HEADER, &join.event);
             let outer = tx.placing;
             if !home.is_paired {
@@ -134,7 +184,9 @@ pub(super) fn signal<S: Store>(
             published?;
             (Record::Delivered, JoinOutcome::Delivered)
         }
-        Some(Record::WaitingWithoutTimer(_)) => (Record::Late(join.event.clone()), JoinOutcome::Late),
+        Some(Record::WaitingWithoutTimer(_)) => {
+            (Record::Late(join.event.clone()), JoinOutcome::Late)
+        }
         Some(record @ Record::Late(_)) => (record, JoinOutcome::Late),
         Some(record) => (record, JoinOutcome::Duplicate),
     };
@@ -150,8 +202,12 @@ fn replace_timer<S: Store>(
 ) -> Result<(), Stop> {
     let before = tx.sent.span;
     home.publish_exempt(tx, queue, message)?;
-    let Some(sent) = tx.sent.span.filter(|now| Some(*now) != before) else { return Ok(()) };
-    let Some(queue) = home.queue(&tx.rows, queue)? else { return Ok(()) };
+    let Some(sent) = tx.sent.span.filter(|now| Some(*now) != before) else {
+        return Ok(());
+    };
+    let Some(queue) = home.queue(&tx.rows, queue)? else {
+        return Ok(());
+    };
     for sub in tx.queue(queue)?.subs.clone() {
         status::set_relayed(tx, SubId { queue, sub }, id_of(&message.id), sent.last)?;
     }
@@ -177,7 +233,9 @@ pub(super) fn take_timer<S: Store>(
         None if then.epoch.is_some() => None,
         None => ids::position_of(tx, queue, key)?,
     };
-    let Some(position) = position else { return Ok(None) };
+    let Some(position) = position else {
+        return Ok(None);
+    };
     for sub in tx.queue(queue)?.subs.clone() {
         // Ticks are about to scan it.
         if position >= tx.sub(SubId { queue, sub })?.seen_end(u64::MAX) {
@@ -190,8 +248,13 @@ pub(super) fn take_timer<S: Store>(
         Err(failed) => return Err(failed),
     };
     let message = stored(tx, queue, position)?;
-    runs.iter().try_for_each(|(sub, run)| cancel::take_out(tx, *sub, run, position))?;
-    Ok(Some(Message { delay_ms: 0, deliver_at_ms: 0, ..message }))
+    runs.iter()
+        .try_for_each(|(sub, run)| cancel::take_out(tx, *sub, run, position))?;
+    Ok(Some(Message {
+        delay_ms: 0,
+        deliver_at_ms: 0,
+        ..message
+    }))
 }
 
 fn stored<S: Store>(tx: &Tx<'_, S>, queue: QueueId, position: u64) -> Result<Message, StoreError> {
@@ -237,17 +300,29 @@ pub(super) fn detach_waiter<S: Store>(
     key: &str,
     record: &Record,
 ) -> Result<(), Stop> {
-    let (Record::Waiting(then) | Record::WaitingWithoutTimer(then)) = record else { return Ok(()) };
+    let (Record::Waiting(then) | Record::WaitingWithoutTimer(then)) = record else {
+        return Ok(());
+    };
     let mut home = Home::of_timeout(namespace, then);
     let message = match record {
         _ if then.due_ms == 0 => None,
         Record::Waiting(_) => take_timer(tx, &home, key, then)?,
         _ => kept_message(tx, &home, then)?,
     };
-    let Some(message) = message else { return Ok(()) };
+    let Some(message) = message else {
+        return Ok(());
+    };
     let delay_ms = then.due_ms.saturating_sub(tx.now_ms);
     let outer = std::mem::replace(&mut tx.placing, Placing::Passing);
-    let published = replace_timer(tx, &mut home, &then.queue, &Message { delay_ms, ..message });
+    let published = replace_timer(
+        tx,
+        &mut home,
+        &then.queue,
+        &Message {
+            delay_ms,
+            ..message
+        },
+    );
     tx.placing = outer;
     published
 }
@@ -269,8 +344,16 @@ pub(super) fn time_out_surplus_waiter<S: Store>(
     join: &Join,
     reason: &str,
 ) -> Result<(), Stop> {
-    let message = Message { id: String::new(), delay_ms: join.timeout_ms, ..decode(join.message.clone()) };
-    home.publish(tx, &join.queue, &with_header(message, TIMEOUT_HEADER, reason))
+    let message = Message {
+        id: String::new(),
+        delay_ms: join.timeout_ms,
+        ..decode(join.message.clone())
+    };
+    home.publish(
+        tx,
+        &join.queue,
+        &with_header(message, TIMEOUT_HEADER, reason),
+    )
 }
 
 /// If the message is a timer, moves the expiry and the deadline of its record. Returns when it is due.
@@ -285,14 +368,29 @@ pub(in crate::ops) fn reschedule_timer<S: Store>(
         return Ok(due_ms);
     }
     let id = stored(tx, queue, position)?.id;
-    let Ok(key) = KvKey::of(&id) else { return Ok(due_ms) };
+    let Ok(key) = KvKey::of(&id) else {
+        return Ok(due_ms);
+    };
     match joins::read(&tx.rows, queue.namespace, key)? {
-        Found::Record(Record::Waiting(then)) if then.timer == Some(position) && then.queue == name => {
+        Found::Record(Record::Waiting(then))
+            if then.timer == Some(position) && then.queue == name =>
+        {
             let due_ms = due_ms.max(tx.now_ms);
             let is_foreign = then.due_ms != 0;
-            let record = Record::Waiting(if is_foreign { then.due_at(due_ms) } else { then });
+            let record = Record::Waiting(if is_foreign {
+                then.due_at(due_ms)
+            } else {
+                then
+            });
             let waits_ms = due_ms - tx.now_ms;
-            super::write(tx, queue.namespace, &id, &record, waits_ms, Writer::Join { needs_quota: false })?;
+            super::write(
+                tx,
+                queue.namespace,
+                &id,
+                &record,
+                waits_ms,
+                Writer::Join { needs_quota: false },
+            )?;
             Ok(due_ms.saturating_add(if is_foreign { JOIN_TIMER_MARGIN_MS } else { 0 }))
         }
         _ => Ok(due_ms),

@@ -21,14 +21,23 @@ pub(super) fn child<S: Store>(
         None => (Children::new(join.of), None),
         Some(Record::FanIn(children)) => (children, None),
         Some(Record::TimedFanIn { children, timeout }) => (children, Some(timeout)),
-        Some(record) => return Ok(Decision { record, outcome: JoinOutcome::Late }),
+        Some(record) => {
+            return Ok(Decision {
+                record,
+                outcome: JoinOutcome::Late,
+            });
+        }
     };
     children.queue.clone_from(&join.queue);
     let outcome = match children.mark(join.index) {
         false => JoinOutcome::Duplicate,
         true if children.remaining > 0 => JoinOutcome::Kept,
         true => {
-            let publish = if is_exempt { Home::publish_exempt } else { Home::publish };
+            let publish = if is_exempt {
+                Home::publish_exempt
+            } else {
+                Home::publish
+            };
             publish(home, tx, &join.queue, &decode(join.message.clone()))?;
             JoinOutcome::Delivered
         }
@@ -41,18 +50,40 @@ pub(super) fn child<S: Store>(
 }
 
 /// Only the first timeout of a fan-in counts.
-pub(super) fn set_timeout(now_ms: u64, home: &Home, join: &Join, record: Option<Record>) -> Decision {
+pub(super) fn set_timeout(
+    now_ms: u64,
+    home: &Home,
+    join: &Join,
+    record: Option<Record>,
+) -> Decision {
     let mut children = match record {
         None => Children::new(join.of),
         Some(Record::FanIn(children)) if children.remaining > 0 => children,
-        Some(record @ Record::ExpiredFanIn(_)) => return Decision { record, outcome: JoinOutcome::Late },
-        Some(record) => return Decision { record, outcome: JoinOutcome::Duplicate },
+        Some(record @ Record::ExpiredFanIn(_)) => {
+            return Decision {
+                record,
+                outcome: JoinOutcome::Late,
+            };
+        }
+        Some(record) => {
+            return Decision {
+                record,
+                outcome: JoinOutcome::Duplicate,
+            };
+        }
     };
     if children.queue.is_empty() {
         children.queue.clone_from(&join.queue);
     }
-    let timeout = Continuation::of(join, now_ms.saturating_add(join.timeout_ms.max(1)), home.name());
-    Decision { record: Record::TimedFanIn { children, timeout }, outcome: JoinOutcome::Kept }
+    let timeout = Continuation::of(
+        join,
+        now_ms.saturating_add(join.timeout_ms.max(1)),
+        home.name(),
+    );
+    Decision {
+        record: Record::TimedFanIn { children, timeout },
+        outcome: JoinOutcome::Kept,
+    }
 }
 
 pub(super) fn time_out<S: Store>(
@@ -62,9 +93,17 @@ pub(super) fn time_out<S: Store>(
     timeout: &Continuation,
 ) -> Result<Record, Stop> {
     let missing: Vec<String> = children.missing().iter().map(u32::to_string).collect();
-    let more = if missing.len() < children.remaining as usize { ", ..." } else { "" };
+    let more = if missing.len() < children.remaining as usize {
+        ", ..."
+    } else {
+        ""
+    };
     let done = children.done();
-    let state = format!("{done} of {} done; missing: {}{more}", children.of, missing.join(", "));
+    let state = format!(
+        "{done} of {} done; missing: {}{more}",
+        children.of,
+        missing.join(", ")
+    );
     let message = with_header(decode(timeout.message()), TIMEOUT_HEADER, &state);
     Home::of_timeout(namespace, timeout).publish_exempt(tx, &timeout.queue, &message)?;
     Ok(Record::ExpiredFanIn(children))

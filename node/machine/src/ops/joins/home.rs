@@ -59,21 +59,35 @@ impl Home {
 
     /// What all its outboxes have in common.
     pub(super) fn outbox(&self) -> Transit {
-        Transit { namespace: self.namespace.clone(), source: self.partition, ..Transit::default() }
+        Transit {
+            namespace: self.namespace.clone(),
+            source: self.partition,
+            ..Transit::default()
+        }
     }
 
     pub(super) fn queue(&self, rows: &impl Read, name: &str) -> Result<Option<QueueId>, Stop> {
-        Ok(lookup::find_queue(rows, self.id, Name::queue("queue", name)?)?)
+        Ok(lookup::find_queue(
+            rows,
+            self.id,
+            Name::queue("queue", name)?,
+        )?)
     }
 
     /// Refuses a step whose message its queue would not take later. Only partition 0 knows every queue.
-    pub(super) fn check_target<S: Store>(&self, tx: &mut Tx<'_, S>, join: &Join) -> Result<(), Stop> {
+    pub(super) fn check_target<S: Store>(
+        &self,
+        tx: &mut Tx<'_, S>,
+        join: &Join,
+    ) -> Result<(), Stop> {
         if self.is_accepted || self.partition > 0 {
             return Ok(());
         }
         let unknown = || Refusal::UnknownQueue(join.queue.clone());
         let queue = self.queue(&tx.rows, &join.queue)?.ok_or_else(unknown)?;
-        Encoded::of(&decode(join.message.clone())).messages().check_attributes(tx, queue)
+        Encoded::of(&decode(join.message.clone()))
+            .messages()
+            .check_attributes(tx, queue)
     }
 
     /// Publishes a message to a queue that this partition has.
@@ -117,7 +131,11 @@ impl Home {
         message: &Message,
     ) -> Result<(), Stop> {
         let encoded = Encoded::of(message);
-        let outbox = Transit { queue: queue.into(), cargo: Cargo::Unplaced.into(), ..self.outbox() };
+        let outbox = Transit {
+            queue: queue.into(),
+            cargo: Cargo::Unplaced.into(),
+            ..self.outbox()
+        };
         let is_behind = self.is_accepted && tx.rows.get(&key::transit(self.id, &outbox))?.is_some();
         let stored = match self.queue(&tx.rows, queue)? {
             Some(id) if !is_behind && !follows_unplaced(tx, id)? => self.store(tx, id, &encoded),
@@ -130,24 +148,46 @@ impl Home {
         let positions = match stored {
             Err(Stop::Refused(_)) if self.is_accepted => {
                 let parcel = encoded.into_parcel();
-                transit::push(tx, self.id, outbox, StoredParcel { parcel, ..StoredParcel::default() })?;
+                transit::push(
+                    tx,
+                    self.id,
+                    outbox,
+                    StoredParcel {
+                        parcel,
+                        ..StoredParcel::default()
+                    },
+                )?;
                 in_transit()
             }
             stored => stored?,
         };
-        self.published = Some(Placed { queue: queue.into(), positions, nth: 0 });
+        self.published = Some(Placed {
+            queue: queue.into(),
+            positions,
+            nth: 0,
+        });
         Ok(())
     }
 }
 
 /// Whether a step is behind messages that its source could not place. Its message must not be placed first.
 fn follows_unplaced<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<bool, Stop> {
-    let Some(via) = tx.sent.via.filter(|_| tx.sent.is_behind) else { return Ok(false) };
-    Ok(tx.queue(queue)?.partitioning.as_ref().is_none_or(|row| via.source >= row.count))
+    let Some(via) = tx.sent.via.filter(|_| tx.sent.is_behind) else {
+        return Ok(false);
+    };
+    Ok(tx
+        .queue(queue)?
+        .partitioning
+        .as_ref()
+        .is_none_or(|row| via.source >= row.count))
 }
 
 pub(super) fn in_transit() -> Vec<PositionRun> {
-    vec![PositionRun { first_position: 0, count: 1, duplicate: false }]
+    vec![PositionRun {
+        first_position: 0,
+        count: 1,
+        duplicate: false,
+    }]
 }
 
 /// One message as a batch.
@@ -160,7 +200,11 @@ pub(super) struct Encoded {
 impl Encoded {
     pub(super) fn of(message: &Message) -> Self {
         let bytes = Bytes::from(message.encode_to_vec());
-        Self { lengths: [bytes.len() as u32], bytes, attributes: attributes(message) }
+        Self {
+            lengths: [bytes.len() as u32],
+            bytes,
+            attributes: attributes(message),
+        }
     }
 
     pub(super) fn messages(&self) -> Messages<'_> {
@@ -168,8 +212,17 @@ impl Encoded {
     }
 
     fn into_parcel(self) -> Parcel {
-        let Self { lengths, bytes, attributes } = self;
-        Parcel { lengths: lengths.into(), messages: bytes, attributes, ..Parcel::default() }
+        let Self {
+            lengths,
+            bytes,
+            attributes,
+        } = self;
+        Parcel {
+            lengths: lengths.into(),
+            messages: bytes,
+            attributes,
+            ..Parcel::default()
+        }
     }
 }
 
@@ -180,6 +233,9 @@ pub(super) fn decode(encoded: Bytes) -> Message {
 
 pub(super) fn with_header(mut message: Message, name: &str, value: &str) -> Message {
     message.headers.retain(|header| header.name != name);
-    message.headers.push(Header { name: name.into(), value: value.to_owned().into() });
+    message.headers.push(Header {
+        name: name.into(),
+        value: value.to_owned().into(),
+    });
     message
 }

@@ -53,11 +53,20 @@ pub(super) fn apply<S: Store>(
 ) -> Result<(), Stop> {
     let join = &command.joins[index];
     let mut here = Home::new(namespace, &command.namespace, false);
-    let has = |kind| command.joins.iter().any(|it| it.kind() == kind && it.key == join.key);
+    let has = |kind| {
+        command
+            .joins
+            .iter()
+            .any(|it| it.kind() == kind && it.key == join.key)
+    };
     here.is_paired = has(JoinKind::Wait) && has(JoinKind::Signal);
     let found = joins::read(&tx.rows, namespace, KvKey::of(&join.key)?)?;
     let is_fan_in = matches!(join.kind(), JoinKind::Child | JoinKind::Timeout);
-    let stays = if is_fan_in { planted(Bug::FanInStaysLocal) } else { planted(Bug::EventStaysLocal) };
+    let stays = if is_fan_in {
+        planted(Bug::FanInStaysLocal)
+    } else {
+        planted(Bug::EventStaysLocal)
+    };
     let (outcome, version) = match found {
         Found::Nothing if join.home != here.partition && !stays => {
             (JoinOutcome::Relayed, relay(tx, &here, join)?)
@@ -65,7 +74,8 @@ pub(super) fn apply<S: Store>(
         found => Joining::Yes.during(tx, |tx| decide(tx, &mut here, join, found))?,
     };
     let nth = (command.publish.len() + index) as u32;
-    done.published.extend(here.published.map(|placed| Placed { nth, ..placed }));
+    done.published
+        .extend(here.published.map(|placed| Placed { nth, ..placed }));
     done.versions.push(version);
     done.outcomes.push(outcome.into());
     Ok(())
@@ -81,7 +91,9 @@ fn decide<S: Store>(
     let record = found.fitting(join)?;
     // A join that has begun can always finish. A timeout is not needed for that, and stores its message.
     let grows = record.is_none() || join.kind() == JoinKind::Timeout;
-    let writer = Writer::Join { needs_quota: grows && !home.is_accepted };
+    let writer = Writer::Join {
+        needs_quota: grows && !home.is_accepted,
+    };
     let Decision { record, outcome } = match join.kind() {
         JoinKind::Child => fan_in::child(tx, home, join, record)?,
         JoinKind::Timeout => {
@@ -91,9 +103,15 @@ fn decide<S: Store>(
         JoinKind::Wait => events::wait(tx, home, join, record)?,
         JoinKind::Signal => events::signal(tx, home, join, record)?,
     };
-    let waits_ms =
-        if join.kind() == JoinKind::Wait && outcome == JoinOutcome::Kept { join.timeout_ms } else { 0 };
-    Ok((outcome, write(tx, home.id, &join.key, &record, waits_ms, writer)?))
+    let waits_ms = if join.kind() == JoinKind::Wait && outcome == JoinOutcome::Kept {
+        join.timeout_ms
+    } else {
+        0
+    };
+    Ok((
+        outcome,
+        write(tx, home.id, &join.key, &record, waits_ms, writer)?,
+    ))
 }
 
 /// An incomplete fan-in stays. Any other record expires, after it has waited for `waits_ms`.
@@ -105,14 +123,27 @@ fn write<S: Store>(
     waits_ms: u64,
     writer: Writer,
 ) -> Result<u64, Stop> {
-    let ttl_ms = if record.open_children().is_some() { 0 } else { waits_ms + KEPT_MS };
-    let put = Put { key: key.into(), value: joins::encode(record), delete: false, ttl_ms };
+    let ttl_ms = if record.open_children().is_some() {
+        0
+    } else {
+        waits_ms + KEPT_MS
+    };
+    let put = Put {
+        key: key.into(),
+        value: joins::encode(record),
+        delete: false,
+        ttl_ms,
+    };
     put::write(tx, namespace, &put, writer)
 }
 
 /// Sends a step to its home. Returns the version of the record that notes this, or 0 in partition 0.
 fn relay<S: Store>(tx: &mut Tx<'_, S>, here: &Home, join: &Join) -> Result<u64, Stop> {
-    let to = Transit { target: join.home, cargo: Cargo::Joins.into(), ..here.outbox() };
+    let to = Transit {
+        target: join.home,
+        cargo: Cargo::Joins.into(),
+        ..here.outbox()
+    };
     transit::check_room(tx, here.id, &to)?;
     let placed = with_own_partition(tx, here, join)?;
     // The leader has checked the quota for a new name.
@@ -124,7 +155,14 @@ fn relay<S: Store>(tx: &mut Tx<'_, S>, here: &Home, join: &Join) -> Result<u64, 
         return Ok(0);
     }
     // An older client would look for the record here, and start a second one.
-    write(tx, here.id, &join.key, &Record::Relayed, join.timeout_ms, Writer::Join { needs_quota: false })
+    write(
+        tx,
+        here.id,
+        &join.key,
+        &Record::Relayed,
+        join.timeout_ms,
+        Writer::Join { needs_quota: false },
+    )
 }
 
 /// A child that needs no quota. Its name then exceeds the quota by at most one such message.
@@ -132,25 +170,47 @@ fn is_small(join: &Join) -> bool {
     join.message.len() <= KEPT_MESSAGE_BYTES_MAX
 }
 
-fn send<S: Store>(tx: &mut Tx<'_, S>, namespace: u32, to: Transit, join: &Join) -> Result<(), StoreError> {
+fn send<S: Store>(
+    tx: &mut Tx<'_, S>,
+    namespace: u32,
+    to: Transit,
+    join: &Join,
+) -> Result<(), StoreError> {
     let encoded = join.encode_to_vec();
-    let parcel =
-        Parcel { lengths: vec![encoded.len() as u32], messages: encoded.into(), ..Parcel::default() };
+    let parcel = Parcel {
+        lengths: vec![encoded.len() as u32],
+        messages: encoded.into(),
+        ..Parcel::default()
+    };
     // A timeout's message has no place in the order of the steps.
-    let key = if join.kind() == JoinKind::Timeout { Bytes::new() } else { decode(join.message.clone()).key };
+    let key = if join.kind() == JoinKind::Timeout {
+        Bytes::new()
+    } else {
+        decode(join.message.clone()).key
+    };
     let mut tags = vec![joins::name_tag(&join.key, join.removes)];
     tags.extend(match join.kind() {
         JoinKind::Signal => Some(joins::signal_tag(&join.key)),
         _ => joins::message_tag(&join.queue, &key),
     });
-    transit::push(tx, namespace, to, StoredParcel { parcel, tags, ..StoredParcel::default() }).map(drop)
+    transit::push(
+        tx,
+        namespace,
+        to,
+        StoredParcel {
+            parcel,
+            tags,
+            ..StoredParcel::default()
+        },
+    )
+    .map(drop)
 }
 
 /// A step's message without a key, id or partition stays in the step's partition, as its other messages do.
 fn with_own_partition<S: Store>(tx: &Tx<'_, S>, here: &Home, join: &Join) -> Result<Join, Stop> {
     let mut message = Message::decode(join.message.clone()).unwrap_or_default();
-    let is_placed =
-        message.partition.is_some() || partitions::of_message(&message.key, &message.id, 1).is_some();
+    let is_placed = message.partition.is_some()
+        || partitions::of_message(&message.key, &message.id, 1).is_some();
     if join.kind() == JoinKind::Signal
         || is_placed
         || here.partition == 0
@@ -159,7 +219,10 @@ fn with_own_partition<S: Store>(tx: &Tx<'_, S>, here: &Home, join: &Join) -> Res
         return Ok(join.clone());
     }
     message.partition = Some(here.partition);
-    Ok(Join { message: message.encode_to_vec().into(), ..join.clone() })
+    Ok(Join {
+        message: message.encode_to_vec().into(),
+        ..join.clone()
+    })
 }
 
 /// Applies a step that another partition has accepted. One that does not fit its record is listed.
@@ -173,23 +236,50 @@ pub(super) fn take_relayed<S: Store>(
         return removal::take(tx, namespace, join);
     }
     // Its source has validated it, but the partition that it added may have made its message longer.
-    let is_too_long = |refusal: &Refusal| matches!(refusal, Refusal::Invalid { field: "message", .. });
-    validate::join(join).or_else(|refusal| if is_too_long(&refusal) { Ok(()) } else { Err(refusal) })?;
+    let is_too_long = |refusal: &Refusal| {
+        matches!(
+            refusal,
+            Refusal::Invalid {
+                field: "message",
+                ..
+            }
+        )
+    };
+    validate::join(join).or_else(|refusal| {
+        if is_too_long(&refusal) {
+            Ok(())
+        } else {
+            Err(refusal)
+        }
+    })?;
     let mut home = Home::new(id, namespace, true);
     let found = joins::read(&tx.rows, id, KvKey::of(&join.key)?)?;
-    let reason = match tx.whole(|tx| Joining::Yes.during(tx, |tx| decide(tx, &mut home, join, found))) {
-        Err(Stop::Refused(Refusal::Invalid { field: STEP_FIELD, problem })) => problem.to_string(),
-        decided => return decided.map(drop),
-    };
+    let reason =
+        match tx.whole(|tx| Joining::Yes.during(tx, |tx| decide(tx, &mut home, join, found))) {
+            Err(Stop::Refused(Refusal::Invalid {
+                field: STEP_FIELD,
+                problem,
+            })) => problem.to_string(),
+            decided => return decided.map(drop),
+        };
     if join.kind() == JoinKind::Wait {
         events::time_out_surplus_waiter(tx, &mut home, join, &reason)?;
     }
     let mut all = joins::rejections(&tx.rows, id)?;
     all.count = all.count.saturating_add(1);
-    all.last.push(Rejection { key: join.key.clone(), queue: join.queue.clone(), reason });
-    all.last.drain(..all.last.len().saturating_sub(REJECTIONS_KEPT));
-    let put =
-        Put { key: joins::REJECTED_KEY.into(), value: joins::encode(&all), delete: false, ttl_ms: KEPT_MS };
+    all.last.push(Rejection {
+        key: join.key.clone(),
+        queue: join.queue.clone(),
+        reason,
+    });
+    all.last
+        .drain(..all.last.len().saturating_sub(REJECTIONS_KEPT));
+    let put = Put {
+        key: joins::REJECTED_KEY.into(),
+        value: joins::encode(&all),
+        delete: false,
+        ttl_ms: KEPT_MS,
+    };
     put::write(tx, id, &put, Writer::Join { needs_quota: false }).map(drop)
 }
 
@@ -199,13 +289,22 @@ pub(super) fn time_out<S: Store>(tx: &mut Tx<'_, S>, deadline: &[u8]) -> Result<
     let Found::Record(record) = joins::read(&tx.rows, id, KvKey::stored(&name)?)? else {
         return Err(StoreError(format!("{name:?} has a timeout but no record")));
     };
-    tx.steps.push(Step { time_ms: record.due_ms(), kind: Kind::Join, queue: 0, sub: 0, first: 0, end: 1 });
+    tx.steps.push(Step {
+        time_ms: record.due_ms(),
+        kind: Kind::Join,
+        queue: 0,
+        sub: 0,
+        first: 0,
+        end: 1,
+    });
     let outer = std::mem::replace(&mut tx.placing, Placing::Passing);
     let done = expire(tx, id, &name, record);
     tx.placing = outer;
     done.map_err(|stop| match stop {
         Stop::Store(error) => error,
-        Stop::Refused(refusal) => StoreError(format!("the timeout of {name:?} was refused: {refusal}")),
+        Stop::Refused(refusal) => {
+            StoreError(format!("the timeout of {name:?} was refused: {refusal}"))
+        }
     })
 }
 
@@ -214,7 +313,17 @@ fn expire<S: Store>(tx: &mut Tx<'_, S>, id: u32, name: &str, record: Record) -> 
         Record::TimedFanIn { children, timeout } => fan_in::time_out(tx, id, children, &timeout)?,
         Record::Waiting(then) => events::time_out(tx, id, name, then)?,
         Record::WaitingWithoutTimer(then) => events::time_out_without_timer(tx, id, then)?,
-        _ => return Err(StoreError(format!("{name:?} has a timeout but waits for nothing")).into()),
+        _ => {
+            return Err(StoreError(format!("{name:?} has a timeout but waits for nothing")).into());
+        }
     };
-    write(tx, id, name, &record, 0, Writer::Join { needs_quota: false }).map(drop)
+    write(
+        tx,
+        id,
+        name,
+        &record,
+        0,
+        Writer::Join { needs_quota: false },
+    )
+    .map(drop)
 }

@@ -36,9 +36,16 @@ pub(in crate::ops) fn write_key<S: Store>(
         match joins::read(&tx.rows, id, KvKey::of(&put.key)?)? {
             Found::Record(record) if keeps_open && record.is_spared() => return Ok(0),
             Found::Record(record) => events::detach_waiter(tx, id, &put.key, &record)?,
-            Found::Nothing => {
-                relay(tx, id, namespace, Join { key: put.key.clone(), keeps_open, ..Join::default() })?
-            }
+            Found::Nothing => relay(
+                tx,
+                id,
+                namespace,
+                Join {
+                    key: put.key.clone(),
+                    keeps_open,
+                    ..Join::default()
+                },
+            )?,
             Found::Other => {}
         }
     }
@@ -55,11 +62,17 @@ pub(in crate::ops) fn cancel_waiter<S: Store>(
     if tx.version < JOINS || command.position != 0 || !command.id.starts_with(EVENT_PREFIX) {
         return Ok(false);
     }
-    let Ok(key) = KvKey::of(&command.id) else { return Ok(false) };
+    let Ok(key) = KvKey::of(&command.id) else {
+        return Ok(false);
+    };
     let id = lookup::namespace(&tx.rows, namespace)?;
     let queue = lookup::queue(&tx.rows, namespace, &command.queue);
     if command.if_delayed && matches!(joins::read(&tx.rows, id, key)?, Found::Nothing) {
-        let removal = Join { key: command.id.clone(), queue: command.queue.clone(), ..Join::default() };
+        let removal = Join {
+            key: command.id.clone(),
+            queue: command.queue.clone(),
+            ..Join::default()
+        };
         relay(tx, id, namespace, removal)?;
         // Only partition 0 has every queue.
         let is_missing = matches!(queue, Err(Stop::Refused(Refusal::UnknownQueue(_))));
@@ -73,17 +86,29 @@ pub(super) fn take<S: Store>(tx: &mut Tx<'_, S>, namespace: &str, join: &Join) -
     let key = join.key.clone();
     let id = lookup::namespace(&tx.rows, namespace)?;
     // The name may be that of an ordinary key or message here.
-    if !matches!(joins::read(&tx.rows, id, KvKey::of(&key)?)?, Found::Record(_)) {
+    if !matches!(
+        joins::read(&tx.rows, id, KvKey::of(&key)?)?,
+        Found::Record(_)
+    ) {
         return Ok(());
     }
     if join.queue.is_empty() {
-        let delete = Put { key, delete: true, ..Put::default() };
+        let delete = Put {
+            key,
+            delete: true,
+            ..Put::default()
+        };
         return write_key(tx, id, namespace, &delete, join.keeps_open).map(drop);
     }
     match cancel(
         tx,
         namespace,
-        &Cancel { queue: join.queue.clone(), id: key, if_delayed: true, ..Cancel::default() },
+        &Cancel {
+            queue: join.queue.clone(),
+            id: key,
+            if_delayed: true,
+            ..Cancel::default()
+        },
     ) {
         Err(Stop::Refused(Refusal::UnknownQueue(_))) => Ok(()),
         done => done,
@@ -91,12 +116,28 @@ pub(super) fn take<S: Store>(tx: &mut Tx<'_, S>, namespace: &str, join: &Join) -
 }
 
 /// Sends a removal to partition 0, unless this is that one.
-fn relay<S: Store>(tx: &mut Tx<'_, S>, id: u32, namespace: &str, removal: Join) -> Result<(), Stop> {
+fn relay<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: u32,
+    namespace: &str,
+    removal: Join,
+) -> Result<(), Stop> {
     let here = Home::new(id, namespace, false);
     if here.partition == 0 {
         return Ok(());
     }
-    let to = Transit { cargo: Cargo::Joins.into(), ..here.outbox() };
+    let to = Transit {
+        cargo: Cargo::Joins.into(),
+        ..here.outbox()
+    };
     transit::check_room(tx, id, &to)?;
-    Ok(send(tx, id, to, &Join { removes: true, ..removal })?)
+    Ok(send(
+        tx,
+        id,
+        to,
+        &Join {
+            removes: true,
+            ..removal
+        },
+    )?)
 }

@@ -30,14 +30,23 @@ pub(in crate::ops) fn reschedule_untimed<S: Store>(
     }
     let epoch = joins::epoch(queue, tx.queue(queue)?);
     let waiter = joins::untimed_waiter(&tx.rows, queue, name, epoch, id)?;
-    let Some(mut then) = waiter.filter(|then| then.cancelled_ms.is_none()) else { return Ok(false) };
+    let Some(mut then) = waiter.filter(|then| then.cancelled_ms.is_none()) else {
+        return Ok(false);
+    };
     let record = if due_ms == 0 {
         then.cancelled_ms = Some(tx.now_ms);
         Record::Waiting(then.due_at(0))
     } else {
         Record::WaitingWithoutTimer(then.due_at(due_ms.max(tx.now_ms)))
     };
-    write(tx, queue.namespace, id, &record, due_ms.saturating_sub(tx.now_ms), WRITER)?;
+    write(
+        tx,
+        queue.namespace,
+        id,
+        &record,
+        due_ms.saturating_sub(tx.now_ms),
+        WRITER,
+    )?;
     Ok(true)
 }
 
@@ -55,7 +64,9 @@ pub(in crate::ops) fn withdraw_timers<S: Store>(
     let all = key::open_joins(queue.namespace, name);
     let waiters = key::open_join(queue.namespace, name, KvKey::of(EVENT_PREFIX)?);
     for _ in 0..TIMERS_WITHDRAWN_MAX.div_ceil(tx.queue(queue)?.subs.len().max(1)) {
-        let Some((row, _)) = tx.rows.first(&waiters, &waiters.end())? else { break };
+        let Some((row, _)) = tx.rows.first(&waiters, &waiters.end())? else {
+            break;
+        };
         let key = String::from_utf8_lossy(&row[all.len()..]);
         let Found::Record(Record::Waiting(then)) =
             joins::read(&tx.rows, queue.namespace, KvKey::stored(&key)?)?

@@ -50,29 +50,49 @@ impl Due {
 }
 
 pub(crate) fn deadline_job(time_ms: u64, job: u64) -> Key {
-    Key::table(Table::Deadline).u64(time_ms).u8(Due::Job as u8).u64(job)
+    Key::table(Table::Deadline)
+        .u64(time_ms)
+        .u8(Due::Job as u8)
+        .u64(job)
 }
 
 pub(crate) fn deadline_expiry(time_ms: u64, id: QueueId, first_position: u64) -> Key {
-    Key::table(Table::Deadline).u64(time_ms).u8(Due::Expiry as u8).queue(id).u64(first_position)
+    Key::table(Table::Deadline)
+        .u64(time_ms)
+        .u8(Due::Expiry as u8)
+        .queue(id)
+        .u64(first_position)
 }
 
 pub(crate) fn deadline_retain(time_ms: u64, id: QueueId) -> Key {
-    Key::table(Table::Deadline).u64(time_ms).u8(Due::Retain as u8).queue(id)
+    Key::table(Table::Deadline)
+        .u64(time_ms)
+        .u8(Due::Retain as u8)
+        .queue(id)
 }
 
 pub(crate) fn deadline_run(time_ms: u64, due: Due, id: SubId, first_position: u64) -> Key {
-    Key::table(Table::Deadline).u64(time_ms).u8(due as u8).sub(id).u64(first_position)
+    Key::table(Table::Deadline)
+        .u64(time_ms)
+        .u8(due as u8)
+        .sub(id)
+        .u64(first_position)
 }
 
 pub(crate) fn deadline_producer(time_ms: u64, producer: u64) -> Key {
-    Key::table(Table::Deadline).u64(time_ms).u8(Due::IdleProducer as u8).u64(producer)
+    Key::table(Table::Deadline)
+        .u64(time_ms)
+        .u8(Due::IdleProducer as u8)
+        .u64(producer)
 }
 
 /// Time and kind of a key of [`Table::Deadline`]; no kind if it is not known.
 pub(crate) fn deadline(key: &[u8]) -> Result<(u64, Option<Due>), StoreError> {
     let short = || StoreError("a key in the timer index is too short".into());
-    let time = key.get(1..9).and_then(|time| time.try_into().ok()).ok_or_else(short)?;
+    let time = key
+        .get(1..9)
+        .and_then(|time| time.try_into().ok())
+        .ok_or_else(short)?;
     let due = match *key.get(9).ok_or_else(short)? {
         1 => Some(Due::Lease),
         2 => Some(Due::Retry),
@@ -102,7 +122,10 @@ pub(crate) fn deadline_kv(time_ms: u64, namespace: u32, key: KvKey<'_>) -> Key {
 /// Namespace and key that a [`deadline_kv`] is about.
 pub(crate) fn of_deadline_kv(row: &[u8]) -> Result<(u32, String), StoreError> {
     let unreadable = || StoreError("cannot decode the expiry timer of a KV key".into());
-    let (namespace, key) = row.get(10..).and_then(<[u8]>::split_first_chunk).ok_or_else(unreadable)?;
+    let (namespace, key) = row
+        .get(10..)
+        .and_then(<[u8]>::split_first_chunk)
+        .ok_or_else(unreadable)?;
     let key = String::from_utf8(key.to_vec()).map_err(|_| unreadable())?;
     Ok((u32::from_be_bytes(*namespace), key))
 }

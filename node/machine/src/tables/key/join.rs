@@ -7,7 +7,9 @@ use crate::names::KvKey;
 
 /// Every [`open_join`] of a queue.
 pub(crate) fn open_joins(namespace: u32, queue: &str) -> Key {
-    Key::table(Table::OpenJoin).u32(namespace).u64(XxHash3_64::oneshot(queue.as_bytes()))
+    Key::table(Table::OpenJoin)
+        .u32(namespace)
+        .u64(XxHash3_64::oneshot(queue.as_bytes()))
 }
 
 pub(crate) fn open_join(namespace: u32, queue: &str, key: KvKey<'_>) -> Key {

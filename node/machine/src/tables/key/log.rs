@@ -51,15 +51,26 @@ pub(crate) fn log_latest(id: QueueId, hash: u128) -> Key {
 }
 
 pub(crate) fn deadline_compaction(time_ms: u64, id: QueueId) -> Key {
-    Key::table(Table::Deadline).u64(time_ms).u8(Due::Compaction as u8).queue(id)
+    Key::table(Table::Deadline)
+        .u64(time_ms)
+        .u8(Due::Compaction as u8)
+        .queue(id)
 }
 
 pub(crate) fn deadline_appender(time_ms: u64, id: QueueId, (producer, owner): AppenderId) -> Key {
-    Key::table(Table::Deadline).u64(time_ms).u8(Due::Appender as u8).queue(id).u64(producer).u64(owner)
+    Key::table(Table::Deadline)
+        .u64(time_ms)
+        .u8(Due::Appender as u8)
+        .queue(id)
+        .u64(producer)
+        .u64(owner)
 }
 
 /// The queue in a key, if that is a [`log_appender`].
 pub(crate) fn queue_of_appender(key: &[u8]) -> Option<QueueId> {
-    let id = super::Fields::of(key.get(..1 + size_of::<u32>() + size_of::<u64>())?).queue().ok()?;
-    key.starts_with(&log_rows(id, LogRow::Appender)).then_some(id)
+    let id = super::Fields::of(key.get(..1 + size_of::<u32>() + size_of::<u64>())?)
+        .queue()
+        .ok()?;
+    key.starts_with(&log_rows(id, LogRow::Appender))
+        .then_some(id)
 }

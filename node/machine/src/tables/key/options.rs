@@ -27,7 +27,10 @@ pub(crate) fn leading_sub(key: &[u8]) -> Result<SubId, StoreError> {
 
 /// The timer of a status or a bucket.
 pub(crate) fn deadline_of_row(time_ms: u64, due: Due, row: &[u8]) -> Key {
-    Key::table(Table::Deadline).u64(time_ms).u8(due as u8).raw(row)
+    Key::table(Table::Deadline)
+        .u64(time_ms)
+        .u8(due as u8)
+        .raw(row)
 }
 
 /// The key of the row that such a timer is about.

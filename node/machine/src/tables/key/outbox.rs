@@ -17,12 +17,16 @@ pub(crate) fn outbox_of_class(of: &Unsent, class: Option<&Class>) -> Key {
         Some(_) => "exchange",
         None => "queue",
     };
-    let mut target = [kind, &of.from_subscription, &of.to, &of.only].join("\0").into_bytes();
+    let mut target = [kind, &of.from_subscription, &of.to, &of.only]
+        .join("\0")
+        .into_bytes();
     if let Some(class) = class {
         target.push(0);
         target.extend(class.hash.to_be_bytes());
     }
-    Key::table(Table::Outbox).queue(of.source()).u128(XxHash3_128::oneshot(&target))
+    Key::table(Table::Outbox)
+        .queue(of.source())
+        .u128(XxHash3_128::oneshot(&target))
 }
 
 pub(crate) fn source_of_outbox(outbox: &[u8]) -> Result<QueueId, StoreError> {
@@ -48,17 +52,27 @@ pub(crate) fn link(id: QueueId, first_position: u64) -> Key {
 impl QueueId {
     /// Holds what belongs to no single queue of a namespace. No queue has this id.
     pub(crate) fn shared(namespace: u32) -> Self {
-        Self { namespace, queue: 0 }
+        Self {
+            namespace,
+            queue: 0,
+        }
     }
 }
 
 pub(crate) fn deadline_outbox(time_ms: u64, id: u64, outbox: &Key) -> Key {
-    Key::table(Table::Deadline).u64(time_ms).u8(Due::Outbox as u8).u64(id).raw(outbox)
+    Key::table(Table::Deadline)
+        .u64(time_ms)
+        .u8(Due::Outbox as u8)
+        .u64(id)
+        .raw(outbox)
 }
 
 /// The id and key of the outbox that a [`deadline_outbox`] is about.
 pub(crate) fn of_deadline_outbox(row: &[u8]) -> Result<(u64, Key), StoreError> {
     let unreadable = || StoreError("cannot decode the retry timer of an outbox".into());
-    let (id, key) = row.get(10..).and_then(<[u8]>::split_first_chunk).ok_or_else(unreadable)?;
+    let (id, key) = row
+        .get(10..)
+        .and_then(<[u8]>::split_first_chunk)
+        .ok_or_else(unreadable)?;
     Ok((u64::from_be_bytes(*id), Key::read(key)?))
 }

@@ -6,12 +6,18 @@ use super::{Key, SubId, Table};
 const SUSPECTS: u8 = 127;
 
 pub(crate) fn ready_run(id: SubId, priority: u8, first_position: u64) -> Key {
-    Key::table(Table::ReadyRun).sub(id).u8(u8::MAX - priority).u64(first_position)
+    Key::table(Table::ReadyRun)
+        .sub(id)
+        .u8(u8::MAX - priority)
+        .u64(first_position)
 }
 
 /// One that goes out alone.
 pub(crate) fn suspect_run(id: SubId, priority: u8, first_position: u64) -> Key {
-    Key::table(Table::ReadyRun).sub(id).u8(SUSPECTS - priority.min(SUSPECTS)).u64(first_position)
+    Key::table(Table::ReadyRun)
+        .sub(id)
+        .u8(SUSPECTS - priority.min(SUSPECTS))
+        .u64(first_position)
 }
 
 /// Where those begin that need not go out alone.

@@ -16,7 +16,10 @@ pub(crate) fn options(id: QueueId) -> Key {
 }
 
 pub(crate) fn deadline_unused(time_ms: u64, id: QueueId) -> Key {
-    Key::table(Table::Deadline).u64(time_ms).u8(Due::Unused as u8).queue(id)
+    Key::table(Table::Deadline)
+        .u64(time_ms)
+        .u8(Due::Unused as u8)
+        .queue(id)
 }
 
 pub(crate) fn exchanges(namespace: u32) -> Key {
@@ -40,7 +43,8 @@ pub(crate) fn bindings_under(namespace: u32, source: &str, lookup: &str) -> Key 
 }
 
 pub(crate) fn binding(namespace: u32, binding: &Binding, lookup: &str) -> Key {
-    bindings_under(namespace, &binding.source, lookup).u128(XxHash3_128::oneshot(&binding.encode_to_vec()))
+    bindings_under(namespace, &binding.source, lookup)
+        .u128(XxHash3_128::oneshot(&binding.encode_to_vec()))
 }
 
 /// The [`bindings_under`] that a [`binding`] begins with.

@@ -19,7 +19,11 @@ pub(crate) fn unqueued_transits(namespace: u32, cargo: Cargo) -> Key {
 
 pub(crate) fn transit(namespace: u32, of: &Transit) -> Key {
     let name = XxHash3_128::oneshot(of.queue.as_bytes());
-    transits(namespace).u64(of.queue_id).u8(of.cargo as u8).u128(name).u32(of.target)
+    transits(namespace)
+        .u64(of.queue_id)
+        .u8(of.cargo as u8)
+        .u128(name)
+        .u32(of.target)
 }
 
 pub(crate) fn namespace_of_transit(outbox: &[u8]) -> Result<u32, StoreError> {
@@ -36,7 +40,10 @@ pub(crate) fn transit_order(outbox: &Key, number: u64) -> Key {
 }
 
 pub(crate) fn tagged(outbox: &Key, tag: u64, number: u64) -> Key {
-    Key::table(Table::Tagged).raw(&outbox[1..]).u64(tag).u64(number)
+    Key::table(Table::Tagged)
+        .raw(&outbox[1..])
+        .u64(tag)
+        .u64(number)
 }
 
 pub(crate) fn parcel(number: u64) -> Key {
@@ -44,7 +51,10 @@ pub(crate) fn parcel(number: u64) -> Key {
 }
 
 pub(crate) fn relayed(queue: QueueId, source: u32, cargo: Cargo) -> Key {
-    Key::table(Table::Relayed).queue(queue).u32(source).u8(cargo as u8)
+    Key::table(Table::Relayed)
+        .queue(queue)
+        .u32(source)
+        .u8(cargo as u8)
 }
 
 /// Every [`passed_floor`] and [`passed`] of a namespace.
@@ -63,7 +73,10 @@ pub(crate) fn passed(namespace: u32, source: u32, queue: &str) -> Key {
 
 /// Every [`onward`] of a relayed parcel.
 pub(crate) fn onwards(namespace: u32, via: Via) -> Key {
-    Key::table(Table::Onward).u32(namespace).u32(via.source).u64(via.number)
+    Key::table(Table::Onward)
+        .u32(namespace)
+        .u32(via.source)
+        .u64(via.number)
 }
 
 pub(crate) fn onward(namespace: u32, via: Via, number: u64) -> Key {

@@ -17,7 +17,9 @@ use quorate_machine::effect::Effect;
 use quorate_machine::limits::{ENTRY_ROWS, SETTLE_MESSAGES_MAX};
 use quorate_machine::message::Message;
 use quorate_machine::read::{self, Stat};
-use quorate_machine::reply::{Attached, NotSettled, Outcome, PositionRun, ProducerOpened, Refusal, Reply};
+use quorate_machine::reply::{
+    Attached, NotSettled, Outcome, PositionRun, ProducerOpened, Refusal, Reply,
+};
 use quorate_machine::{Applied, MemoryStore, apply_within, check};
 
 pub const LEASE_MS: u64 = 1000;
@@ -50,7 +52,9 @@ pub struct World {
 
 /// The text of a golden file. With `QUORATE_GOLDEN=write`, one that does not exist is written first.
 pub fn golden(name: &str, written: &str) -> String {
-    let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(name);
+    let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("tests/golden")
+        .join(name);
     if !path.exists() && std::env::var("QUORATE_GOLDEN").as_deref() == Ok("write") {
         std::fs::write(&path, written).expect("the file can be written");
     }
@@ -64,7 +68,11 @@ pub fn holder(by: u8) -> Bytes {
 
 pub fn publish(queue: &str, session: (u64, u64), first_seq: u64, bodies: &[&str]) -> Publish {
     let message = |body: &&str| {
-        Message { body: Bytes::copy_from_slice(body.as_bytes()), ..Message::default() }.encode_to_vec()
+        Message {
+            body: Bytes::copy_from_slice(body.as_bytes()),
+            ..Message::default()
+        }
+        .encode_to_vec()
     };
     let messages: Vec<Vec<u8>> = bodies.iter().map(message).collect();
     let (lengths, messages) = Publish::pack(&messages);
@@ -106,11 +114,19 @@ impl World {
         let store = self.store.clone();
         let clock_ms = self.clock_ms;
         let unchecked = self.unchecked;
-        Self { store, clock_ms, unchecked, ..Self::default() }
+        Self {
+            store,
+            clock_ms,
+            unchecked,
+            ..Self::default()
+        }
     }
 
     pub fn new() -> Self {
-        Self { clock_ms: 1_000_000, ..Self::default() }
+        Self {
+            clock_ms: 1_000_000,
+            ..Self::default()
+        }
     }
 
     /// With a queue named `jobs`.
@@ -124,9 +140,14 @@ impl World {
     pub fn entry(&mut self, verbs: Vec<Op>) -> Vec<Outcome> {
         let commands = verbs.into_iter().map(Command::from).collect();
         let format_version = self.version.unwrap_or(quorate_machine::FORMAT_VERSION);
-        let batch = Batch { format_version, time_ms: self.clock_ms, commands };
+        let batch = Batch {
+            format_version,
+            time_ms: self.clock_ms,
+            commands,
+        };
         let rows_max = self.rows_max.unwrap_or(ENTRY_ROWS);
-        let applied = apply_within(&mut self.store, &batch.encode(), rows_max).expect("memory works");
+        let applied =
+            apply_within(&mut self.store, &batch.encode(), rows_max).expect("memory works");
         if let Some(naive) = &mut self.naive {
             crate::lockstep::follow(&self.store, naive, &batch, &applied);
         }
@@ -190,11 +211,18 @@ impl World {
     }
 
     pub fn create_with(&mut self, name: &str, settings: Settings) -> Outcome {
-        self.one(Op::CreateQueue(CreateQueue { name: name.into(), settings, ..CreateQueue::default() }))
+        self.one(Op::CreateQueue(CreateQueue {
+            name: name.into(),
+            settings,
+            ..CreateQueue::default()
+        }))
     }
 
     pub fn delete(&mut self, name: &str) -> Outcome {
-        self.one(Op::DeleteQueue(DeleteQueue { namespace: String::new(), name: name.into() }))
+        self.one(Op::DeleteQueue(DeleteQueue {
+            namespace: String::new(),
+            name: name.into(),
+        }))
     }
 
     pub fn open(&mut self, name: &str) -> ProducerOpened {
@@ -243,11 +271,20 @@ impl World {
     pub fn credit(&mut self, session: &Attached, credit: u32) -> Outcome {
         let consumer = session.consumer;
         let generation = session.generation;
-        self.one(Op::Credit(Credit { consumer, generation, credit, away: 0 }))
+        self.one(Op::Credit(Credit {
+            consumer,
+            generation,
+            credit,
+            away: 0,
+        }))
     }
 
     pub fn settle(&mut self, consumer: u64, ranges: Vec<SettleRange>) -> Vec<NotSettled> {
-        match self.one(Op::Settle(Settle { consumer, ranges, ..Settle::default() })) {
+        match self.one(Op::Settle(Settle {
+            consumer,
+            ranges,
+            ..Settle::default()
+        })) {
             Ok(Reply::Settled(settled)) => settled.refused,
             other => panic!("{other:?}"),
         }
@@ -255,7 +292,10 @@ impl World {
 
     /// Settles one message that is leased, by whom it was given to.
     pub fn settle_one(&mut self, got: Got, outcome: Settled) {
-        assert_eq!(self.settle(got.consumer, vec![range(got, 1, outcome)]), vec![]);
+        assert_eq!(
+            self.settle(got.consumer, vec![range(got, 1, outcome)]),
+            vec![]
+        );
     }
 
     /// What the last entry handed out, message by message.
@@ -272,7 +312,9 @@ impl World {
         let effects = &self.last.as_ref().expect("an entry was applied").effects;
         let mut each = Vec::new();
         for effect in effects.iter().filter(|effect| wanted(effect)) {
-            let (Effect::Assigned { consumer, lease } | Effect::Revoked { consumer, lease }) = effect else {
+            let (Effect::Assigned { consumer, lease } | Effect::Revoked { consumer, lease }) =
+                effect
+            else {
                 continue;
             };
             for at in 0..u64::from(lease.count) {
@@ -320,7 +362,12 @@ pub fn reasons(refused: &[NotSettled]) -> Vec<(u64, Refusal)> {
 }
 
 /// What a consumer holds as ranges of one message each, as many as a settle takes.
-pub fn held_singly(store: &MemoryStore, consumer: u64, outcome: Settled, reason: u32) -> Vec<SettleRange> {
+pub fn held_singly(
+    store: &MemoryStore,
+    consumer: u64,
+    outcome: Settled,
+    reason: u32,
+) -> Vec<SettleRange> {
     let held = read::held(store, consumer).expect("memory works");
     let singles = held.leases.iter().flat_map(|lease| {
         (0..u64::from(lease.count)).map(|at| SettleRange {

@@ -13,7 +13,11 @@ use quorate_storage::log::{Kind, Log, LogId, LogOptions, Record, ShardLog};
 use quorate_storage::state::{State, StateOptions};
 use rustix::time::{ClockId, clock_gettime};
 
-const FIRST: LogId = LogId { term: 1, node: 1, index: 0 };
+const FIRST: LogId = LogId {
+    term: 1,
+    node: 1,
+    index: 0,
+};
 /// Copies of the state, and how often each entry is applied to each of them.
 const COPIES: usize = 2;
 const TIMES: usize = 12;
@@ -44,8 +48,16 @@ fn spent() -> Duration {
 }
 
 fn append(log: &ShardLog, id: LogId, payload: &Bytes) {
-    let record = Record { id, kind: Kind::Commands, payload: payload.clone() };
-    log.append(vec![record], Box::new(|written| written.expect("there is room"))).expect("it follows");
+    let record = Record {
+        id,
+        kind: Kind::Commands,
+        payload: payload.clone(),
+    };
+    log.append(
+        vec![record],
+        Box::new(|written| written.expect("there is room")),
+    )
+    .expect("it follows");
 }
 
 impl OnDisk {
@@ -70,12 +82,23 @@ impl OnDisk {
         append(&shard, FIRST, &Bytes::new());
         let mut writer = state.write();
         for (key, value) in rows.rows() {
-            writer.put(key, value.clone()).expect("a row of the machine");
+            writer
+                .put(key, value.clone())
+                .expect("a row of the machine");
         }
         writer.commit(FIRST, None).expect("it is the first");
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .expect("a runtime");
         runtime.block_on(state.flush()).expect("there is room");
-        Self { runtime, state, log, shard, _dir: dir }
+        Self {
+            runtime,
+            state,
+            log,
+            shard,
+            _dir: dir,
+        }
     }
 
     /// Applies it some times to the same state, of which the least counts, and commits the last of them,

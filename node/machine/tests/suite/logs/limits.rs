@@ -4,8 +4,8 @@ use quorate_machine::command::{
     Batch, CreateQueue, DeleteQueue, OnFull, Outcome, PutNamespace, QueueSettings, Quotas, Retain,
 };
 use quorate_machine::limits::{
-    APPEND_INDEXED_MESSAGES_MAX, APPENDER_BYTES, APPENDER_TTL_MS, APPENDERS_RESERVE_BYTES, KV_RESERVE_BYTES,
-    RETAIN_RECHECK_MS, SPARED_NEAR_QUOTA_MS, TOMBSTONES_RESERVE_BYTES,
+    APPEND_INDEXED_MESSAGES_MAX, APPENDER_BYTES, APPENDER_TTL_MS, APPENDERS_RESERVE_BYTES,
+    KV_RESERVE_BYTES, RETAIN_RECHECK_MS, SPARED_NEAR_QUOTA_MS, TOMBSTONES_RESERVE_BYTES,
 };
 use quorate_machine::reply::Refusal;
 use quorate_machine::tables::Table;
@@ -26,25 +26,51 @@ pub(super) fn offsets(world: &World) -> Vec<u64> {
 }
 
 pub(super) fn chunks(world: &World) -> usize {
-    world.store.rows().filter(|(key, _)| key[0] == Table::Chunk as u8).count()
+    world
+        .store
+        .rows()
+        .filter(|(key, _)| key[0] == Table::Chunk as u8)
+        .count()
 }
 
 fn with_segment(bytes: u64, retention_bytes: u64) -> LogSettings {
-    let config = |(name, value): (&str, u64)| LogConfig { name: name.into(), value: value.to_string() };
-    let configs = [("segment.bytes", bytes), ("segment.ms", SEGMENT_MS)].map(config).into();
-    LogSettings { configs, retention_bytes, ..compacted() }
+    let config = |(name, value): (&str, u64)| LogConfig {
+        name: name.into(),
+        value: value.to_string(),
+    };
+    let configs = [("segment.bytes", bytes), ("segment.ms", SEGMENT_MS)]
+        .map(config)
+        .into();
+    LogSettings {
+        configs,
+        retention_bytes,
+        ..compacted()
+    }
 }
 
 pub(super) fn set_quota(world: &mut World, bytes: u64) {
-    let quotas = Some(Quotas { bytes, ..Quotas::default() });
-    world.ok(PutNamespace { name: "default".into(), revision: 1, quotas });
+    let quotas = Some(Quotas {
+        bytes,
+        ..Quotas::default()
+    });
+    world.ok(PutNamespace {
+        name: "default".into(),
+        revision: 1,
+        quotas,
+    });
 }
 
 #[test]
 fn retention_counts_batches_as_they_were_sent() {
-    let mut world = World::with_log(LogSettings { retention_bytes: 450, ..LogSettings::default() });
+    let mut world = World::with_log(LogSettings {
+        retention_bytes: 450,
+        ..LogSettings::default()
+    });
     for _ in 0..8 {
-        world.ok(Append { sent_bytes: Some(100), ..append(&large("a"), None) });
+        world.ok(Append {
+            sent_bytes: Some(100),
+            ..append(&large("a"), None)
+        });
     }
     assert_eq!(offsets(&world), [3, 4, 5, 6, 7]);
 }
@@ -52,13 +78,24 @@ fn retention_counts_batches_as_they_were_sent() {
 #[test]
 fn retention_counts_the_records_of_version_6_as_before() {
     let mut world = World::new();
-    let ops = [create(LogSettings { retention_bytes: 2500, ..LogSettings::default() }).into()];
-    let ops = ops.into_iter().chain(vec![Op::from(append(&large("a"), None)); 4]);
-    let entry =
-        Batch { format_version: OUTBOXES, ..Batch::new(world.clock_ms, ops.map(Into::into).collect()) };
+    let ops = [create(LogSettings {
+        retention_bytes: 2500,
+        ..LogSettings::default()
+    })
+    .into()];
+    let ops = ops
+        .into_iter()
+        .chain(vec![Op::from(append(&large("a"), None)); 4]);
+    let entry = Batch {
+        format_version: OUTBOXES,
+        ..Batch::new(world.clock_ms, ops.map(Into::into).collect())
+    };
     quorate_machine::apply(&mut world.store, &entry.encode_to_vec().into()).expect("it is valid");
     for start in [1, 2, 2] {
-        world.ok(Append { sent_bytes: Some(300), ..append(&large("a"), None) });
+        world.ok(Append {
+            sent_bytes: Some(300),
+            ..append(&large("a"), None)
+        });
         assert_eq!(world.bounds().start, start);
     }
 }
@@ -72,7 +109,9 @@ fn retention_does_not_count_what_compaction_removes_or_still_spares() {
         world.pass(SEGMENT_MS);
     }
     assert_eq!(offsets(&world), [0, 15]);
-    ["b", "c"].into_iter().for_each(|key| _ = world.append(&large(key), None));
+    ["b", "c"]
+        .into_iter()
+        .for_each(|key| _ = world.append(&large(key), None));
     world.pass(SEGMENT_MS);
     assert_eq!(offsets(&world), [15, 16, 17]);
 }
@@ -99,9 +138,15 @@ fn last_tombstone_stays_until_a_record_follows() {
 
 #[test]
 fn event_time_in_the_future_extends_the_retention() {
-    let mut world = World::with_log(LogSettings { retention_ms: 1000, ..LogSettings::default() });
+    let mut world = World::with_log(LogSettings {
+        retention_ms: 1000,
+        ..LogSettings::default()
+    });
     let ahead_ms = 3 * RETAIN_RECHECK_MS;
-    world.ok(Append { time_ms: Some(world.clock_ms + ahead_ms), ..append(&large("a"), None) });
+    world.ok(Append {
+        time_ms: Some(world.clock_ms + ahead_ms),
+        ..append(&large("a"), None)
+    });
     world.pass(ahead_ms + 999);
     assert_eq!(world.bounds().start, 0);
     world.pass(1);
@@ -112,50 +157,115 @@ fn event_time_in_the_future_extends_the_retention() {
 fn producers_count_against_the_quota_until_they_expire_or_their_queue_is_deleted() {
     let mut world = World::with_log(LogSettings::default());
     set_quota(&mut world, 3 * APPENDER_BYTES);
-    let by = |producer| append(&[record("a", "1")], Some(Sequence { producer, ..Sequence::default() }));
+    let by = |producer| {
+        append(
+            &[record("a", "1")],
+            Some(Sequence {
+                producer,
+                ..Sequence::default()
+            }),
+        )
+    };
     (0..2).for_each(|producer| drop(world.ok(by(producer))));
-    assert!(matches!(world.one(by(2).into()), Err(Refusal::QuotaReached { what: "bytes", .. })));
+    assert!(matches!(
+        world.one(by(2).into()),
+        Err(Refusal::QuotaReached { what: "bytes", .. })
+    ));
     world.pass(APPENDER_TTL_MS);
     world.ok(by(2));
-    world.ok(DeleteQueue { name: LOG.into(), ..DeleteQueue::default() });
+    world.ok(DeleteQueue {
+        name: LOG.into(),
+        ..DeleteQueue::default()
+    });
     world.pass(0);
-    assert_eq!(read::namespace(&world.store, "default").expect("it exists").bytes, 0);
+    assert_eq!(
+        read::namespace(&world.store, "default")
+            .expect("it exists")
+            .bytes,
+        0
+    );
 }
 
 #[test]
 fn coordinators_have_a_bounded_reserve_and_can_always_finish() {
-    let mut world = World { unchecked: true, ..World::new() };
+    let mut world = World {
+        unchecked: true,
+        ..World::new()
+    };
     set_quota(&mut world, 1);
     let mut fits = |nth: u64, quota_use: QuotaUse| {
-        let put =
-            vec![Put { key: format!("{nth:04}"), value: vec![0; (32 << 10) - 4].into(), ..Put::default() }];
-        world.one(Transact { put, quota_use: quota_use.into(), ..Transact::default() }.into()).is_ok()
+        let put = vec![Put {
+            key: format!("{nth:04}"),
+            value: vec![0; (32 << 10) - 4].into(),
+            ..Put::default()
+        }];
+        world
+            .one(
+                Transact {
+                    put,
+                    quota_use: quota_use.into(),
+                    ..Transact::default()
+                }
+                .into(),
+            )
+            .is_ok()
     };
     assert!(!fits(0, QuotaUse::Normal));
-    assert_eq!((0..999).find(|nth| !fits(*nth, QuotaUse::Reserve)), Some(KV_RESERVE_BYTES >> 15));
+    assert_eq!(
+        (0..999).find(|nth| !fits(*nth, QuotaUse::Reserve)),
+        Some(KV_RESERVE_BYTES >> 15)
+    );
     assert!(fits(999, QuotaUse::Exempt));
 }
 
 #[test]
 fn largest_batch_for_an_indexed_queue_stays_within_the_bound_of_every_entry() {
     let count = APPEND_INDEXED_MESSAGES_MAX as u64;
-    let retain = Retain { latest_per_key: true, ..Retain::default() };
+    let retain = Retain {
+        latest_per_key: true,
+        ..Retain::default()
+    };
     for queue in [
-        QueueSettings { retain, ..QueueSettings::default() },
-        QueueSettings { max_length: count, on_full: OnFull::DropOldest.into(), ..QueueSettings::default() },
+        QueueSettings {
+            retain,
+            ..QueueSettings::default()
+        },
+        QueueSettings {
+            max_length: count,
+            on_full: OnFull::DropOldest.into(),
+            ..QueueSettings::default()
+        },
     ] {
-        let mut world = World { unchecked: true, ..World::new() };
-        world.ok(CreateQueue { name: LOG.into(), queue, ..CreateQueue::default() });
+        let mut world = World {
+            unchecked: true,
+            ..World::new()
+        };
+        world.ok(CreateQueue {
+            name: LOG.into(),
+            queue,
+            ..CreateQueue::default()
+        });
         let batch = |keys: std::ops::Range<u64>| {
-            append(&Vec::from_iter(keys.map(|key| record(&key.to_string(), "v"))), None)
+            append(
+                &Vec::from_iter(keys.map(|key| record(&key.to_string(), "v"))),
+                None,
+            )
         };
         // Each record then replaces a chunk of its own.
         (0..count).for_each(|key| drop(world.ok(batch(key..key + 1))));
         world.ok(batch(0..count));
-        assert!(world.rows() <= ROWS_MAX, "{} rows with {queue:?}", world.rows());
+        assert!(
+            world.rows() <= ROWS_MAX,
+            "{} rows with {queue:?}",
+            world.rows()
+        );
         while world.is_due() {
             world.ok(Tick {});
-            assert!(world.rows() <= ROWS_MAX, "{} rows in a tick with {queue:?}", world.rows());
+            assert!(
+                world.rows() <= ROWS_MAX,
+                "{} rows in a tick with {queue:?}",
+                world.rows()
+            );
         }
         quorate_machine::check::check(&world.store).unwrap();
         assert_eq!(offsets(&world).len() as u64, count);
@@ -174,8 +284,14 @@ fn retention_does_not_count_what_waits_for_the_compaction_lag() {
 
 #[test]
 fn compaction_spares_little_once_the_largest_batch_would_exceed_the_quota() {
-    let configs = vec![LogConfig { name: "cleanup.policy".into(), value: "compact".into() }];
-    let mut world = World::with_log(LogSettings { configs, ..compacted() });
+    let configs = vec![LogConfig {
+        name: "cleanup.policy".into(),
+        value: "compact".into(),
+    }];
+    let mut world = World::with_log(LogSettings {
+        configs,
+        ..compacted()
+    });
     (0..3).for_each(|_| _ = world.append(&large("a"), None));
     world.pass(RETAIN_RECHECK_MS);
     assert_eq!(offsets(&world), [0, 1, 2]);
@@ -192,11 +308,17 @@ fn compaction_spares_little_once_the_largest_batch_would_exceed_the_quota() {
 
 #[test]
 fn compaction_spares_little_once_half_of_the_quota_is_used() {
-    let configs = vec![LogConfig { name: "cleanup.policy".into(), value: "compact".into() }];
+    let configs = vec![LogConfig {
+        name: "cleanup.policy".into(),
+        value: "compact".into(),
+    }];
     let value = "x".repeat(1 << 20);
     // Both quotas have space for the largest batch.
     for (quota_mib, kept) in [(41, 20), (31, 15)] {
-        let mut world = World::with_log(LogSettings { configs: configs.clone(), ..compacted() });
+        let mut world = World::with_log(LogSettings {
+            configs: configs.clone(),
+            ..compacted()
+        });
         (0..20).for_each(|_| _ = world.append(&[record("a", &value)], None));
         set_quota(&mut world, quota_mib << 20);
         world.pass(RETAIN_RECHECK_MS);
@@ -206,19 +328,38 @@ fn compaction_spares_little_once_half_of_the_quota_is_used() {
 
 #[test]
 fn transactions_begin_within_a_reserve_and_always_end() {
-    let mut world = World { unchecked: true, ..World::with_log(LogSettings::default()) };
+    let mut world = World {
+        unchecked: true,
+        ..World::with_log(LogSettings::default())
+    };
     set_quota(&mut world, 1);
-    let refused = (0..999).find(|producer| world.one(mark(*producer, 0, 1, Marker::Begin).into()).is_err());
+    let refused = (0..999).find(|producer| {
+        world
+            .one(mark(*producer, 0, 1, Marker::Begin).into())
+            .is_err()
+    });
     assert_eq!(refused, Some(APPENDERS_RESERVE_BYTES / APPENDER_BYTES));
     (0..999).for_each(|producer| drop(world.ok(mark(producer, 0, 1, Marker::Abort))));
-    assert_eq!(read::namespace(&world.store, "default").expect("it exists").bytes, APPENDERS_RESERVE_BYTES);
+    assert_eq!(
+        read::namespace(&world.store, "default")
+            .expect("it exists")
+            .bytes,
+        APPENDERS_RESERVE_BYTES
+    );
 }
 
 #[test]
 fn last_aborted_batch_stays_until_a_record_follows() {
     let mut world = World::with_log(compacted());
     world.ok(mark(1, 0, 1, Marker::Begin));
-    world.append(&large("a"), Some(Sequence { producer: 1, is_transactional: true, ..Sequence::default() }));
+    world.append(
+        &large("a"),
+        Some(Sequence {
+            producer: 1,
+            is_transactional: true,
+            ..Sequence::default()
+        }),
+    );
     world.ok(mark(1, 0, 1, Marker::Abort));
     for first in [0, 1] {
         world.pass(LAG_MS);
@@ -229,17 +370,32 @@ fn last_aborted_batch_stays_until_a_record_follows() {
 
 fn with_latest_per_key() -> World {
     let mut world = World::new();
-    let retain = Retain { latest_per_key: true, ..Retain::default() };
-    let queue = QueueSettings { retain, ..QueueSettings::default() };
-    world.ok(CreateQueue { name: LOG.into(), queue, ..CreateQueue::default() });
+    let retain = Retain {
+        latest_per_key: true,
+        ..Retain::default()
+    };
+    let queue = QueueSettings {
+        retain,
+        ..QueueSettings::default()
+    };
+    world.ok(CreateQueue {
+        name: LOG.into(),
+        queue,
+        ..CreateQueue::default()
+    });
     world
 }
 
 #[test]
 fn sweep_deletes_the_chunk_of_a_superseded_message_that_was_already_acknowledged() {
-    let mut world = World { unchecked: true, ..with_latest_per_key() };
+    let mut world = World {
+        unchecked: true,
+        ..with_latest_per_key()
+    };
     let records = Vec::from_iter((0..2000).map(|key| record(&key.to_string(), "v")));
-    records.chunks(1).for_each(|one| drop(world.ok(append(one, None))));
+    records
+        .chunks(1)
+        .for_each(|one| drop(world.ok(append(one, None))));
     world.ok(attach(LOG, 1, 1));
     world.settle_one(world.got()[0], Outcome::Ack);
     world.append(&records, None);
@@ -260,10 +416,17 @@ fn sweep_gets_through_a_chunk_that_is_larger_than_a_tick() {
 fn large_batches_supersede_each_other_before_a_tick_has_run() {
     let mut world = with_latest_per_key();
     for count in [5001, 5000, 5000] {
-        world.append(&Vec::from_iter((0..count).map(|key| record(&key.to_string(), "v"))), None);
+        world.append(
+            &Vec::from_iter((0..count).map(|key| record(&key.to_string(), "v"))),
+            None,
+        );
     }
     world.pass(0);
-    assert_eq!(chunks(&world), 3, "a batch has two chunks, and the first keeps one for its last key");
+    assert_eq!(
+        chunks(&world),
+        3,
+        "a batch has two chunks, and the first keeps one for its last key"
+    );
 }
 
 #[test]
@@ -286,14 +449,27 @@ fn compaction_frees_replaced_messages_that_have_ids_delays_and_expiries() {
         ..Message::default()
     };
     let publish = |numbers: std::ops::Range<u64>| {
-        let (lengths, messages) =
-            Publish::pack(&Vec::from_iter(numbers.map(|it| message(it).encode_to_vec())));
+        let (lengths, messages) = Publish::pack(&Vec::from_iter(
+            numbers.map(|it| message(it).encode_to_vec()),
+        ));
         let attributes = quorate_machine::message::attributes(&message(0));
-        Publish { queue: LOG.into(), lengths, messages, attributes, ..Publish::default() }
+        Publish {
+            queue: LOG.into(),
+            lengths,
+            messages,
+            attributes,
+            ..Publish::default()
+        }
     };
     world.ok(publish(0..10));
     world.pass(LAG_MS);
-    assert_eq!(read::namespace(&world.store, "default").expect("it exists").bytes / 1000, 1);
+    assert_eq!(
+        read::namespace(&world.store, "default")
+            .expect("it exists")
+            .bytes
+            / 1000,
+        1
+    );
 
     world.ok(subscribe("default"));
     world.ok(publish(9..10));
@@ -306,9 +482,21 @@ fn compaction_frees_replaced_messages_that_have_ids_delays_and_expiries() {
 #[test]
 fn unprocessed_messages_beyond_a_count_limit_stay_in_range() {
     let mut world = World::new();
-    let retain = Retain { latest_per_key: true, until_done: true, count: 1, ..Retain::default() };
-    let queue = QueueSettings { retain, ..QueueSettings::default() };
-    world.ok(CreateQueue { name: LOG.into(), queue, ..CreateQueue::default() });
+    let retain = Retain {
+        latest_per_key: true,
+        until_done: true,
+        count: 1,
+        ..Retain::default()
+    };
+    let queue = QueueSettings {
+        retain,
+        ..QueueSettings::default()
+    };
+    world.ok(CreateQueue {
+        name: LOG.into(),
+        queue,
+        ..CreateQueue::default()
+    });
     for key in ["a", "b", "c"] {
         world.append(&large(key), None);
     }
@@ -318,28 +506,54 @@ fn unprocessed_messages_beyond_a_count_limit_stay_in_range() {
 #[test]
 fn compaction_frees_a_large_record_among_small_ones() {
     let mut world = World::with_log(compacted());
-    world.append(&[[record("a", "1")], large("big"), [record("b", "1")]].concat(), None);
+    world.append(
+        &[[record("a", "1")], large("big"), [record("b", "1")]].concat(),
+        None,
+    );
     world.append(&[record("big", "small now")], None);
     world.pass(LAG_MS);
     assert_eq!(offsets(&world), [0, 2, 3]);
-    assert!(read::namespace(&world.store, "default").expect("it exists").bytes < 1000);
+    assert!(
+        read::namespace(&world.store, "default")
+            .expect("it exists")
+            .bytes
+            < 1000
+    );
 }
 
 #[test]
 fn large_record_that_version_6_has_only_marked_is_freed_by_the_upgrade() {
     let mut world = World::new();
     let mixed = [[record("a", "1")], large("big"), [record("b", "1")]].concat();
-    let appends = [append(&mixed, None), append(&[record("big", "small now")], None)].map(Op::from);
+    let appends = [
+        append(&mixed, None),
+        append(&[record("big", "small now")], None),
+    ]
+    .map(Op::from);
     let tick = Op::Tick(quorate_machine::command::Tick {});
-    for op in [create(compacted()).into()].into_iter().chain(appends).chain([tick]) {
+    for op in [create(compacted()).into()]
+        .into_iter()
+        .chain(appends)
+        .chain([tick])
+    {
         world.clock_ms += LAG_MS;
-        let entry = Batch { format_version: OUTBOXES, ..Batch::new(world.clock_ms, vec![op.into()]) };
-        quorate_machine::apply(&mut world.store, &entry.encode_to_vec().into()).expect("it is valid");
+        let entry = Batch {
+            format_version: OUTBOXES,
+            ..Batch::new(world.clock_ms, vec![op.into()])
+        };
+        quorate_machine::apply(&mut world.store, &entry.encode_to_vec().into())
+            .expect("it is valid");
     }
-    let bytes = |world: &World| read::namespace(&world.store, "default").expect("it exists").bytes;
+    let bytes = |world: &World| {
+        read::namespace(&world.store, "default")
+            .expect("it exists")
+            .bytes
+    };
     assert_eq!(offsets(&world), [0, 2, 3]);
     assert!(bytes(&world) > 1000);
-    world.ok(quorate_machine::command::RaiseVersion { to: quorate_machine::versions::JOINS });
+    world.ok(quorate_machine::command::RaiseVersion {
+        to: quorate_machine::versions::JOINS,
+    });
     world.pass(0);
     assert!(bytes(&world) < 1000);
 }
@@ -347,19 +561,34 @@ fn large_record_that_version_6_has_only_marked_is_freed_by_the_upgrade() {
 #[test]
 fn tombstones_shrink_a_compacted_log_at_the_quota_within_a_reserve() {
     let mut world = World::with_log(compacted());
-    ["a", "b"].into_iter().for_each(|key| _ = world.append(&large(key), None));
+    ["a", "b"]
+        .into_iter()
+        .for_each(|key| _ = world.append(&large(key), None));
     set_quota(&mut world, 1500);
     let is_refused = |world: &mut World, records: &[Record]| {
         let refusal = world.one(append(records, None).into()).err();
-        refusal == Some(Refusal::QuotaReached { what: "bytes", limit: 1500 })
+        refusal
+            == Some(Refusal::QuotaReached {
+                what: "bytes",
+                limit: 1500,
+            })
     };
-    assert!(is_refused(&mut world, &[("a".into(), None), record("b", "")]));
+    assert!(is_refused(
+        &mut world,
+        &[("a".into(), None), record("b", "")]
+    ));
     assert!(is_refused(
         &mut world,
         &vec![("k".repeat(1000), None); TOMBSTONES_RESERVE_BYTES as usize / 1000]
     ));
 
-    world.append(&[("a".into(), None)], Some(Sequence { producer: 1, ..Sequence::default() }));
+    world.append(
+        &[("a".into(), None)],
+        Some(Sequence {
+            producer: 1,
+            ..Sequence::default()
+        }),
+    );
     world.pass(LAG_MS);
     assert!(!is_refused(&mut world, &[record("c", "fits")]));
 }

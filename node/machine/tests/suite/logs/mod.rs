@@ -9,8 +9,8 @@ mod workers;
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_machine::command::{
-    Append, Compaction, CreateLog, CreateSub, LogConfig, LogSettings, Mark, Marker, Op, Publish, Put,
-    QuotaUse, Sequence, Tick, Transact, TrimLog, UpdateLog,
+    Append, Compaction, CreateLog, CreateSub, LogConfig, LogSettings, Mark, Marker, Op, Publish,
+    Put, QuotaUse, Sequence, Tick, Transact, TrimLog, UpdateLog,
 };
 use quorate_machine::limits::{APPEND_MESSAGES_MAX, SUBSCRIPTIONS_MAX};
 use quorate_machine::message::{Message, RecordFields};
@@ -32,51 +32,105 @@ fn record(key: &str, value: &str) -> Record {
 }
 
 fn compacted() -> LogSettings {
-    let compaction = Some(Compaction { lag_ms: LAG_MS, tombstone_ms: TOMBSTONE_MS });
-    LogSettings { compaction, ..LogSettings::default() }
+    let compaction = Some(Compaction {
+        lag_ms: LAG_MS,
+        tombstone_ms: TOMBSTONE_MS,
+    });
+    LogSettings {
+        compaction,
+        ..LogSettings::default()
+    }
 }
 
 fn create(settings: LogSettings) -> CreateLog {
-    CreateLog { name: LOG.into(), partitions: 1, settings, ..CreateLog::default() }
+    CreateLog {
+        name: LOG.into(),
+        partitions: 1,
+        settings,
+        ..CreateLog::default()
+    }
 }
 
 fn update(settings: LogSettings) -> UpdateLog {
-    UpdateLog { name: LOG.into(), settings, ..UpdateLog::default() }
+    UpdateLog {
+        name: LOG.into(),
+        settings,
+        ..UpdateLog::default()
+    }
 }
 
 fn append(records: &[Record], sequence: Option<Sequence>) -> Append {
     let encode = |(key, value): &Record| {
         let key = key.clone().into();
         let body = value.clone().unwrap_or_default().into();
-        let fields = RecordFields { has_null_body: value.is_none(), ..RecordFields::default() };
-        [Message { key, body, ..Message::default() }.encode_to_vec(), fields.encode_to_vec()].concat()
+        let fields = RecordFields {
+            has_null_body: value.is_none(),
+            ..RecordFields::default()
+        };
+        [
+            Message {
+                key,
+                body,
+                ..Message::default()
+            }
+            .encode_to_vec(),
+            fields.encode_to_vec(),
+        ]
+        .concat()
     };
     let (lengths, messages) = Publish::pack(&Vec::from_iter(records.iter().map(encode)));
     let namespace = PARTITION.into();
     let queue = LOG.into();
-    Append { namespace, queue, lengths, messages, has_keys: true, sequence, ..Append::default() }
+    Append {
+        namespace,
+        queue,
+        lengths,
+        messages,
+        has_keys: true,
+        sequence,
+        ..Append::default()
+    }
 }
 
 fn mark(producer: u64, epoch: u32, serial: u64, marker: Marker) -> Mark {
     let namespace = PARTITION.into();
     let queue = LOG.into();
     let marker = marker.into();
-    Mark { namespace, queue, producer, epoch, serial, marker, owner: 0 }
+    Mark {
+        namespace,
+        queue,
+        producer,
+        epoch,
+        serial,
+        marker,
+        owner: 0,
+    }
 }
 
 fn trim(offset: u64) -> TrimLog {
-    TrimLog { namespace: PARTITION.into(), queue: LOG.into(), offset: Some(offset) }
+    TrimLog {
+        namespace: PARTITION.into(),
+        queue: LOG.into(),
+        offset: Some(offset),
+    }
 }
 
 fn subscribe(name: &str) -> CreateSub {
-    CreateSub { queue: LOG.into(), name: name.into(), ..CreateSub::default() }
+    CreateSub {
+        queue: LOG.into(),
+        name: name.into(),
+        ..CreateSub::default()
+    }
 }
 
 fn decode(encoded: Bytes) -> Record {
     let message = Message::decode(encoded.clone()).expect("a message");
     let fields = RecordFields::of(encoded);
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    (text(&message.key), (!fields.has_null_body).then(|| text(&message.body)))
+    (
+        text(&message.key),
+        (!fields.has_null_body).then(|| text(&message.body)),
+    )
 }
 
 impl World {
@@ -93,12 +147,16 @@ impl World {
 
     #[track_caller]
     fn append(&mut self, records: &[Record], sequence: Option<Sequence>) -> Appended {
-        let Reply::Appended(appended) = self.ok(append(records, sequence)) else { panic!("another reply") };
+        let Reply::Appended(appended) = self.ok(append(records, sequence)) else {
+            panic!("another reply")
+        };
         appended
     }
 
     fn bounds(&self) -> LogBounds {
-        read::log(&self.store, PARTITION, LOG).expect("it exists").bounds
+        read::log(&self.store, PARTITION, LOG)
+            .expect("it exists")
+            .bounds
     }
 
     /// Lets time pass, and does all that is due by then.
@@ -114,11 +172,19 @@ impl World {
         let mut found = Vec::new();
         let mut offset = self.bounds().start;
         loop {
-            let wanted = Wanted { offset, bytes_max: 30, needs_one: true, is_committed, from_time_ms: 0 };
+            let wanted = Wanted {
+                offset,
+                bytes_max: 30,
+                needs_one: true,
+                is_committed,
+                from_time_ms: 0,
+            };
             let part = read::records(&self.store, PARTITION, LOG, wanted).expect("it is in range");
             for mut stretch in part.stretches {
-                let each =
-                    stretch.lengths.iter().map(|length| decode(stretch.messages.split_to(*length as usize)));
+                let each = stretch
+                    .lengths
+                    .iter()
+                    .map(|length| decode(stretch.messages.split_to(*length as usize)));
                 found.extend((stretch.offset..).zip(each));
             }
             if std::mem::replace(&mut offset, part.next) == part.next {
@@ -130,17 +196,45 @@ impl World {
 
 /// Samples for the golden files and for mutation.
 pub fn everything_new() -> Vec<Op> {
-    let sequence =
-        Sequence { producer: 7, owner: 9, epoch: 1, is_transactional: true, ..Sequence::default() };
-    let configs = vec![LogConfig { name: "cleanup.policy".into(), value: "compact".into() }];
+    let sequence = Sequence {
+        producer: 7,
+        owner: 9,
+        epoch: 1,
+        is_transactional: true,
+        ..Sequence::default()
+    };
+    let configs = vec![LogConfig {
+        name: "cleanup.policy".into(),
+        value: "compact".into(),
+    }];
     vec![
-        create(LogSettings { retention_ms: 1 << 30, retention_bytes: 1 << 30, ..LogSettings::default() })
-            .into(),
-        update(LogSettings { configs, ..compacted() }).into(),
-        Append { time_ms: Some(5), ..append(&[record("a", "1"), ("b".into(), None)], None) }.into(),
-        Mark { owner: 9, ..mark(7, 1, 1, Marker::Begin) }.into(),
+        create(LogSettings {
+            retention_ms: 1 << 30,
+            retention_bytes: 1 << 30,
+            ..LogSettings::default()
+        })
+        .into(),
+        update(LogSettings {
+            configs,
+            ..compacted()
+        })
+        .into(),
+        Append {
+            time_ms: Some(5),
+            ..append(&[record("a", "1"), ("b".into(), None)], None)
+        }
+        .into(),
+        Mark {
+            owner: 9,
+            ..mark(7, 1, 1, Marker::Begin)
+        }
+        .into(),
         append(&[record("a", "2")], Some(sequence)).into(),
-        Mark { owner: 9, ..mark(7, 1, 1, Marker::Abort) }.into(),
+        Mark {
+            owner: 9,
+            ..mark(7, 1, 1, Marker::Abort)
+        }
+        .into(),
         trim(1).into(),
     ]
 }
@@ -148,12 +242,28 @@ pub fn everything_new() -> Vec<Op> {
 /// The same for the fields of version 7, after [`everything_new`].
 pub fn new_in_version_7() -> Vec<Op> {
     let write = |key: &str, quota_use: QuotaUse| {
-        let put = vec![Put { key: key.into(), value: "1".into(), ..Put::default() }];
-        Transact { put, quota_use: quota_use.into(), ..Transact::default() }
+        let put = vec![Put {
+            key: key.into(),
+            value: "1".into(),
+            ..Put::default()
+        }];
+        Transact {
+            put,
+            quota_use: quota_use.into(),
+            ..Transact::default()
+        }
     };
     vec![
-        Append { sent_bytes: Some(20), ..append(&[record("c", &"3".repeat(40))], None) }.into(),
-        CreateSub { is_share_group: true, ..subscribe("shared") }.into(),
+        Append {
+            sent_bytes: Some(20),
+            ..append(&[record("c", &"3".repeat(40))], None)
+        }
+        .into(),
+        CreateSub {
+            is_share_group: true,
+            ..subscribe("shared")
+        }
+        .into(),
         write("$kafka/reserved", QuotaUse::Reserve).into(),
         write("$kafka/exempt", QuotaUse::Exempt).into(),
     ]
@@ -161,7 +271,10 @@ pub fn new_in_version_7() -> Vec<Op> {
 
 /// Applies the largest cases, and reports the name of each operation and the rows of its entry.
 pub fn apply_largest(mut each: impl FnMut(&'static str, u64)) {
-    let mut world = World { unchecked: true, ..World::new() };
+    let mut world = World {
+        unchecked: true,
+        ..World::new()
+    };
     let mut run = |world: &mut World, op: Op| {
         let name = op.name();
         world.ok(op);
@@ -174,15 +287,36 @@ pub fn apply_largest(mut each: impl FnMut(&'static str, u64)) {
     run(&mut world, create(compacted()).into());
     for step in [1, 2] {
         let keys = (0..APPEND_MESSAGES_MAX).step_by(step);
-        run(&mut world, append(&Vec::from_iter(keys.map(|key| record(&key.to_string(), "v"))), None).into());
+        run(
+            &mut world,
+            append(
+                &Vec::from_iter(keys.map(|key| record(&key.to_string(), "v"))),
+                None,
+            )
+            .into(),
+        );
         run(world.after(LAG_MS), Tick {}.into());
     }
-    run(&mut world, update(LogSettings { retention_bytes: 200_000, ..compacted() }).into());
+    run(
+        &mut world,
+        update(LogSettings {
+            retention_bytes: 200_000,
+            ..compacted()
+        })
+        .into(),
+    );
     let end = world.bounds().end;
     run(&mut world, trim(end).into());
     (0..SUBSCRIPTIONS_MAX).for_each(|number| drop(world.ok(subscribe(&format!("s{number}")))));
     run(&mut world, mark(1, 0, 1, Marker::Begin).into());
-    let sequence = Sequence { producer: 1, is_transactional: true, ..Sequence::default() };
-    run(&mut world, append(&vec![record("k", "v"); APPEND_MESSAGES_MAX], Some(sequence)).into());
+    let sequence = Sequence {
+        producer: 1,
+        is_transactional: true,
+        ..Sequence::default()
+    };
+    run(
+        &mut world,
+        append(&vec![record("k", "v"); APPEND_MESSAGES_MAX], Some(sequence)).into(),
+    );
     run(&mut world, mark(1, 0, 1, Marker::Commit).into());
 }

@@ -10,7 +10,9 @@ use quorate_machine::command::{
 use quorate_machine::read;
 use quorate_machine::reply::{Appended, Reply};
 
-use super::{LAG_MS, LOG, PARTITION, Record, TOMBSTONE_MS, compacted, decode, mark, subscribe, trim, update};
+use super::{
+    LAG_MS, LOG, PARTITION, Record, TOMBSTONE_MS, compacted, decode, mark, subscribe, trim, update,
+};
 use crate::common::World;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -92,58 +94,114 @@ fn id_and_owner(by: u64) -> (u64, u64) {
 impl Producer {
     fn sequence(&self, by: u64) -> Sequence {
         let (producer, owner) = id_and_owner(by);
-        let first = self.sent.last().map_or(0, |(first, _, records)| first + records.len() as u32);
-        Sequence { producer, epoch: self.epoch, first, is_transactional: self.is_open, follows: false, owner }
+        let first = self
+            .sent
+            .last()
+            .map_or(0, |(first, _, records)| first + records.len() as u32);
+        Sequence {
+            producer,
+            epoch: self.epoch,
+            first,
+            is_transactional: self.is_open,
+            follows: false,
+            owner,
+        }
     }
 }
 
 impl Model {
     fn stable(&self) -> u64 {
-        let open = self.log.iter().position(|(_, fate)| matches!(fate, Fate::Open(_)));
+        let open = self
+            .log
+            .iter()
+            .position(|(_, fate)| matches!(fate, Fate::Open(_)));
         open.unwrap_or(self.log.len()) as u64
     }
 
     /// The committed records from an offset up to the first open transaction.
     fn committed(&self, from: u64) -> Vec<(u64, Record)> {
-        let all = (0..self.stable()).zip(&self.log).filter(|(at, it)| *at >= from && it.1 == Fate::Committed);
+        let all = (0..self.stable())
+            .zip(&self.log)
+            .filter(|(at, it)| *at >= from && it.1 == Fate::Committed);
         all.map(|(at, (record, _))| (at, record.clone())).collect()
     }
 
     fn append(&mut self, world: &mut World, by: Option<u64>, keys: &[(u8, bool)]) {
         let offset = self.log.len() as u64;
-        let record =
-            |(at, (key, has_value)): (u64, &(u8, bool))| (key.to_string(), has_value.then(|| at.to_string()));
+        let record = |(at, (key, has_value)): (u64, &(u8, bool))| {
+            (key.to_string(), has_value.then(|| at.to_string()))
+        };
         let records = Vec::from_iter((offset..).zip(keys).map(record));
         let sequence = by.map(|by| self.producers.entry(by).or_default().sequence(by));
-        assert_eq!(world.append(&records, sequence), Appended::Stored { offset, time_ms: world.clock_ms });
-        let fate = by.filter(|by| self.producers[by].is_open).map_or(Fate::Committed, Fate::Open);
-        self.log.extend(records.iter().map(|record| (record.clone(), fate)));
+        assert_eq!(
+            world.append(&records, sequence),
+            Appended::Stored {
+                offset,
+                time_ms: world.clock_ms
+            }
+        );
+        let fate = by
+            .filter(|by| self.producers[by].is_open)
+            .map_or(Fate::Committed, Fate::Open);
+        self.log
+            .extend(records.iter().map(|record| (record.clone(), fate)));
         if let Some((by, Sequence { first, .. })) = by.zip(sequence) {
-            self.producers.entry(by).or_default().sent.push((first, offset, records));
+            self.producers
+                .entry(by)
+                .or_default()
+                .sent
+                .push((first, offset, records));
         }
     }
 
     /// Batches that must not be stored.
     fn refuse(&mut self, world: &mut World, step: &Step) {
-        let (Step::Repeat(by, _) | Step::SkipSequence(by) | Step::Stray(by, _)) = *step else { return };
-        let Some(own) = self.producers.get(&by).filter(|it| !it.sent.is_empty()) else { return };
+        let (Step::Repeat(by, _) | Step::SkipSequence(by) | Step::Stray(by, _)) = *step else {
+            return;
+        };
+        let Some(own) = self.producers.get(&by).filter(|it| !it.sent.is_empty()) else {
+            return;
+        };
         let next = own.sequence(by);
         let one = [("0".to_owned(), None)];
         let mut send = |sequence| world.append(&one, Some(sequence));
         match *step {
             Step::SkipSequence(_) => {
-                assert_eq!(send(Sequence { first: next.first + 1, ..next }), Appended::OutOfOrder)
+                assert_eq!(
+                    send(Sequence {
+                        first: next.first + 1,
+                        ..next
+                    }),
+                    Appended::OutOfOrder
+                )
             }
             Step::Stray(_, true) if own.epoch > 0 => {
-                assert_eq!(send(Sequence { epoch: own.epoch - 1, ..next }), Appended::Fenced)
+                assert_eq!(
+                    send(Sequence {
+                        epoch: own.epoch - 1,
+                        ..next
+                    }),
+                    Appended::Fenced
+                )
             }
             Step::Stray(..) => assert_eq!(
-                send(Sequence { is_transactional: !own.is_open, ..next }),
+                send(Sequence {
+                    is_transactional: !own.is_open,
+                    ..next
+                }),
                 Appended::NotInTransaction
             ),
             Step::Repeat(_, back) => {
-                let Some((first, offset, records)) = own.sent.iter().nth_back(back) else { return };
-                match world.append(records, Some(Sequence { first: *first, ..next })) {
+                let Some((first, offset, records)) = own.sent.iter().nth_back(back) else {
+                    return;
+                };
+                match world.append(
+                    records,
+                    Some(Sequence {
+                        first: *first,
+                        ..next
+                    }),
+                ) {
                     Appended::Stored { offset: known, .. } => assert!(back < 5 && known == *offset),
                     other => assert!(back >= 5 && other == Appended::OutOfOrder),
                 }
@@ -167,22 +225,41 @@ impl Model {
         };
         // Coordinators repeat them.
         let (id, owner) = id_and_owner(producer);
-        (0..2).for_each(|_| drop(world.ok(Mark { owner, ..mark(id, own.epoch, own.serial, marker) })));
-        self.log.iter_mut().filter(|it| it.1 == Fate::Open(producer)).for_each(|it| it.1 = fate);
+        (0..2).for_each(|_| {
+            drop(world.ok(Mark {
+                owner,
+                ..mark(id, own.epoch, own.serial, marker)
+            }))
+        });
+        self.log
+            .iter_mut()
+            .filter(|it| it.1 == Fate::Open(producer))
+            .for_each(|it| it.1 = fate);
     }
 
     fn step(&mut self, world: &mut World, step: &Step) {
         match *step {
             Step::Append(by, ref keys) => self.append(world, by, keys),
             Step::Repeat(..) | Step::SkipSequence(_) | Step::Stray(..) => self.refuse(world, step),
-            Step::Toggle { producer, commits, fences } => self.toggle(world, producer, commits, fences),
+            Step::Toggle {
+                producer,
+                commits,
+                fences,
+            } => self.toggle(world, producer, commits, fences),
             Step::Trim(more) => {
                 self.start = (self.start + more).min(self.stable()).max(self.start);
                 world.ok(trim(self.start));
             }
             Step::Purge => {
-                let is_purged =
-                    world.one(Purge { namespace: PARTITION.into(), name: LOG.into() }.into()).is_ok();
+                let is_purged = world
+                    .one(
+                        Purge {
+                            namespace: PARTITION.into(),
+                            name: LOG.into(),
+                        }
+                        .into(),
+                    )
+                    .is_ok();
                 assert_eq!(is_purged, self.stable() == self.log.len() as u64);
                 if is_purged {
                     self.start = self.stable();
@@ -192,14 +269,24 @@ impl Model {
             Step::Compact(compacts) => {
                 self.is_compacted = compacts;
                 self.was_compacted = self.was_compacted || compacts;
-                world.ok(update(if compacts { compacted() } else { LogSettings::default() }));
+                world.ok(update(if compacts {
+                    compacted()
+                } else {
+                    LogSettings::default()
+                }));
             }
             Step::Subscribe if self.subscribed.take().is_some() => {
-                world.ok(DeleteSub { queue: LOG.into(), name: "s".into(), ..DeleteSub::default() });
+                world.ok(DeleteSub {
+                    queue: LOG.into(),
+                    name: "s".into(),
+                    ..DeleteSub::default()
+                });
             }
             Step::Subscribe => {
-                self.subscribed =
-                    Some((world.records(true).into_iter().map(|it| it.1).collect(), self.stable()));
+                self.subscribed = Some((
+                    world.records(true).into_iter().map(|it| it.1).collect(),
+                    self.stable(),
+                ));
                 world.ok(subscribe("s"));
             }
             Step::Park(count) => settle(world, count, |_| Outcome::Park),
@@ -217,14 +304,25 @@ impl Model {
             [bounds.start, bounds.stable, bounds.end],
             [self.start, self.stable(), self.log.len() as u64]
         );
-        assert!(read.iter().all(|one| committed.contains(one)) && read.is_sorted(), "{read:?}");
+        assert!(
+            read.iter().all(|one| committed.contains(one)) && read.is_sorted(),
+            "{read:?}"
+        );
         assert_eq!(values(&read), values(&committed));
-        let native =
-            read::messages(&world.store, "", LOG, &Start::default(), 1000).expect("it exists").messages;
-        assert!(native.into_iter().map(|it| decode(it.message)).eq(read.iter().map(|it| it.1.clone())));
+        let native = read::messages(&world.store, "", LOG, &Start::default(), 1000)
+            .expect("it exists")
+            .messages;
+        assert!(
+            native
+                .into_iter()
+                .map(|it| decode(it.message))
+                .eq(read.iter().map(|it| it.1.clone()))
+        );
         if !self.was_compacted {
             assert_eq!(read, committed);
-            let stat = read::queue(&world.store, PARTITION, LOG).expect("it exists").stat;
+            let stat = read::queue(&world.store, PARTITION, LOG)
+                .expect("it exists")
+                .stat;
             assert_eq!(stat.map(|it| it.length), Some(bounds.end - bounds.start));
             assert!(
                 world
@@ -235,8 +333,12 @@ impl Model {
             );
         }
         if let Some((before, from)) = &self.subscribed {
-            let (found, _) = read::peek(&world.store, "", LOG, "s", 0, 1000, None).expect("it exists");
-            let expected = before.iter().cloned().chain(self.committed(*from).into_iter().map(|it| it.1));
+            let (found, _) =
+                read::peek(&world.store, "", LOG, "s", 0, 1000, None).expect("it exists");
+            let expected = before
+                .iter()
+                .cloned()
+                .chain(self.committed(*from).into_iter().map(|it| it.1));
             assert_eq!(
                 Vec::from_iter(found.into_iter().map(|it| decode(it.message))),
                 Vec::from_iter(expected)
@@ -246,17 +348,29 @@ impl Model {
 
     /// A native read includes the batches that a subscription keeps beyond the retention.
     fn check_no_value_is_stale(&self, world: &World) {
-        let page = read::messages(&world.store, "", LOG, &Start::default(), 1000).expect("it exists");
+        let page =
+            read::messages(&world.store, "", LOG, &Start::default(), 1000).expect("it exists");
         let stored = Vec::from_iter(page.messages.into_iter().map(|it| (0, decode(it.message))));
         let committed = self.committed(0);
         let latest = values(&committed);
-        assert!(values(&stored).iter().all(|(key, value)| latest.get(key) == Some(value)), "{stored:?}");
+        assert!(
+            values(&stored)
+                .iter()
+                .all(|(key, value)| latest.get(key) == Some(value)),
+            "{stored:?}"
+        );
     }
 
     /// Once nothing holds it back, compaction leaves exactly the latest values.
     fn finish(&mut self, world: &mut World) {
-        let open = Vec::from_iter(self.producers.iter().filter(|(_, it)| it.is_open).map(|(by, _)| *by));
-        open.into_iter().for_each(|producer| self.toggle(world, producer, producer == 0, false));
+        let open = Vec::from_iter(
+            self.producers
+                .iter()
+                .filter(|(_, it)| it.is_open)
+                .map(|(by, _)| *by),
+        );
+        open.into_iter()
+            .for_each(|producer| self.toggle(world, producer, producer == 0, false));
         if self.subscribed.is_some() {
             self.step(world, &Step::Subscribe);
         }
@@ -264,16 +378,26 @@ impl Model {
         self.append(world, None, &[(0, true)]);
         (0..3).for_each(|_| self.step(world, &Step::Pass(TOMBSTONE_MS)));
         if self.is_compacted {
-            assert_eq!(world.records(false).len(), values(&self.committed(self.start)).len());
+            assert_eq!(
+                world.records(false).len(),
+                values(&self.committed(self.start)).len()
+            );
         }
     }
 }
 
 fn settle(world: &mut World, count: u32, outcome: fn(u32) -> Outcome) {
     let session = vec![1; 16].into();
-    let attach =
-        Attach { queue: LOG.into(), subscription: "s".into(), session, credit: 1, ..Attach::default() };
-    let Ok(Reply::Attached(session)) = world.one(attach.into()) else { return };
+    let attach = Attach {
+        queue: LOG.into(),
+        subscription: "s".into(),
+        session,
+        credit: 1,
+        ..Attach::default()
+    };
+    let Ok(Reply::Attached(session)) = world.one(attach.into()) else {
+        return;
+    };
     for nth in 0..count {
         let Some(got) = world.got().pop() else { break };
         world.settle_one(got, outcome(nth));
@@ -283,9 +407,15 @@ fn settle(world: &mut World, count: u32, outcome: fn(u32) -> Outcome) {
 
 /// The state that a reader of these records ends with.
 fn values(records: &[(u64, Record)]) -> BTreeMap<&str, &str> {
-    let latest =
-        BTreeMap::from_iter(records.iter().map(|(_, (key, value))| (key.as_str(), value.as_deref())));
-    latest.into_iter().filter_map(|(key, value)| Some((key, value?))).collect()
+    let latest = BTreeMap::from_iter(
+        records
+            .iter()
+            .map(|(_, (key, value))| (key.as_str(), value.as_deref())),
+    );
+    latest
+        .into_iter()
+        .filter_map(|(key, value)| Some((key, value?)))
+        .collect()
 }
 
 proptest! {

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use proptest::collection;
 use proptest::prelude::*;
 use quorate_machine::command::{
-    Action, CreateQueue, Forward, Order, Outcome, Purge, PutNamespace, QueueSettings, Quotas, RaiseVersion,
-    Settings, Unpark,
+    Action, CreateQueue, Forward, Order, Outcome, Purge, PutNamespace, QueueSettings, Quotas,
+    RaiseVersion, Settings, Unpark,
 };
 use quorate_machine::reply::Refusal;
 use quorate_machine::versions::{JOINS, OUTBOXES};
@@ -36,7 +36,8 @@ enum Step {
 
 fn step() -> impl Strategy<Value = Step> {
     let records = collection::vec((0..KEYS, prop::bool::weighted(0.4)), 1..4);
-    let outcome = prop::sample::select(&[Outcome::Ack, Outcome::Ack, Outcome::Park, Outcome::Retry][..]);
+    let outcome =
+        prop::sample::select(&[Outcome::Ack, Outcome::Ack, Outcome::Park, Outcome::Retry][..]);
     prop_oneof![
         8 => records.prop_map(Step::Append),
         5 => collection::vec(outcome, 1..8).prop_map(Step::Work),
@@ -61,7 +62,10 @@ struct Model {
 
 /// A value begins with its position.
 fn position_of(value: &[u8]) -> u64 {
-    std::str::from_utf8(&value[..8]).ok().and_then(|text| text.parse().ok()).expect("a position")
+    std::str::from_utf8(&value[..8])
+        .ok()
+        .and_then(|text| text.parse().ok())
+        .expect("a position")
 }
 
 fn peek(world: &World, queue: &str, from: u64) -> Option<u64> {
@@ -71,18 +75,35 @@ fn peek(world: &World, queue: &str, from: u64) -> Option<u64> {
 }
 
 fn start(is_upgraded: bool) -> World {
-    let mut world = World { version: (!is_upgraded).then_some(OUTBOXES), ..World::new() };
+    let mut world = World {
+        version: (!is_upgraded).then_some(OUTBOXES),
+        ..World::new()
+    };
     world.ok(create(compacted()));
-    let queue = QueueSettings { max_length: 1, ..QueueSettings::default() };
-    world.ok(CreateQueue { name: DEAD.into(), queue, ..CreateQueue::default() });
+    let queue = QueueSettings {
+        max_length: 1,
+        ..QueueSettings::default()
+    };
+    world.ok(CreateQueue {
+        name: DEAD.into(),
+        queue,
+        ..CreateQueue::default()
+    });
     let settings = Settings {
         order: Order::None.into(),
         backoff_first_ms: RETRY_MS,
         backoff_last_ms: RETRY_MS,
         ..Settings::default()
     };
-    let forward = Forward { parked: DEAD.into(), ..Forward::default() };
-    world.ok(CreateSub { settings, forward, ..subscribe("default") });
+    let forward = Forward {
+        parked: DEAD.into(),
+        ..Forward::default()
+    };
+    world.ok(CreateSub {
+        settings,
+        forward,
+        ..subscribe("default")
+    });
     world
 }
 
@@ -95,27 +116,37 @@ impl Model {
         let records = Vec::from_iter((self.end + 1..).zip(keys).map(one));
         if let Err(refusal) = world.one(append(&records, None).into()) {
             let is_quota = self.has_quota && matches!(refusal, Refusal::QuotaReached { .. });
-            assert!(is_quota || matches!(refusal, Refusal::QueueFull { .. }), "{refusal:?}");
+            assert!(
+                is_quota || matches!(refusal, Refusal::QueueFull { .. }),
+                "{refusal:?}"
+            );
             return;
         }
         for (key, value) in records {
             self.end += 1;
             self.unfinished.insert(self.end);
-            self.latest.insert(key, (self.end, value.map_or(0, |it| it.len())));
+            self.latest
+                .insert(key, (self.end, value.map_or(0, |it| it.len())));
         }
     }
 
     fn work(&mut self, world: &mut World, outcomes: impl IntoIterator<Item = Outcome>) {
-        let Reply::Attached(session) = world.ok(attach(LOG, 1, 1)) else { panic!("another reply") };
+        let Reply::Attached(session) = world.ok(attach(LOG, 1, 1)) else {
+            panic!("another reply")
+        };
         for outcome in outcomes {
             let Some(got) = world.got().pop() else { break };
-            assert!(self.unfinished.contains(&got.position), "{got:?} is delivered again");
+            assert!(
+                self.unfinished.contains(&got.position),
+                "{got:?} is delivered again"
+            );
             assert_eq!(peek(world, LOG, got.position), Some(got.position));
             world.settle_one(got, outcome);
             if outcome != Outcome::Retry {
                 self.unfinished.remove(&got.position);
             }
-            self.copies.extend((outcome == Outcome::Park).then_some(got.position));
+            self.copies
+                .extend((outcome == Outcome::Park).then_some(got.position));
         }
         world.detach(&session).expect("it is attached");
     }
@@ -124,7 +155,10 @@ impl Model {
         while let Some(position) = peek(world, DEAD, 0) {
             assert_eq!(self.copies.first(), Some(&position));
             self.copies.remove(0);
-            world.ok(Purge { name: DEAD.into(), ..Purge::default() });
+            world.ok(Purge {
+                name: DEAD.into(),
+                ..Purge::default()
+            });
             world.pass(TOMBSTONE_MS);
         }
     }
@@ -135,12 +169,25 @@ impl Model {
             Step::Work(outcomes) => self.work(world, outcomes.iter().copied()),
             Step::TakeCopies => self.take_copies(world),
             Step::DiscardParked => {
-                world.ok(Unpark { queue: LOG.into(), action: Action::Discard.into(), ..Unpark::default() });
+                world.ok(Unpark {
+                    queue: LOG.into(),
+                    action: Action::Discard.into(),
+                    ..Unpark::default()
+                });
             }
             Step::SetQuota => {
-                let revision = read::namespace(&world.store, "default").expect("it exists").revision;
-                let quotas = Some(Quotas { bytes: QUOTA_BYTES, ..Quotas::default() });
-                world.ok(PutNamespace { name: "default".into(), revision, quotas });
+                let revision = read::namespace(&world.store, "default")
+                    .expect("it exists")
+                    .revision;
+                let quotas = Some(Quotas {
+                    bytes: QUOTA_BYTES,
+                    ..Quotas::default()
+                });
+                world.ok(PutNamespace {
+                    name: "default".into(),
+                    revision,
+                    quotas,
+                });
                 self.has_quota = true;
             }
             Step::Upgrade => {
@@ -157,20 +204,41 @@ impl Model {
         self.step(world, &Step::Upgrade);
         world.pass(TOMBSTONE_MS);
         self.work(world, std::iter::repeat(Outcome::Ack));
-        assert_eq!(self.unfinished, BTreeSet::new(), "these were never delivered");
+        assert_eq!(
+            self.unfinished,
+            BTreeSet::new(),
+            "these were never delivered"
+        );
 
         (0..2).for_each(|_| world.pass(TOMBSTONE_MS));
         self.take_copies(world);
-        assert!(self.copies.is_empty(), "the copies {:?} never arrived", self.copies);
+        assert!(
+            self.copies.is_empty(),
+            "the copies {:?} never arrived",
+            self.copies
+        );
 
         self.step(world, &Step::DiscardParked);
         (0..2).for_each(|_| world.pass(TOMBSTONE_MS));
-        let read = BTreeSet::from_iter(world.records(true).into_iter().map(|(offset, _)| offset + 1));
-        assert_eq!(read, BTreeSet::from_iter(self.latest.values().map(|it| it.0)));
+        let read = BTreeSet::from_iter(
+            world
+                .records(true)
+                .into_iter()
+                .map(|(offset, _)| offset + 1),
+        );
+        assert_eq!(
+            read,
+            BTreeSet::from_iter(self.latest.values().map(|it| it.0))
+        );
         // A batch is rewritten once half of it is replaced.
         let live_bytes: usize = self.latest.values().map(|it| it.1).sum();
-        let stored_bytes = read::namespace(&world.store, "default").expect("it exists").bytes as usize;
-        assert!(stored_bytes <= 2 * live_bytes + 1000, "{stored_bytes} bytes for {live_bytes}");
+        let stored_bytes = read::namespace(&world.store, "default")
+            .expect("it exists")
+            .bytes as usize;
+        assert!(
+            stored_bytes <= 2 * live_bytes + 1000,
+            "{stored_bytes} bytes for {live_bytes}"
+        );
     }
 }
 

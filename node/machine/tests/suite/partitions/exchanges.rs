@@ -1,6 +1,8 @@
 //! Tests transactions that publish through exchanges from a partition that has none.
 
-use quorate_machine::command::{Cargo, CreateQueue, OnFull, QueueSettings, Relay, Tick, Tolerance, Transact};
+use quorate_machine::command::{
+    Cargo, CreateQueue, OnFull, QueueSettings, Relay, Tick, Tolerance, Transact,
+};
 use quorate_machine::limits::{ENTRY_PARCELS_MAX, PARTITION_FAN_OUT_MAX, SHARED_BYTES_MIN};
 use quorate_machine::message::{Header, Message};
 use quorate_machine::read::{self, ReadError};
@@ -16,45 +18,93 @@ use crate::outbox::{delete, set_limit, target};
 impl Cluster {
     /// A transaction with the routes that the partition's leader gets from partition 0.
     fn routed(&self, at: u32, batches: &[&[Message]]) -> Transact {
-        let found = read::routing(self.store(0), &bound(0), &batches.concat()).expect("they are valid");
-        let publish = batches.iter().map(|messages| batch(EXCHANGES, messages)).collect();
-        Transact { namespace: bound(at), publish, exchange_routes: found.routes, ..Transact::default() }
+        let found =
+            read::routing(self.store(0), &bound(0), &batches.concat()).expect("they are valid");
+        let publish = batches
+            .iter()
+            .map(|messages| batch(EXCHANGES, messages))
+            .collect();
+        Transact {
+            namespace: bound(at),
+            publish,
+            exchange_routes: found.routes,
+            ..Transact::default()
+        }
     }
 }
 
 fn direct(key: &str, body: &str) -> Message {
-    let headers = vec![Header { name: EXCHANGE_HEADER.into(), value: "amq.direct".into() }];
-    Message { subject: key.into(), body: body.to_owned().into(), headers, ..Message::default() }
+    let headers = vec![Header {
+        name: EXCHANGE_HEADER.into(),
+        value: "amq.direct".into(),
+    }];
+    Message {
+        subject: key.into(),
+        body: body.to_owned().into(),
+        headers,
+        ..Message::default()
+    }
 }
 
 /// The queue `small` holds one message. Each queue is bound with its name, and with `both`.
 fn with_two_queues() -> Cluster {
-    let bindings = ["small", "large"].map(|queue| [queue, "both"].map(|key| bind("amq.direct", queue, key)));
-    Cluster::with([target("small", 1), plain("large").into()].into_iter().chain(bindings.concat()))
+    let bindings =
+        ["small", "large"].map(|queue| [queue, "both"].map(|key| bind("amq.direct", queue, key)));
+    Cluster::with(
+        [target("small", 1), plain("large").into()]
+            .into_iter()
+            .chain(bindings.concat()),
+    )
 }
 
 #[test]
 fn full_queue_bound_to_an_exchange_does_not_delay_messages_for_other_queues() {
     let cluster = &mut with_two_queues();
     let first = [direct("small", "a"), direct("both", "b")];
-    cluster.ok(1, cluster.routed(1, &[&first, &[direct("large", "c"), direct("small", "d")]]));
+    cluster.ok(
+        1,
+        cluster.routed(1, &[&first, &[direct("large", "c"), direct("small", "d")]]),
+    );
     cluster.ok(1, cluster.routed(1, &[&[direct("large", "e")]]));
     cluster.drain();
-    assert_eq!(["small", "large"].map(|queue| cluster.bodies(0, queue)), ["a", "bce"]);
+    assert_eq!(
+        ["small", "large"].map(|queue| cluster.bodies(0, queue)),
+        ["a", "bce"]
+    );
     cluster.define(set_limit("small", 3));
-    assert_eq!((cluster.bodies(0, "small"), cluster.in_transit()), ("abd".into(), 0));
+    assert_eq!(
+        (cluster.bodies(0, "small"), cluster.in_transit()),
+        ("abd".into(), 0)
+    );
 }
 
 #[test]
 fn transaction_with_an_unroutable_message_fails_unless_unroutable_messages_are_allowed() {
     let cluster = &mut with_two_queues();
-    let mut command =
-        cluster.routed(1, &[&[direct("large", "a")], &[direct("lost", "b"), direct("both", "c")]]);
+    let mut command = cluster.routed(
+        1,
+        &[
+            &[direct("large", "a")],
+            &[direct("lost", "b"), direct("both", "c")],
+        ],
+    );
     command.publish.insert(0, batch("large", &assigned(0, "z")));
-    assert_eq!(cluster.run(1, command.clone()), Err(Refusal::Unroutable("lost".into())));
+    assert_eq!(
+        cluster.run(1, command.clone()),
+        Err(Refusal::Unroutable("lost".into()))
+    );
     assert_eq!(cluster.in_transit(), 0);
-    let reply = cluster.ok(1, Transact { tolerance: Tolerance::Unroutable.into(), ..command });
-    assert!(matches!(&reply, Reply::Transacted(done) if done.unroutable == [2]), "{reply:?}");
+    let reply = cluster.ok(
+        1,
+        Transact {
+            tolerance: Tolerance::Unroutable.into(),
+            ..command
+        },
+    );
+    assert!(
+        matches!(&reply, Reply::Transacted(done) if done.unroutable == [2]),
+        "{reply:?}"
+    );
     cluster.drain();
     assert_eq!(cluster.bodies(0, "large"), "zac");
 }
@@ -65,7 +115,10 @@ fn deleting_a_queue_drops_in_transit_messages_from_exchanges_but_keeps_direct_pu
     cluster.ok(1, cluster.routed(1, &[&[direct("both", "a")]]));
     cluster.ok(1, transact(&bound(1), "small", &assigned(0, "b")));
     cluster.define(delete("small"));
-    assert_eq!((cluster.bodies(0, "large"), cluster.in_transit()), ("a".into(), 1));
+    assert_eq!(
+        (cluster.bodies(0, "large"), cluster.in_transit()),
+        ("a".into(), 1)
+    );
     cluster.define(plain("small"));
     assert_eq!(cluster.bodies(0, "small"), "b");
 }
@@ -73,7 +126,16 @@ fn deleting_a_queue_drops_in_transit_messages_from_exchanges_but_keeps_direct_pu
 #[test]
 fn message_routed_to_a_queue_without_priorities_loses_its_priority() {
     let cluster = &mut with_two_queues();
-    cluster.ok(1, cluster.routed(1, &[&[Message { priority: 3, ..direct("large", "a") }]]));
+    cluster.ok(
+        1,
+        cluster.routed(
+            1,
+            &[&[Message {
+                priority: 3,
+                ..direct("large", "a")
+            }]],
+        ),
+    );
     cluster.drain();
     assert_eq!(cluster.messages(0, "large"), [direct("large", "a")]);
 }
@@ -82,7 +144,10 @@ fn message_routed_to_a_queue_without_priorities_loses_its_priority() {
 fn cross_partition_fan_out_is_accepted_up_to_its_limit_and_rejected_above() {
     let cluster = &mut Cluster::new();
     let message = [direct("all", &"a".repeat(1 << 20))];
-    cluster.0.iter_mut().for_each(|world| world.unchecked = true);
+    cluster
+        .0
+        .iter_mut()
+        .for_each(|world| world.unchecked = true);
     let add = |cluster: &mut Cluster, nth| {
         cluster.ok(0, plain(&format!("q{nth}")));
         cluster.ok(0, bind("amq.direct", &format!("q{nth}"), "all"));
@@ -92,15 +157,23 @@ fn cross_partition_fan_out_is_accepted_up_to_its_limit_and_rejected_above() {
     assert_eq!(cluster.in_transit(), PARTITION_FAN_OUT_MAX);
     add(cluster, PARTITION_FAN_OUT_MAX);
     let found = read::routing(cluster.store(0), &bound(0), &message);
-    assert!(matches!(found, Err(ReadError::Refused(Refusal::LimitReached { .. }))), "{found:?}");
+    assert!(
+        matches!(found, Err(ReadError::Refused(Refusal::LimitReached { .. }))),
+        "{found:?}"
+    );
 }
 
 #[test]
 fn large_body_fanned_out_across_partitions_arrives_intact_in_every_queue() {
     let cluster = &mut Cluster::with([partitioned(plain("jobs"), 2)]);
     cluster.define(plain("audit"));
-    ["jobs", "audit"].into_iter().for_each(|queue| cluster.define(bind("amq.fanout", queue, "")));
-    let headers = vec![Header { name: EXCHANGE_HEADER.into(), value: "amq.fanout".into() }];
+    ["jobs", "audit"]
+        .into_iter()
+        .for_each(|queue| cluster.define(bind("amq.fanout", queue, "")));
+    let headers = vec![Header {
+        name: EXCHANGE_HEADER.into(),
+        value: "amq.fanout".into(),
+    }];
     let body = "x".repeat(2 * SHARED_BYTES_MIN);
     let message = |to| Message {
         body: body.clone().into(),
@@ -116,7 +189,9 @@ fn large_body_fanned_out_across_partitions_arrives_intact_in_every_queue() {
     assert!(cluster.has_rows(0, &[Table::Link]), "the body is shared");
     assert!((0..2).all(|at| cluster.messages(at, "jobs") == [message(at), message(at)]));
     assert!(cluster.bodies(0, "audit") == body.repeat(4));
-    ["jobs", "audit"].into_iter().for_each(|queue| cluster.define(delete(queue)));
+    ["jobs", "audit"]
+        .into_iter()
+        .for_each(|queue| cluster.define(delete(queue)));
     for at in [0, 1, 3] {
         cluster.ok(at, Tick {});
         assert!(
@@ -133,7 +208,10 @@ fn in_transit_message_from_an_exchange_does_not_enter_a_recreated_queue() {
     cluster.ok(0, delete("small"));
     cluster.define(plain("small"));
     assert_eq!(
-        (["small", "large"].map(|it| cluster.bodies(0, it)), cluster.in_transit()),
+        (
+            ["small", "large"].map(|it| cluster.bodies(0, it)),
+            cluster.in_transit()
+        ),
         (["".into(), "a".into()], 0)
     );
 }
@@ -141,32 +219,64 @@ fn in_transit_message_from_an_exchange_does_not_enter_a_recreated_queue() {
 #[test]
 fn cross_partition_message_over_the_target_queue_byte_limit_is_still_delivered() {
     let large = "x".repeat(200);
-    for (on_full, partitions) in [(OnFull::Reject, 0), (OnFull::DropOldest, 0), (OnFull::Reject, 2)] {
-        let queue = QueueSettings { max_bytes: 150, on_full: on_full.into(), ..QueueSettings::default() };
-        let create = CreateQueue { queue, ..plain("small") };
-        let create = if partitions == 0 { create.into() } else { partitioned(create, partitions) };
+    for (on_full, partitions) in [
+        (OnFull::Reject, 0),
+        (OnFull::DropOldest, 0),
+        (OnFull::Reject, 2),
+    ] {
+        let queue = QueueSettings {
+            max_bytes: 150,
+            on_full: on_full.into(),
+            ..QueueSettings::default()
+        };
+        let create = CreateQueue {
+            queue,
+            ..plain("small")
+        };
+        let create = if partitions == 0 {
+            create.into()
+        } else {
+            partitioned(create, partitions)
+        };
         let cluster = &mut Cluster::with([create, bind("amq.direct", "small", "small")]);
         let home = partitions / 2;
-        let message = Message { partition: Some(1), ..direct("small", &large) };
+        let message = Message {
+            partition: Some(1),
+            ..direct("small", &large)
+        };
         cluster.ok(3, cluster.routed(3, &[&[message.clone(), message]]));
         cluster.drain();
         // A queue that rejects takes one at a time, so that its limit still pushes back.
         let stored = if on_full == OnFull::Reject { 1 } else { 2 };
-        assert_eq!(cluster.bodies(home, "small"), large.repeat(stored), "{on_full:?}");
+        assert_eq!(
+            cluster.bodies(home, "small"),
+            large.repeat(stored),
+            "{on_full:?}"
+        );
         assert_eq!(cluster.in_transit() > 0, stored == 1);
     }
 }
 
 #[test]
 fn response_to_a_large_fan_out_reports_that_messages_are_still_in_transit() {
-    let cluster = &mut Cluster::with([partitioned(plain("zz"), 2), bind("amq.direct", "zz", "all")]);
+    let cluster =
+        &mut Cluster::with([partitioned(plain("zz"), 2), bind("amq.direct", "zz", "all")]);
     cluster.world(0).unchecked = true;
     for nth in 0..600 {
         cluster.ok(0, plain(&format!("q{nth}")));
         cluster.ok(0, bind("amq.direct", &format!("q{nth}"), "all"));
     }
-    let reply =
-        cluster.ok(0, transact("", EXCHANGES, &[Message { partition: Some(1), ..direct("all", "a") }]));
+    let reply = cluster.ok(
+        0,
+        transact(
+            "",
+            EXCHANGES,
+            &[Message {
+                partition: Some(1),
+                ..direct("all", "a")
+            }],
+        ),
+    );
     assert!(
         matches!(&reply, Reply::Transacted(done) if done.fan_out != 0 && done.transit.is_some()),
         "{reply:?}"
@@ -179,18 +289,43 @@ fn transaction_with_too_many_cross_partition_sends_for_one_log_entry_is_rejected
     let count = 64;
     world.unchecked = true;
     let names = Vec::from_iter((0..ENTRY_PARCELS_MAX / 63 + 2).map(|nth| format!("q{nth}")));
-    let queues =
-        names.iter().flat_map(|name| [partitioned(plain(name), count), bind("amq.direct", name, "all")]);
-    (1..count).map(add_partition).chain(queues).for_each(|op| drop(world.one(op).expect("it is accepted")));
-    let messages = Vec::from_iter((0..count).map(|to| Message { partition: Some(to), ..direct("all", "a") }));
+    let queues = names.iter().flat_map(|name| {
+        [
+            partitioned(plain(name), count),
+            bind("amq.direct", name, "all"),
+        ]
+    });
+    (1..count)
+        .map(add_partition)
+        .chain(queues)
+        .for_each(|op| drop(world.one(op).expect("it is accepted")));
+    let messages = Vec::from_iter((0..count).map(|to| Message {
+        partition: Some(to),
+        ..direct("all", "a")
+    }));
     let reply = world.one(transact("", EXCHANGES, &messages).into());
-    assert!(matches!(reply, Err(Refusal::LimitReached { limit: ENTRY_PARCELS_MAX, .. })), "{reply:?}");
+    assert!(
+        matches!(
+            reply,
+            Err(Refusal::LimitReached {
+                limit: ENTRY_PARCELS_MAX,
+                ..
+            })
+        ),
+        "{reply:?}"
+    );
 }
 
 #[test]
 fn in_transit_message_sent_to_the_wrong_shard_is_rejected_instead_of_discarded() {
     let cluster = &mut with_two_queues();
     cluster.ok(1, cluster.routed(1, &[&[direct("large", "a")]]));
-    let relay = Relay { namespace: "elsewhere@0".into(), ..cluster.relay_of(1, 0, Cargo::Unplaced) };
-    assert!(matches!(cluster.deliver(0, &relay), (0, Some(Refusal::UnknownNamespace(_)))));
+    let relay = Relay {
+        namespace: "elsewhere@0".into(),
+        ..cluster.relay_of(1, 0, Cargo::Unplaced)
+    };
+    assert!(matches!(
+        cluster.deliver(0, &relay),
+        (0, Some(Refusal::UnknownNamespace(_)))
+    ));
 }

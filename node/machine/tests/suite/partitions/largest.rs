@@ -15,34 +15,76 @@ use crate::outbox::{delete, set_limit};
 fn message(number: usize, partition: u32) -> Message {
     let id = format!("id {number}");
     let key = format!("customer {number}").into();
-    Message { id, key, ttl_ms: 1_000_000 + number as u64, partition: Some(partition), ..Message::default() }
+    Message {
+        id,
+        key,
+        ttl_ms: 1_000_000 + number as u64,
+        partition: Some(partition),
+        ..Message::default()
+    }
 }
 
 /// Applies each case, and reports its name, its operation and the rows of its entry.
 pub fn apply_all(mut each: impl FnMut(&str, &'static str, u64)) {
     let mut cluster = Cluster::with([plain("jobs").into()]);
-    cluster.0.iter_mut().for_each(|world| world.unchecked = true);
+    cluster
+        .0
+        .iter_mut()
+        .for_each(|world| world.unchecked = true);
     let mut run = |cluster: &mut Cluster, name, at, op: Op| {
         let kind = op.name();
         let reply = cluster.ok(at, op);
-        assert!(!matches!(reply, Reply::Relayed { blocked: Some(_), .. }), "{name}: {reply:?}");
+        assert!(
+            !matches!(
+                reply,
+                Reply::Relayed {
+                    blocked: Some(_),
+                    ..
+                }
+            ),
+            "{name}: {reply:?}"
+        );
         each(name, kind, cluster.world(at).rows());
     };
-    let settings = Settings { order: Order::Key.into(), ..Settings::default() };
+    let settings = Settings {
+        order: Order::Key.into(),
+        ..Settings::default()
+    };
     for number in 1..SUBSCRIPTIONS_MAX {
         cluster.ok(
             0,
-            CreateSub { queue: "jobs".into(), name: format!("s{number}"), settings, ..CreateSub::default() },
+            CreateSub {
+                queue: "jobs".into(),
+                name: format!("s{number}"),
+                settings,
+                ..CreateSub::default()
+            },
         );
     }
-    run(&mut cluster, "raise", 0, raise("jobs", PARTITIONS_MAX).into());
-    (1..20).for_each(|limit| run(&mut cluster, "change", 0, set_limit("jobs", 1_000_000 + limit)));
+    run(
+        &mut cluster,
+        "raise",
+        0,
+        raise("jobs", PARTITIONS_MAX).into(),
+    );
+    (1..20).for_each(|limit| {
+        run(
+            &mut cluster,
+            "change",
+            0,
+            set_limit("jobs", 1_000_000 + limit),
+        )
+    });
     let definitions = cluster.relay_of(0, 1, Cargo::Definitions);
     // An entry takes only some of them, and messages wait for all.
-    definitions.parcels.iter().for_each(|_| run(&mut cluster, "adopt", 1, definitions.clone().into()));
+    definitions
+        .parcels
+        .iter()
+        .for_each(|_| run(&mut cluster, "adopt", 1, definitions.clone().into()));
 
     let spread = |first: usize| {
-        let all = (first..first + PUBLISH_MESSAGES_MAX).map(|n| message(n, n as u32 % PARTITIONS_MAX));
+        let all =
+            (first..first + PUBLISH_MESSAGES_MAX).map(|n| message(n, n as u32 % PARTITIONS_MAX));
         Op::from(publish("", "jobs", &all.collect::<Vec<_>>()))
     };
     run(&mut cluster, "publish to all partitions", 0, spread(0));
@@ -55,16 +97,26 @@ pub fn apply_all(mut each: impl FnMut(&str, &'static str, u64)) {
     run(&mut cluster, "take the most parcels", 1, many.into());
     run(&mut cluster, "trim", 0, TrimRelayed { numbers }.into());
 
-    let longest: Vec<Message> =
-        (0..PUBLISH_MESSAGES_MAX).map(|number| message(200_000 + number, 1)).collect();
+    let longest: Vec<Message> = (0..PUBLISH_MESSAGES_MAX)
+        .map(|number| message(200_000 + number, 1))
+        .collect();
     cluster.ok(0, publish("", "jobs", &longest));
     let longest = cluster.relay_of(0, 1, Cargo::Placed);
     run(&mut cluster, "take the longest parcel", 1, longest.into());
 
     let wide = |number: usize| {
-        let all: Vec<_> =
-            (0..PARTITIONS_MAX).map(|to| Message { partition: Some(to), ..Message::default() }).collect();
-        let super::PublishTo { lengths, messages, attributes, .. } = super::batch("", &all);
+        let all: Vec<_> = (0..PARTITIONS_MAX)
+            .map(|to| Message {
+                partition: Some(to),
+                ..Message::default()
+            })
+            .collect();
+        let super::PublishTo {
+            lengths,
+            messages,
+            attributes,
+            ..
+        } = super::batch("", &all);
         super::Parcel {
             number: 1 + (number * all.len()) as u64,
             lengths,
@@ -80,7 +132,15 @@ pub fn apply_all(mut each: impl FnMut(&str, &'static str, u64)) {
         &mut cluster,
         "pass on",
         0,
-        Relay { namespace, source: 3, cargo, queue: "jobs".into(), parcels, floor: 0 }.into(),
+        Relay {
+            namespace,
+            source: 3,
+            cargo,
+            queue: "jobs".into(),
+            parcels,
+            floor: 0,
+        }
+        .into(),
     );
 
     // The subscriptions of one queue make its publishes expensive.
@@ -89,7 +149,9 @@ pub fn apply_all(mut each: impl FnMut(&str, &'static str, u64)) {
     let joins = cluster.relay_of(3, 0, Cargo::Joins);
     run(&mut cluster, "take the most joins", 0, joins.into());
 
-    let replies = cluster.world(0).entry((3..7).map(|nth| spread(nth * 100_000)).collect());
+    let replies = cluster
+        .world(0)
+        .entry((3..7).map(|nth| spread(nth * 100_000)).collect());
     assert!(
         replies[0].is_ok() && replies[3] == Err(Refusal::Postponed),
         "an entry makes a bounded number of parcels"

@@ -13,8 +13,8 @@ use bytes::Bytes;
 use prost::Message as _;
 use quorate_machine::MemoryStore;
 use quorate_machine::command::{
-    Attach, Cargo, CreateQueue, Definition, ExchangeRoute, Op, Parcel, PartitionQueue, Publish, PublishTo,
-    PutNamespace, Quotas, Relay, SubDefinition, Transact, TrimRelayed,
+    Attach, Cargo, CreateQueue, Definition, ExchangeRoute, Op, Parcel, PartitionQueue, Publish,
+    PublishTo, PutNamespace, Quotas, Relay, SubDefinition, Transact, TrimRelayed,
 };
 use quorate_machine::message::{Message, attributes};
 use quorate_machine::read::{self, Outbound, Waiting};
@@ -39,7 +39,10 @@ impl Cluster {
 
     /// One whose shards are each compared with the reference model.
     fn modelled() -> Self {
-        Self::of(|| World { naive: Some(Naive::default()), ..World::new() })
+        Self::of(|| World {
+            naive: Some(Naive::default()),
+            ..World::new()
+        })
     }
 
     fn of(world: impl Fn() -> World) -> Self {
@@ -82,7 +85,9 @@ impl Cluster {
     }
 
     fn has_rows(&self, at: u32, tables: &[Table]) -> bool {
-        self.store(at).rows().any(|(key, _)| tables.iter().any(|table| *table as u8 == key[0]))
+        self.store(at)
+            .rows()
+            .any(|(key, _)| tables.iter().any(|table| *table as u8 == key[0]))
     }
 
     fn outboxes(&self, at: u32) -> Vec<Outbound> {
@@ -95,7 +100,10 @@ impl Cluster {
 
     /// The command for all that an outbox has for a target.
     fn relay(&self, outbox: &Outbound, target: u32) -> Relay {
-        let some = self.waiting(outbox).into_iter().filter(|one| one.targets.contains(&target));
+        let some = self
+            .waiting(outbox)
+            .into_iter()
+            .filter(|one| one.targets.contains(&target));
         let numbers: Vec<u64> = some.map(|one| one.numbers.start).collect();
         read::relay(self.store(outbox.source), outbox, target, &numbers).expect("memory works")
     }
@@ -103,9 +111,17 @@ impl Cluster {
     /// The same for the first outbox of a partition with this cargo.
     #[track_caller]
     fn relay_of(&self, source: u32, target: u32, cargo: Cargo) -> Relay {
-        let is_it =
-            |one: &Outbound| one.cargo == cargo && (cargo == Cargo::Definitions || one.target == target);
-        self.relay(&self.outboxes(source).into_iter().find(is_it).expect("the outbox exists"), target)
+        let is_it = |one: &Outbound| {
+            one.cargo == cargo && (cargo == Cargo::Definitions || one.target == target)
+        };
+        self.relay(
+            &self
+                .outboxes(source)
+                .into_iter()
+                .find(is_it)
+                .expect("the outbox exists"),
+            target,
+        )
     }
 
     /// Returns the number below which the target has everything, and why it takes no more.
@@ -120,17 +136,26 @@ impl Cluster {
     /// Relays and trims until no more parcels arrive.
     fn drain(&mut self) {
         let mut has_trimmed = false;
-        for outbox in (0..PARTITIONS).flat_map(|at| self.outboxes(at)).collect::<Vec<_>>() {
+        for outbox in (0..PARTITIONS)
+            .flat_map(|at| self.outboxes(at))
+            .collect::<Vec<_>>()
+        {
             let mut arrived = self.waiting(&outbox);
             for target in 0..PARTITIONS {
                 let relay = self.relay(&outbox, target);
-                let next = if relay.parcels.is_empty() { 0 } else { self.deliver(target, &relay).0 };
+                let next = if relay.parcels.is_empty() {
+                    0
+                } else {
+                    self.deliver(target, &relay).0
+                };
                 arrived.retain(|one| !one.targets.contains(&target) || one.numbers.end <= next);
             }
             has_trimmed |= !arrived.is_empty();
             self.ok(
                 outbox.source,
-                TrimRelayed { numbers: arrived.iter().map(|one| one.numbers.start).collect() },
+                TrimRelayed {
+                    numbers: arrived.iter().map(|one| one.numbers.start).collect(),
+                },
             );
         }
         if has_trimmed {
@@ -139,19 +164,30 @@ impl Cluster {
     }
 
     fn in_transit(&self) -> u64 {
-        (0..PARTITIONS).flat_map(|at| self.outboxes(at)).map(|outbox| outbox.messages).sum()
+        (0..PARTITIONS)
+            .flat_map(|at| self.outboxes(at))
+            .map(|outbox| outbox.messages)
+            .sum()
     }
 
     /// What the default subscription has in one partition.
     #[track_caller]
     fn messages(&self, at: u32, queue: &str) -> Vec<Message> {
-        let (found, _) = read::peek(self.store(at), &bound(at), queue, "", 0, 1000, None).expect("it exists");
-        found.into_iter().map(|one| Message::decode(one.message).expect("a message")).collect()
+        let (found, _) =
+            read::peek(self.store(at), &bound(at), queue, "", 0, 1000, None).expect("it exists");
+        found
+            .into_iter()
+            .map(|one| Message::decode(one.message).expect("a message"))
+            .collect()
     }
 
     #[track_caller]
     fn bodies(&self, at: u32, queue: &str) -> String {
-        self.messages(at, queue).into_iter().flat_map(|message| message.body).map(char::from).collect()
+        self.messages(at, queue)
+            .into_iter()
+            .flat_map(|message| message.body)
+            .map(char::from)
+            .collect()
     }
 }
 
@@ -160,15 +196,28 @@ fn bound(at: u32) -> String {
 }
 
 pub fn add_partition(at: u32) -> Op {
-    PutNamespace { name: bound(at), revision: 0, quotas: Some(Quotas::default()) }.into()
+    PutNamespace {
+        name: bound(at),
+        revision: 0,
+        quotas: Some(Quotas::default()),
+    }
+    .into()
 }
 
 fn plain(name: &str) -> CreateQueue {
-    CreateQueue { name: name.into(), ..CreateQueue::default() }
+    CreateQueue {
+        name: name.into(),
+        ..CreateQueue::default()
+    }
 }
 
 fn partitioned(create: CreateQueue, partitions: u32) -> Op {
-    PartitionQueue { create, partitions, ..PartitionQueue::default() }.into()
+    PartitionQueue {
+        create,
+        partitions,
+        ..PartitionQueue::default()
+    }
+    .into()
 }
 
 fn raise(name: &str, partitions: u32) -> PartitionQueue {
@@ -184,22 +233,57 @@ fn raise(name: &str, partitions: u32) -> PartitionQueue {
 /// One message for each character, all for one partition.
 fn assigned(partition: u32, bodies: &str) -> Vec<Message> {
     let partition = Some(partition);
-    bodies.bytes().map(|body| Message { body: vec![body].into(), partition, ..Message::default() }).collect()
+    bodies
+        .bytes()
+        .map(|body| Message {
+            body: vec![body].into(),
+            partition,
+            ..Message::default()
+        })
+        .collect()
 }
 
 fn batch(queue: &str, messages: &[Message]) -> PublishTo {
-    let attributes = messages.iter().fold(0, |all, message| all | attributes(message));
-    let (lengths, messages) = Publish::pack(&messages.iter().map(Message::encode_to_vec).collect::<Vec<_>>());
-    PublishTo { queue: queue.into(), lengths, messages, attributes }
+    let attributes = messages
+        .iter()
+        .fold(0, |all, message| all | attributes(message));
+    let (lengths, messages) = Publish::pack(
+        &messages
+            .iter()
+            .map(Message::encode_to_vec)
+            .collect::<Vec<_>>(),
+    );
+    PublishTo {
+        queue: queue.into(),
+        lengths,
+        messages,
+        attributes,
+    }
 }
 
 fn publish(namespace: &str, queue: &str, messages: &[Message]) -> Publish {
-    let PublishTo { queue, lengths, messages, attributes } = batch(queue, messages);
-    Publish { namespace: namespace.into(), queue, lengths, messages, attributes, ..Publish::default() }
+    let PublishTo {
+        queue,
+        lengths,
+        messages,
+        attributes,
+    } = batch(queue, messages);
+    Publish {
+        namespace: namespace.into(),
+        queue,
+        lengths,
+        messages,
+        attributes,
+        ..Publish::default()
+    }
 }
 
 fn transact(namespace: &str, queue: &str, messages: &[Message]) -> Transact {
-    Transact { namespace: namespace.into(), publish: vec![batch(queue, messages)], ..Transact::default() }
+    Transact {
+        namespace: namespace.into(),
+        publish: vec![batch(queue, messages)],
+        ..Transact::default()
+    }
 }
 
 fn attach(namespace: &str, queue: &str, credit: u32) -> Attach {
@@ -215,7 +299,13 @@ fn attach(namespace: &str, queue: &str, credit: u32) -> Attach {
 /// Samples for the golden files and for mutation. They need a queue `jobs` and partition 1, and leave a row
 /// in each table of partitions.
 pub fn everything_new() -> Vec<Op> {
-    let parcel = |number, PublishTo { lengths, messages, attributes, .. }| Parcel {
+    let parcel = |number,
+                  PublishTo {
+                      lengths,
+                      messages,
+                      attributes,
+                      ..
+                  }| Parcel {
         number,
         lengths,
         messages,
@@ -225,9 +315,20 @@ pub fn everything_new() -> Vec<Op> {
     let relay = |(source, target), cargo: Cargo, queue: &str, parcel| {
         let namespace = bound(target);
         let queue = queue.into();
-        Op::from(Relay { namespace, source, cargo: cargo.into(), queue, parcels: vec![parcel], floor: 0 })
+        Op::from(Relay {
+            namespace,
+            source,
+            cargo: cargo.into(),
+            queue,
+            parcels: vec![parcel],
+            floor: 0,
+        })
     };
-    let subs = vec![SubDefinition { name: "default".into(), is_paused: true, ..SubDefinition::default() }];
+    let subs = vec![SubDefinition {
+        name: "default".into(),
+        is_paused: true,
+        ..SubDefinition::default()
+    }];
     let definition = Definition {
         name: "parts".into(),
         partitions: 2,
@@ -237,9 +338,17 @@ pub fn everything_new() -> Vec<Op> {
         ..Definition::default()
     };
     let messages = Bytes::from(definition.encode_to_vec());
-    let definition =
-        Parcel { number: 1, lengths: vec![messages.len() as u32], messages, ..Parcel::default() };
-    let passed = Parcel { is_forwarded: true, is_routed: true, ..parcel(5, batch("", &assigned(0, "c"))) };
+    let definition = Parcel {
+        number: 1,
+        lengths: vec![messages.len() as u32],
+        messages,
+        ..Parcel::default()
+    };
+    let passed = Parcel {
+        is_forwarded: true,
+        is_routed: true,
+        ..parcel(5, batch("", &assigned(0, "c")))
+    };
     vec![
         partitioned(plain("parts"), 2),
         relay((0, 1), Cargo::Definitions, "", definition),
@@ -248,26 +357,54 @@ pub fn everything_new() -> Vec<Op> {
             (0, 1),
             Cargo::Placed,
             "parts",
-            Parcel { origin: 7, ..parcel(2, batch("", &assigned(1, "ab"))) },
+            Parcel {
+                origin: 7,
+                ..parcel(2, batch("", &assigned(1, "ab")))
+            },
         ),
         relay((1, 0), Cargo::Unplaced, "jobs", passed),
         transact(&bound(1), "jobs", &assigned(0, "d")).into(),
         Transact {
-            exchange_routes: vec![ExchangeRoute { queue: "jobs".into(), numbers: vec![0], id: 1 }],
+            exchange_routes: vec![ExchangeRoute {
+                queue: "jobs".into(),
+                numbers: vec![0],
+                id: 1,
+            }],
             ..transact(&bound(1), EXCHANGES, &assigned(0, "e"))
         }
         .into(),
         // The definition, without and with an epoch before it.
-        TrimRelayed { numbers: vec![1, 1_001] }.into(),
+        TrimRelayed {
+            numbers: vec![1, 1_001],
+        }
+        .into(),
     ]
 }
 
 #[test]
 fn sample_cross_partition_commands_are_accepted_and_store_their_messages() {
     let mut world = World::new();
-    for op in [plain("jobs").into(), add_partition(1)].into_iter().chain(everything_new()) {
+    for op in [plain("jobs").into(), add_partition(1)]
+        .into_iter()
+        .chain(everything_new())
+    {
         let reply = world.one(op);
-        assert!(!matches!(reply, Err(_) | Ok(Reply::Relayed { blocked: Some(_), .. })), "{reply:?}");
+        assert!(
+            !matches!(
+                reply,
+                Err(_)
+                    | Ok(Reply::Relayed {
+                        blocked: Some(_),
+                        ..
+                    })
+            ),
+            "{reply:?}"
+        );
     }
-    assert_eq!(read::stat(&world.store, &bound(1), "parts", "").map(|stat| stat.length).ok(), Some(2));
+    assert_eq!(
+        read::stat(&world.store, &bound(1), "parts", "")
+            .map(|stat| stat.length)
+            .ok(),
+        Some(2)
+    );
 }

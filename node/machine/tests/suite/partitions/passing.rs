@@ -20,7 +20,11 @@ impl Cluster {
     /// Publishes in partition 3, and has partition 0 take it. Nothing is trimmed.
     fn pass(&mut self, queue: &str, messages: &[Message]) -> Relay {
         self.ok(3, transact(&bound(3), queue, messages));
-        let outbox = self.outboxes(3).into_iter().find(|one| one.queue == queue).expect("it is in transit");
+        let outbox = self
+            .outboxes(3)
+            .into_iter()
+            .find(|one| one.queue == queue)
+            .expect("it is in transit");
         let relay = self.relay(&outbox, 0);
         assert_eq!(self.deliver(0, &relay).1, None);
         relay
@@ -30,19 +34,37 @@ impl Cluster {
     fn forward_to(&mut self, target: u32) {
         let relay = self.relay_of(0, target, Cargo::Placed);
         assert_eq!(self.deliver(target, &relay).1, None);
-        self.ok(0, TrimRelayed { numbers: relay.parcels.iter().map(|parcel| parcel.number).collect() });
+        self.ok(
+            0,
+            TrimRelayed {
+                numbers: relay.parcels.iter().map(|parcel| parcel.number).collect(),
+            },
+        );
     }
 
     /// The indexes of the relay's parcels that have not reached their last partition.
     fn pending(&self, relay: &Relay) -> Vec<usize> {
         let numbers: Vec<u64> = relay.parcels.iter().map(|parcel| parcel.number).collect();
         let onward = read::onward(self.store(0), relay, &numbers).expect("the namespace exists");
-        onward.iter().filter_map(|one| numbers.iter().position(|number| *number == one.parcel)).collect()
+        onward
+            .iter()
+            .filter_map(|one| numbers.iter().position(|number| *number == one.parcel))
+            .collect()
     }
 
     fn publish_without_key(&mut self, bodies: &str) {
         for body in bodies.bytes() {
-            self.ok(0, publish("", "jobs", &[Message { body: vec![body].into(), ..Message::default() }]));
+            self.ok(
+                0,
+                publish(
+                    "",
+                    "jobs",
+                    &[Message {
+                        body: vec![body].into(),
+                        ..Message::default()
+                    }],
+                ),
+            );
         }
     }
 
@@ -58,7 +80,11 @@ fn recreated_queue_does_not_get_the_untrimmed_messages_again() {
         let relay = cluster.pass("mail", &assigned(0, "ab"));
         cluster.ok(0, delete("mail"));
         let end = relay.parcels[0].end();
-        assert_eq!(cluster.deliver(0, &relay), (end, None), "the source can trim without the queue");
+        assert_eq!(
+            cluster.deliver(0, &relay),
+            (end, None),
+            "the source can trim without the queue"
+        );
         cluster.ok(0, create);
         cluster.ok(3, transact(&bound(3), "mail", &assigned(0, "c")));
         cluster.drain();
@@ -75,7 +101,11 @@ fn markers_of_former_queues_are_removed_and_a_stale_relay_is_still_a_repeat() {
         relays.push(cluster.pass(&name, &assigned(0, "a")));
         cluster.drain();
     }
-    let markers = cluster.store(0).rows().filter(|(key, _)| key[0] == Table::Passed as u8).count();
+    let markers = cluster
+        .store(0)
+        .rows()
+        .filter(|(key, _)| key[0] == Table::Passed as u8)
+        .count();
     assert!(markers < 30, "{markers} markers");
     for relay in relays {
         cluster.deliver(0, &relay);
@@ -106,7 +136,10 @@ fn only_the_parcels_for_a_stalled_partition_stay_pending() {
 fn parcel_that_was_passed_on_in_version_6_is_taken_once_and_stays_pending() {
     let mut cluster = with_two_partitions();
     cluster.ok(3, transact(&bound(3), "mail", &assigned(1, "a")));
-    let old = Relay { floor: 0, ..cluster.relay_of(3, 0, Cargo::Unplaced) };
+    let old = Relay {
+        floor: 0,
+        ..cluster.relay_of(3, 0, Cargo::Unplaced)
+    };
     cluster.world(0).version = Some(OUTBOXES);
     cluster.deliver(0, &old);
     cluster.world(0).version = None;
@@ -121,8 +154,10 @@ fn parcel_that_was_passed_on_in_version_6_is_taken_once_and_stays_pending() {
 #[test]
 fn messages_without_a_key_avoid_the_partitions_that_are_down() {
     let mut cluster = Cluster::modelled().defining([partitioned(plain("jobs"), 4)]);
-    let avoid =
-        |partitions: &[u32]| AvoidPartitions { namespace: "default".into(), partitions: partitions.into() };
+    let avoid = |partitions: &[u32]| AvoidPartitions {
+        namespace: "default".into(),
+        partitions: partitions.into(),
+    };
     cluster.ok(0, avoid(&[1, 3]));
     cluster.publish_without_key("abcd");
     cluster.ok(0, avoid(&[]));
@@ -145,21 +180,28 @@ fn messages_without_a_key_avoid_a_stalled_outbox_until_it_moves_again() {
 
 #[test]
 fn messages_without_a_key_avoid_a_full_partition_0_and_are_refused_when_all_are_full() {
-    let mut cluster = Cluster::modelled().defining([partitioned(plain("jobs"), 2), set_limit("jobs", 1)]);
+    let mut cluster =
+        Cluster::modelled().defining([partitioned(plain("jobs"), 2), set_limit("jobs", 1)]);
     cluster.ok(0, publish("", "jobs", &assigned(0, "x")));
     cluster.publish_without_key("ab");
     cluster.drain();
     assert_eq!(cluster.bodies(1, "jobs"), "a");
     cluster.world(0).after(STALLED_OUTBOX_MS);
     let refused = cluster.run(0, publish("", "jobs", &[Message::default()]));
-    assert!(matches!(refused, Err(Refusal::QueueFull { .. })), "{refused:?}");
+    assert!(
+        matches!(refused, Err(Refusal::QueueFull { .. })),
+        "{refused:?}"
+    );
 }
 
 #[test]
 fn recreated_queue_does_not_get_what_it_took_in_version_6_again() {
     let mut cluster = Cluster::modelled().defining([plain("mail").into()]);
     cluster.ok(3, transact(&bound(3), "mail", &assigned(0, "a")));
-    let relay = Relay { floor: 0, ..cluster.relay_of(3, 0, Cargo::Unplaced) };
+    let relay = Relay {
+        floor: 0,
+        ..cluster.relay_of(3, 0, Cargo::Unplaced)
+    };
     cluster.world(0).version = Some(OUTBOXES);
     cluster.deliver(0, &relay);
     cluster.world(0).version = None;
@@ -174,7 +216,13 @@ fn parcel_of_version_6_does_not_wait_for_itself_in_the_shard_of_partition_0() {
     cluster.world(0).version = Some(OUTBOXES);
     for body in ["a", "b"] {
         cluster.ok(2, transact(&bound(2), "mail", &assigned(1, body)));
-        cluster.deliver(0, &Relay { floor: 0, ..cluster.relay_of(2, 0, Cargo::Unplaced) });
+        cluster.deliver(
+            0,
+            &Relay {
+                floor: 0,
+                ..cluster.relay_of(2, 0, Cargo::Unplaced)
+            },
+        );
     }
     let relay = cluster.relay_of(2, 0, Cargo::Unplaced);
     assert_eq!(cluster.pending(&relay), [0, 1]);

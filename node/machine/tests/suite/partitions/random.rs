@@ -8,9 +8,9 @@ use proptest::prelude::*;
 use proptest::sample::{Index, select};
 use proptest::{collection, option};
 use quorate_machine::command::{
-    AvoidPartitions, Cargo, CreateQueue, CreateSub, DeleteSub, Detach, Filter, Forward, Join, OnExhausted,
-    Op, OpenProducer, Outcome as Settled, Pause, Publish, QueueSettings, Relay, Settings as Delivery, Settle,
-    Transact, TrimRelayed, UpdateQueue, UpdateSub,
+    AvoidPartitions, Cargo, CreateQueue, CreateSub, DeleteSub, Detach, Filter, Forward, Join,
+    OnExhausted, Op, OpenProducer, Outcome as Settled, Pause, Publish, QueueSettings, Relay,
+    Settings as Delivery, Settle, Transact, TrimRelayed, UpdateQueue, UpdateSub,
 };
 use quorate_machine::limits::STALLED_OUTBOX_MS;
 use quorate_machine::message::Message;
@@ -112,9 +112,22 @@ fn step() -> impl Strategy<Value = Step> {
         2 => Just(Change::Rule),
         2 => Just(Change::Spare),
     ];
-    let parts = collection::vec((select(&["a", "b", DEAD, "", EXCHANGES][..]), messages()), 1..3);
-    let send = (any::<Index>(), 1..4usize, prop::bool::weighted(0.2), prop::bool::weighted(0.7))
-        .prop_map(|(lane, parcels, is_late, is_answered)| Step::Send { lane, parcels, is_late, is_answered });
+    let parts = collection::vec(
+        (select(&["a", "b", DEAD, "", EXCHANGES][..]), messages()),
+        1..3,
+    );
+    let send = (
+        any::<Index>(),
+        1..4usize,
+        prop::bool::weighted(0.2),
+        prop::bool::weighted(0.7),
+    )
+        .prop_map(|(lane, parcels, is_late, is_answered)| Step::Send {
+            lane,
+            parcels,
+            is_late,
+            is_answered,
+        });
     prop_oneof![
         2 => (queue(), count()).prop_map(|(queue, count)| Step::Partition(queue, count)),
         4 => (select(&NAMES[..2]), change).prop_map(|(queue, change)| Step::Change(queue, change)),
@@ -176,7 +189,11 @@ fn routes(name: &str) -> Vec<String> {
 
 /// A message that fails once leaves the queue.
 fn delivery() -> Delivery {
-    Delivery { max_attempts: 1, on_exhausted: OnExhausted::Discard.into(), ..Delivery::default() }
+    Delivery {
+        max_attempts: 1,
+        on_exhausted: OnExhausted::Discard.into(),
+        ..Delivery::default()
+    }
 }
 
 impl Run {
@@ -189,8 +206,15 @@ impl Run {
                 holder: holder(1),
                 ..OpenProducer::default()
             };
-            let Reply::ProducerOpened(opened) = cluster.ok(at, open) else { panic!("it opens a session") };
-            Publish { producer: opened.producer, epoch: opened.epoch, first_seq: 1, ..Publish::default() }
+            let Reply::ProducerOpened(opened) = cluster.ok(at, open) else {
+                panic!("it opens a session")
+            };
+            Publish {
+                producer: opened.producer,
+                epoch: opened.epoch,
+                first_seq: 1,
+                ..Publish::default()
+            }
         };
         let sessions = (0..PARTITIONS).map(open).collect();
         Self {
@@ -207,9 +231,12 @@ impl Run {
         match step {
             Step::Partition(name, count) => self.partition(name, count),
             Step::Change(name, change) => self.change(name, change),
-            Step::Publish { at, queue, messages, in_session } => {
-                self.publish(at, queue, messages, in_session)
-            }
+            Step::Publish {
+                at,
+                queue,
+                messages,
+                in_session,
+            } => self.publish(at, queue, messages, in_session),
             Step::Resend(at) => {
                 if let Ok(Reply::Published { positions } | Reply::Relaying { positions, .. }) =
                     self.cluster.run(at, self.sessions[at as usize].clone())
@@ -220,30 +247,61 @@ impl Run {
             Step::Transact(at, mut parts) => {
                 let (at, namespace) = entering(at);
                 // Partition 0 resolves its exchanges itself; `exchanges` covers that.
-                parts.iter_mut().filter(|(queue, _)| at == 0 && *queue == EXCHANGES).for_each(|it| it.0 = "");
-                parts.iter_mut().for_each(|(_, messages)| self.number(messages));
-                let publish = parts.iter().map(|(queue, messages)| batch(queue, messages)).collect();
+                parts
+                    .iter_mut()
+                    .filter(|(queue, _)| at == 0 && *queue == EXCHANGES)
+                    .for_each(|it| it.0 = "");
+                parts
+                    .iter_mut()
+                    .for_each(|(_, messages)| self.number(messages));
+                let publish = parts
+                    .iter()
+                    .map(|(queue, messages)| batch(queue, messages))
+                    .collect();
                 let routed = parts.iter().filter(|(queue, _)| *queue == EXCHANGES);
                 let routed = Vec::from_iter(routed.flat_map(|(_, messages)| messages.clone()));
                 let routing = read::routing(self.cluster.store(0), &bound(0), &routed);
                 let exchange_routes = routing.expect("the default exchange exists").routes;
-                let command = Transact { namespace, publish, exchange_routes, ..Transact::default() };
+                let command = Transact {
+                    namespace,
+                    publish,
+                    exchange_routes,
+                    ..Transact::default()
+                };
                 drop(self.cluster.run(at, command));
             }
             Step::Joins(at, joins) => drop(self.cluster.run(at, steps(at, joins))),
-            Step::Remove(at, join, cancels) => drop(self.cluster.run(at, removal(at, &join, cancels))),
+            Step::Remove(at, join, cancels) => {
+                drop(self.cluster.run(at, removal(at, &join, cancels)))
+            }
             Step::Reuse(at, joins) => {
                 let deletion = removal(at, &joins[0], false);
                 drop(self.cluster.run(at, Transact { joins, ..deletion }));
             }
             Step::Avoid(down) => {
-                self.cluster
-                    .ok(0, AvoidPartitions { namespace: String::new(), partitions: Vec::from_iter(down) });
+                self.cluster.ok(
+                    0,
+                    AvoidPartitions {
+                        namespace: String::new(),
+                        partitions: Vec::from_iter(down),
+                    },
+                );
             }
-            Step::Consume { at, queue, count, fails } => self.consume(at, queue, count, fails),
-            Step::Send { lane, parcels, is_late, is_answered } => {
+            Step::Consume {
+                at,
+                queue,
+                count,
+                fails,
+            } => self.consume(at, queue, count, fails),
+            Step::Send {
+                lane,
+                parcels,
+                is_late,
+                is_answered,
+            } => {
                 let all = self.due(parcels);
-                self.flights.extend((!all.is_empty()).then(|| lane.get(&all).clone()));
+                self.flights
+                    .extend((!all.is_empty()).then(|| lane.get(&all).clone()));
                 if !is_late && !all.is_empty() {
                     self.arrive(lane.get(&all), is_answered);
                 }
@@ -266,7 +324,11 @@ impl Run {
 
     fn partition(&mut self, name: &str, partitions: u32) {
         let before = self.settings(0, name);
-        let create = CreateQueue { settings: delivery(), routes: routes(name), ..plain(name) };
+        let create = CreateQueue {
+            settings: delivery(),
+            routes: routes(name),
+            ..plain(name)
+        };
         let op = match before {
             Some(before) if partitions <= before.partitions => return,
             Some(_) => raise(name, partitions).into(),
@@ -277,7 +339,9 @@ impl Run {
     }
 
     fn change(&mut self, queue: &str, change: Change) {
-        let Some(settings) = self.settings(0, queue) else { return };
+        let Some(settings) = self.settings(0, queue) else {
+            return;
+        };
         let namespace = String::new();
         let name = "spare".to_owned();
         let op: Op = match change {
@@ -287,36 +351,84 @@ impl Run {
                 return self.partition(queue, partitions);
             }
             Change::Limit(max_length) => {
-                let own = QueueSettings { max_length, ..QueueSettings::default() };
-                UpdateQueue { namespace, name: queue.into(), queue: own, revision: 0, routes: routes(queue) }
-                    .into()
+                let own = QueueSettings {
+                    max_length,
+                    ..QueueSettings::default()
+                };
+                UpdateQueue {
+                    namespace,
+                    name: queue.into(),
+                    queue: own,
+                    revision: 0,
+                    routes: routes(queue),
+                }
+                .into()
             }
             Change::Rule => {
                 let exhausted = if settings.forwards { "" } else { DEAD }.into();
-                let forward = Forward { exhausted, ..Forward::default() };
-                UpdateSub { queue: queue.into(), settings: delivery(), forward, ..UpdateSub::default() }
-                    .into()
+                let forward = Forward {
+                    exhausted,
+                    ..Forward::default()
+                };
+                UpdateSub {
+                    queue: queue.into(),
+                    settings: delivery(),
+                    forward,
+                    ..UpdateSub::default()
+                }
+                .into()
             }
             Change::Spare => {
-                let filter = Some(Filter { subject: "nothing".into(), headers: Vec::new() });
+                let filter = Some(Filter {
+                    subject: "nothing".into(),
+                    headers: Vec::new(),
+                });
                 match settings.spare {
-                    None => CreateSub { queue: queue.into(), name, filter, ..CreateSub::default() }.into(),
-                    Some(false) => Pause { namespace, queue: queue.into(), name, paused: true }.into(),
-                    Some(true) => DeleteSub { namespace, queue: queue.into(), name }.into(),
+                    None => CreateSub {
+                        queue: queue.into(),
+                        name,
+                        filter,
+                        ..CreateSub::default()
+                    }
+                    .into(),
+                    Some(false) => Pause {
+                        namespace,
+                        queue: queue.into(),
+                        name,
+                        paused: true,
+                    }
+                    .into(),
+                    Some(true) => DeleteSub {
+                        namespace,
+                        queue: queue.into(),
+                        name,
+                    }
+                    .into(),
                 }
             }
         };
         self.cluster.ok(0, op);
     }
 
-    fn publish(&mut self, at: Option<u32>, queue: &str, mut messages: Vec<Message>, in_session: bool) {
+    fn publish(
+        &mut self,
+        at: Option<u32>,
+        queue: &str,
+        mut messages: Vec<Message>,
+        in_session: bool,
+    ) {
         let (at, namespace) = entering(at);
         self.number(&mut messages);
         let mut command = publish(&namespace, queue, &messages);
         let last = &mut self.sessions[at as usize];
         if in_session {
             let first_seq = last.first_seq + last.lengths.len() as u64;
-            command = Publish { producer: last.producer, epoch: last.epoch, first_seq, ..command };
+            command = Publish {
+                producer: last.producer,
+                epoch: last.epoch,
+                first_seq,
+                ..command
+            };
         }
         if self.cluster.run(at, command.clone()).is_ok() && in_session {
             *last = command;
@@ -324,16 +436,32 @@ impl Run {
     }
 
     fn consume(&mut self, at: u32, queue: &str, count: u32, fails: bool) {
-        let Ok(Reply::Attached(session)) = self.cluster.run(at, attach(&bound(at), queue, count)) else {
+        let Ok(Reply::Attached(session)) = self.cluster.run(at, attach(&bound(at), queue, count))
+        else {
             return;
         };
         let world = self.cluster.world(at);
         let consumer = session.consumer;
         let outcome = if fails { Settled::Retry } else { Settled::Ack };
-        let ranges: Vec<_> = world.got().into_iter().map(|got| range(got, 1, outcome)).collect();
+        let ranges: Vec<_> = world
+            .got()
+            .into_iter()
+            .map(|got| range(got, 1, outcome))
+            .collect();
         // In one entry, so that it gets no more.
-        let detach = Detach { consumer, generation: session.generation, died: false };
-        let settle = (!ranges.is_empty()).then(|| Settle { consumer, ranges, reasons: Vec::new() }.into());
+        let detach = Detach {
+            consumer,
+            generation: session.generation,
+            died: false,
+        };
+        let settle = (!ranges.is_empty()).then(|| {
+            Settle {
+                consumer,
+                ranges,
+                reasons: Vec::new(),
+            }
+            .into()
+        });
         let replies = world.entry(settle.into_iter().chain([detach.into()]).collect());
         assert!(replies.iter().all(Result::is_ok), "{replies:?}");
     }
@@ -349,30 +477,64 @@ impl Run {
         for outbox in (0..PARTITIONS).flat_map(|at| self.cluster.outboxes(at)) {
             let waiting = self.cluster.waiting(&outbox);
             for target in 0..PARTITIONS {
-                let some = waiting.iter().filter(|one| self.lacks(&outbox, target, one)).take(most);
+                let some = waiting
+                    .iter()
+                    .filter(|one| self.lacks(&outbox, target, one))
+                    .take(most);
                 let numbers = Vec::from_iter(some.map(|one| one.numbers.start));
                 if !numbers.is_empty() {
-                    let relay = read::relay(self.cluster.store(outbox.source), &outbox, target, &numbers);
+                    let relay =
+                        read::relay(self.cluster.store(outbox.source), &outbox, target, &numbers);
                     let mut relay = relay.expect("memory works");
                     for parcel in &mut relay.parcels {
                         parcel.is_behind = outbox.cargo == Cargo::Joins && parcel.number % 3 == 0;
                     }
-                    all.push(Flight { outbox: outbox.clone(), target, relay });
+                    all.push(Flight {
+                        outbox: outbox.clone(),
+                        target,
+                        relay,
+                    });
                 }
             }
         }
         all
     }
 
-    fn arrive(&mut self, Flight { outbox, target, relay }: &Flight, is_answered: bool) {
+    fn arrive(
+        &mut self,
+        Flight {
+            outbox,
+            target,
+            relay,
+        }: &Flight,
+        is_answered: bool,
+    ) {
         let (next, _) = self.cluster.deliver(*target, relay);
-        for movement in self.cluster.world(*target).naive.iter().flat_map(|naive| &naive.transit.movements) {
-            if let Movement::Taken { source, number, is_discarded: false, .. } = movement {
-                assert!(self.arrived.insert((*source, *number, *target)), "{movement:?} a second time");
+        for movement in self
+            .cluster
+            .world(*target)
+            .naive
+            .iter()
+            .flat_map(|naive| &naive.transit.movements)
+        {
+            if let Movement::Taken {
+                source,
+                number,
+                is_discarded: false,
+                ..
+            } = movement
+            {
+                assert!(
+                    self.arrived.insert((*source, *number, *target)),
+                    "{movement:?} a second time"
+                );
             }
         }
         if is_answered {
-            let heard = self.heard.entry((outbox.source, outbox.key.clone(), *target)).or_default();
+            let heard = self
+                .heard
+                .entry((outbox.source, outbox.key.clone(), *target))
+                .or_default();
             *heard = next.max(*heard);
         }
     }
@@ -380,10 +542,16 @@ impl Run {
     fn trim(&mut self, at: u32) {
         for outbox in self.cluster.outboxes(at) {
             let waiting = self.cluster.waiting(&outbox);
-            let stays =
-                |one: &read::Waiting| one.targets.clone().any(|target| self.lacks(&outbox, target, one));
-            let numbers: Vec<u64> =
-                waiting.iter().filter(|one| !stays(one)).map(|one| one.numbers.start).collect();
+            let stays = |one: &read::Waiting| {
+                one.targets
+                    .clone()
+                    .any(|target| self.lacks(&outbox, target, one))
+            };
+            let numbers: Vec<u64> = waiting
+                .iter()
+                .filter(|one| !stays(one))
+                .map(|one| one.numbers.start)
+                .collect();
             if !numbers.is_empty() {
                 self.cluster.ok(at, TrimRelayed { numbers });
             }
@@ -393,7 +561,9 @@ impl Run {
     /// Enough rounds for a definition, a join, a message that partition 0 passes on, and its arrival.
     fn drain(&mut self) {
         for _ in 0..4 {
-            self.due(usize::MAX).iter().for_each(|flight| self.arrive(flight, true));
+            self.due(usize::MAX)
+                .iter()
+                .for_each(|flight| self.arrive(flight, true));
             (0..PARTITIONS).for_each(|at| self.trim(at));
         }
     }
@@ -404,7 +574,12 @@ impl Run {
         let subs = read::subs(store, &bound(at), name).ok()?;
         let forwards = subs[0].forward.exhausted == DEAD;
         let spare = subs.get(1).map(|sub| sub.paused);
-        Some(Settings { partitions: queue.partitions, max_length: queue.queue.max_length, forwards, spare })
+        Some(Settings {
+            partitions: queue.partitions,
+            max_length: queue.queue.max_length,
+            forwards,
+            spare,
+        })
     }
 
     /// Once every queue exists and has room, everything arrives, and all partitions agree.
@@ -416,9 +591,15 @@ impl Run {
         self.step(Step::Drain);
         assert_eq!(self.cluster.in_transit(), 0);
         for (at, name) in (1..PARTITIONS).flat_map(|at| NAMES.map(|name| (at, name))) {
-            assert_eq!(self.settings(at, name), self.settings(0, name).filter(|first| at < first.partitions));
+            assert_eq!(
+                self.settings(at, name),
+                self.settings(0, name).filter(|first| at < first.partitions)
+            );
         }
-        let late = self.flights.iter().filter(|flight| flight.outbox.cargo != Cargo::Unplaced);
+        let late = self
+            .flights
+            .iter()
+            .filter(|flight| flight.outbox.cargo != Cargo::Unplaced);
         let before = self.cluster.0.each_ref().map(|world| world.store.clone());
         for Flight { target, relay, .. } in late {
             self.cluster.deliver(*target, relay);

@@ -1,9 +1,9 @@
 //! Tests how messages and definitions get from one partition to another.
 
 use quorate_machine::command::{
-    BeginEpoch, Cargo, CreateLog, CreateQueue, CreateSub, DeleteQueue, DeleteSub, OnFull, OpenProducer,
-    Order, Pause, Publish, PutNamespace, QueueSettings, Retain, SetSubOptions, Settings, Start, StartKind,
-    SubOptions, Tick, Transact, UpdateLog, UpdateSub,
+    BeginEpoch, Cargo, CreateLog, CreateQueue, CreateSub, DeleteQueue, DeleteSub, OnFull,
+    OpenProducer, Order, Pause, Publish, PutNamespace, QueueSettings, Retain, SetSubOptions,
+    Settings, Start, StartKind, SubOptions, Tick, Transact, UpdateLog, UpdateSub,
 };
 use quorate_machine::limits::{DEFINITIONS_IN_TRANSIT_MAX, TRANSIT_BYTES_MAX};
 use quorate_machine::message::Message;
@@ -11,7 +11,9 @@ use quorate_machine::read::{self, SubInfo};
 use quorate_machine::reply::{PositionRun, Refusal, Reply, Span};
 use quorate_machine::tables::Table;
 
-use super::{Cluster, add_partition, assigned, attach, bound, partitioned, plain, publish, raise, transact};
+use super::{
+    Cluster, add_partition, assigned, attach, bound, partitioned, plain, publish, raise, transact,
+};
 use crate::common::{World, holder};
 use crate::outbox::{delete, limited, set_limit};
 
@@ -21,7 +23,9 @@ fn with_jobs() -> Cluster {
 
 impl Cluster {
     fn is_in_transit(&self, at: u32, span: Span) -> bool {
-        read::in_transit(self.store(at), span).expect("memory works").is_some()
+        read::in_transit(self.store(at), span)
+            .expect("memory works")
+            .is_some()
     }
 
     /// Returns the producer and its epoch.
@@ -32,14 +36,22 @@ impl Cluster {
             holder: holder(1),
             ..OpenProducer::default()
         };
-        let Reply::ProducerOpened(opened) = self.ok(at, open) else { panic!("it opens a session") };
+        let Reply::ProducerOpened(opened) = self.ok(at, open) else {
+            panic!("it opens a session")
+        };
         (opened.producer, opened.epoch)
     }
 
     /// The subscriptions of `jobs`, without what differs between partitions.
     fn subs(&self, at: u32) -> Vec<SubInfo> {
         let all = read::subs(self.store(at), &bound(at), "jobs").expect("it exists");
-        all.into_iter().map(|sub| SubInfo { revision: 0, stat: read::Stat::default(), ..sub }).collect()
+        all.into_iter()
+            .map(|sub| SubInfo {
+                revision: 0,
+                stat: read::Stat::default(),
+                ..sub
+            })
+            .collect()
     }
 }
 
@@ -62,11 +74,17 @@ fn messages_for_another_partition_wait_until_their_queue_exists_there() {
     cluster.ok(0, partitioned(plain("jobs"), 2));
     cluster.ok(0, publish("", "jobs", &assigned(1, "a")));
     let early = cluster.relay_of(0, 1, Cargo::Placed);
-    assert_eq!(cluster.deliver(1, &early), (0, Some(Refusal::UnknownQueue("jobs".into()))));
+    assert_eq!(
+        cluster.deliver(1, &early),
+        (0, Some(Refusal::UnknownQueue("jobs".into())))
+    );
     assert!(read::defining(cluster.store(0), "", "jobs").is_ok_and(|span| span.is_some()));
     cluster.drain();
     assert_eq!(cluster.bodies(1, "jobs"), "a");
-    assert_eq!(read::defining(cluster.store(0), "", "jobs").ok(), Some(None));
+    assert_eq!(
+        read::defining(cluster.store(0), "", "jobs").ok(),
+        Some(None)
+    );
 }
 
 #[test]
@@ -79,7 +97,10 @@ fn in_transit_messages_never_enter_another_incarnation_of_a_recreated_queue() {
     // Partition 1 still has the old queue.
     for (source, target) in [(0, 1), (1, 0)] {
         let relay = cluster.relay_of(source, target, Cargo::Placed);
-        assert_eq!(cluster.deliver(target, &relay), (0, Some(Refusal::UnknownQueue("jobs".into()))));
+        assert_eq!(
+            cluster.deliver(target, &relay),
+            (0, Some(Refusal::UnknownQueue("jobs".into())))
+        );
     }
     cluster.drain();
     assert_eq!([0, 1].map(|at| cluster.bodies(at, "jobs")), ["", "n"]);
@@ -94,30 +115,62 @@ fn cross_partition_batch_over_the_target_queue_length_limit_is_accepted_in_parts
     for (limit, bodies) in [(2, "ab"), (2, "ab"), (3, "abc")] {
         cluster.define(set_limit("jobs", limit));
         let (next, blocked) = cluster.deliver(1, &relay);
-        assert!(matches!(blocked, Some(Refusal::QueueFull { .. })), "{blocked:?}");
-        assert_eq!((next - relay.parcels[0].number, cluster.bodies(1, "jobs")), (limit, bodies.into()));
+        assert!(
+            matches!(blocked, Some(Refusal::QueueFull { .. })),
+            "{blocked:?}"
+        );
+        assert_eq!(
+            (next - relay.parcels[0].number, cluster.bodies(1, "jobs")),
+            (limit, bodies.into())
+        );
         assert_eq!(cluster.in_transit(), 5);
     }
     cluster.define(set_limit("jobs", 5));
-    assert_eq!((cluster.bodies(1, "jobs"), cluster.in_transit()), ("abcde".into(), 0));
+    assert_eq!(
+        (cluster.bodies(1, "jobs"), cluster.in_transit()),
+        ("abcde".into(), 0)
+    );
 }
 
 #[test]
 fn full_outbox_for_one_partition_rejects_only_publishes_that_involve_that_partition() {
     let cluster = &mut Cluster::with([partitioned(plain("jobs"), 3)]);
-    cluster.0.iter_mut().for_each(|world| world.unchecked = true);
+    cluster
+        .0
+        .iter_mut()
+        .for_each(|world| world.unchecked = true);
     let body = vec![0; TRANSIT_BYTES_MAX as usize / 8].into();
-    let large = publish("", "jobs", &[Message { body, partition: Some(1), ..Message::default() }]);
+    let large = publish(
+        "",
+        "jobs",
+        &[Message {
+            body,
+            partition: Some(1),
+            ..Message::default()
+        }],
+    );
     (0..8).for_each(|_| drop(cluster.ok(0, large.clone())));
     let mixed = [assigned(0, "a"), assigned(2, "b"), assigned(1, "c")].concat();
-    for refusal in [cluster.run(0, publish("", "jobs", &mixed)), cluster.run(0, transact("", "jobs", &mixed))]
-    {
+    for refusal in [
+        cluster.run(0, publish("", "jobs", &mixed)),
+        cluster.run(0, transact("", "jobs", &mixed)),
+    ] {
         assert!(
-            matches!(refusal, Err(Refusal::TransitFull { partition: 1, messages: 8, .. })),
+            matches!(
+                refusal,
+                Err(Refusal::TransitFull {
+                    partition: 1,
+                    messages: 8,
+                    ..
+                })
+            ),
             "{refusal:?}"
         );
     }
-    assert_eq!((cluster.bodies(0, "jobs"), cluster.in_transit()), (String::new(), 8));
+    assert_eq!(
+        (cluster.bodies(0, "jobs"), cluster.in_transit()),
+        (String::new(), 8)
+    );
     cluster.ok(0, publish("", "jobs", &mixed[..2]));
     cluster.drain();
     cluster.ok(0, publish("", "jobs", &mixed));
@@ -127,10 +180,17 @@ fn full_outbox_for_one_partition_rejects_only_publishes_that_involve_that_partit
 fn queue_updates_are_rejected_while_too_many_earlier_updates_are_still_propagating() {
     let cluster = &mut with_jobs();
     cluster.world(0).unchecked = true;
-    (1..=DEFINITIONS_IN_TRANSIT_MAX).for_each(|limit| drop(cluster.ok(0, set_limit("jobs", limit))));
+    (1..=DEFINITIONS_IN_TRANSIT_MAX)
+        .for_each(|limit| drop(cluster.ok(0, set_limit("jobs", limit))));
     let refusal = cluster.run(0, set_limit("jobs", 1));
     assert!(
-        matches!(refusal, Err(Refusal::LimitReached { limit: DEFINITIONS_IN_TRANSIT_MAX, .. })),
+        matches!(
+            refusal,
+            Err(Refusal::LimitReached {
+                limit: DEFINITIONS_IN_TRANSIT_MAX,
+                ..
+            })
+        ),
         "{refusal:?}"
     );
     let shown = read::queue(cluster.store(0), "", "jobs").expect("it exists");
@@ -156,17 +216,41 @@ fn partition_that_lost_its_state_recovers_the_queue_configuration_on_the_next_up
     let queue = || "jobs".to_owned();
     let name = || "audit".to_owned();
     let backup = cluster.store(1).clone();
-    cluster.define(CreateSub { queue: queue(), name: name(), ..CreateSub::default() });
-    let options = SubOptions { keep_status_ms: 60_000, ..SubOptions::default() };
-    cluster.define(SetSubOptions { queue: queue(), name: name(), options, ..SetSubOptions::default() });
-    cluster.define(Pause { queue: queue(), name: name(), paused: true, ..Pause::default() });
-    cluster.define(DeleteSub { queue: queue(), name: "default".into(), ..DeleteSub::default() });
+    cluster.define(CreateSub {
+        queue: queue(),
+        name: name(),
+        ..CreateSub::default()
+    });
+    let options = SubOptions {
+        keep_status_ms: 60_000,
+        ..SubOptions::default()
+    };
+    cluster.define(SetSubOptions {
+        queue: queue(),
+        name: name(),
+        options,
+        ..SetSubOptions::default()
+    });
+    cluster.define(Pause {
+        queue: queue(),
+        name: name(),
+        paused: true,
+        ..Pause::default()
+    });
+    cluster.define(DeleteSub {
+        queue: queue(),
+        name: "default".into(),
+        ..DeleteSub::default()
+    });
     let mut empty = World::new();
     empty.one(add_partition(1)).expect("it is new");
     for (limit, store) in [(7, backup), (8, empty.store)] {
         cluster.world(1).store = store;
         cluster.define(set_limit("jobs", limit));
-        assert_eq!((cluster.subs(1), cluster.in_transit()), (cluster.subs(0), 0));
+        assert_eq!(
+            (cluster.subs(1), cluster.in_transit()),
+            (cluster.subs(0), 0)
+        );
         let shown = read::queue(cluster.store(1), &bound(1), "jobs").expect("it exists");
         assert_eq!((shown.partitions, shown.queue.max_length), (2, limit));
     }
@@ -175,21 +259,45 @@ fn partition_that_lost_its_state_recovers_the_queue_configuration_on_the_next_up
 #[test]
 fn offsets_of_a_lost_partition_do_not_go_back_after_a_second_data_loss() {
     let cluster = &mut Cluster::new();
-    let create = CreateLog { name: "events".into(), partitions: 2, ..CreateLog::default() };
+    let create = CreateLog {
+        name: "events".into(),
+        partitions: 2,
+        ..CreateLog::default()
+    };
     let next_offset = |cluster: &mut Cluster| {
         cluster.ok(1, publish(&bound(1), "events", &assigned(1, "a")));
-        read::log(cluster.store(1), &bound(1), "events").expect("it exists").bounds.end - 1
+        read::log(cluster.store(1), &bound(1), "events")
+            .expect("it exists")
+            .bounds
+            .end
+            - 1
     };
-    cluster.ok(1, BeginEpoch { numbers_from: 1 << 40 });
+    cluster.ok(
+        1,
+        BeginEpoch {
+            numbers_from: 1 << 40,
+        },
+    );
     cluster.define(create.clone());
-    cluster.define(DeleteQueue { name: "events".into(), ..DeleteQueue::default() });
+    cluster.define(DeleteQueue {
+        name: "events".into(),
+        ..DeleteQueue::default()
+    });
     let backup = cluster.store(1).clone();
     cluster.define(create);
     assert_eq!(next_offset(cluster), (1 << 40) - 1);
 
     cluster.world(1).store = backup;
-    cluster.ok(1, BeginEpoch { numbers_from: (1 << 40) + 1000 });
-    let mut update = UpdateLog { name: "events".into(), ..UpdateLog::default() };
+    cluster.ok(
+        1,
+        BeginEpoch {
+            numbers_from: (1 << 40) + 1000,
+        },
+    );
+    let mut update = UpdateLog {
+        name: "events".into(),
+        ..UpdateLog::default()
+    };
     update.settings.retention_ms = 1000;
     cluster.define(update);
     assert_eq!(next_offset(cluster), (1 << 40) + 999);
@@ -197,23 +305,58 @@ fn offsets_of_a_lost_partition_do_not_go_back_after_a_second_data_loss() {
 
 #[test]
 fn restored_partition_adopts_the_immutable_settings_of_a_queue_recreated_since_the_backup() {
-    let keyed = Settings { order: Order::Key.into(), ..Settings::default() };
-    let with = |settings, queue| CreateQueue { settings, queue, ..plain("jobs") };
+    let keyed = Settings {
+        order: Order::Key.into(),
+        ..Settings::default()
+    };
+    let with = |settings, queue| CreateQueue {
+        settings,
+        queue,
+        ..plain("jobs")
+    };
     let none = QueueSettings::default();
-    let retain = Retain { latest_per_key: true, ..Retain::default() };
+    let retain = Retain {
+        latest_per_key: true,
+        ..Retain::default()
+    };
     let all = [
         with(keyed, none),
-        with(Settings::default(), QueueSettings { priorities: true, ..none }),
-        with(Settings { per_key_inflight: 2, ..keyed }, none),
+        with(
+            Settings::default(),
+            QueueSettings {
+                priorities: true,
+                ..none
+            },
+        ),
+        with(
+            Settings {
+                per_key_inflight: 2,
+                ..keyed
+            },
+            none,
+        ),
         with(keyed, QueueSettings { retain, ..none }),
         with(
             Settings::default(),
-            QueueSettings { retain: Retain { bytes: 1, until_done: true, ..none.retain }, ..none },
+            QueueSettings {
+                retain: Retain {
+                    bytes: 1,
+                    until_done: true,
+                    ..none.retain
+                },
+                ..none
+            },
         ),
     ];
-    for (old, new) in all.iter().flat_map(|old| all.iter().map(move |new| (old, new))) {
+    for (old, new) in all
+        .iter()
+        .flat_map(|old| all.iter().map(move |new| (old, new)))
+    {
         let cluster = &mut Cluster::with([partitioned(old.clone(), 2)]);
-        let message = Message { key: "k".into(), ..assigned(1, "a").remove(0) };
+        let message = Message {
+            key: "k".into(),
+            ..assigned(1, "a").remove(0)
+        };
         cluster.ok(1, publish(&bound(1), "jobs", &[message]));
         cluster.ok(1, attach(&bound(1), "jobs", 1));
         let backup = cluster.store(1).clone();
@@ -223,13 +366,25 @@ fn restored_partition_adopts_the_immutable_settings_of_a_queue_recreated_since_t
         cluster.ok(1, BeginEpoch { numbers_from: 1000 });
         cluster.define(raise("jobs", 2));
         cluster.ok(1, Tick {});
-        assert_eq!((cluster.subs(1), cluster.in_transit()), (cluster.subs(0), 0), "{old:?} to {new:?}");
-        let settings = [0, 1].map(|at| read::queue(cluster.store(at), &bound(at), "jobs").expect("it").queue);
+        assert_eq!(
+            (cluster.subs(1), cluster.in_transit()),
+            (cluster.subs(0), 0),
+            "{old:?} to {new:?}"
+        );
+        let settings = [0, 1].map(|at| {
+            read::queue(cluster.store(at), &bound(at), "jobs")
+                .expect("it")
+                .queue
+        });
         assert_eq!(settings[0], settings[1]);
         // Replacing a subscription keeps the queue's messages.
         assert_eq!(
             cluster.bodies(1, "jobs"),
-            if old.queue.retain.latest_per_key == new.queue.retain.latest_per_key { "a" } else { "" }
+            if old.queue.retain.latest_per_key == new.queue.retain.latest_per_key {
+                "a"
+            } else {
+                ""
+            }
         );
     }
 }
@@ -237,24 +392,46 @@ fn restored_partition_adopts_the_immutable_settings_of_a_queue_recreated_since_t
 #[test]
 fn recreated_queue_keeps_messages_in_other_partitions_when_partition_0_is_rolled_back() {
     let create = |latest_per_key| {
-        let retain = Retain { latest_per_key, ..Retain::default() };
-        let settings = Settings { order: Order::Key.into(), ..Settings::default() };
-        let queue = QueueSettings { retain, ..QueueSettings::default() };
-        partitioned(CreateQueue { settings, queue, ..plain("jobs") }, 2)
+        let retain = Retain {
+            latest_per_key,
+            ..Retain::default()
+        };
+        let settings = Settings {
+            order: Order::Key.into(),
+            ..Settings::default()
+        };
+        let queue = QueueSettings {
+            retain,
+            ..QueueSettings::default()
+        };
+        partitioned(
+            CreateQueue {
+                settings,
+                queue,
+                ..plain("jobs")
+            },
+            2,
+        )
     };
     for was_compacted in [false, true] {
         let cluster = &mut Cluster::with([create(was_compacted)]);
         let backup = cluster.store(0).clone();
         cluster.define(delete("jobs"));
         cluster.define(create(!was_compacted));
-        let message = Message { key: "k".into(), ..assigned(1, "a").remove(0) };
+        let message = Message {
+            key: "k".into(),
+            ..assigned(1, "a").remove(0)
+        };
         cluster.ok(1, publish(&bound(1), "jobs", &[message]));
         cluster.world(0).store = backup;
         cluster.ok(0, BeginEpoch { numbers_from: 1000 });
         for _ in 0..2 {
             cluster.define(raise("jobs", 2));
             cluster.ok(1, Tick {});
-            assert_eq!((cluster.bodies(1, "jobs").as_str(), cluster.in_transit()), ("a", 0));
+            assert_eq!(
+                (cluster.bodies(1, "jobs").as_str(), cluster.in_transit()),
+                ("a", 0)
+            );
         }
     }
 }
@@ -266,13 +443,33 @@ fn subscription_update_on_partition_0_also_applies_to_a_partition_with_leased_me
     cluster.ok(1, attach(&bound(1), "jobs", 1));
     let none = Settings::default();
     for settings in [
-        Settings { order: Order::Key.into(), ..none },
-        Settings { auto_ack: true, ..none },
-        Settings { max_lag: 1, lease_ms: 5000, ..none },
+        Settings {
+            order: Order::Key.into(),
+            ..none
+        },
+        Settings {
+            auto_ack: true,
+            ..none
+        },
+        Settings {
+            max_lag: 1,
+            lease_ms: 5000,
+            ..none
+        },
     ] {
-        let _ = cluster.run(0, UpdateSub { queue: "jobs".into(), settings, ..UpdateSub::default() });
+        let _ = cluster.run(
+            0,
+            UpdateSub {
+                queue: "jobs".into(),
+                settings,
+                ..UpdateSub::default()
+            },
+        );
         cluster.drain();
-        assert_eq!((cluster.subs(1), cluster.in_transit()), (cluster.subs(0), 0));
+        assert_eq!(
+            (cluster.subs(1), cluster.in_transit()),
+            (cluster.subs(0), 0)
+        );
     }
     assert_eq!(cluster.subs(1)[0].settings.lease_ms, 5000);
 }
@@ -280,13 +477,30 @@ fn subscription_update_on_partition_0_also_applies_to_a_partition_with_leased_me
 #[test]
 fn new_subscription_starts_at_the_same_point_in_every_partition() {
     let cluster = &mut with_jobs();
-    cluster.define(publish("", "jobs", &[assigned(0, "a"), assigned(1, "b")].concat()));
-    for (name, kind, length) in [("all", StartKind::Earliest, 1), ("new", StartKind::Latest, 0)] {
-        let start = Start { kind: kind.into(), at: 0 };
-        cluster.define(CreateSub { queue: "jobs".into(), name: name.into(), start, ..CreateSub::default() });
+    cluster.define(publish(
+        "",
+        "jobs",
+        &[assigned(0, "a"), assigned(1, "b")].concat(),
+    ));
+    for (name, kind, length) in [
+        ("all", StartKind::Earliest, 1),
+        ("new", StartKind::Latest, 0),
+    ] {
+        let start = Start {
+            kind: kind.into(),
+            at: 0,
+        };
+        cluster.define(CreateSub {
+            queue: "jobs".into(),
+            name: name.into(),
+            start,
+            ..CreateSub::default()
+        });
         for at in 0..2 {
             assert_eq!(
-                read::stat(cluster.store(at), &bound(at), "jobs", name).map(|it| it.length).ok(),
+                read::stat(cluster.store(at), &bound(at), "jobs", name)
+                    .map(|it| it.length)
+                    .ok(),
                 Some(length)
             );
         }
@@ -298,22 +512,49 @@ fn latest_subscription_gets_what_a_partition_stored_before_it_learned_of_it() {
     let cluster = &mut Cluster::modelled().defining([partitioned(plain("jobs"), 2)]);
     cluster.ok(1, transact(&bound(1), "jobs", &assigned(1, "a")));
     cluster.world(0).after(100);
-    let start = Start { kind: StartKind::Latest.into(), at: 0 };
-    cluster.ok(0, CreateSub { queue: "jobs".into(), name: "new".into(), start, ..CreateSub::default() });
+    let start = Start {
+        kind: StartKind::Latest.into(),
+        at: 0,
+    };
+    cluster.ok(
+        0,
+        CreateSub {
+            queue: "jobs".into(),
+            name: "new".into(),
+            start,
+            ..CreateSub::default()
+        },
+    );
     cluster.world(1).after(5000);
     cluster.ok(1, transact(&bound(1), "jobs", &assigned(1, "bc")));
     cluster.drain();
-    assert_eq!(read::stat(cluster.store(1), &bound(1), "jobs", "new").expect("it exists").length, 2);
+    assert_eq!(
+        read::stat(cluster.store(1), &bound(1), "jobs", "new")
+            .expect("it exists")
+            .length,
+        2
+    );
 }
 
 #[test]
 fn partition_is_not_deleted_while_it_has_messages_in_transit() {
-    let cluster = &mut Cluster::with([CreateQueue { routes: vec![">".into()], ..plain("jobs") }.into()]);
-    let remove = PutNamespace { name: bound(1), revision: 1, quotas: None };
+    let cluster = &mut Cluster::with([CreateQueue {
+        routes: vec![">".into()],
+        ..plain("jobs")
+    }
+    .into()]);
+    let remove = PutNamespace {
+        name: bound(1),
+        revision: 1,
+        quotas: None,
+    };
     cluster.ok(1, transact(&bound(1), "jobs", &assigned(0, "a")));
     assert_eq!(
         cluster.run(1, remove.clone()),
-        Err(Refusal::InUse { name: bound(1), what: "messages in transit" })
+        Err(Refusal::InUse {
+            name: bound(1),
+            what: "messages in transit"
+        })
     );
     cluster.define(raise("jobs", 2));
     assert_eq!(cluster.bodies(0, "jobs"), "a");
@@ -325,7 +566,10 @@ fn partition_is_not_deleted_while_it_has_messages_in_transit() {
     for at in 0..2 {
         cluster.ok(at, Tick {});
         assert!(
-            !cluster.has_rows(at, &[Table::Relayed, Table::Transit, Table::Parcel, Table::Body]),
+            !cluster.has_rows(
+                at,
+                &[Table::Relayed, Table::Transit, Table::Parcel, Table::Body]
+            ),
             "partition {at}"
         );
     }
@@ -336,22 +580,47 @@ fn retried_cross_partition_publish_does_not_duplicate_in_transit_messages() {
     let cluster = &mut with_jobs();
     let (producer, epoch) = cluster.open(0);
     let messages = [assigned(1, "ab"), assigned(0, "c"), assigned(1, "d")].concat();
-    let command = Publish { producer, epoch, first_seq: 1, ..publish("", "jobs", &messages) };
+    let command = Publish {
+        producer,
+        epoch,
+        first_seq: 1,
+        ..publish("", "jobs", &messages)
+    };
     let runs = |duplicate| {
         [(0, 2), (1, 1), (0, 1)]
-            .map(|(first_position, count)| PositionRun { first_position, count, duplicate })
+            .map(|(first_position, count)| PositionRun {
+                first_position,
+                count,
+                duplicate,
+            })
             .to_vec()
     };
-    let Reply::Relaying { positions, transit } = cluster.ok(0, command.clone()) else { panic!("some leave") };
+    let Reply::Relaying { positions, transit } = cluster.ok(0, command.clone()) else {
+        panic!("some leave")
+    };
     assert_eq!(positions, runs(false));
     let first_seq = 5;
     let later = publish("", "jobs", &assigned(0, "e"));
     assert!(matches!(
-        cluster.ok(0, Publish { producer, epoch, first_seq, ..later }),
+        cluster.ok(
+            0,
+            Publish {
+                producer,
+                epoch,
+                first_seq,
+                ..later
+            }
+        ),
         Reply::Published { .. }
     ));
     for is_in_transit in [true, false] {
-        assert_eq!(cluster.ok(0, command.clone()), Reply::Relaying { positions: runs(true), transit });
+        assert_eq!(
+            cluster.ok(0, command.clone()),
+            Reply::Relaying {
+                positions: runs(true),
+                transit
+            }
+        );
         assert_eq!(cluster.is_in_transit(0, transit), is_in_transit);
         cluster.drain();
     }
@@ -362,7 +631,12 @@ fn retried_cross_partition_publish_does_not_duplicate_in_transit_messages() {
 fn retried_cross_partition_transaction_does_not_duplicate_its_in_transit_message() {
     let cluster = &mut with_jobs();
     let (producer, epoch) = cluster.open(3);
-    let command = Transact { producer, epoch, seq: 1, ..transact(&bound(3), "jobs", &assigned(1, "a")) };
+    let command = Transact {
+        producer,
+        epoch,
+        seq: 1,
+        ..transact(&bound(3), "jobs", &assigned(1, "a"))
+    };
     let spans = [false, true].map(|duplicate| match cluster.ok(3, command.clone()) {
         Reply::Transacted(done) if done.duplicate == duplicate => done.transit,
         other => panic!("{other:?}"),
@@ -370,7 +644,8 @@ fn retried_cross_partition_transaction_does_not_duplicate_its_in_transit_message
     assert!(spans[0] == spans[1] && spans[0].is_some_and(|span| cluster.is_in_transit(3, span)));
     let relay = cluster.relay_of(3, 0, Cargo::Unplaced);
     let first = cluster.ok(0, relay.clone());
-    let onward = read::onward(cluster.store(0), &relay, &[relay.parcels[0].number]).expect("it exists");
+    let onward =
+        read::onward(cluster.store(0), &relay, &[relay.parcels[0].number]).expect("it exists");
     assert!(matches!(onward[..], [one] if cluster.is_in_transit(0, one.span)));
     assert_eq!(cluster.ok(0, relay), first);
     cluster.drain();

@@ -6,8 +6,8 @@ use proptest::prelude::*;
 use proptest::{collection, sample};
 use quorate_machine::MemoryStore;
 use quorate_machine::command::{
-    BeginEpoch, CreateQueue, CreateSub, DeleteSub, OnFull, Op, Order, Pause, QueueSettings, Retain, Settings,
-    Start, StartKind, Tick, UpdateQueue, UpdateSub,
+    BeginEpoch, CreateQueue, CreateSub, DeleteSub, OnFull, Op, Order, Pause, QueueSettings, Retain,
+    Settings, Start, StartKind, Tick, UpdateQueue, UpdateSub,
 };
 use quorate_machine::message::Message;
 use quorate_machine::read;
@@ -28,7 +28,9 @@ impl Cluster {
     /// The backlog of each subscription, and whether it is paused.
     fn backlogs(&self, at: u32) -> BTreeMap<String, (u64, bool)> {
         let all = read::subs(self.store(at), &bound(at), "jobs").expect("it exists");
-        all.into_iter().map(|sub| (sub.name, (sub.stat.length, sub.paused))).collect()
+        all.into_iter()
+            .map(|sub| (sub.name, (sub.stat.length, sub.paused)))
+            .collect()
     }
 
     fn settings(&self, at: u32) -> (u32, QueueSettings) {
@@ -39,34 +41,73 @@ impl Cluster {
     fn fill(&mut self, at: u32) {
         self.ok(
             at,
-            publish(&bound(at), "jobs", &[Message { key: "k".into(), ..assigned(at, "a").remove(0) }]),
+            publish(
+                &bound(at),
+                "jobs",
+                &[Message {
+                    key: "k".into(),
+                    ..assigned(at, "a").remove(0)
+                }],
+            ),
         );
     }
 }
 
 fn subscribe(name: &str) -> Op {
-    let start = Start { kind: StartKind::Latest.into(), at: 0 };
-    CreateSub { queue: "jobs".into(), name: name.into(), start, ..CreateSub::default() }.into()
+    let start = Start {
+        kind: StartKind::Latest.into(),
+        at: 0,
+    };
+    CreateSub {
+        queue: "jobs".into(),
+        name: name.into(),
+        start,
+        ..CreateSub::default()
+    }
+    .into()
 }
 
 fn pause(name: &str, paused: bool) -> Op {
-    Pause { queue: "jobs".into(), name: name.into(), paused, ..Pause::default() }.into()
+    Pause {
+        queue: "jobs".into(),
+        name: name.into(),
+        paused,
+        ..Pause::default()
+    }
+    .into()
 }
 
 #[test]
 fn restored_partition_0_regains_newer_subscriptions_settings_and_partitions() {
     let routes = vec!["jobs.>".to_owned()];
-    let retaining =
-        |count| QueueSettings { retain: Retain { count, ..Retain::default() }, ..Default::default() };
-    let create = CreateQueue { queue: retaining(1), routes: routes.clone(), ..plain("jobs") };
+    let retaining = |count| QueueSettings {
+        retain: Retain {
+            count,
+            ..Retain::default()
+        },
+        ..Default::default()
+    };
+    let create = CreateQueue {
+        queue: retaining(1),
+        routes: routes.clone(),
+        ..plain("jobs")
+    };
     let cluster = &mut Cluster::with([partitioned(create, 2)]);
     let backup = cluster.store(0).clone();
     let name = "jobs".into();
     let queue = retaining(100);
-    cluster.define(UpdateQueue { name, queue, routes, ..UpdateQueue::default() });
+    cluster.define(UpdateQueue {
+        name,
+        queue,
+        routes,
+        ..UpdateQueue::default()
+    });
     cluster.define(raise("jobs", 4));
     cluster.define(subscribe("audit"));
-    HEALTHY.repeat(3).into_iter().for_each(|at| cluster.fill(at));
+    HEALTHY
+        .repeat(3)
+        .into_iter()
+        .for_each(|at| cluster.fill(at));
     let settings = cluster.settings(1);
     let backlogs = cluster.backlogs(1);
 
@@ -74,29 +115,58 @@ fn restored_partition_0_regains_newer_subscriptions_settings_and_partitions() {
     cluster.define(raise("jobs", 2));
     for at in HEALTHY {
         cluster.ok(at, Tick {});
-        assert_eq!((cluster.backlogs(at), cluster.bodies(at, "jobs")), (backlogs.clone(), "aaa".into()));
+        assert_eq!(
+            (cluster.backlogs(at), cluster.bodies(at, "jobs")),
+            (backlogs.clone(), "aaa".into())
+        );
     }
     for at in 0..4 {
         assert_eq!(cluster.settings(at), settings);
         assert!(cluster.backlogs(at).keys().eq(backlogs.keys()));
     }
-    assert_eq!(read::routed_to(cluster.store(0), "", "jobs.a").ok(), Some(vec!["jobs".into()]));
+    assert_eq!(
+        read::routed_to(cluster.store(0), "", "jobs.a").ok(),
+        Some(vec!["jobs".into()])
+    );
     cluster.define(publish("", "jobs", &assigned(3, "b")));
-    assert_eq!((cluster.bodies(3, "jobs").as_str(), cluster.in_transit()), ("aaab", 0));
+    assert_eq!(
+        (cluster.bodies(3, "jobs").as_str(), cluster.in_transit()),
+        ("aaab", 0)
+    );
 }
 
 #[test]
 fn recreating_a_queue_lost_in_a_partition_0_restore_keeps_the_other_partitions_data() {
-    let keyed = Settings { order: Order::Key.into(), ..Settings::default() };
+    let keyed = Settings {
+        order: Order::Key.into(),
+        ..Settings::default()
+    };
     let none = QueueSettings::default();
-    let retain = Retain { latest_per_key: true, ..Retain::default() };
+    let retain = Retain {
+        latest_per_key: true,
+        ..Retain::default()
+    };
     let all = [
         (keyed, none),
         (keyed, QueueSettings { retain, ..none }),
-        (Settings::default(), QueueSettings { priorities: true, ..none }),
+        (
+            Settings::default(),
+            QueueSettings {
+                priorities: true,
+                ..none
+            },
+        ),
     ];
-    let create =
-        |(settings, queue), count| partitioned(CreateQueue { settings, queue, ..plain("jobs") }, count);
+    let create = |(settings, queue), count| {
+        partitioned(
+            CreateQueue {
+                settings,
+                queue,
+                ..plain("jobs")
+            },
+            count,
+        )
+    };
     for (lost, new) in all.into_iter().flat_map(|lost| all.map(|new| (lost, new))) {
         let cluster = &mut Cluster::new();
         let backup = cluster.store(0).clone();
@@ -114,30 +184,63 @@ fn recreating_a_queue_lost_in_a_partition_0_restore_keeps_the_other_partitions_d
             assert_eq!(cluster.backlogs(at), backlogs, "{lost:?} to {new:?}");
         }
         assert!(cluster.backlogs(0).keys().eq(backlogs.keys()));
-        assert!((0..4).all(|at| cluster.settings(at) == settings), "{lost:?} to {new:?}");
+        assert!(
+            (0..4).all(|at| cluster.settings(at) == settings),
+            "{lost:?} to {new:?}"
+        );
         assert_eq!(cluster.in_transit(), 0);
     }
 }
 
 #[test]
 fn updating_a_setting_after_a_partition_0_restore_does_not_roll_back_other_settings() {
-    let dropping = QueueSettings { max_length: 1, on_full: OnFull::DropOldest.into(), ..Default::default() };
-    let lagging = Settings { max_lag: 1, on_lag: OnFull::DropOldest.into(), ..Settings::default() };
-    let update = |queue| UpdateQueue { name: "jobs".into(), queue, ..UpdateQueue::default() };
+    let dropping = QueueSettings {
+        max_length: 1,
+        on_full: OnFull::DropOldest.into(),
+        ..Default::default()
+    };
+    let lagging = Settings {
+        max_lag: 1,
+        on_lag: OnFull::DropOldest.into(),
+        ..Settings::default()
+    };
+    let update = |queue| UpdateQueue {
+        name: "jobs".into(),
+        queue,
+        ..UpdateQueue::default()
+    };
     let cluster = &mut Cluster::with([partitioned(
-        CreateQueue { queue: dropping, settings: lagging, ..plain("jobs") },
+        CreateQueue {
+            queue: dropping,
+            settings: lagging,
+            ..plain("jobs")
+        },
         2,
     )]);
     let backup = cluster.store(0).clone();
-    cluster.define(update(QueueSettings { max_length: 100, ..dropping }));
-    cluster.define(UpdateSub { queue: "jobs".into(), ..UpdateSub::default() });
+    cluster.define(update(QueueSettings {
+        max_length: 100,
+        ..dropping
+    }));
+    cluster.define(UpdateSub {
+        queue: "jobs".into(),
+        ..UpdateSub::default()
+    });
     cluster.restore_first(backup, 1000);
-    cluster.ok(0, update(QueueSettings { ttl_ms: 60_000, ..dropping }));
+    cluster.ok(
+        0,
+        update(QueueSettings {
+            ttl_ms: 60_000,
+            ..dropping
+        }),
+    );
     cluster.define(pause("default", true));
     (0..3).for_each(|_| cluster.fill(1));
     assert_eq!(cluster.backlogs(1)["default"], (3, true));
     assert_eq!(
-        [0, 1].map(|at| cluster.settings(at).1).map(|it| (it.max_length, it.ttl_ms)),
+        [0, 1]
+            .map(|at| cluster.settings(at).1)
+            .map(|it| (it.max_length, it.ttl_ms)),
         [(100, 60_000); 2]
     );
 }
@@ -185,9 +288,12 @@ impl Expected {
         let before = (cluster.backlogs(0), cluster.settings(0));
         let op = match step {
             Step::Subscribe(name) => subscribe(name),
-            Step::Unsubscribe(name) => {
-                DeleteSub { queue: "jobs".into(), name: name.into(), ..DeleteSub::default() }.into()
+            Step::Unsubscribe(name) => DeleteSub {
+                queue: "jobs".into(),
+                name: name.into(),
+                ..DeleteSub::default()
             }
+            .into(),
             Step::Pause(name, paused) => pause(name, paused),
             Step::Limit(limit) => set_limit("jobs", limit),
         };

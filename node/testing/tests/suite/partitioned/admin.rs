@@ -11,12 +11,32 @@ async fn queue_admin_operations_aggregate_over_partitions() {
     let queues = client.queues();
     let subscriptions = client.subscriptions("q");
     assert_eq!(
-        subscriptions.explain("").await.unwrap().iter().filter(|it| **it == Obstacle::Empty).count(),
+        subscriptions
+            .explain("")
+            .await
+            .unwrap()
+            .iter()
+            .filter(|it| **it == Obstacle::Empty)
+            .count(),
         1
     );
     fill(&client, 3, 7).await;
-    assert_eq!((queues.partitions("q").await.unwrap(), queues.partitions("plain").await.unwrap()), (3, 0));
-    assert_eq!(client.namespaces().details("default").await.unwrap().partition_shards, [0; 3]);
+    assert_eq!(
+        (
+            queues.partitions("q").await.unwrap(),
+            queues.partitions("plain").await.unwrap()
+        ),
+        (3, 0)
+    );
+    assert_eq!(
+        client
+            .namespaces()
+            .details("default")
+            .await
+            .unwrap()
+            .partition_shards,
+        [0; 3]
+    );
     for stat in [
         queues.stat("q", "").await.ok(),
         queues.show("q").await.unwrap().stat,
@@ -26,19 +46,45 @@ async fn queue_admin_operations_aggregate_over_partitions() {
     ] {
         assert_eq!(stat.unwrap().length, 7);
     }
-    assert_eq!(client.partition(0).queues().show("q").await.unwrap().stat.unwrap().length, 3);
-    assert!(matches!(subscriptions.explain("").await.unwrap()[..], [Obstacle::NoConsumer { .. }]));
+    assert_eq!(
+        client
+            .partition(0)
+            .queues()
+            .show("q")
+            .await
+            .unwrap()
+            .stat
+            .unwrap()
+            .length,
+        3
+    );
+    assert!(matches!(
+        subscriptions.explain("").await.unwrap()[..],
+        [Obstacle::NoConsumer { .. }]
+    ));
     assert!(queues.check("q").await.unwrap().warnings.is_empty());
     assert_eq!(subscriptions.options().await.unwrap().len(), 1);
-    let at_one = Selector { from_position: 1, ..Selector::default() };
+    let at_one = Selector {
+        from_position: 1,
+        ..Selector::default()
+    };
     for result in [
         queues.peek("q", &Peek::default()).await.map(drop),
         queues.trace("q", 1).await.map(drop),
         queues.cancel("q", 1).await,
-        queues.read("q", Start::Position(1), 0, false).next().await.unwrap().map(drop),
+        queues
+            .read("q", Start::Position(1), 0, false)
+            .next()
+            .await
+            .unwrap()
+            .map(drop),
         subscriptions.seek("", Start::Position(1)).await.map(drop),
         subscriptions.redrive("", &at_one, 0).await.map(drop),
-        client.move_parked("q", "plain").corrected(1, "2").run().await,
+        client
+            .move_parked("q", "plain")
+            .corrected(1, "2")
+            .run()
+            .await,
     ] {
         assert_eq!(result.unwrap_err().partitions(), Some(3));
     }
@@ -53,15 +99,30 @@ async fn queue_admin_operations_aggregate_over_partitions() {
 async fn message_is_found_by_id_whichever_partition_holds_it() {
     let (cluster, client) = start(3).await;
     let elsewhere = |id: &str| (partition_of(id.as_bytes(), 3) + 1) % 3;
-    let delayed = |id| Message::new(1).id(id).key(key_in(elsewhere(id), 3)).delay(PATIENCE * 10);
+    let delayed = |id| {
+        Message::new(1)
+            .id(id)
+            .key(key_in(elsewhere(id), 3))
+            .delay(PATIENCE * 10)
+    };
     publish(&client, ["a", "b", "c"].map(delayed)).await;
     let queue = client.queue::<u32>("q");
-    assert_eq!(queue.status("a").await.unwrap().unwrap().state, MessageState::Delayed);
+    assert_eq!(
+        queue.status("a").await.unwrap().unwrap().state,
+        MessageState::Delayed
+    );
     assert!(queue.status("z").await.unwrap().is_none());
     assert!(queue.cancel("a").await.unwrap() && !queue.cancel("z").await.unwrap());
     client.queues().cancel("q", "b").await.unwrap();
-    refused(client.queues().cancel("q", "z").await, &Reason::UnknownMessage);
-    client.queues().reschedule("q", "c", cluster.now()).await.unwrap();
+    refused(
+        client.queues().cancel("q", "z").await,
+        &Reason::UnknownMessage,
+    );
+    client
+        .queues()
+        .reschedule("q", "c", cluster.now())
+        .await
+        .unwrap();
     assert_eq!(next(&mut attach(&client, 8).await).await.meta.id, "c");
     assert_eq!(length(&client, "q").await, 1);
 }
@@ -88,14 +149,26 @@ async fn copy_and_move_read_every_source_partition_and_repartition_messages_by_k
         }
         if redrives {
             assert_eq!(
-                client.subscriptions("q").redrive("", &Selector::default(), 0).await.unwrap().messages,
+                client
+                    .subscriptions("q")
+                    .redrive("", &Selector::default(), 0)
+                    .await
+                    .unwrap()
+                    .messages,
                 3
             );
         }
     }
     let mut moving = client.move_parked("q", "two");
     moving.run().await.unwrap();
-    assert_eq!((moving.moved(), length(&client, "q").await, length(&client, "two").await), (3, 0, 8));
+    assert_eq!(
+        (
+            moving.moved(),
+            length(&client, "q").await,
+            length(&client, "two").await
+        ),
+        (3, 0, 8)
+    );
 }
 
 #[tokio::test]
@@ -103,6 +176,16 @@ async fn scheduled_message_keeps_its_explicit_partition() {
     let (_cluster, client) = start(2).await;
     let cron = Cron::new("0 2 * * *");
     let queue = client.queue::<u32>("q");
-    client.schedules().put("nightly", &cron, &queue, Message::new(1).partition(1)).await.unwrap();
-    assert_eq!(client.schedules().list().await.unwrap()[0].message.meta.partition(), Some(1));
+    client
+        .schedules()
+        .put("nightly", &cron, &queue, Message::new(1).partition(1))
+        .await
+        .unwrap();
+    assert_eq!(
+        client.schedules().list().await.unwrap()[0]
+            .message
+            .meta
+            .partition(),
+        Some(1)
+    );
 }

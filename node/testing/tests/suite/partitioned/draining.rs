@@ -10,9 +10,15 @@ fn text(bytes: usize, partition: u32) -> Message<String> {
 
 /// An unordered queue with two partitions of one message each.
 async fn short_queue(client: &Client) -> (Queue<String, Json>, Consumer<String, Json>) {
-    let settings = QueueSettings { max_length: Some(1), ..QueueSettings::default() };
+    let settings = QueueSettings {
+        max_length: Some(1),
+        ..QueueSettings::default()
+    };
     let queues = client.queues();
-    queues.create_partitioned("short", 2, 1, SubscriptionSettings::default(), settings).await.unwrap();
+    queues
+        .create_partitioned("short", 2, 1, SubscriptionSettings::default(), settings)
+        .await
+        .unwrap();
     let queue = client.queue::<String>("short");
     let consumer = queue.consumer().credit(8).attach().await.unwrap();
     (queue, consumer)
@@ -26,12 +32,26 @@ async fn take(consumer: &mut Consumer<String, Json>) -> Delivery<String> {
 async fn step_does_not_wait_for_a_continuation_that_needs_its_place() {
     let (_cluster, client) = start(2).await;
     let (queue, mut consumer) = short_queue(&client).await;
-    client.transaction().publish(&queue, text(1, 1)).commit().await.unwrap();
+    client
+        .transaction()
+        .publish(&queue, text(1, 1))
+        .commit()
+        .await
+        .unwrap();
     let first = take(&mut consumer).await;
     let step = client.transaction().ack(&first).publish(&queue, text(2, 1));
-    step.fan_in("f", (0, 1), &queue, text(4, 1)).commit().await.unwrap();
+    step.fan_in("f", (0, 1), &queue, text(4, 1))
+        .commit()
+        .await
+        .unwrap();
     let second = take(&mut consumer).await;
-    client.transaction().ack(&second).publish(&queue, text(3, 1)).commit().await.unwrap();
+    client
+        .transaction()
+        .ack(&second)
+        .publish(&queue, text(3, 1))
+        .commit()
+        .await
+        .unwrap();
     for bytes in [3, 4] {
         let delivery = take(&mut consumer).await;
         assert_eq!(delivery.value.len(), bytes);
@@ -43,13 +63,31 @@ async fn step_does_not_wait_for_a_continuation_that_needs_its_place() {
 async fn child_commits_while_its_siblings_are_a_large_backlog_in_transit() {
     let (_cluster, client) = start(2).await;
     let (queue, mut consumer) = short_queue(&client).await;
-    client.transaction().publish(&queue, text(1, 1)).commit().await.unwrap();
+    client
+        .transaction()
+        .publish(&queue, text(1, 1))
+        .commit()
+        .await
+        .unwrap();
     let child = take(&mut consumer).await;
-    client.transaction().publish(&queue, text(1, 0)).commit().await.unwrap();
+    client
+        .transaction()
+        .publish(&queue, text(1, 0))
+        .commit()
+        .await
+        .unwrap();
     let parent = take(&mut consumer).await;
-    let siblings = (0..10).fold(client.transaction(), |step, _| step.publish(&queue, text(900_000, 1)));
+    let siblings = (0..10).fold(client.transaction(), |step, _| {
+        step.publish(&queue, text(900_000, 1))
+    });
     siblings.ack(&parent).commit().await.unwrap();
-    client.transaction().ack(&child).fan_in("f", (0, 11), &queue, text(1, 0)).commit().await.unwrap();
+    client
+        .transaction()
+        .ack(&child)
+        .fan_in("f", (0, 11), &queue, text(1, 0))
+        .commit()
+        .await
+        .unwrap();
     assert_eq!(take(&mut consumer).await.value.len(), 900_000);
 }
 
@@ -57,10 +95,32 @@ async fn child_commits_while_its_siblings_are_a_large_backlog_in_transit() {
 async fn first_child_commits_although_it_fills_the_quota_of_its_partition() {
     let (_cluster, client) = start(2).await;
     let (queue, mut consumer) = short_queue(&client).await;
-    client.transaction().publish(&queue, text(4000, 1)).commit().await.unwrap();
-    client.namespaces().update("default", Quotas { bytes: 2000, ..Quotas::default() }, None).await.unwrap();
+    client
+        .transaction()
+        .publish(&queue, text(4000, 1))
+        .commit()
+        .await
+        .unwrap();
+    client
+        .namespaces()
+        .update(
+            "default",
+            Quotas {
+                bytes: 2000,
+                ..Quotas::default()
+            },
+            None,
+        )
+        .await
+        .unwrap();
     let child = take(&mut consumer).await;
-    client.transaction().ack(&child).fan_in("f", (0, 1), &queue, text(1, 0)).commit().await.unwrap();
+    client
+        .transaction()
+        .ack(&child)
+        .fan_in("f", (0, 1), &queue, text(1, 0))
+        .commit()
+        .await
+        .unwrap();
     assert_eq!(take(&mut consumer).await.value, "x");
 }
 
@@ -69,14 +129,33 @@ async fn stopping_worker_keeps_the_leases_behind_a_stalled_commit() {
     let cluster = TestCluster::start().await;
     let client = cluster.client();
     let lease = Duration::from_secs(4);
-    let settings = SubscriptionSettings { lease: Some(lease), ..SubscriptionSettings::default() };
-    client.queues().create_partitioned("q", 2, 1, settings, QueueSettings::default()).await.unwrap();
+    let settings = SubscriptionSettings {
+        lease: Some(lease),
+        ..SubscriptionSettings::default()
+    };
+    client
+        .queues()
+        .create_partitioned("q", 2, 1, settings, QueueSettings::default())
+        .await
+        .unwrap();
     create_with_full_partition(&client, "next", 1).await;
-    publish(&client, (0..3).map(|value| Message::new(value).partition(1))).await;
+    publish(
+        &client,
+        (0..3).map(|value| Message::new(value).partition(1)),
+    )
+    .await;
     let target = client.queue::<u32>("next");
-    let step = |job: quorate_client::Job<u32>| std::future::ready(job.transaction().publish(&target, 1));
-    let worker = client.queue::<u32>("q").worker().concurrency(1).prefetch(7).grace(lease * 3 / 2);
-    soon(worker.run_until(tokio::time::sleep(lease / 2), step)).await.unwrap();
+    let step =
+        |job: quorate_client::Job<u32>| std::future::ready(job.transaction().publish(&target, 1));
+    let worker = client
+        .queue::<u32>("q")
+        .worker()
+        .concurrency(1)
+        .prefetch(7)
+        .grace(lease * 3 / 2);
+    soon(worker.run_until(tokio::time::sleep(lease / 2), step))
+        .await
+        .unwrap();
     let mut consumer = attach(&client, 8).await;
     for _ in 0..3 {
         let delivery = next(&mut consumer).await;

@@ -12,24 +12,50 @@ const EARLIER: u32 = 12;
 async fn assert_decision_follows(client: &Client, key: String, is_event: bool) {
     let target = client.queue::<u32>("next");
     let keyed = move |value| Message::new(value).key(key.clone());
-    client.transaction().publish(&target, keyed(0)).commit().await.unwrap();
+    client
+        .transaction()
+        .publish(&target, keyed(0))
+        .commit()
+        .await
+        .unwrap();
     if is_event {
         client.transaction().signal("e", &1).commit().await.unwrap();
     }
-    publish(client, (1..=EARLIER + 2).map(|n| Message::new(n).key(key_in(1, 3)))).await;
+    publish(
+        client,
+        (1..=EARLIER + 2).map(|n| Message::new(n).key(key_in(1, 3))),
+    )
+    .await;
     create(client, "other", 0).await;
     let full = target.clone();
     let other = client.queue::<u32>("other");
-    let _worker = client.queue::<u32>("q").worker().start(move |job: Job<u32>| {
-        std::future::ready(match job.value {
-            ..=EARLIER => job.transaction().publish(&full, keyed(job.value)),
-            last if last == EARLIER + 2 => job.transaction().fan_in("g", (0, 1), &other, last),
-            _ if is_event => job.transaction().wait_for_event("e", DAY, &full, keyed(job.value)),
-            _ => job.transaction().fan_in("f", (0, 1), &full, keyed(job.value)),
-        })
-    });
-    let mut other = client.queue::<u32>("other").consumer().attach().await.unwrap();
-    assert_eq!(next(&mut other).await.value, EARLIER + 2, "other names go on");
+    let _worker = client
+        .queue::<u32>("q")
+        .worker()
+        .start(move |job: Job<u32>| {
+            std::future::ready(match job.value {
+                ..=EARLIER => job.transaction().publish(&full, keyed(job.value)),
+                last if last == EARLIER + 2 => job.transaction().fan_in("g", (0, 1), &other, last),
+                _ if is_event => {
+                    job.transaction()
+                        .wait_for_event("e", DAY, &full, keyed(job.value))
+                }
+                _ => job
+                    .transaction()
+                    .fan_in("f", (0, 1), &full, keyed(job.value)),
+            })
+        });
+    let mut other = client
+        .queue::<u32>("other")
+        .consumer()
+        .attach()
+        .await
+        .unwrap();
+    assert_eq!(
+        next(&mut other).await.value,
+        EARLIER + 2,
+        "other names go on"
+    );
     let mut consumer = target.consumer().attach().await.unwrap();
     for value in 0..=EARLIER + 1 {
         let delivery = next(&mut consumer).await;
@@ -40,9 +66,21 @@ async fn assert_decision_follows(client: &Client, key: String, is_event: bool) {
 
 async fn start_with_short_queue(partitions: u32) -> (TestCluster, Client) {
     let (cluster, client) = start(3).await;
-    let short = QueueSettings { max_length: Some(1), ..QueueSettings::default() };
+    let short = QueueSettings {
+        max_length: Some(1),
+        ..QueueSettings::default()
+    };
     let queues = client.queues();
-    queues.create_partitioned("next", partitions, 1, SubscriptionSettings::default(), short).await.unwrap();
+    queues
+        .create_partitioned(
+            "next",
+            partitions,
+            1,
+            SubscriptionSettings::default(),
+            short,
+        )
+        .await
+        .unwrap();
     (cluster, client)
 }
 
@@ -70,22 +108,36 @@ async fn steps_drain_a_namespace_that_fan_ins_took_over_its_quota() {
     for partitions in [0, 2] {
         let (_cluster, client) = start(partitions).await;
         create(&client, "end", partitions).await;
-        let quotas = Quotas { bytes: 100_000, ..Quotas::default() };
-        client.namespaces().update("default", quotas, None).await.unwrap();
+        let quotas = Quotas {
+            bytes: 100_000,
+            ..Quotas::default()
+        };
+        client
+            .namespaces()
+            .update("default", quotas, None)
+            .await
+            .unwrap();
         let source = client.queue::<(u32, String)>("q");
         let end = client.queue::<u32>("end");
         for (child, n) in (0..2).flat_map(|child| (0..NAMES).map(move |n| (child, n))) {
             let large = Message::new((n, "x".repeat(40_000))).key(key_in(1, 2));
             let step = client.with_timeout(Duration::from_secs(1)).transaction();
-            let committed = step.fan_in(&format!("f{n}"), (child, 2), &source, large).commit().await;
-            assert!(committed.is_ok() || committed.unwrap_err().reason() == Some(&Reason::InTransit));
+            let committed = step
+                .fan_in(&format!("f{n}"), (child, 2), &source, large)
+                .commit()
+                .await;
+            assert!(
+                committed.is_ok() || committed.unwrap_err().reason() == Some(&Reason::InTransit)
+            );
         }
         let mut consumer = end.consumer().attach().await.unwrap();
         let _worker = source.worker().start(move |job: Job<(u32, String)>| {
             let n = job.value.0;
             let small = Message::new(n).key(key_in(1, 2));
             std::future::ready(match n % 2 {
-                0 => job.transaction().fan_in(&format!("g{n}"), (0, 1), &end, small),
+                0 => job
+                    .transaction()
+                    .fan_in(&format!("g{n}"), (0, 1), &end, small),
                 _ => job.transaction().publish(&end, small),
             })
         });
@@ -100,15 +152,40 @@ async fn step_over_the_quota_adds_no_more_bytes_or_names_than_it_removes() {
     let (_cluster, client) = start(0).await;
     let queue = client.queue::<String>("q");
     for _ in 0..2 {
-        client.transaction().publish(&queue, "x".repeat(1000)).commit().await.unwrap();
+        client
+            .transaction()
+            .publish(&queue, "x".repeat(1000))
+            .commit()
+            .await
+            .unwrap();
     }
-    let quotas = Quotas { bytes: 10, ..Quotas::default() };
-    client.namespaces().update("default", quotas, None).await.unwrap();
+    let quotas = Quotas {
+        bytes: 10,
+        ..Quotas::default()
+    };
+    client
+        .namespaces()
+        .update("default", quotas, None)
+        .await
+        .unwrap();
     let mut consumer = queue.consumer().attach().await.unwrap();
     let delivery = soon(consumer.next()).await.unwrap().unwrap();
-    let step = || client.transaction().ack_lease("q", "", delivery.position, delivery.token);
+    let step = || {
+        client
+            .transaction()
+            .ack_lease("q", "", delivery.position, delivery.token)
+    };
     let one_name = || step().fan_in("a", (0, 2), &queue, String::new());
-    refused(step().publish(&queue, "x".repeat(1100)).commit().await, &Reason::QuotaReached);
-    refused(one_name().fan_in("b", (0, 2), &queue, String::new()).commit().await, &Reason::QuotaReached);
+    refused(
+        step().publish(&queue, "x".repeat(1100)).commit().await,
+        &Reason::QuotaReached,
+    );
+    refused(
+        one_name()
+            .fan_in("b", (0, 2), &queue, String::new())
+            .commit()
+            .await,
+        &Reason::QuotaReached,
+    );
     one_name().commit().await.unwrap();
 }

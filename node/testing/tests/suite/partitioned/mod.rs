@@ -35,23 +35,43 @@ async fn start(partitions: u32) -> (TestCluster, Client) {
 }
 
 async fn create(client: &Client, name: &str, partitions: u32) {
-    let by_key = SubscriptionSettings { order: DeliveryOrder::Key, ..SubscriptionSettings::default() };
-    client.queues().create_partitioned(name, partitions, 1, by_key, QueueSettings::default()).await.unwrap();
+    let by_key = SubscriptionSettings {
+        order: DeliveryOrder::Key,
+        ..SubscriptionSettings::default()
+    };
+    client
+        .queues()
+        .create_partitioned(name, partitions, 1, by_key, QueueSettings::default())
+        .await
+        .unwrap();
 }
 
 /// Creates a queue with two partitions of this length, and fills partition 1.
 async fn create_with_full_partition(client: &Client, name: &str, length: u64) {
-    let settings = QueueSettings { max_length: Some(length), ..QueueSettings::default() };
-    client.queues().create_partitioned(name, 2, 1, SubscriptionSettings::default(), settings).await.unwrap();
+    let settings = QueueSettings {
+        max_length: Some(length),
+        ..QueueSettings::default()
+    };
+    client
+        .queues()
+        .create_partitioned(name, 2, 1, SubscriptionSettings::default(), settings)
+        .await
+        .unwrap();
     let producer = client.queue::<u32>(name).producer().open().await.unwrap();
     for _ in 0..length {
-        producer.publish(Message::new(u32::MAX).partition(1)).await.unwrap();
+        producer
+            .publish(Message::new(u32::MAX).partition(1))
+            .await
+            .unwrap();
     }
 }
 
 /// A key that belongs to this partition.
 fn key_in(partition: u32, partitions: u32) -> String {
-    (0..).map(|n| format!("k{n}")).find(|key| partition_of(key.as_bytes(), partitions) == partition).unwrap()
+    (0..)
+        .map(|n| format!("k{n}"))
+        .find(|key| partition_of(key.as_bytes(), partitions) == partition)
+        .unwrap()
 }
 
 async fn publish(client: &Client, messages: impl IntoIterator<Item = Message<u32>>) {
@@ -68,11 +88,21 @@ async fn publish(client: &Client, messages: impl IntoIterator<Item = Message<u32
 
 /// Publishes the numbers below `count`, each to the partition that is its remainder.
 async fn fill(client: &Client, partitions: u32, count: u32) {
-    publish(client, (0..count).map(|n| Message::new(n).partition(n % partitions))).await;
+    publish(
+        client,
+        (0..count).map(|n| Message::new(n).partition(n % partitions)),
+    )
+    .await;
 }
 
 async fn attach(client: &Client, credit: u32) -> Consumer<u32, Json> {
-    client.queue::<u32>("q").consumer().credit(credit).attach().await.unwrap()
+    client
+        .queue::<u32>("q")
+        .consumer()
+        .credit(credit)
+        .attach()
+        .await
+        .unwrap()
 }
 
 async fn next(consumer: &mut Consumer<u32, Json>) -> Delivery<u32> {

@@ -23,7 +23,12 @@ async fn running_producer_follows_a_raise_with_true_receipts_and_keeps_each_key_
     for (before, session) in [(0, None), (4, None), (4, Some("named"))] {
         let (_cluster, client) = start(before).await;
         let builder = client.queue::<u32>("q").producer();
-        let producer = session.into_iter().fold(builder, |it, name| it.session(name)).open().await.unwrap();
+        let producer = session
+            .into_iter()
+            .fold(builder, |it, name| it.session(name))
+            .open()
+            .await
+            .unwrap();
         client.queues().repartition("q", 6, 1, true).await.unwrap();
         let mut sent = Vec::new();
         let mut send_round = async || {
@@ -44,11 +49,20 @@ async fn running_producer_follows_a_raise_with_true_receipts_and_keeps_each_key_
         for (n, mut pending) in (0..).zip(sent) {
             let receipt = (&mut pending).await.unwrap();
             let (partition, position) = stored[&n];
-            assert!(pending.partition().is_none_or(|named| named == partition), "{n} from {before}");
-            assert!(n < 20 || stored[&(n - 20)] < (partition, position), "{n} from {before}");
+            assert!(
+                pending.partition().is_none_or(|named| named == partition),
+                "{n} from {before}"
+            );
+            assert!(
+                n < 20 || stored[&(n - 20)] < (partition, position),
+                "{n} from {before}"
+            );
             if n >= last_round {
                 assert_eq!(pending.partition(), Some(partition));
-                assert!(session.is_some() || receipt.position == position, "it is sent directly");
+                assert!(
+                    session.is_some() || receipt.position == position,
+                    "it is sent directly"
+                );
             }
         }
     }
@@ -57,12 +71,21 @@ async fn running_producer_follows_a_raise_with_true_receipts_and_keeps_each_key_
 #[tokio::test]
 async fn queue_is_not_partitioned_while_its_workers_use_keys() {
     let (_cluster, client) = start(0).await;
-    let worker =
-        client.queue::<u32>("q").worker().start(async |job: Job<u32>| job.transaction().put("paid", "1"));
+    let worker = client
+        .queue::<u32>("q")
+        .worker()
+        .start(async |job: Job<u32>| job.transaction().put("paid", "1"));
     publish(&client, [Message::new(1)]).await;
     until(async || length(&client, "q").await == 0).await;
-    let error = client.queues().repartition("q", 4, 1, true).await.unwrap_err();
-    assert!(error.reason() == Some(&Reason::Invalid) && error.to_string().contains("job.local()"), "{error}");
+    let error = client
+        .queues()
+        .repartition("q", 4, 1, true)
+        .await
+        .unwrap_err();
+    assert!(
+        error.reason() == Some(&Reason::Invalid) && error.to_string().contains("job.local()"),
+        "{error}"
+    );
     assert_eq!(client.queues().partitions("q").await.unwrap(), 0);
     worker.stop().await.unwrap();
     client.queues().repartition("q", 4, 1, true).await.unwrap();
@@ -73,12 +96,17 @@ async fn new_leader_does_not_partition_a_queue_whose_workers_may_use_keys() {
     let cluster = TestCluster::of(3).await;
     let client = cluster.client();
     create(&client, "q", 0).await;
-    let _worker =
-        client.queue::<u32>("q").worker().start(async |job: Job<u32>| job.transaction().put("paid", "1"));
+    let _worker = client
+        .queue::<u32>("q")
+        .worker()
+        .start(async |job: Job<u32>| job.transaction().put("paid", "1"));
     publish(&client, [Message::new(1)]).await;
     until(async || length(&client, "q").await == 0).await;
     cluster.kill_leader().await;
-    refused(client.queues().repartition("q", 4, 1, true).await, &Reason::Invalid);
+    refused(
+        client.queues().repartition("q", 4, 1, true).await,
+        &Reason::Invalid,
+    );
 }
 
 #[tokio::test]
@@ -89,8 +117,15 @@ async fn raise_does_not_take_the_local_keys_from_the_workers_of_another_queue() 
     let worker = client.queue::<u32>("q").worker().start(step);
     fill(&client, 2, 2).await;
     until(async || length(&client, "q").await == 0).await;
-    refused(client.queues().repartition("other", 4, 1, true).await, &Reason::Invalid);
+    refused(
+        client.queues().repartition("other", 4, 1, true).await,
+        &Reason::Invalid,
+    );
     client.queues().repartition("q", 4, 1, true).await.unwrap();
-    client.queues().repartition("other", 4, 1, true).await.unwrap();
+    client
+        .queues()
+        .repartition("other", 4, 1, true)
+        .await
+        .unwrap();
     worker.stop().await.unwrap();
 }

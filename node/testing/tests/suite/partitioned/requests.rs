@@ -37,17 +37,38 @@ impl Connector for Counter {
 #[tokio::test]
 async fn refused_request_is_not_resent_beyond_its_deadline_or_one_mebibyte() {
     let cluster = TestCluster::start().await;
-    let settings = QueueSettings { max_length: Some(1), ..Default::default() };
-    cluster.client().queues().create_partitioned("q", 8, 1, Default::default(), settings).await.unwrap();
-    publish(&cluster.client(), (0..8).map(|partition| Message::new(0).partition(partition))).await;
+    let settings = QueueSettings {
+        max_length: Some(1),
+        ..Default::default()
+    };
+    cluster
+        .client()
+        .queues()
+        .create_partitioned("q", 8, 1, Default::default(), settings)
+        .await
+        .unwrap();
+    publish(
+        &cluster.client(),
+        (0..8).map(|partition| Message::new(0).partition(partition)),
+    )
+    .await;
     let counter = Counter::default();
-    let client = Client::builder().endpoints(cluster.endpoints()).connector(counter.clone()).build().unwrap();
+    let client = Client::builder()
+        .endpoints(cluster.endpoints())
+        .connector(counter.clone())
+        .build()
+        .unwrap();
     let queue = client.queue::<String>("q");
 
-    for (size, timeout, copies) in
-        [(100_000, PATIENCE, 8), (400_000, PATIENCE, 3), (100_000, Duration::from_millis(1), 1)]
-    {
-        let error = queue.request_bytes("x".repeat(size), timeout).await.unwrap_err();
+    for (size, timeout, copies) in [
+        (100_000, PATIENCE, 8),
+        (400_000, PATIENCE, 3),
+        (100_000, Duration::from_millis(1), 1),
+    ] {
+        let error = queue
+            .request_bytes("x".repeat(size), timeout)
+            .await
+            .unwrap_err();
         assert!(error.is_backpressure(), "{error}");
         assert_eq!(counter.0.swap(0, Ordering::Relaxed) / size, copies);
     }

@@ -16,42 +16,108 @@ async fn transaction_is_confined_to_the_partition_of_the_message_it_acks() {
         client.transaction().ack(&a).ack(&b),
         client.transaction().ack(&a).ack_with_result(&b, &1),
         client.transaction().ack(&a).put("stock", "1"),
-        client.transaction().require_held(&a).require_absent("stock"),
+        client
+            .transaction()
+            .require_held(&a)
+            .require_absent("stock"),
         client.transaction().ack(&a).cancel_if_delayed("q", "id"),
-        client.transaction().ack(&a).ack_lease("q", "", b.position, b.token),
+        client
+            .transaction()
+            .ack(&a)
+            .ack_lease("q", "", b.position, b.token),
         client.local_to(&b).transaction().ack(&a),
     ] {
         refused(crossing.commit().await, &Reason::CrossPartition);
     }
     client.report_progress(&a, &50).await.unwrap();
-    client.transaction().ack(&a).publish(&client.queue::<u32>("plain"), 7).commit().await.unwrap();
-    client.local_to(&b).transaction().ack(&b).put("mine", "1").commit().await.unwrap();
-    assert_eq!((length(&client, "q").await, length(&client, "plain").await), (0, 1));
-    assert!(client.local_to(&b).kv().get("mine").await.unwrap().is_some());
+    client
+        .transaction()
+        .ack(&a)
+        .publish(&client.queue::<u32>("plain"), 7)
+        .commit()
+        .await
+        .unwrap();
+    client
+        .local_to(&b)
+        .transaction()
+        .ack(&b)
+        .put("mine", "1")
+        .commit()
+        .await
+        .unwrap();
+    assert_eq!(
+        (length(&client, "q").await, length(&client, "plain").await),
+        (0, 1)
+    );
+    assert!(
+        client
+            .local_to(&b)
+            .kv()
+            .get("mine")
+            .await
+            .unwrap()
+            .is_some()
+    );
     assert!(client.kv().get("mine").await.unwrap().is_none());
     // Its bound clients have shared one session.
-    assert_eq!(client.local_to(&b).queues().producers().await.unwrap().len(), 1);
-    client.local_to(&b).transaction().put("mine", "2").commit().await.unwrap();
-    assert_eq!(client.local_to(&b).queues().producers().await.unwrap().len(), 1);
+    assert_eq!(
+        client
+            .local_to(&b)
+            .queues()
+            .producers()
+            .await
+            .unwrap()
+            .len(),
+        1
+    );
+    client
+        .local_to(&b)
+        .transaction()
+        .put("mine", "2")
+        .commit()
+        .await
+        .unwrap();
+    assert_eq!(
+        client
+            .local_to(&b)
+            .queues()
+            .producers()
+            .await
+            .unwrap()
+            .len(),
+        1
+    );
 }
 
 #[tokio::test]
 async fn reply_reaches_the_requester_in_any_partition() {
     let (_cluster, client) = start(3).await;
     let queue = client.queue::<u32>("q");
-    let worker = queue.worker().start(async |job: Job<u32>| job.reply(&job.partition()));
+    let worker = queue
+        .worker()
+        .start(async |job: Job<u32>| job.reply(&job.partition()));
     for partition in 0..3 {
         let request = Message::new(1).key(key_in(partition, 3));
-        assert_eq!(queue.request::<u32>(request, PATIENCE).await.unwrap(), partition);
+        assert_eq!(
+            queue.request::<u32>(request, PATIENCE).await.unwrap(),
+            partition
+        );
         assert!(queue.request::<u32>(1, PATIENCE).await.unwrap() < 3);
     }
     worker.stop().await.unwrap();
     let astray = Message::new(1).partition(1).header(REPLY_TO, "reply/1");
-    publish(&client, [astray.clone(), astray.header(REPLY_PARTITION, "2")]).await;
+    publish(
+        &client,
+        [astray.clone(), astray.header(REPLY_PARTITION, "2")],
+    )
+    .await;
     let mut consumer = attach(&client, 8).await;
     for _ in 0..2 {
         let delivery = next(&mut consumer).await;
-        refused(client.transaction().reply(&delivery, &1).commit().await, &Reason::CrossPartition);
+        refused(
+            client.transaction().reply(&delivery, &1).commit().await,
+            &Reason::CrossPartition,
+        );
     }
 }
 

@@ -11,7 +11,11 @@ const STEPS: u32 = 60;
 async fn blocked() -> (TestCluster, Client) {
     let (cluster, client) = start(2).await;
     create_with_full_partition(&client, "next", 1).await;
-    publish(&client, (0..STEPS).map(|n| Message::new(n).key(key_in(0, 2)))).await;
+    publish(
+        &client,
+        (0..STEPS).map(|n| Message::new(n).key(key_in(0, 2))),
+    )
+    .await;
     (cluster, client.with_timeout(2 * PATIENCE))
 }
 
@@ -20,12 +24,34 @@ fn onward(n: u32) -> Message<u32> {
 }
 
 async fn assert_arrive_in_order(client: &Client) {
-    let mut consumer = client.queue::<u32>("next").consumer().attach().await.unwrap();
-    assert_eq!(client.queues().stat_with_transit("next", "").await.unwrap().1, u64::from(STEPS));
-    let QueueInfo { settings, revision, .. } = client.queues().show("next").await.unwrap();
+    let mut consumer = client
+        .queue::<u32>("next")
+        .consumer()
+        .attach()
+        .await
+        .unwrap();
+    assert_eq!(
+        client
+            .queues()
+            .stat_with_transit("next", "")
+            .await
+            .unwrap()
+            .1,
+        u64::from(STEPS)
+    );
+    let QueueInfo {
+        settings, revision, ..
+    } = client.queues().show("next").await.unwrap();
     client
         .queues()
-        .update("next", &QueueSettings { max_length: Some(1000), ..settings }, revision)
+        .update(
+            "next",
+            &QueueSettings {
+                max_length: Some(1000),
+                ..settings
+            },
+            revision,
+        )
         .await
         .unwrap();
     for n in std::iter::once(u32::MAX).chain(0..STEPS) {
@@ -39,9 +65,18 @@ async fn assert_arrive_in_order(client: &Client) {
 async fn step_in_transit_frees_its_handler_and_keeps_its_order() {
     let (_cluster, client) = blocked().await;
     let target = client.queue::<u32>("next");
-    let step = |job: Job<u32>| std::future::ready(job.transaction().publish(&target, onward(job.value)));
+    let step =
+        |job: Job<u32>| std::future::ready(job.transaction().publish(&target, onward(job.value)));
     let is_done = until(async || length(&client, "q").await == 0);
-    Box::pin(client.queue::<u32>("q").worker().concurrency(1).run_until(is_done, step)).await.unwrap();
+    Box::pin(
+        client
+            .queue::<u32>("q")
+            .worker()
+            .concurrency(1)
+            .run_until(is_done, step),
+    )
+    .await
+    .unwrap();
     assert_arrive_in_order(&client).await;
 }
 
@@ -52,9 +87,16 @@ async fn explicit_commit_of_a_step_does_not_wait_for_a_full_partition() {
     soon(async {
         for _ in 0..STEPS {
             let delivery = next(&mut consumer).await;
-            let step = client.local_to(&delivery).transaction().ack(&delivery).put("done", "1");
-            let done =
-                step.publish(&client.queue::<u32>("next"), onward(delivery.value)).commit().await.unwrap();
+            let step = client
+                .local_to(&delivery)
+                .transaction()
+                .ack(&delivery)
+                .put("done", "1");
+            let done = step
+                .publish(&client.queue::<u32>("next"), onward(delivery.value))
+                .commit()
+                .await
+                .unwrap();
             assert_eq!((done.versions.len(), done.receipts().count()), (1, 1));
         }
     })
@@ -66,21 +108,47 @@ async fn explicit_commit_of_a_step_does_not_wait_for_a_full_partition() {
 async fn transaction_without_a_lease_waits_and_then_reports_that_it_is_committed() {
     let (_cluster, client) = blocked().await;
     let hasty = client.with_timeout(Duration::from_secs(3));
-    let plain = hasty.transaction().publish(&client.queue::<u32>("next"), onward(0));
+    let plain = hasty
+        .transaction()
+        .publish(&client.queue::<u32>("next"), onward(0));
     let error = plain.commit().await.unwrap_err();
     assert!(error.is_committed() && !error.retryable(), "{error:?}");
-    assert!(error.to_string().starts_with("the request is committed"), "{error}");
+    assert!(
+        error.to_string().starts_with("the request is committed"),
+        "{error}"
+    );
     // As the AMQP gateway publishes.
     let routed = Message::new("1".into()).key(key_in(1, 2)).subject("next");
-    let tolerant = hasty.transaction().publish_via("", routed, "application/json");
-    assert!(tolerant.commit_skipping(Tolerance::Rejected).await.unwrap().1.rejected.is_empty());
-    assert_eq!(client.queues().stat_with_transit("next", "").await.unwrap().1, 2);
+    let tolerant = hasty
+        .transaction()
+        .publish_via("", routed, "application/json");
+    assert!(
+        tolerant
+            .commit_skipping(Tolerance::Rejected)
+            .await
+            .unwrap()
+            .1
+            .rejected
+            .is_empty()
+    );
+    assert_eq!(
+        client
+            .queues()
+            .stat_with_transit("next", "")
+            .await
+            .unwrap()
+            .1,
+        2
+    );
 }
 
 #[tokio::test]
 async fn waiting_transaction_does_not_hold_up_the_later_ones_of_its_client() {
     let (_cluster, client) = blocked().await;
-    let waiting = client.transaction().publish(&client.queue::<u32>("next"), onward(0)).commit();
+    let waiting = client
+        .transaction()
+        .publish(&client.queue::<u32>("next"), onward(0))
+        .commit();
     // More than a session may have between its oldest open transaction and its newest.
     let later = async {
         for _ in 0..42 {

@@ -37,7 +37,14 @@ impl Driver {
         let client = builder.build()?;
         let held = BTreeMap::new();
         let jobs = Jobs::default();
-        Ok(Self { client, producer: None, consumer: None, worker: None, held, jobs })
+        Ok(Self {
+            client,
+            producer: None,
+            consumer: None,
+            worker: None,
+            held,
+            jobs,
+        })
     }
 
     pub(crate) async fn run(&mut self, command: &Value) -> Answer {
@@ -55,35 +62,65 @@ impl Driver {
             "wait" => wire::status(queue.wait(text(&command["id"]), wait()).await?)?,
             "cancel" => queue.cancel(text(&command["id"])).await?.into(),
             "get" => {
-                let entry = self.client_for(command).kv().get(text(&command["key"])).await?;
-                entry.map(|it| json!({ "value": wire::base64(&it.value), "version": it.version })).into()
+                let entry = self
+                    .client_for(command)
+                    .kv()
+                    .get(text(&command["key"]))
+                    .await?;
+                entry
+                    .map(|it| json!({ "value": wire::base64(&it.value), "version": it.version }))
+                    .into()
             }
             "producer" => {
                 let producer = match command["session"].as_str() {
                     Some(session) => queue.producer().session(session),
                     None => queue.producer(),
                 };
-                self.producer.insert(producer.open().await?).last_seq().into()
+                self.producer
+                    .insert(producer.open().await?)
+                    .last_seq()
+                    .into()
             }
             "publish" => self.publish(command).await?,
             "send" => {
                 for message in list(&command["messages"]) {
-                    drop(self.producer.as_ref().expect("a producer").send(wire::message(message)).await?);
+                    drop(
+                        self.producer
+                            .as_ref()
+                            .expect("a producer")
+                            .send(wire::message(message))
+                            .await?,
+                    );
                 }
                 Value::Null
             }
             "consumer" => {
-                let consumer = queue.consumer().subscription(text(&command["subscription"]));
-                self.consumer = Some(consumer.credit(number(&command["prefetch"]) as u32).attach().await?);
+                let consumer = queue
+                    .consumer()
+                    .subscription(text(&command["subscription"]));
+                self.consumer = Some(
+                    consumer
+                        .credit(number(&command["prefetch"]) as u32)
+                        .attach()
+                        .await?,
+                );
                 Value::Null
             }
-            "next" => tokio::time::timeout(wait(), self.next()).await.unwrap_or(Ok(Value::Null))?,
+            "next" => tokio::time::timeout(wait(), self.next())
+                .await
+                .unwrap_or(Ok(Value::Null))?,
             "settle" => {
                 // Settling consumes a delivery, so in Rust it is the compiler that rejects a second settle.
-                let delivery = self.held.remove(&lease()).ok_or(Error::StaleLease { position: 0 })?;
+                let delivery = self
+                    .held
+                    .remove(&lease())
+                    .ok_or(Error::StaleLease { position: 0 })?;
                 delivery.settle(wire::outcome(command)).await?.into()
             }
-            "extend" => self.held[&lease()].extend(millis(&command["by_ms"])).await?.into(),
+            "extend" => self.held[&lease()]
+                .extend(millis(&command["by_ms"]))
+                .await?
+                .into(),
             "commit" => self.commit(command).await?,
             "request" => queue.request(wire::message(command), wait()).await?,
             "worker" => {
@@ -118,7 +155,8 @@ impl Driver {
             ["partitions", "shards"].map(|it| command[it].as_u64().unwrap_or(0) as u32);
         let queues = self.client.queues();
         let name = text(&command["queue"]);
-        let new = queues.create_partitioned(name, partitions, shards, settings, QueueSettings::default());
+        let new =
+            queues.create_partitioned(name, partitions, shards, settings, QueueSettings::default());
         Ok(new.await?.created.into())
     }
 
@@ -144,21 +182,27 @@ impl Driver {
         let delivery = match consumer.next().await.ok_or(Error::Closed("consumer"))? {
             Err(ReceiveError::Undecodable(broken)) => {
                 let position = broken.position();
-                return broken.park().await.map(|()| json!({ "undecodable": position }));
+                return broken
+                    .park()
+                    .await
+                    .map(|()| json!({ "undecodable": position }));
             }
             other => other?,
         };
         let described = wire::delivery(&delivery);
-        self.held.insert((delivery.partition(), delivery.token), delivery);
+        self.held
+            .insert((delivery.partition(), delivery.token), delivery);
         Ok(described)
     }
 
     async fn commit(&self, command: &Value) -> Answer {
         let empty = self.client_for(command).transaction();
-        let tx = list(&command["steps"]).iter().fold(empty, |tx, step| match text(&step["op"]) {
-            "ack" => tx.ack(&self.held[&wire::lease(step)]),
-            _ => wire::step(&self.client, tx, step),
-        });
+        let tx = list(&command["steps"])
+            .iter()
+            .fold(empty, |tx, step| match text(&step["op"]) {
+                "ack" => tx.ack(&self.held[&wire::lease(step)]),
+                _ => wire::step(&self.client, tx, step),
+            });
         wire::commit(tx).await
     }
 
@@ -169,7 +213,9 @@ impl Driver {
             .concurrency(number(&command["concurrency"]) as usize)
             .prefetch(number(&command["prefetch"]) as u32)
             .session_timeout(millis(&command["session_timeout_ms"]).expect("a session timeout"));
-        let worker = millis(&command["timeout_ms"]).into_iter().fold(worker, quorate_client::Worker::timeout);
+        let worker = millis(&command["timeout_ms"])
+            .into_iter()
+            .fold(worker, quorate_client::Worker::timeout);
         let worker = match text(&command["on_conflict"]) {
             "retry" => worker.on_conflict(quorate_client::OnConflict::Retry),
             _ => worker,

@@ -51,10 +51,18 @@ pub(crate) async fn remote(jobs: Jobs, job: Job<Value>) -> Result<Handled, Strin
     let command = finished.await.map_err(|error| error.to_string())?;
     sleep(millis(&command["work_ms"]).unwrap_or_default()).await;
     let add = |tx, step| wire::step(&job.client(), tx, step);
-    let start = || if command["local"] == true { job.local().transaction() } else { job.transaction() };
+    let start = || {
+        if command["local"] == true {
+            job.local().transaction()
+        } else {
+            job.transaction()
+        }
+    };
     let steps = || list(&command["steps"]).iter().fold(start(), add);
     if let Some(progress) = command.get("progress") {
-        job.progress(progress).await.map_err(|error| error.to_string())?;
+        job.progress(progress)
+            .await
+            .map_err(|error| error.to_string())?;
     }
     Ok(match text(&command["outcome"]) {
         "ack" => ().into(),
@@ -88,8 +96,17 @@ pub(crate) async fn saga_step(next: String, job: Job<Value>) -> Result<Transacti
     let key = text(&job.value["order"]);
     let seen = client.kv().get(key).await?;
     sleep(Duration::from_millis(50)).await;
-    let mut record = seen.as_ref().map(|entry| entry.value.to_vec()).unwrap_or_default();
+    let mut record = seen
+        .as_ref()
+        .map(|entry| entry.value.to_vec())
+        .unwrap_or_default();
     record.extend(b"rust;");
-    let tx = client.transaction().require_unchanged(key, seen.as_ref()).put(key, record);
-    Ok(tx.publish(&client.queue::<Value>(next), Message::new(job.value.clone()).key(job.meta.key.clone())))
+    let tx = client
+        .transaction()
+        .require_unchanged(key, seen.as_ref())
+        .put(key, record);
+    Ok(tx.publish(
+        &client.queue::<Value>(next),
+        Message::new(job.value.clone()).key(job.meta.key.clone()),
+    ))
 }

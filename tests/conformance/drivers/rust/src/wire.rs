@@ -7,8 +7,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use quorate_client::{
-    Client, Codec, Delivery, Error, Json, Message, MessageStatus, Meta, Outcome, Pending, Queue, Raw, Reason,
-    StepOutcome, Transaction,
+    Client, Codec, Delivery, Error, Json, Message, MessageStatus, Meta, Outcome, Pending, Queue,
+    Raw, Reason, StepOutcome, Transaction,
 };
 use serde_json::{Map, Value, json};
 
@@ -47,7 +47,9 @@ impl Codec<Value> for Format {
     fn decode(&self, body: Bytes) -> Result<Value, String> {
         match self {
             Self::Json => Json.decode(body),
-            Self::Text => str::from_utf8(&body).map(Value::from).map_err(|error| error.to_string()),
+            Self::Text => str::from_utf8(&body)
+                .map(Value::from)
+                .map_err(|error| error.to_string()),
             Self::Bytes => Ok(base64(&Raw.decode(body)?)),
         }
     }
@@ -110,18 +112,30 @@ pub(crate) fn message(given: &Value) -> Message<Value> {
         id: text(&given["id"]).into(),
         key: bytes(&given["key"]),
         subject: text(&given["subject"]).into(),
-        headers: headers.map(|(name, value)| (name.clone(), bytes(value))).collect(),
+        headers: headers
+            .map(|(name, value)| (name.clone(), bytes(value)))
+            .collect(),
         delay: millis(&given["delay_ms"]),
         deliver_at: None,
         ttl: millis(&given["ttl_ms"]),
         priority: given["priority"].as_u64().unwrap_or(0) as u8,
     };
-    partition(given).into_iter().fold(Message { value: given["value"].clone(), meta }, Message::partition)
+    partition(given).into_iter().fold(
+        Message {
+            value: given["value"].clone(),
+            meta,
+        },
+        Message::partition,
+    )
 }
 
 pub(crate) fn delivery(delivery: &Delivery<Value>) -> Value {
     let meta = &delivery.meta;
-    let headers: Map<_, _> = meta.headers.iter().map(|(name, value)| (name.clone(), base64(value))).collect();
+    let headers: Map<_, _> = meta
+        .headers
+        .iter()
+        .map(|(name, value)| (name.clone(), base64(value)))
+        .collect();
     let fields = json!({
         "position": delivery.position,
         "token": delivery.token,
@@ -140,11 +154,16 @@ pub(crate) fn delivery(delivery: &Delivery<Value>) -> Value {
 
 pub(crate) async fn receipt(mut pending: Pending) -> Result<Value, Error> {
     let receipt = (&mut pending).await?;
-    Ok(placed(json!({ "position": receipt.position, "duplicate": receipt.duplicate }), pending.partition()))
+    Ok(placed(
+        json!({ "position": receipt.position, "duplicate": receipt.duplicate }),
+        pending.partition(),
+    ))
 }
 
 pub(crate) fn status(status: Option<MessageStatus>) -> Result<Value, Error> {
-    let Some(status) = status else { return Ok(Value::Null) };
+    let Some(status) = status else {
+        return Ok(Value::Null);
+    };
     Ok(json!({
         "state": variant(status.state),
         "attempt": status.attempt,
@@ -185,19 +204,38 @@ pub(crate) fn step(client: &Client, tx: Transaction, step: &Value) -> Transactio
         "put" => tx.put(key, bytes(&step["value"])),
         "delete" => tx.delete(key),
         "require" => tx.require_version(key, number(&step["version"])),
-        "require_length_below" => tx.require_length_below(text(&step["queue"]), "", number(&step["length"])),
+        "require_length_below" => {
+            tx.require_length_below(text(&step["queue"]), "", number(&step["length"]))
+        }
         "fan_in" => {
-            let [index, of] = ["index", "of"].map(|name| step[name].as_u64().unwrap_or_default() as u32);
-            tx.fan_in(key, (index, of), &queue(client, step), message(&step["message"]))
+            let [index, of] =
+                ["index", "of"].map(|name| step[name].as_u64().unwrap_or_default() as u32);
+            tx.fan_in(
+                key,
+                (index, of),
+                &queue(client, step),
+                message(&step["message"]),
+            )
         }
         "wait_for_event" => {
             let timeout = millis(&step["timeout_ms"]).expect("a timeout");
-            tx.wait_for_event(key, timeout, &queue(client, step), message(&step["message"]))
+            tx.wait_for_event(
+                key,
+                timeout,
+                &queue(client, step),
+                message(&step["message"]),
+            )
         }
         "fan_in_timeout" => {
             let timeout = millis(&step["timeout_ms"]).expect("a timeout");
             let of = number(&step["of"]) as u32;
-            tx.fan_in_timeout(key, of, timeout, &queue(client, step), message(&step["message"]))
+            tx.fan_in_timeout(
+                key,
+                of,
+                timeout,
+                &queue(client, step),
+                message(&step["message"]),
+            )
         }
         "signal" => tx.signal(key, &step["value"]),
         other => panic!("unknown step {other}"),
@@ -216,8 +254,13 @@ pub(crate) fn failure(error: &Error) -> Value {
         Error::OutOfTime { .. } => "TIMEOUT",
         _ => error.reason().map_or("OTHER", Reason::as_str),
     };
-    let details = error.details().into_iter().flat_map(|details| details.iter());
-    let details: Map<_, _> = details.map(|(name, value)| (name.to_owned(), value.into())).collect();
+    let details = error
+        .details()
+        .into_iter()
+        .flat_map(|details| details.iter());
+    let details: Map<_, _> = details
+        .map(|(name, value)| (name.to_owned(), value.into()))
+        .collect();
     json!({ "error": {
         "reason": reason,
         "message": error.to_string(),

@@ -32,11 +32,26 @@ impl Consumers {
         if self.find(&tag).is_some() {
             return Err(NOT_ALLOWED.with(format!("attempt to reuse consumer tag '{tag}'")));
         }
-        let declared = self.shared.queue_through(&self.shared.vhost.first_partition(), queue).await?;
+        let declared = self
+            .shared
+            .queue_through(&self.shared.vhost.first_partition(), queue)
+            .await?;
         let rules = Consuming::of(&declared, arguments)?;
-        let state = State::Consuming { tag: tag.clone(), no_ack: consume.no_ack, prefetch: self.prefetch };
+        let state = State::Consuming {
+            tag: tag.clone(),
+            no_ack: consume.no_ack,
+            prefetch: self.prefetch,
+        };
         let is_for_replies = consume.queue.as_str() == REPLY_TO;
-        let id = self.attach(queue, None, state, rules, consume.exclusive || is_for_replies).await?;
+        let id = self
+            .attach(
+                queue,
+                None,
+                state,
+                rules,
+                consume.exclusive || is_for_replies,
+            )
+            .await?;
         self.replies = is_for_replies.then_some(id).or(self.replies);
         Ok(tag)
     }
@@ -52,26 +67,51 @@ impl Consumers {
         let vhost = &self.shared.vhost;
         let share = Arc::clone(&self.shared.consumers).try_acquire_owned();
         let share = share.map_err(|_| {
-            PRECONDITION_FAILED.with(format!("a connection has at most {CONSUMERS_MAX} consumers"))
+            PRECONDITION_FAILED.with(format!(
+                "a connection has at most {CONSUMERS_MAX} consumers"
+            ))
         })?;
         let credit = state.credit(self.global_prefetch).unwrap_or(1);
-        let builder = vhost.client_of(partition).raw_queue(queue).consumer().credit(credit);
+        let builder = vhost
+            .client_of(partition)
+            .raw_queue(queue)
+            .consumer()
+            .credit(credit);
         let discards = vhost.is_current() && rules.discards();
-        let builder = if discards { builder.discard_parked() } else { builder };
-        let builder = builder.priority(rules.priority).buffer_limit(self.shared.memory.clone());
+        let builder = if discards {
+            builder.discard_parked()
+        } else {
+            builder
+        };
+        let builder = builder
+            .priority(rules.priority)
+            .buffer_limit(self.shared.memory.clone());
         let (builder, mut name) = match &state {
             State::Consuming { tag, .. } => {
                 let builder = builder.until_deleted();
-                (if is_exclusive { builder.exclusive() } else { builder }, format!("amqp {tag}"))
+                (
+                    if is_exclusive {
+                        builder.exclusive()
+                    } else {
+                        builder
+                    },
+                    format!("amqp {tag}"),
+                )
             }
             _ => (builder.passive(), self.shared.unique("amqp basic.get ")),
         };
         name.truncate(name.floor_char_boundary(CONSUMER_LABEL_BYTES_MAX));
-        let session = match builder.name(&name).credit_bytes(PREFETCH_BYTES).attach().await {
+        let session = match builder
+            .name(&name)
+            .credit_bytes(PREFETCH_BYTES)
+            .attach()
+            .await
+        {
             Err(error) if error.reason() == Some(&Reason::InUse) => {
-                return Err(
-                    ACCESS_REFUSED.with(format!("{} in exclusive use", vhost.describe("queue", queue)))
-                );
+                return Err(ACCESS_REFUSED.with(format!(
+                    "{} in exclusive use",
+                    vhost.describe("queue", queue)
+                )));
             }
             attached => vhost.check(attached)?,
         };
@@ -128,13 +168,19 @@ impl Consumers {
     /// Requeues everything that is unacknowledged.
     pub(crate) async fn close(&mut self) {
         // Unless the whole connection ends, the client gets what is waiting before the channel's end.
-        let written =
-            if self.shared.closing.is_cancelled() { self.shared.outbox.taken() } else { u64::MAX - 1 };
+        let written = if self.shared.closing.is_cancelled() {
+            self.shared.outbox.taken()
+        } else {
+            u64::MAX - 1
+        };
         self.acknowledge_written(written);
         self.roll_back();
         // Otherwise each requeue would lease a further message.
         let requeues = |source: &&Source| source.held > 0 && source.rules.counts_requeues;
-        self.sources.values().filter(requeues).for_each(|source| source.session.set_credit(0));
+        self.sources
+            .values()
+            .filter(requeues)
+            .for_each(|source| source.session.set_credit(0));
         let mut seen = BTreeSet::new();
         for held in std::mem::take(&mut self.unacked).into_values() {
             // A quorum queue counts a failure for each. Others count it only for the oldest delivery, since
@@ -142,13 +188,15 @@ impl Consumers {
             match self.sources.get(&held.source).filter(|source| {
                 source.rules.counts_requeues && (seen.insert(held.source) || source.rules.is_quorum)
             }) {
-                Some(source) => {
-                    held.delivery.settle_later(source.rules.retry().because("its channel was closed"))
-                }
+                Some(source) => held
+                    .delivery
+                    .settle_later(source.rules.retry().because("its channel was closed")),
                 None => held.delivery.leave(),
             }
         }
-        self.unwritten.drain(..).for_each(|(_, held)| held.delivery.leave());
+        self.unwritten
+            .drain(..)
+            .for_each(|(_, held)| held.delivery.leave());
         for source in std::mem::take(&mut self.sources).into_values() {
             self.detaching.spawn(source.detach());
         }
@@ -157,7 +205,11 @@ impl Consumers {
 
     pub(crate) fn set_prefetch(&mut self, count: u16, is_global: bool) {
         // As in RabbitMQ, a prefetch per consumer lifts the channel's.
-        (self.prefetch, self.global_prefetch) = if is_global { (self.prefetch, count) } else { (count, 0) };
+        (self.prefetch, self.global_prefetch) = if is_global {
+            (self.prefetch, count)
+        } else {
+            (count, 0)
+        };
         // RabbitMQ applies it to new consumers only. Celery expects that of no other broker.
         if !is_global && self.shared.peer.inner().get("product") == Some(&string("py-amqp")) {
             for source in self.sources.values_mut() {
@@ -166,22 +218,38 @@ impl Consumers {
                 }
             }
         }
-        self.sources.values_mut().for_each(|source| source.restore_credit(self.global_prefetch));
+        self.sources
+            .values_mut()
+            .for_each(|source| source.restore_credit(self.global_prefetch));
     }
 }
 
 impl State {
     pub(super) fn credit(&self, global_prefetch: u16) -> Option<u32> {
-        let Self::Consuming { no_ack, prefetch, .. } = *self else { return None };
-        let limit = [prefetch, global_prefetch].into_iter().filter(|limit| *limit > 0).min();
-        Some(if no_ack { NO_ACK_PREFETCH } else { limit.map_or(CREDIT_MAX, u32::from) })
+        let Self::Consuming {
+            no_ack, prefetch, ..
+        } = *self
+        else {
+            return None;
+        };
+        let limit = [prefetch, global_prefetch]
+            .into_iter()
+            .filter(|limit| *limit > 0)
+            .min();
+        Some(if no_ack {
+            NO_ACK_PREFETCH
+        } else {
+            limit.map_or(CREDIT_MAX, u32::from)
+        })
     }
 }
 
 impl Source {
     pub(super) fn restore_credit(&mut self, global_prefetch: u16) {
         self.is_paused = false;
-        self.state.credit(global_prefetch).inspect(|credit| self.session.set_credit(*credit));
+        self.state
+            .credit(global_prefetch)
+            .inspect(|credit| self.session.set_credit(*credit));
     }
 
     pub(super) fn release_untaken(&mut self) {

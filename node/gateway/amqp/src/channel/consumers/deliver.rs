@@ -33,7 +33,9 @@ pub(super) enum Carrier {
 
 impl Consumers {
     pub(crate) fn can_deliver(&self) -> bool {
-        !self.is_empty() && self.shared.outbox.backlog() < OUTBOX_BYTES && !self.shared.closing.is_cancelled()
+        !self.is_empty()
+            && self.shared.outbox.backlog() < OUTBOX_BYTES
+            && !self.shared.closing.is_cancelled()
     }
 
     pub(crate) fn awaits_writer(&self, can_deliver: bool) -> bool {
@@ -43,7 +45,11 @@ impl Consumers {
     /// Ready once a consumer had something to send.
     pub(crate) fn poll_deliver(&mut self, cx: &mut Context<'_>) -> Poll<Result> {
         for _ in 0..self.sources.len() {
-            let next = self.sources.range(self.served_last + 1..).chain(&self.sources).next();
+            let next = self
+                .sources
+                .range(self.served_last + 1..)
+                .chain(&self.sources)
+                .next();
             self.served_last = next.map_or(0, |(id, _)| *id);
             let mut sent = 0;
             while sent < TURN
@@ -61,25 +67,38 @@ impl Consumers {
 
     /// Whether the channel's own prefetch is used up. As in RabbitMQ, `basic.get` does not count.
     fn is_full(&self) -> bool {
-        let held =
-            || self.sources.values().filter(|source| source.is_limited).map(|source| source.held).sum();
+        let held = || {
+            self.sources
+                .values()
+                .filter(|source| source.is_limited)
+                .map(|source| source.held)
+                .sum()
+        };
         self.global_prefetch > 0 && u32::from(self.global_prefetch) <= held()
     }
 
     fn deliver_one(&mut self, id: u64, cx: &mut Context<'_>) -> Result<bool> {
         let is_full = self.is_full();
-        let Some(source) = self.sources.get_mut(&id) else { return Ok(false) };
+        let Some(source) = self.sources.get_mut(&id) else {
+            return Ok(false);
+        };
         if source.is_paused && !is_full {
             source.restore_credit(self.global_prefetch);
         }
         // The cluster's credit does not count deliveries whose leases it has revoked.
-        if let State::Consuming { no_ack: false, prefetch, .. } = source.state
+        if let State::Consuming {
+            no_ack: false,
+            prefetch,
+            ..
+        } = source.state
             && (is_full || (1..=source.held).contains(&prefetch.into()))
             && source.session.is_connected()
         {
             return Ok(false);
         }
-        let Poll::Ready(Some(next)) = source.session.poll_next_unpin(cx) else { return Ok(false) };
+        let Poll::Ready(Some(next)) = source.session.poll_next_unpin(cx) else {
+            return Ok(false);
+        };
         match (next.map_err(Error::from), &source.state) {
             (Ok(delivery), State::Consuming { tag, no_ack, .. }) => {
                 let carrier = Carrier::Deliver(tag.clone());
@@ -95,16 +114,28 @@ impl Consumers {
             (Err(error), _)
                 if matches!(
                     error.reason(),
-                    Some(Reason::UnknownQueue | Reason::UnknownSubscription | Reason::UnknownConsumer)
+                    Some(
+                        Reason::UnknownQueue
+                            | Reason::UnknownSubscription
+                            | Reason::UnknownConsumer
+                    )
                 ) =>
             {
-                if let State::Consuming { tag: consumer_tag, .. } =
-                    std::mem::replace(&mut source.state, State::Cancelled)
+                if let State::Consuming {
+                    tag: consumer_tag, ..
+                } = std::mem::replace(&mut source.state, State::Cancelled)
                     && self.shared.supports("consumer_cancel_notify")
                 {
-                    self.shared
-                        .outbox
-                        .send(self.channel, &method!(Basic, basic::Cancel { consumer_tag, nowait: true }));
+                    self.shared.outbox.send(
+                        self.channel,
+                        &method!(
+                            Basic,
+                            basic::Cancel {
+                                consumer_tag,
+                                nowait: true
+                            }
+                        ),
+                    );
                 }
             }
             (Err(error), _) => return Err(Exception::of(&error, &self.shared.vhost.name)),
@@ -112,31 +143,65 @@ impl Consumers {
         Ok(true)
     }
 
-    pub(super) fn send(&mut self, id: u64, mut delivery: Delivery<Bytes>, carrier: Carrier, no_ack: bool) {
-        let Some(source) = self.sources.get_mut(&id) else { return };
+    pub(super) fn send(
+        &mut self,
+        id: u64,
+        mut delivery: Delivery<Bytes>,
+        carrier: Carrier,
+        no_ack: bool,
+    ) {
+        let Some(source) = self.sources.get_mut(&id) else {
+            return;
+        };
         source.held += 1;
         self.last_tag += 1;
         let delivery_tag = self.last_tag;
         let redelivered = delivery.redelivered;
-        let Outbound { exchange, routing_key, properties } = outbound(&delivery, source.rules.with_lease);
+        let Outbound {
+            exchange,
+            routing_key,
+            properties,
+        } = outbound(&delivery, source.rules.with_lease);
         let method = match carrier {
             Carrier::Deliver(consumer_tag) => method!(
                 Basic,
-                basic::Deliver { consumer_tag, delivery_tag, redelivered, exchange, routing_key }
+                basic::Deliver {
+                    consumer_tag,
+                    delivery_tag,
+                    redelivered,
+                    exchange,
+                    routing_key
+                }
             ),
             Carrier::GetOk(message_count) => method!(
                 Basic,
-                basic::GetOk { delivery_tag, redelivered, exchange, routing_key, message_count }
+                basic::GetOk {
+                    delivery_tag,
+                    redelivered,
+                    exchange,
+                    routing_key,
+                    message_count
+                }
             ),
         };
-        let out_at = self.shared.outbox.send_message(self.channel, &method, &properties, &delivery.value);
+        let out_at =
+            self.shared
+                .outbox
+                .send_message(self.channel, &method, &properties, &delivery.value);
         if delivery.value.len() > SMALL_BYTES_MAX {
-            self.shared.outbox.hold(self.shared.memory.charge(delivery.value.len()), out_at);
+            self.shared
+                .outbox
+                .hold(self.shared.memory.charge(delivery.value.len()), out_at);
         }
         (delivery.value, delivery.meta) = Default::default();
         let now = Instant::now();
         source.refresh_rules(&self.shared, now);
-        let held = Held { delivery, source: id, since: now, extended: now };
+        let held = Held {
+            delivery,
+            source: id,
+            since: now,
+            extended: now,
+        };
         match no_ack {
             true => self.unwritten.push_back((out_at, held)),
             false => drop(self.unacked.insert(delivery_tag, held)),
@@ -163,10 +228,15 @@ impl Consumers {
         self.reap(true);
         let now = Instant::now();
         let deferred = self.deferred.values_mut().map(|(_, held)| held);
-        for held in
-            self.unacked.values_mut().chain(deferred).chain(self.unwritten.iter_mut().map(|(_, held)| held))
+        for held in self
+            .unacked
+            .values_mut()
+            .chain(deferred)
+            .chain(self.unwritten.iter_mut().map(|(_, held)| held))
         {
-            let Some(source) = self.sources.get(&held.source) else { continue };
+            let Some(source) = self.sources.get(&held.source) else {
+                continue;
+            };
             let timeout = source.rules.timeout;
             let lease = source.session.lease();
             if now - held.since > timeout {
@@ -187,7 +257,10 @@ impl Consumers {
         let is_full = self.is_full();
         for source in self.sources.values_mut() {
             // Each consumer has credit for the channel's whole prefetch. The excess goes back to its queue.
-            if is_full && source.is_limited && source.state.credit(self.global_prefetch) > Some(source.held) {
+            if is_full
+                && source.is_limited
+                && source.state.credit(self.global_prefetch) > Some(source.held)
+            {
                 if !std::mem::replace(&mut source.is_paused, true) {
                     source.session.set_credit(source.held);
                 }
@@ -206,8 +279,9 @@ impl Source {
     /// Asks in the background, since the answer may wait for an election.
     pub(super) fn refresh_rules(&mut self, shared: &Shared, now: Instant) {
         let (asked, answer) = &mut self.refresh;
-        if let Some(Ok(Some(queue))) =
-            answer.take_if(|task| task.is_finished()).and_then(|it| it.now_or_never())
+        if let Some(Ok(Some(queue))) = answer
+            .take_if(|task| task.is_finished())
+            .and_then(|it| it.now_or_never())
         {
             self.rules.refresh(&queue);
             self.discards = shared.vhost.is_current() && self.rules.discards();

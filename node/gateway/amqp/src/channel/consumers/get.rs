@@ -26,14 +26,23 @@ const PARTITION_WAIT: Duration = Duration::from_secs(5);
 impl Consumers {
     /// Sends `basic.get-ok`, and returns false if there is no message.
     pub(crate) async fn get(&mut self, name: &str, no_ack: bool) -> Result<bool> {
-        let counted = timeout(COUNT_WAIT, self.shared.use_queue(name)).await.ok().transpose()?;
+        let counted = timeout(COUNT_WAIT, self.shared.use_queue(name))
+            .await
+            .ok()
+            .transpose()?;
         // Polling an empty queue writes nothing to the log.
         if counted.as_ref().is_some_and(|queue| waiting(queue) == 0) {
             return Ok(false);
         }
-        let partitions = match self.poller(name, None).map(|(_, source)| source.session.partitions()) {
+        let partitions = match self
+            .poller(name, None)
+            .map(|(_, source)| source.session.partitions())
+        {
             Some(partitions) => partitions,
-            None => self.shared.vhost.check(self.shared.vhost.client.queues().partitions(name).await)?,
+            None => self
+                .shared
+                .vhost
+                .check(self.shared.vhost.client.queues().partitions(name).await)?,
         };
         if partitions > 0 {
             return self.get_from_any(name, partitions, counted, no_ack).await;
@@ -42,7 +51,9 @@ impl Consumers {
             Some(queue) => queue,
             None => self.shared.use_queue(name).await?,
         };
-        let Some(further) = waiting(&queue).checked_sub(1) else { return Ok(false) };
+        let Some(further) = waiting(&queue).checked_sub(1) else {
+            return Ok(false);
+        };
         self.get_from(&queue, None, further, no_ack).await
     }
 
@@ -55,10 +66,18 @@ impl Consumers {
         counted: Option<DeclaredQueue>,
         no_ack: bool,
     ) -> Result<bool> {
-        let at_once = if counted.is_some() { 1 } else { partitions as usize };
+        let at_once = if counted.is_some() {
+            1
+        } else {
+            partitions as usize
+        };
         let queue = match counted {
             Some(queue) => queue,
-            None => self.shared.queue_through(&self.shared.vhost.first_partition(), name).await?,
+            None => {
+                self.shared
+                    .queue_through(&self.shared.vhost.first_partition(), name)
+                    .await?
+            }
         };
         // The random start starves no partition.
         let client = self.shared.vhost.client.clone();
@@ -72,7 +91,14 @@ impl Consumers {
         while let Ok(Some((partition, answer))) = timeout(PARTITION_WAIT, answers.next()).await {
             let here = waiting(&self.shared.vhost.check(answer)?);
             if here > 0
-                && self.get_from(&queue, Some(partition), here.max(waiting(&queue)) - 1, no_ack).await?
+                && self
+                    .get_from(
+                        &queue,
+                        Some(partition),
+                        here.max(waiting(&queue)) - 1,
+                        no_ack,
+                    )
+                    .await?
             {
                 return Ok(true);
             }
@@ -95,7 +121,12 @@ impl Consumers {
         no_ack: bool,
     ) -> Result<bool> {
         let name = queue.info.name.as_str();
-        if queue.info.default_subscription.as_ref().is_some_and(|settings| settings.auto_ack) {
+        if queue
+            .info
+            .default_subscription
+            .as_ref()
+            .is_some_and(|settings| settings.auto_ack)
+        {
             return Err(PRECONDITION_FAILED
                 .with("basic.get does not work on a queue that acknowledges automatically"));
         }
@@ -106,16 +137,26 @@ impl Consumers {
             }
             None => {
                 // With total order, an idle session would keep other consumers waiting.
-                let order = queue.info.default_subscription.as_ref().map(|settings| settings.order);
-                let state = State::Polling { lingers: order != Some(DeliveryOrder::Total) };
+                let order = queue
+                    .info
+                    .default_subscription
+                    .as_ref()
+                    .map(|settings| settings.order);
+                let state = State::Polling {
+                    lingers: order != Some(DeliveryOrder::Total),
+                };
                 let rules = Consuming::of(queue, &Arguments::default())?;
                 self.attach(name, partition, state, rules, false).await?
             }
         };
-        let Some(source) = self.sources.get_mut(&id) else { return Ok(false) };
+        let Some(source) = self.sources.get_mut(&id) else {
+            return Ok(false);
+        };
         let delivery = source.take(&self.shared.vhost).await;
         source.session.set_credit(0);
-        let Some(delivery) = self.shared.vhost.check(delivery)? else { return Ok(false) };
+        let Some(delivery) = self.shared.vhost.check(delivery)? else {
+            return Ok(false);
+        };
         self.send(id, delivery, Carrier::GetOk(further), no_ack);
         Ok(true)
     }
@@ -128,7 +169,11 @@ impl Source {
                 return Ok(next.transpose()?);
             }
             // Another consumer was faster, or the message has to wait for its turn.
-            let all = vhost.client_of(self.partition).subscriptions(&*self.queue).consumers("").await?;
+            let all = vhost
+                .client_of(self.partition)
+                .subscriptions(&*self.queue)
+                .consumers("")
+                .await?;
             let own = all.iter().find(|one| one.name == self.name);
             if own.is_some_and(|own| {
                 own.credit > self.held.min(TOTAL_CREDIT_MAX - 1) && own.leased <= self.held.into()

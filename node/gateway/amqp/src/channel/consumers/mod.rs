@@ -116,6 +116,8 @@ impl Consumers {
 
     /// The queue for direct reply-to.
     pub(super) fn replies(&self) -> Option<Arc<str>> {
-        self.sources.get(&self.replies?).map(|source| Arc::clone(&source.queue))
+        self.sources
+            .get(&self.replies?)
+            .map(|source| Arc::clone(&source.queue))
     }
 }

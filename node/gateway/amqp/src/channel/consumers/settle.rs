@@ -10,7 +10,13 @@ use crate::exception::{PRECONDITION_FAILED, Result};
 const REJECTED: &str = "rejected";
 
 impl Consumers {
-    pub(crate) fn settle(&mut self, tag: u64, multiple: bool, verdict: Verdict, is_deferred: bool) -> Result {
+    pub(crate) fn settle(
+        &mut self,
+        tag: u64,
+        multiple: bool,
+        verdict: Verdict,
+        is_deferred: bool,
+    ) -> Result {
         let tags = match (tag, multiple) {
             (0, true) => 0..=u64::MAX,
             _ if !self.unacked.contains_key(&tag) => {
@@ -34,15 +40,18 @@ impl Consumers {
         }
         self.unacked = unacked;
         match self.deferred.len() > SETTLE_RANGES_MAX {
-            true => Err(PRECONDITION_FAILED
-                .with(format!("a transaction settles at most {SETTLE_RANGES_MAX} messages"))),
+            true => Err(PRECONDITION_FAILED.with(format!(
+                "a transaction settles at most {SETTLE_RANGES_MAX} messages"
+            ))),
             false => Ok(()),
         }
     }
 
     /// Without a verdict, a transaction has settled it.
     fn finish(&mut self, held: Held, verdict: Option<Verdict>) {
-        let Some(source) = self.sources.get_mut(&held.source) else { return };
+        let Some(source) = self.sources.get_mut(&held.source) else {
+            return;
+        };
         if verdict == Some(Verdict::Reject) {
             source.refresh_rules(&self.shared, tokio::time::Instant::now());
         }
@@ -60,7 +69,10 @@ impl Consumers {
 
     /// Acknowledges the `no-ack` deliveries that have left.
     pub(crate) fn acknowledge_written(&mut self, written: u64) {
-        while let Some((_, held)) = self.unwritten.pop_front_if(|(out_at, _)| *out_at <= written) {
+        while let Some((_, held)) = self
+            .unwritten
+            .pop_front_if(|(out_at, _)| *out_at <= written)
+        {
             self.finish(held, Some(Verdict::Ack));
         }
     }
@@ -78,16 +90,26 @@ impl Consumers {
     }
 
     pub(crate) fn has_deferred(&self) -> bool {
-        self.deferred.values().any(|(verdict, _)| *verdict != Verdict::Requeue)
+        self.deferred
+            .values()
+            .any(|(verdict, _)| *verdict != Verdict::Requeue)
     }
 
     /// A commit is one log entry, so what it settles must be in one partition. Queues without partitions are
     /// in partition 0.
     pub(crate) fn check_deferred(&self) -> Result {
-        let settled = self.deferred.iter().filter(|(_, (verdict, _))| *verdict != Verdict::Requeue);
-        let mut places = settled.map(|(tag, (_, held))| (tag, held.delivery.partition().unwrap_or(0)));
-        let Some((tag, partition)) = places.next() else { return Ok(()) };
-        let Some((other_tag, other)) = places.find(|(_, other)| *other != partition) else { return Ok(()) };
+        let settled = self
+            .deferred
+            .iter()
+            .filter(|(_, (verdict, _))| *verdict != Verdict::Requeue);
+        let mut places =
+            settled.map(|(tag, (_, held))| (tag, held.delivery.partition().unwrap_or(0)));
+        let Some((tag, partition)) = places.next() else {
+            return Ok(());
+        };
+        let Some((other_tag, other)) = places.find(|(_, other)| *other != partition) else {
+            return Ok(());
+        };
         Err(PRECONDITION_FAILED.with(format!(
             "a transaction acknowledges messages of one partition only, but delivery {tag} is from partition \
              {partition} and delivery {other_tag} from partition {other}; commit after each acknowledgement"
@@ -96,11 +118,13 @@ impl Consumers {
 
     /// Requeues follow the commit, since a crash requeues those messages too.
     pub(crate) fn add_deferred(&self, transaction: Transaction) -> Transaction {
-        self.deferred.values().fold(transaction, |all, (verdict, held)| match verdict {
-            Verdict::Ack => all.ack(&held.delivery),
-            Verdict::Reject => all.park(&held.delivery, REJECTED),
-            Verdict::Requeue => all,
-        })
+        self.deferred
+            .values()
+            .fold(transaction, |all, (verdict, held)| match verdict {
+                Verdict::Ack => all.ack(&held.delivery),
+                Verdict::Reject => all.park(&held.delivery, REJECTED),
+                Verdict::Requeue => all,
+            })
     }
 
     pub(crate) fn committed(&mut self) {
@@ -110,7 +134,10 @@ impl Consumers {
     }
 
     pub(crate) fn roll_back(&mut self) {
-        self.unacked
-            .extend(std::mem::take(&mut self.deferred).into_iter().map(|(tag, (_, held))| (tag, held)));
+        self.unacked.extend(
+            std::mem::take(&mut self.deferred)
+                .into_iter()
+                .map(|(tag, (_, held))| (tag, held)),
+        );
     }
 }

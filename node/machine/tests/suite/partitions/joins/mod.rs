@@ -10,8 +10,8 @@ use proptest::sample::select;
 use prost::Message as _;
 use quorate_machine::command::JoinOutcome::{Delivered, Duplicate, Kept, Late, Relayed};
 use quorate_machine::command::{
-    AvoidPartitions, Cancel, Cargo, Join, JoinKind, JoinOutcome, Op, Parcel, Purge, Put, PutNamespace,
-    Quotas, Relay, Reschedule, Transact,
+    AvoidPartitions, Cancel, Cargo, Join, JoinKind, JoinOutcome, Op, Parcel, Purge, Put,
+    PutNamespace, Quotas, Relay, Reschedule, Transact,
 };
 use quorate_machine::message::Message;
 use quorate_machine::read::{self, Obstacle};
@@ -25,49 +25,105 @@ use crate::outbox::{delete, set_limit};
 const TIMEOUT_MS: u64 = 60_000;
 
 fn message(body: &'static str, partition: u32) -> Message {
-    Message { body: body.into(), partition: Some(partition), ..Message::default() }
+    Message {
+        body: body.into(),
+        partition: Some(partition),
+        ..Message::default()
+    }
 }
 
 fn child(index: u32, of: u32, queue: &str) -> Join {
     let message = message("d", 1).encode_to_vec().into();
-    Join { key: "fan-in/f".into(), index, of, queue: queue.into(), message, ..Join::default() }
+    Join {
+        key: "fan-in/f".into(),
+        index,
+        of,
+        queue: queue.into(),
+        message,
+        ..Join::default()
+    }
 }
 
 fn timeout(of: u32, queue: &str) -> Join {
     let message = message("t", 1).encode_to_vec().into();
-    Join { kind: JoinKind::Timeout.into(), timeout_ms: TIMEOUT_MS, message, ..child(0, of, queue) }
+    Join {
+        kind: JoinKind::Timeout.into(),
+        timeout_ms: TIMEOUT_MS,
+        message,
+        ..child(0, of, queue)
+    }
 }
 
 /// A waiter whose message belongs to this partition.
 pub fn wait(name: &str, queue: &str, partition: u32) -> Join {
     let key = format!("event/{name}");
-    let message = Message { id: key.clone(), ..message("w", partition) }.encode_to_vec().into();
+    let message = Message {
+        id: key.clone(),
+        ..message("w", partition)
+    }
+    .encode_to_vec()
+    .into();
     let kind = JoinKind::Wait.into();
-    Join { key, kind, timeout_ms: TIMEOUT_MS, queue: queue.into(), message, ..Join::default() }
+    Join {
+        key,
+        kind,
+        timeout_ms: TIMEOUT_MS,
+        queue: queue.into(),
+        message,
+        ..Join::default()
+    }
 }
 
 fn signal(name: &str) -> Join {
-    Join { key: format!("event/{name}"), kind: JoinKind::Signal.into(), event: "1".into(), ..Join::default() }
+    Join {
+        key: format!("event/{name}"),
+        kind: JoinKind::Signal.into(),
+        event: "1".into(),
+        ..Join::default()
+    }
 }
 
 pub fn steps(at: u32, joins: impl IntoIterator<Item = Join>) -> Transact {
-    Transact { namespace: bound(at), joins: joins.into_iter().collect(), ..Transact::default() }
+    Transact {
+        namespace: bound(at),
+        joins: joins.into_iter().collect(),
+        ..Transact::default()
+    }
 }
 
 fn put(at: u32, key: &str, value: String) -> Transact {
-    let put = vec![Put { key: key.into(), value: value.into(), ..Put::default() }];
-    Transact { namespace: bound(at), put, ..Transact::default() }
+    let put = vec![Put {
+        key: key.into(),
+        value: value.into(),
+        ..Put::default()
+    }];
+    Transact {
+        namespace: bound(at),
+        put,
+        ..Transact::default()
+    }
 }
 
 /// What version 7 adds. It needs the queues `jobs` and `parts`, and partition 1.
 pub fn everything_new() -> Vec<Op> {
     let relay = |cargo: Cargo, queue: &str, parcel| {
         let queue = queue.into();
-        Relay { namespace: bound(0), source: 1, cargo: cargo.into(), queue, parcels: vec![parcel], floor: 9 }
+        Relay {
+            namespace: bound(0),
+            source: 1,
+            cargo: cargo.into(),
+            queue,
+            parcels: vec![parcel],
+            floor: 9,
+        }
     };
     let encoded = Bytes::from(signal("e").encode_to_vec());
-    let step =
-        Parcel { number: 20, lengths: vec![encoded.len() as u32], messages: encoded, ..Parcel::default() };
+    let step = Parcel {
+        number: 20,
+        lengths: vec![encoded.len() as u32],
+        messages: encoded,
+        ..Parcel::default()
+    };
     let messages = batch("", &assigned(1, "f"));
     let passed = Parcel {
         number: 21,
@@ -77,35 +133,76 @@ pub fn everything_new() -> Vec<Op> {
         ..Parcel::default()
     };
     vec![
-        steps(0, [timeout(2, "jobs"), child(1, 2, "jobs"), wait("e", "parts", 1), wait("w", "parts", 1)])
-            .into(),
+        steps(
+            0,
+            [
+                timeout(2, "jobs"),
+                child(1, 2, "jobs"),
+                wait("e", "parts", 1),
+                wait("w", "parts", 1),
+            ],
+        )
+        .into(),
         steps(1, [signal("s")]).into(),
         relay(Cargo::Joins, "", step).into(),
         relay(Cargo::Unplaced, "parts", passed).into(),
-        AvoidPartitions { namespace: "default".into(), partitions: vec![1] }.into(),
+        AvoidPartitions {
+            namespace: "default".into(),
+            partitions: vec![1],
+        }
+        .into(),
     ]
 }
 
 /// Any step of two fan-ins and three events, with short timeouts.
 pub fn any_step(queues: &'static [&'static str]) -> impl Strategy<Value = Join> + Clone {
     let of = prop_oneof![9 => Just(2), 1 => Just(3)];
-    let place = (select(&["", "", "k1", "k2", "k3"][..]), option::weighted(0.2, 0..4u32));
-    (0..8, 0..3usize, 0..2u32, of, select(queues), 1..400u64, place).prop_map(
-        |(kind, name, index, of, queue, timeout_ms, (key, partition))| {
-            let mut message = Message { key: key.into(), partition, ..Message::default() };
-            let fan_in = format!("fan-in/{}", name % 2);
-            let join = match kind {
-                0..3 => Join { key: fan_in, ..child(index, of, queue) },
-                3 => Join { key: fan_in, timeout_ms, ..timeout(of, queue) },
-                4 | 5 => Join { timeout_ms, ..wait(&name.to_string(), queue, 0) },
-                _ => return signal(&name.to_string()),
-            };
-            if join.kind() == JoinKind::Wait {
-                message.id.clone_from(&join.key);
-            }
-            Join { message: message.encode_to_vec().into(), ..join }
-        },
+    let place = (
+        select(&["", "", "k1", "k2", "k3"][..]),
+        option::weighted(0.2, 0..4u32),
+    );
+    (
+        0..8,
+        0..3usize,
+        0..2u32,
+        of,
+        select(queues),
+        1..400u64,
+        place,
     )
+        .prop_map(
+            |(kind, name, index, of, queue, timeout_ms, (key, partition))| {
+                let mut message = Message {
+                    key: key.into(),
+                    partition,
+                    ..Message::default()
+                };
+                let fan_in = format!("fan-in/{}", name % 2);
+                let join = match kind {
+                    0..3 => Join {
+                        key: fan_in,
+                        ..child(index, of, queue)
+                    },
+                    3 => Join {
+                        key: fan_in,
+                        timeout_ms,
+                        ..timeout(of, queue)
+                    },
+                    4 | 5 => Join {
+                        timeout_ms,
+                        ..wait(&name.to_string(), queue, 0)
+                    },
+                    _ => return signal(&name.to_string()),
+                };
+                if join.kind() == JoinKind::Wait {
+                    message.id.clone_from(&join.key);
+                }
+                Join {
+                    message: message.encode_to_vec().into(),
+                    ..join
+                }
+            },
+        )
 }
 
 fn start() -> Cluster {
@@ -116,7 +213,9 @@ impl Cluster {
     /// Commits one step, and relays everything.
     #[track_caller]
     fn step(&mut self, at: u32, join: Join) -> JoinOutcome {
-        let Reply::Transacted(done) = self.ok(at, steps(at, [join])) else { panic!("a transaction's reply") };
+        let Reply::Transacted(done) = self.ok(at, steps(at, [join])) else {
+            panic!("a transaction's reply")
+        };
         self.drain();
         done.outcomes().next().expect("an outcome")
     }
@@ -130,9 +229,18 @@ impl Cluster {
     fn ready(&self, queue: &str) -> Vec<String> {
         let mut found = Vec::new();
         for at in 0..4 {
-            let Ok(stat) = read::stat(self.store(at), &bound(at), queue, "") else { continue };
-            for message in self.messages(at, queue).into_iter().filter(|_| stat.ready > 0) {
-                let header = message.values(EVENT_HEADER).chain(message.values(TIMEOUT_HEADER)).next();
+            let Ok(stat) = read::stat(self.store(at), &bound(at), queue, "") else {
+                continue;
+            };
+            for message in self
+                .messages(at, queue)
+                .into_iter()
+                .filter(|_| stat.ready > 0)
+            {
+                let header = message
+                    .values(EVENT_HEADER)
+                    .chain(message.values(TIMEOUT_HEADER))
+                    .next();
                 let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
                 found.push(format!(
                     "{at} {} {}",
@@ -145,8 +253,10 @@ impl Cluster {
     }
 
     fn obstacle(&self, queue: &str) -> Option<Obstacle> {
-        let (all, _) = read::explain(self.store(0), &bound(0), queue, "").expect("the queue exists");
-        all.into_iter().find(|one| matches!(one, Obstacle::FanIn { .. } | Obstacle::StepRejected { .. }))
+        let (all, _) =
+            read::explain(self.store(0), &bound(0), queue, "").expect("the queue exists");
+        all.into_iter()
+            .find(|one| matches!(one, Obstacle::FanIn { .. } | Obstacle::StepRejected { .. }))
     }
 }
 
@@ -156,7 +266,13 @@ fn fan_in_counts_the_children_of_all_partitions_and_publishes_once() {
     assert_eq!(cluster.step(0, child(0, 3, "parts")), Kept);
     assert_eq!(cluster.step(3, child(2, 3, "parts")), Relayed);
     assert_eq!(cluster.step(0, child(2, 3, "parts")), Duplicate);
-    let open = Obstacle::FanIn { name: "f".into(), done: 2, of: 3, missing: vec![1], until_ms: 0 };
+    let open = Obstacle::FanIn {
+        name: "f".into(),
+        done: 2,
+        of: 3,
+        missing: vec![1],
+        until_ms: 0,
+    };
     assert_eq!(cluster.obstacle("parts"), Some(open));
     assert_eq!(cluster.obstacle("jobs"), None);
     for at in [2, 1] {
@@ -177,15 +293,25 @@ fn incomplete_fan_in_times_out_once_and_later_children_are_late() {
     cluster.pass_time(TIMEOUT_MS - 1);
     assert_eq!(cluster.ready("parts"), [""; 0]);
     cluster.pass_time(1);
-    assert_eq!([0, 2].map(|index| cluster.step(0, child(index, 3, "jobs"))), [Late, Late]);
+    assert_eq!(
+        [0, 2].map(|index| cluster.step(0, child(index, 3, "jobs"))),
+        [Late, Late]
+    );
     assert_eq!(cluster.ready("parts"), ["1 t 1 of 3 done; missing: 0, 2"]);
     assert_eq!(cluster.ready("jobs"), [""; 0]);
 }
 
 #[test]
 fn fan_in_that_completes_or_is_deleted_does_not_time_out() {
-    let deletion = Put { key: "fan-in/f".into(), delete: true, ..Put::default() };
-    let deletion = Transact { put: vec![deletion], ..Transact::default() };
+    let deletion = Put {
+        key: "fan-in/f".into(),
+        delete: true,
+        ..Put::default()
+    };
+    let deletion = Transact {
+        put: vec![deletion],
+        ..Transact::default()
+    };
     for end in [steps(0, [child(0, 1, "parts")]), deletion] {
         let mut cluster = start();
         cluster.step(1, timeout(1, "jobs"));
@@ -200,10 +326,16 @@ fn signal_reaches_its_waiter_between_any_partitions_in_either_order() {
     for (waits_at, signals_at, target) in [(0, 0, 0), (0, 0, 3), (1, 0, 1), (1, 3, 2), (0, 2, 0)] {
         for is_early in [false, true] {
             let mut cluster = start();
-            let mut both = [(waits_at, wait("e", "parts", target)), (signals_at, signal("e"))];
+            let mut both = [
+                (waits_at, wait("e", "parts", target)),
+                (signals_at, signal("e")),
+            ];
             both.rotate_left(usize::from(is_early));
             for ((at, join), local) in both.into_iter().zip([Kept, Delivered]) {
-                assert_eq!(cluster.step(at, join), if at == 0 { local } else { Relayed });
+                assert_eq!(
+                    cluster.step(at, join),
+                    if at == 0 { local } else { Relayed }
+                );
             }
             assert_eq!(cluster.step(0, signal("e")), Duplicate);
             cluster.pass_time(2 * TIMEOUT_MS);
@@ -217,7 +349,12 @@ fn waiter_times_out_in_its_own_partition_and_a_later_signal_is_late() {
     for target in [0, 3] {
         let mut cluster = start();
         cluster.step(1, wait("e", "parts", target));
-        assert_eq!(read::stat(cluster.store(0), &bound(0), "parts", "").expect("it exists").delayed, 1);
+        assert_eq!(
+            read::stat(cluster.store(0), &bound(0), "parts", "")
+                .expect("it exists")
+                .delayed,
+            1
+        );
         cluster.pass_time(TIMEOUT_MS);
         assert_eq!([0, 0].map(|at| cluster.step(at, signal("e"))), [Late, Late]);
         cluster.pass_time(TIMEOUT_MS);
@@ -229,13 +366,28 @@ fn waiter_times_out_in_its_own_partition_and_a_later_signal_is_late() {
 fn timer_for_another_partition_can_be_purged_or_rescheduled() {
     let mut cluster = start();
     cluster.step(0, wait("purged", "parts", 3));
-    cluster.ok(0, Purge { namespace: bound(0), name: "parts".into() });
+    cluster.ok(
+        0,
+        Purge {
+            namespace: bound(0),
+            name: "parts".into(),
+        },
+    );
     cluster.pass_time(0);
     assert_eq!(cluster.step(0, signal("purged")), Late);
     cluster.step(0, wait("moved", "parts", 3));
     let deliver_at_ms = cluster.world(0).clock_ms + 10;
     let id = "event/moved".into();
-    cluster.ok(0, Reschedule { namespace: bound(0), queue: "parts".into(), id, deliver_at_ms, position: 0 });
+    cluster.ok(
+        0,
+        Reschedule {
+            namespace: bound(0),
+            queue: "parts".into(),
+            id,
+            deliver_at_ms,
+            position: 0,
+        },
+    );
     for ms in [10, 2 * TIMEOUT_MS] {
         cluster.pass_time(ms);
         assert_eq!(cluster.ready("parts"), ["3 w no event"]);
@@ -248,8 +400,12 @@ fn relayed_steps_for_a_full_or_missing_queue_wait_and_delay_no_others() {
         let mut cluster = start();
         cluster.ok(0, transact("", "jobs", &assigned(0, "x")));
         cluster.ok(0, obstruct);
-        let stuck =
-            [child(0, 1, "jobs"), wait("signalled", "jobs", 0), signal("signalled"), wait("not", "jobs", 0)];
+        let stuck = [
+            child(0, 1, "jobs"),
+            wait("signalled", "jobs", 0),
+            signal("signalled"),
+            wait("not", "jobs", 0),
+        ];
         cluster.ok(3, steps(3, stuck));
         cluster.step(3, wait("e", "parts", 1));
         cluster.step(3, signal("e"));
@@ -268,15 +424,23 @@ fn step_that_does_not_fit_is_refused_at_home_and_listed_if_it_was_relayed() {
     cluster.step(0, wait("e", "parts", 0));
     for join in [child(1, 3, "jobs"), wait("e", "jobs", 0)] {
         let refused = cluster.run(0, steps(0, [join.clone()]));
-        assert!(matches!(refused, Err(Refusal::Invalid { field: "step", .. })), "{refused:?}");
+        assert!(
+            matches!(refused, Err(Refusal::Invalid { field: "step", .. })),
+            "{refused:?}"
+        );
         assert!(read::check_join(cluster.store(0), "", &join).is_err());
         assert_eq!(cluster.step(3, join), Relayed);
     }
-    assert!(matches!(cluster.obstacle("jobs"), Some(Obstacle::StepRejected { steps: 2, .. })));
+    assert!(matches!(
+        cluster.obstacle("jobs"),
+        Some(Obstacle::StepRejected { steps: 2, .. })
+    ));
     cluster.step(0, signal("e"));
     cluster.pass_time(TIMEOUT_MS);
     assert_eq!(cluster.ready("parts"), ["0 w 1"]);
-    let [surplus] = &cluster.ready("jobs")[..] else { panic!("the second waiter times out") };
+    let [surplus] = &cluster.ready("jobs")[..] else {
+        panic!("the second waiter times out")
+    };
     assert!(surplus.contains("has had a waiter already"), "{surplus}");
 }
 
@@ -285,12 +449,28 @@ fn only_a_new_name_needs_quota() {
     let mut cluster = start();
     cluster.step(0, child(0, 2, "jobs"));
     cluster.step(0, wait("e", "jobs", 0));
-    let quotas = Some(Quotas { keys: 1, ..Quotas::default() });
-    cluster.ok(0, PutNamespace { name: "default".into(), revision: 1, quotas });
-    let refusal = Refusal::QuotaReached { what: "keys", limit: 1 };
+    let quotas = Some(Quotas {
+        keys: 1,
+        ..Quotas::default()
+    });
+    cluster.ok(
+        0,
+        PutNamespace {
+            name: "default".into(),
+            revision: 1,
+            quotas,
+        },
+    );
+    let refusal = Refusal::QuotaReached {
+        what: "keys",
+        limit: 1,
+    };
     assert_eq!(cluster.run(0, steps(0, [signal("new")])), Err(refusal));
     assert!(read::check_join(cluster.store(0), "", &signal("new")).is_err());
-    assert_eq!([child(1, 2, "jobs"), signal("e")].map(|join| cluster.step(0, join)), [Delivered, Delivered]);
+    assert_eq!(
+        [child(1, 2, "jobs"), signal("e")].map(|join| cluster.step(0, join)),
+        [Delivered, Delivered]
+    );
     cluster.step(3, signal("confirmed"));
     assert_eq!(cluster.step(0, wait("confirmed", "jobs", 0)), Delivered);
 }
@@ -304,16 +484,43 @@ fn waiting_record(queue: &str, message: &Message, due_ms: u64) -> String {
 fn records_that_an_older_client_left_in_another_partition_are_finished_there() {
     for from in [0, 1, 3] {
         let mut cluster = start();
-        let timer = Message { id: "event/e".into(), delay_ms: TIMEOUT_MS, ..message("w", 3) };
-        cluster.ok(3, transact(&bound(3), "parts", std::slice::from_ref(&timer)));
-        cluster.ok(3, put(3, "event/e", format!(r#"{{"waiting":{}}}"#, waiting_record("parts", &timer, 0))));
-        cluster.ok(3, put(3, "fan-in/f", r#"{"fan_in":{"of":2,"remaining":1,"done":"AQ=="}}"#.into()));
+        let timer = Message {
+            id: "event/e".into(),
+            delay_ms: TIMEOUT_MS,
+            ..message("w", 3)
+        };
+        cluster.ok(
+            3,
+            transact(&bound(3), "parts", std::slice::from_ref(&timer)),
+        );
+        cluster.ok(
+            3,
+            put(
+                3,
+                "event/e",
+                format!(r#"{{"waiting":{}}}"#, waiting_record("parts", &timer, 0)),
+            ),
+        );
+        cluster.ok(
+            3,
+            put(
+                3,
+                "fan-in/f",
+                r#"{"fan_in":{"of":2,"remaining":1,"done":"AQ=="}}"#.into(),
+            ),
+        );
         for join in [signal("e"), child(1, 2, "jobs")] {
-            assert_eq!(read::join_home(cluster.store(3), "", &join.key).ok(), Some(Some(3)));
+            assert_eq!(
+                read::join_home(cluster.store(3), "", &join.key).ok(),
+                Some(Some(3))
+            );
             let home = if from == 3 { 0 } else { 3 };
             cluster.step(from, Join { home, ..join });
         }
-        assert_eq!([cluster.ready("parts"), cluster.ready("jobs")].concat(), ["3 w 1", "0 d -"]);
+        assert_eq!(
+            [cluster.ready("parts"), cluster.ready("jobs")].concat(),
+            ["3 w 1", "0 d -"]
+        );
     }
 }
 
@@ -322,7 +529,14 @@ fn record_that_a_client_wrote_publishes_nothing_of_its_own() {
     let mut cluster = start();
     let forged = waiting_record("jobs", &message("x", 0), 1);
     cluster.ok(0, put(0, "event/a", format!(r#"{{"waiting":{forged}}}"#)));
-    cluster.ok(0, put(0, "event/b", format!(r#"{{"waiting_without_timer":{forged}}}"#)));
+    cluster.ok(
+        0,
+        put(
+            0,
+            "event/b",
+            format!(r#"{{"waiting_without_timer":{forged}}}"#),
+        ),
+    );
     cluster.pass_time(TIMEOUT_MS);
     assert_eq!(cluster.step(0, signal("a")), Late);
     assert!(cluster.run(0, steps(0, [signal("b")])).is_err());
@@ -330,15 +544,29 @@ fn record_that_a_client_wrote_publishes_nothing_of_its_own() {
 }
 
 fn deletion(at: u32, key: &str) -> Transact {
-    Transact { put: vec![Put { key: key.into(), delete: true, ..Put::default() }], ..steps(at, []) }
+    Transact {
+        put: vec![Put {
+            key: key.into(),
+            delete: true,
+            ..Put::default()
+        }],
+        ..steps(at, [])
+    }
 }
 
 /// Deletes the name of a step, or cancels its waiter.
 pub fn removal(at: u32, join: &Join, cancels: bool) -> Transact {
-    let cancel =
-        Cancel { queue: join.queue.clone(), id: join.key.clone(), if_delayed: true, ..Cancel::default() };
+    let cancel = Cancel {
+        queue: join.queue.clone(),
+        id: join.key.clone(),
+        if_delayed: true,
+        ..Cancel::default()
+    };
     match cancels && join.kind() == JoinKind::Wait {
-        true => Transact { cancel: vec![cancel], ..steps(at, []) },
+        true => Transact {
+            cancel: vec![cancel],
+            ..steps(at, [])
+        },
         false => deletion(at, &join.key),
     }
 }
