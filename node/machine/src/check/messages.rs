@@ -124,42 +124,52 @@ pub(super) fn check(
             view.expected
                 .insert(key::deadline_expiry(time_ms, id, first).to_vec());
         }
-        let kept = retained(store, queue, id, &chunk)?;
-        let swept = |key: &key::Key| store.get(key).map(|row| row.is_some()).map_err(failed);
-        let mut needed = kept
-            || swept(&key::garbage_chunks(id))?
-            || swept(&key::garbage_chunk(id, chunk.first))?;
-        for sub in &queue.subs {
-            let sub = SubId {
-                queue: id,
-                sub: *sub,
-            };
-            let run = runs::before(store, sub, end).map_err(failed)?;
-            needed |=
-                view.subs[&sub].cursor < end || run.is_some_and(|run| run.end() > chunk.first);
-        }
-        // Compaction deletes it, at its timer or after the open transaction.
-        needed |= queue
-            .log
-            .is_some_and(|log| log.has_yet_to_index(end) && (log.due_ms, log.undecided) != (0, 0));
-        ensure(needed, || {
-            format!("{id:?}: orphaned message block at {}", chunk.first)
-        })?;
-        let swept = store
-            .get(&key::garbage_retain(id))
-            .map_err(failed)?
-            .is_some();
-        ensure(kept || queue.settings.retain.until_done || swept, || {
-            format!(
-                "{id:?}: the message block at {} is outside the retention limits",
-                chunk.first
-            )
-        })?;
+        check_needed(store, view, id, queue, &chunk)?;
     }
     ids(store, id)?;
     retain::check(store, view, id, queue)?;
     ensure(end <= queue.next_position, || {
         format!("{id:?} has messages past its last position")
+    })
+}
+
+/// Checks that a stored chunk is still needed, or is already scheduled for deletion.
+fn check_needed(
+    store: &impl Read,
+    view: &View,
+    id: QueueId,
+    queue: &Queue,
+    chunk: &Chunk,
+) -> Result<(), String> {
+    let kept = retained(store, queue, id, chunk)?;
+    let end = chunk.end();
+    let swept = |key: &key::Key| store.get(key).map(|row| row.is_some()).map_err(failed);
+    let mut needed =
+        kept || swept(&key::garbage_chunks(id))? || swept(&key::garbage_chunk(id, chunk.first))?;
+    for sub in &queue.subs {
+        let sub = SubId {
+            queue: id,
+            sub: *sub,
+        };
+        let run = runs::before(store, sub, end).map_err(failed)?;
+        needed |= view.subs[&sub].cursor < end || run.is_some_and(|run| run.end() > chunk.first);
+    }
+    // Compaction deletes it, at its timer or after the open transaction.
+    needed |= queue
+        .log
+        .is_some_and(|log| log.has_yet_to_index(end) && (log.due_ms, log.undecided) != (0, 0));
+    ensure(needed, || {
+        format!("{id:?}: orphaned message block at {}", chunk.first)
+    })?;
+    let swept = store
+        .get(&key::garbage_retain(id))
+        .map_err(failed)?
+        .is_some();
+    ensure(kept || queue.settings.retain.until_done || swept, || {
+        format!(
+            "{id:?}: the message block at {} is outside the retention limits",
+            chunk.first
+        )
     })
 }
 

@@ -21,12 +21,14 @@ pub fn compression(
     lengths: &[u32],
     messages: &Bytes,
 ) -> Compression {
-    find(store, to, lengths, messages).unwrap_or(Compression::None)
+    let (namespace, queue) = to;
+    find(store, namespace, queue, lengths, messages).unwrap_or(Compression::None)
 }
 
 fn find(
     store: &impl Read,
-    (namespace, queue): (&str, &str),
+    namespace: &str,
+    queue: &str,
     lengths: &[u32],
     messages: &Bytes,
 ) -> Option<Compression> {
