@@ -43,7 +43,7 @@ impl<T, C> Queue<T, C> {
         id: &str,
         at_most: Duration,
     ) -> Result<Option<MessageStatus>, Error> {
-        read(&self.core().calls, (self.name(), subscription), id, at_most).await
+        read(&self.core().calls, self.name(), subscription, id, at_most).await
     }
 
     /// Cancels the message with this id in every subscription that has not finished with it. A handler that

@@ -150,22 +150,33 @@ impl MessageStatus {
 /// Waits up to `at_most` until the message is finished or parked.
 pub(crate) async fn read(
     calls: &Caller,
-    place: (&str, &str),
+    queue: &str,
+    subscription: &str,
     id: &str,
     at_most: Duration,
 ) -> Result<Option<MessageStatus>, Error> {
-    let partitions = match read_one(calls.clone(), place, id, at_most).await {
+    let partitions = match read_one(calls.clone(), queue, subscription, id, at_most).await {
         Err(error) => error.partitions().ok_or(error)?,
         found => return found,
     };
     let begun = Instant::now();
-    match Box::pin(read_any(calls, partitions, place, id, at_most)).await? {
+    match Box::pin(read_any(
+        calls,
+        partitions,
+        queue,
+        subscription,
+        id,
+        at_most,
+    ))
+    .await?
+    {
         // A waiter moves to its own partition at its signal or timeout.
         None if id.starts_with(EVENT_PREFIX) => {
             Box::pin(read_any(
                 calls,
                 partitions,
-                place,
+                queue,
+                subscription,
                 id,
                 at_most.saturating_sub(begun.elapsed()),
             ))
@@ -179,17 +190,25 @@ pub(crate) async fn read(
 async fn read_any(
     calls: &Caller,
     partitions: u32,
-    place: (&str, &str),
+    queue: &str,
+    subscription: &str,
     id: &str,
     at_most: Duration,
 ) -> Result<Option<MessageStatus>, Error> {
-    let read = |calls| read_one(calls, place, id, Duration::ZERO);
+    let read = |calls| read_one(calls, queue, subscription, id, Duration::ZERO);
     let reads = each(calls, partitions).map(|calls| patiently(calls, read));
     let found = try_join_all(reads).await?.into_iter().zip(0..);
     let found = found.filter_map(|(status, partition)| Some((status?, partition)));
     match found.max_by_key(|(status, _)| status.published_at_ms) {
         Some((_, partition)) if !at_most.is_zero() => {
-            Box::pin(read_one(calls.partition(partition), place, id, at_most)).await
+            Box::pin(read_one(
+                calls.partition(partition),
+                queue,
+                subscription,
+                id,
+                at_most,
+            ))
+            .await
         }
         latest => Ok(latest.map(|(status, _)| status)),
     }
@@ -197,7 +216,8 @@ async fn read_any(
 
 async fn read_one(
     calls: Caller,
-    (queue, subscription): (&str, &str),
+    queue: &str,
+    subscription: &str,
     id: &str,
     at_most: Duration,
 ) -> Result<Option<MessageStatus>, Error> {

@@ -61,11 +61,10 @@ impl Common {
     /// What was dropped since its lease was over may not be over for the server, which reckons exactly: it is
     /// given back, so that it comes again at once and without a failure that was none.
     pub(super) fn give_back(&self, dropped: Vec<(u64, u64)>) {
-        for at in dropped {
+        for (position, token) in dropped {
             // Without a task there is no session either, and it is back already or soon.
-            let _ = self
-                .commands
-                .send(Command::Settle(Item::give_back(at, self.timeout)));
+            let item = Item::give_back(position, token, self.timeout);
+            let _ = self.commands.send(Command::Settle(item));
         }
     }
 }

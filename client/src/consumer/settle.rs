@@ -68,7 +68,7 @@ impl Item {
     }
 
     /// Gives back what was dropped.
-    pub(super) fn give_back((position, token): (u64, u64), timeout: Duration) -> Self {
+    pub(super) fn give_back(position: u64, token: u64, timeout: Duration) -> Self {
         Self {
             quiet: true,
             ..Self::new(position, token, Outcome::release().into(), timeout, None)

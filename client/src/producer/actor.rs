@@ -81,7 +81,8 @@ impl Actor {
         ledger: Ledger,
         inbox: mpsc::UnboundedReceiver<Command>,
         shared: Arc<Shared>,
-        (timeout, ends_with_refusal): (Duration, bool),
+        timeout: Duration,
+        ends_with_refusal: bool,
     ) -> Self {
         let taken = Vec::with_capacity(COMMANDS_AT_ONCE);
         Self {

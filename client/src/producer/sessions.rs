@@ -235,14 +235,14 @@ impl Session {
         #[expect(clippy::disallowed_methods, reason = "the window bounds the messages")]
         let (commands, inbox) = mpsc::unbounded_channel();
         let ledger = Ledger::new(last_seq, settings.cutting);
-        let ends = (settings.calls.timeout, settings.ends_with_refusal);
         let task = Actor::new(
             opener,
             settings.queue.clone(),
             ledger,
             inbox,
             shared.clone(),
-            ends,
+            settings.calls.timeout,
+            settings.ends_with_refusal,
         )
         .start(stream);
         Arc::new(Self {

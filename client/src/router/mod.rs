@@ -66,6 +66,18 @@ struct Known {
     checked: Option<liveness::Check>,
 }
 
+/// What one call has learned from its failed attempts.
+#[derive(Default)]
+struct Search {
+    maybe_applied: bool,
+    /// Redirects followed since the last backoff.
+    hops: u32,
+    /// The last retryable error, if it came from a busy node.
+    busy: Option<String>,
+    /// The last redirect: the node that sent it, and the leader that it named.
+    redirect: Option<(Address, Address)>,
+}
+
 /// A channel, and when it was made.
 type Made = (Channel, Instant);
 
@@ -212,13 +224,11 @@ impl ShardRouter {
     {
         let started = Instant::now();
         let mut backoff = Backoff::new();
-        let mut maybe_applied = false;
-        let mut hops = 0;
+        let mut search = Search::default();
         let mut asked = 0;
-        let mut busy = None;
         let lane = self.lane;
-        let mut redirect = None;
         loop {
+            let maybe_applied = search.maybe_applied;
             let (address, (channel, channel_made)) = self.pick().map_err(|error| Failed {
                 error,
                 maybe_applied,
@@ -226,7 +236,7 @@ impl ShardRouter {
             let now = Instant::now();
             if now >= deadline {
                 return Err(Failed {
-                    error: self.out_of_time(started, busy),
+                    error: self.out_of_time(started, search.busy),
                     maybe_applied,
                 });
             }
@@ -239,16 +249,17 @@ impl ShardRouter {
                 patience = (patience * 2).min(ATTEMPT_MAX);
                 self.connect_anew(&address);
                 // An attempt that the deadline cut short must not hide why the earlier ones failed.
-                if busy.is_some() && Instant::now() >= deadline {
+                if search.busy.is_some() && Instant::now() >= deadline {
                     return Err(Failed {
-                        error: self.out_of_time(started, busy),
+                        error: self.out_of_time(started, search.busy),
                         maybe_applied: true,
                     });
                 }
             }
             // A node's own errors have details.
             let is_silent = !matches!(&result, Some(Err(status)) if !status.details().is_empty());
-            let referrer = redirect
+            let referrer = search
+                .redirect
                 .take()
                 .filter(|(_, to)| *to == address && is_silent)
                 .map(|(from, _)| from);
@@ -262,48 +273,60 @@ impl ShardRouter {
                 Err(verdict) => verdict,
             };
             asked += 1;
-            let pause = match verdict {
-                Verdict::Certain(error) => {
-                    return Err(Failed {
-                        error,
-                        maybe_applied,
-                    });
-                }
-                Verdict::Elsewhere { leader, answer } => {
-                    hops += 1;
-                    redirect = leader.clone().map(|leader| (address.clone(), leader));
-                    // The leader's address leads to another node, as through a load balancer.
-                    if leader.as_ref() == Some(&address) {
-                        self.have_forwarded(&address);
-                    }
-                    self.left(&address, leader.clone(), answer);
-                    leader.is_none_or(|leader| leader == address || hops > HOPS_MAX)
-                }
-                Verdict::Again {
-                    answer,
-                    applied,
-                    busy: overloaded,
-                } => {
-                    maybe_applied |= applied;
-                    busy = overloaded.then(|| answer.clone());
-                    let forwarder = referrer.filter(|_| self.have_forwarded(&address));
-                    let pause = forwarder.is_none();
-                    self.left(
-                        &address,
-                        overloaded.then(|| address.clone()).or(forwarder),
-                        answer,
-                    );
-                    pause
-                }
-            };
+            let pause = self
+                .prepare_retry(&mut search, &address, referrer, verdict)
+                .map_err(|error| Failed {
+                    error,
+                    maybe_applied,
+                })?;
             // A whole round goes by without a pause: whoever is alive is found at once.
-            if pause && (busy.is_some() || asked >= self.known.lock().addresses.len()) {
+            if pause && (search.busy.is_some() || asked >= self.known.lock().addresses.len()) {
                 asked = 0;
-                hops = 0;
+                search.hops = 0;
                 tokio::time::sleep_until(
                     deadline.min(Instant::now() + backoff.wait(self.random())),
                 )
                 .await;
+            }
+        }
+    }
+
+    /// Records a failed attempt at `address` and chooses the next node. Returns whether a backoff may precede the retry, or the error if it is final.
+    /// `referrer` is the node that redirected to `address`, if `address` was then unreachable.
+    fn prepare_retry(
+        &self,
+        search: &mut Search,
+        address: &Address,
+        referrer: Option<Address>,
+        verdict: Verdict,
+    ) -> Result<bool, Error> {
+        match verdict {
+            Verdict::Certain(error) => Err(error),
+            Verdict::Elsewhere { leader, answer } => {
+                search.hops += 1;
+                search.redirect = leader.clone().map(|leader| (address.clone(), leader));
+                // The leader's address leads to another node, as through a load balancer.
+                if leader.as_ref() == Some(address) {
+                    self.have_forwarded(address);
+                }
+                self.left(address, leader.clone(), answer);
+                Ok(leader.is_none_or(|leader| leader == *address || search.hops > HOPS_MAX))
+            }
+            Verdict::Again {
+                answer,
+                applied,
+                busy: overloaded,
+            } => {
+                search.maybe_applied |= applied;
+                search.busy = overloaded.then(|| answer.clone());
+                let forwarder = referrer.filter(|_| self.have_forwarded(address));
+                let pause = forwarder.is_none();
+                self.left(
+                    address,
+                    overloaded.then(|| address.clone()).or(forwarder),
+                    answer,
+                );
+                Ok(pause)
             }
         }
     }
