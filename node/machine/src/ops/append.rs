@@ -173,65 +173,8 @@ impl Plan<'_> {
                 crate::subs::status::supersede(tx, queue, id_of(&message.id))?;
             }
         }
-        // Duplicates cut through blocks.
-        let is_cut = known.iter().any(Option::is_some) && known.iter().any(Option::is_none);
-        let plain = if is_cut {
-            Some(messages.plain(tx)?)
-        } else {
-            None
-        };
-        let Messages {
-            lengths,
-            attributes,
-            ..
-        } = messages;
-        let mut positions = Vec::new();
-        let mut superseded = Vec::new();
-        let mut at = 0;
-        let mut offset = 0;
-        let row = tx.queue(queue)?;
-        let have_rows = attributes & (IDENTIFIED | EXPIRES) != 0
-            || row.settings.retain.latest_per_key
-            || row.log.is_some();
-        let longest = if have_rows {
-            CHUNK_MESSAGES_WITH_ROWS_MAX
-        } else {
-            PUBLISH_MESSAGES_MAX
-        };
-        while at < lengths.len() {
-            if let Some(position) = known.get(at).copied().flatten() {
-                push(&mut positions, position, 1, true);
-                offset += lengths[at] as usize;
-                at += 1;
-                continue;
-            }
-            let new = known
-                .iter()
-                .skip(at)
-                .take_while(|known| known.is_none())
-                .count();
-            let end = if known.is_empty() {
-                lengths.len()
-            } else {
-                at + new
-            }
-            .min(at + longest);
-            let size: usize = lengths[at..end].iter().map(|length| *length as usize).sum();
-            let slice = match &plain {
-                Some(plain) => plain.slice(offset..offset + size),
-                None => messages.slice(at..end)?,
-            };
-            let part = Messages {
-                lengths: &lengths[at..end],
-                bytes: &slice,
-                ..messages
-            };
-            let (first, older) = write(tx, queue, part)?;
-            superseded.extend(older);
-            push(&mut positions, first, (end - at) as u64, false);
-            at = end;
-            offset = offset + size;
-        }
+        let (positions, mut superseded) = write_chunks(tx, queue, messages, &known)?;
+        let lengths = messages.lengths;
         if positions.iter().any(|run| !run.duplicate) {
             let new = known.iter().filter(|known| known.is_none()).count();
             let count = if known.is_empty() { lengths.len() } else { new };
@@ -250,6 +193,75 @@ impl Plan<'_> {
         }
         Ok(positions)
     }
+}
+
+/// Writes the messages that are not duplicates. Returns the positions of all messages, and of the older ones that they supersede.
+fn write_chunks<S: Store>(
+    tx: &mut Tx<'_, S>,
+    queue: QueueId,
+    messages: Messages<'_>,
+    known: &[Option<u64>],
+) -> Result<(Vec<PositionRun>, Vec<u64>), StoreError> {
+    // Duplicates cut through blocks.
+    let is_cut = known.iter().any(Option::is_some) && known.iter().any(Option::is_none);
+    let plain = if is_cut {
+        Some(messages.plain(tx)?)
+    } else {
+        None
+    };
+    let Messages {
+        lengths,
+        attributes,
+        ..
+    } = messages;
+    let mut positions = Vec::new();
+    let mut superseded = Vec::new();
+    let mut at = 0;
+    let mut offset = 0;
+    let row = tx.queue(queue)?;
+    let have_rows = attributes & (IDENTIFIED | EXPIRES) != 0
+        || row.settings.retain.latest_per_key
+        || row.log.is_some();
+    let longest = if have_rows {
+        CHUNK_MESSAGES_WITH_ROWS_MAX
+    } else {
+        PUBLISH_MESSAGES_MAX
+    };
+    while at < lengths.len() {
+        if let Some(position) = known.get(at).copied().flatten() {
+            push(&mut positions, position, 1, true);
+            offset += lengths[at] as usize;
+            at += 1;
+            continue;
+        }
+        let new = known
+            .iter()
+            .skip(at)
+            .take_while(|known| known.is_none())
+            .count();
+        let end = if known.is_empty() {
+            lengths.len()
+        } else {
+            at + new
+        }
+        .min(at + longest);
+        let size: usize = lengths[at..end].iter().map(|length| *length as usize).sum();
+        let slice = match &plain {
+            Some(plain) => plain.slice(offset..offset + size),
+            None => messages.slice(at..end)?,
+        };
+        let part = Messages {
+            lengths: &lengths[at..end],
+            bytes: &slice,
+            ..messages
+        };
+        let (first, older) = write(tx, queue, part)?;
+        superseded.extend(older);
+        push(&mut positions, first, (end - at) as u64, false);
+        at = end;
+        offset += size;
+    }
+    Ok((positions, superseded))
 }
 
 /// Adds messages to the positions of a batch, which is at most [`crate::limits::PUBLISH_MESSAGES_MAX`] long.
@@ -294,8 +306,15 @@ pub(super) fn write<S: Store>(
     if tx.queue(id)?.log.is_some_and(|log| log.size.is_none()) {
         log::size::configure(tx, id)?;
     }
-    let all = (tx.queue(id)?.next_position, lengths.len() as u64);
-    trace::note_all(tx, id, all, EventKind::Published, producer)?;
+    let first = tx.queue(id)?.next_position;
+    trace::note_all(
+        tx,
+        id,
+        first,
+        lengths.len() as u64,
+        EventKind::Published,
+        producer,
+    )?;
     let size = messages.size();
     tx.namespace(id.namespace)?.bytes += size;
     let priority_max = if tx.version >= crate::versions::EXCHANGES {

@@ -33,10 +33,9 @@ pub(super) fn cancel<S: Store>(
         return Ok(());
     }
     let queue = lookup::queue(&tx.rows, namespace, &command.queue)?;
-    let named = (command.position, &*command.id);
     let found = match command.in_any_state {
-        true => unfinished(tx, queue, &command.queue, named),
-        false => delayed(tx, queue, named),
+        true => unfinished(tx, queue, &command.queue, command.position, &command.id),
+        false => delayed(tx, queue, command.position, &command.id),
     };
     match found {
         Ok((position, all)) => Ok(all
@@ -55,13 +54,14 @@ pub(super) fn cancel<S: Store>(
 pub(super) fn position_of<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
-    named: (u64, &str),
+    position: u64,
+    message_id: &str,
 ) -> Result<u64, Stop> {
-    let position = match named {
-        (0, id) if !id.is_empty() => {
-            ids::position_of(tx, queue, id)?.ok_or_else(|| Refusal::UnknownId(id.into()))?
-        }
-        (position, _) => position,
+    let position = if position == 0 && !message_id.is_empty() {
+        ids::position_of(tx, queue, message_id)?
+            .ok_or_else(|| Refusal::UnknownId(message_id.into()))?
+    } else {
+        position
     };
     let row = tx.queue(queue)?;
     let is_skipped = row
@@ -78,9 +78,10 @@ fn unfinished<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
     name: &str,
-    named: (u64, &str),
+    position: u64,
+    message_id: &str,
 ) -> Result<(u64, Vec<(SubId, Run)>), Stop> {
-    let position = position_of(tx, queue, named)?;
+    let position = position_of(tx, queue, position, message_id)?;
     let mut found = Vec::new();
     for sub in tx.queue(queue)?.subs.clone() {
         let id = SubId { queue, sub };

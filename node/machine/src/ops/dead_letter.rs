@@ -96,19 +96,8 @@ pub(super) fn publish<S: Store>(
         return Ok(Sent::Blocked(why));
     }
     let count = working.len() + stopped.len();
-    let [working, stopped] = [
-        working.iter().map(|(queue, _)| queue.clone()).collect(),
-        stopped,
-    ]
-    .map(|all| {
-        let fresh = all.into_iter().filter(|queue| !visited.contains(queue));
-        fresh
-            .map(|queue| Target {
-                queue,
-                numbers: vec![0],
-            })
-            .collect::<Vec<_>>()
-    });
+    let working = unvisited(working.iter().map(|(queue, _)| queue.clone()), &visited);
+    let stopped = unvisited(stopped, &visited);
     let fresh = working.len() + stopped.len();
     let like = fan_out::like(of, number);
     let mut copies = Copies::of_dead_letter(tx, of.namespace, copy, fresh)?;
@@ -127,6 +116,18 @@ pub(super) fn publish<S: Store>(
     }
     copies.release(tx)?;
     Ok(if fresh < count { CYCLE } else { sent })
+}
+
+/// The targets among `queues` that the message has not passed through.
+fn unvisited(queues: impl IntoIterator<Item = String>, visited: &[String]) -> Vec<Target> {
+    queues
+        .into_iter()
+        .filter(|queue| !visited.contains(queue))
+        .map(|queue| Target {
+            queue,
+            numbers: vec![0],
+        })
+        .collect()
 }
 
 /// Whether the cause may spare the dead letters of other classes. An exchange that leads nowhere blocks them

@@ -151,16 +151,7 @@ pub(super) fn adopt<S: Store>(
     if !is_wanted {
         return Ok(());
     }
-    let main = wanted
-        .subs
-        .iter()
-        .find(|sub| sub.name == Name::DEFAULT.as_str())
-        .or_else(|| wanted.subs.first());
-    let of_log = wanted.log.as_ref().map(|_| Settings::default());
-    let settings = main
-        .map(|sub| sub.settings)
-        .or(of_log)
-        .ok_or(Refusal::LastSubscription)?;
+    let settings = initial_settings(&wanted)?;
     if found.is_none() {
         let namespace = namespace.into();
         let name = name.clone();
@@ -184,26 +175,14 @@ pub(super) fn adopt<S: Store>(
             super::log_queue::replace_lost(tx, id)?;
         }
     }
-    let mut old = of(tx, id, &name)?.subs;
-    let identity = |sub: &SubDefinition| {
-        (
-            sub.name.clone(),
-            sub.settings.order,
-            sub.settings.per_key_inflight,
-        )
-    };
-    let stays: BTreeSet<_> = wanted.subs.iter().map(identity).collect();
-    for gone in old.extract_if(.., |old| !stays.contains(&identity(old))) {
-        let sub = lookup::sub(&tx.rows, id, &gone.name)?;
-        super::delete_sub::remove(tx, sub, Name::or_default("name", &gone.name)?)?;
-    }
-    for mut sub in wanted.subs.into_iter().filter(|sub| !old.contains(sub)) {
-        sub.start = super::create_sub::relayed_start(tx, id, sub.start)?;
-        let exists = old.iter().any(|old| old.name == sub.name);
-        // A queue with priorities refuses an ordered subscription.
-        tx.queue(id)?.settings.priorities &= exists || wanted.queue.priorities;
-        adopt_sub(tx, namespace, &name, sub, exists)?;
-    }
+    adopt_subs(
+        tx,
+        id,
+        namespace,
+        &name,
+        wanted.subs,
+        wanted.queue.priorities,
+    )?;
     // Last, because a change of retention deletes what no subscription needs.
     let plain = plain.into();
     let queue = wanted.queue;
@@ -218,6 +197,51 @@ pub(super) fn adopt<S: Store>(
             revision: 0,
         },
     )
+}
+
+/// The subscription settings to create the queue with.
+fn initial_settings(wanted: &Definition) -> Result<Settings, Refusal> {
+    let main = wanted
+        .subs
+        .iter()
+        .find(|sub| sub.name == Name::DEFAULT.as_str())
+        .or_else(|| wanted.subs.first());
+    let of_log = wanted.log.as_ref().map(|_| Settings::default());
+    main.map(|sub| sub.settings)
+        .or(of_log)
+        .ok_or(Refusal::LastSubscription)
+}
+
+/// Deletes, creates and updates subscriptions until the queue has the wanted ones.
+fn adopt_subs<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: QueueId,
+    namespace: &str,
+    name: &str,
+    wanted: Vec<SubDefinition>,
+    priorities: bool,
+) -> Result<(), Stop> {
+    let mut old = of(tx, id, name)?.subs;
+    let identity = |sub: &SubDefinition| {
+        (
+            sub.name.clone(),
+            sub.settings.order,
+            sub.settings.per_key_inflight,
+        )
+    };
+    let stays: BTreeSet<_> = wanted.iter().map(identity).collect();
+    for gone in old.extract_if(.., |old| !stays.contains(&identity(old))) {
+        let sub = lookup::sub(&tx.rows, id, &gone.name)?;
+        super::delete_sub::remove(tx, sub, Name::or_default("name", &gone.name)?)?;
+    }
+    for mut sub in wanted.into_iter().filter(|sub| !old.contains(sub)) {
+        sub.start = super::create_sub::relayed_start(tx, id, sub.start)?;
+        let exists = old.iter().any(|old| old.name == sub.name);
+        // A queue with priorities refuses an ordered subscription.
+        tx.queue(id)?.settings.priorities &= exists || priorities;
+        adopt_sub(tx, namespace, name, sub, exists)?;
+    }
+    Ok(())
 }
 
 fn adopt_sub<S: Store>(

@@ -72,7 +72,12 @@ fn append<S: Store>(
     };
     let Some(to) = to else {
         let Partitioning { namespace, own, .. } = source.unwrap_or_default();
-        return split::pass_to_first(tx, (of.namespace, &namespace, own), &of.to, messages);
+        let from = split::Sender {
+            id: of.namespace,
+            namespace: &namespace,
+            partition: own,
+        };
+        return split::pass_to_first(tx, from, &of.to, messages);
     };
     messages.check_attributes(tx, to)?;
     append::plan(tx, to, messages)?.carry_out(tx)?;

@@ -20,7 +20,8 @@ use crate::{lookup, settings};
 /// Takes the definition with this number in the partition `namespace`.
 pub(super) fn take<S: Store>(
     tx: &mut Tx<'_, S>,
-    (space, namespace): (u32, &str),
+    space: u32,
+    namespace: &str,
     number: u64,
     sent: Definition,
 ) -> Result<(), Stop> {
@@ -55,7 +56,7 @@ pub(super) fn take<S: Store>(
             }
             let all = definitions::of(tx, id, &name)?;
             let targets_end = all.partitions.max(all.key_partitions);
-            send(tx, (space, plain), all, targets_end)
+            send(tx, space, plain, all, targets_end)
         }
         _ if at == Some(0) => Ok(()),
         Some((id, row))

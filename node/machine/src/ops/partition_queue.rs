@@ -83,12 +83,7 @@ pub(super) fn set_count<S: Store>(
     if lacks_partitions {
         return Err(Refusal::TooFewPartitions(partitions).into());
     }
-    send(
-        tx,
-        (id.namespace, &create.namespace),
-        definition,
-        targets_end,
-    )
+    send(tx, id.namespace, &create.namespace, definition, targets_end)
 }
 
 fn check_raise<S: Store>(
@@ -175,7 +170,7 @@ pub(super) fn apply<S: Store>(tx: &mut Tx<'_, S>, mut op: Op) -> Done {
                 .subs
                 .retain(|sub| after.changed_subs.contains(&sub.name));
             after.before = Some(before.into());
-            send(tx, (id.namespace, &namespace), after, targets_end)?;
+            send(tx, id.namespace, &namespace, after, targets_end)?;
         }
         Ok(Some(reply))
     })?;
@@ -257,7 +252,8 @@ fn unsupported(field: &'static str, what: &str) -> Refusal {
 /// Sends a definition from partition 0 to the others.
 pub(super) fn send<S: Store>(
     tx: &mut Tx<'_, S>,
-    (id, namespace): (u32, &str),
+    id: u32,
+    namespace: &str,
     mut definition: Definition,
     targets_end: u32,
 ) -> Result<(), Stop> {

@@ -163,7 +163,8 @@ impl Range {
         sub: SubId,
         consumer: u64,
     ) -> Result<(Vec<Part>, Vec<NotSettled>), StoreError> {
-        let bounds = (tx.queue(sub.queue)?.next_position, tx.sub(sub)?.next_token);
+        let tail = tx.queue(sub.queue)?.next_position;
+        let next_token = tx.sub(sub)?.next_token;
         let mut parts = Vec::new();
         let mut refused = Vec::new();
         let mut at = self.first;
@@ -175,18 +176,24 @@ impl Range {
             };
             let current = first_token + (from - run.first) == self.token(from);
             if current || planted(Bug::StaleSettleAccepted) {
-                self.refuse(bounds, at, from, &mut refused);
+                self.refuse(tail, next_token, at, from, &mut refused);
                 parts.push(Part { run, from, to });
                 at = to;
             }
         }
-        self.refuse(bounds, at, self.end, &mut refused);
+        self.refuse(tail, next_token, at, self.end, &mut refused);
         Ok((parts, refused))
     }
 
     /// Says why `from..to` are not settled.
-    fn refuse(&self, bounds: (u64, u64), from: u64, to: u64, refused: &mut Vec<NotSettled>) {
-        let (tail, next_token) = bounds;
+    fn refuse(
+        &self,
+        tail: u64,
+        next_token: u64,
+        from: u64,
+        to: u64,
+        refused: &mut Vec<NotSettled>,
+    ) {
         let never = |position: u64| {
             let token = self.token(position);
             position == 0 || position >= tail || token == 0 || token >= next_token

@@ -55,34 +55,7 @@ pub(crate) fn relay<S: Store>(tx: &mut Tx<'_, S>, command: &Relay) -> Done {
         },
     };
     if command.cargo() == Cargo::Placed {
-        // The queue was deleted and created again, and one of the two partitions does not know yet.
-        let origin = tx.queue(queue)?.origin();
-        if command
-            .parcels
-            .iter()
-            .any(|parcel| Some(parcel.origin) != origin)
-        {
-            return Err(Refusal::UnknownQueue(command.queue.clone()).into());
-        }
-        // Partition 0 is behind another only after a data loss, and would stay so.
-        let own = tx
-            .queue(queue)?
-            .partitioning
-            .as_ref()
-            .filter(|row| row.own > 0);
-        if own.is_some_and(|row| {
-            command
-                .parcels
-                .iter()
-                .any(|parcel| parcel.defined > row.defined)
-        }) {
-            let problem = "an earlier change of it has not reached this partition yet".into();
-            return Err(Refusal::Invalid {
-                field: "queue",
-                problem,
-            }
-            .into());
-        }
+        check_definition(tx, command, queue)?;
     }
     let place = key::relayed(queue, command.source, command.cargo());
     let mut before: Relayed = row::get(&tx.rows, &place)?.unwrap_or_default();
@@ -96,30 +69,7 @@ pub(crate) fn relay<S: Store>(tx: &mut Tx<'_, S>, command: &Relay) -> Done {
     } else {
         Placing::Arrived
     };
-    let mut next = if planted(Bug::RelayRepeatStored) {
-        0
-    } else {
-        before.next
-    };
-    let mut blocked = None;
-    for parcel in &command.parcels {
-        tx.sent.via = transit::is_passing(tx).then_some(Via {
-            source: command.source,
-            number: parcel.number,
-        });
-        tx.sent.is_behind = parcel.is_behind && command.cargo() == Cargo::Joins;
-        let taken =
-            Joining::of(parcel).during(tx, |tx| take(tx, (command, queue), parcel, &mut next));
-        tx.sent.via = None;
-        tx.sent.is_behind = false;
-        match taken {
-            Ok(()) if next >= parcel.end() && (next <= before.next || !tx.is_full()) => continue,
-            Ok(()) => {}
-            Err(Stop::Refused(refusal)) => blocked = Some(Box::new(refusal)),
-            Err(failed) => return Err(failed),
-        }
-        break;
-    }
+    let (next, blocked) = take_parcels(tx, command, queue, before.next)?;
     if is_by_name {
         passed::advance(tx, queue.namespace, command, next)?;
         return Ok(Reply::Relayed {
@@ -148,6 +98,77 @@ pub(crate) fn relay<S: Store>(tx: &mut Tx<'_, S>, command: &Relay) -> Done {
     })
 }
 
+/// Refuses parcels that were placed for another queue of this name, or by a definition that has not arrived yet.
+fn check_definition<S: Store>(
+    tx: &mut Tx<'_, S>,
+    command: &Relay,
+    queue: QueueId,
+) -> Result<(), Stop> {
+    // The queue was deleted and created again, and one of the two partitions does not know yet.
+    let origin = tx.queue(queue)?.origin();
+    if command
+        .parcels
+        .iter()
+        .any(|parcel| Some(parcel.origin) != origin)
+    {
+        return Err(Refusal::UnknownQueue(command.queue.clone()).into());
+    }
+    // Partition 0 is behind another only after a data loss, and would stay so.
+    let own = tx
+        .queue(queue)?
+        .partitioning
+        .as_ref()
+        .filter(|row| row.own > 0);
+    if own.is_some_and(|row| {
+        command
+            .parcels
+            .iter()
+            .any(|parcel| parcel.defined > row.defined)
+    }) {
+        let problem = "an earlier change of it has not reached this partition yet".into();
+        return Err(Refusal::Invalid {
+            field: "queue",
+            problem,
+        }
+        .into());
+    }
+    Ok(())
+}
+
+/// Stores the messages from the number `expected` on, until one is refused or the entry is full. Returns the next number, and the refusal.
+fn take_parcels<S: Store>(
+    tx: &mut Tx<'_, S>,
+    command: &Relay,
+    queue: QueueId,
+    expected: u64,
+) -> Result<(u64, Option<Box<Refusal>>), Stop> {
+    let mut next = if planted(Bug::RelayRepeatStored) {
+        0
+    } else {
+        expected
+    };
+    let mut blocked = None;
+    for parcel in &command.parcels {
+        tx.sent.via = transit::is_passing(tx).then_some(Via {
+            source: command.source,
+            number: parcel.number,
+        });
+        tx.sent.is_behind = parcel.is_behind && command.cargo() == Cargo::Joins;
+        let taken =
+            Joining::of(parcel).during(tx, |tx| take(tx, command, queue, parcel, &mut next));
+        tx.sent.via = None;
+        tx.sent.is_behind = false;
+        match taken {
+            Ok(()) if next >= parcel.end() && (next <= expected || !tx.is_full()) => continue,
+            Ok(()) => {}
+            Err(Stop::Refused(refusal)) => blocked = Some(Box::new(refusal)),
+            Err(failed) => return Err(failed),
+        }
+        break;
+    }
+    Ok((next, blocked))
+}
+
 /// Skips the parcels that a deleted queue had taken, and the copies that an exchange routed to it, which its
 /// deletion would have removed as well. The others wait until the queue exists.
 fn without_queue(command: &Relay, taken: u64, refusal: Refusal) -> Done {
@@ -170,7 +191,8 @@ fn without_queue(command: &Relay, taken: u64, refusal: Refusal) -> Done {
 /// Stores the messages of a parcel from `next` on, and advances that.
 fn take<S: Store>(
     tx: &mut Tx<'_, S>,
-    to: (&Relay, QueueId),
+    command: &Relay,
+    queue: QueueId,
     parcel: &Parcel,
     next: &mut u64,
 ) -> Result<(), Stop> {
@@ -188,7 +210,8 @@ fn take<S: Store>(
         let some = Messages::new(lengths, &bytes, parcel.attributes, 0);
         match store(
             tx,
-            to,
+            command,
+            queue,
             Messages {
                 forwarded: parcel.is_forwarded,
                 is_copy: true,
@@ -200,8 +223,8 @@ fn take<S: Store>(
             Err(Stop::Refused(_)) if step > 1 => step = 1,
             stored => {
                 stored?;
-                at = at + step;
-                offset = offset + bytes.len();
+                at += step;
+                offset += bytes.len();
                 *next = parcel.number + at as u64;
                 if tx.is_full() {
                     break;
@@ -214,7 +237,8 @@ fn take<S: Store>(
 
 fn store<S: Store>(
     tx: &mut Tx<'_, S>,
-    (command, queue): (&Relay, QueueId),
+    command: &Relay,
+    queue: QueueId,
     mut messages: Messages<'_>,
     parcel: &Parcel,
 ) -> Result<(), Stop> {
@@ -228,8 +252,15 @@ fn store<S: Store>(
     }
     if command.cargo() == Cargo::Definitions {
         let definition = Definition::decode(messages.bytes.clone()).map_err(invalid)?;
-        let partition = (queue.namespace, command.namespace.as_str());
-        return tx.whole(|tx| lost_definitions::take(tx, partition, parcel.number, definition));
+        return tx.whole(|tx| {
+            lost_definitions::take(
+                tx,
+                queue.namespace,
+                &command.namespace,
+                parcel.number,
+                definition,
+            )
+        });
     }
     if queue == QueueId::shared(queue.namespace) {
         let Messages {

@@ -28,7 +28,7 @@ pub(crate) fn reschedule<S: Store>(tx: &mut Tx<'_, S>, command: &Reschedule) -> 
     {
         return Ok(Reply::Done);
     }
-    let (position, found) = delayed(tx, queue, (command.position, &command.id))?;
+    let (position, found) = delayed(tx, queue, command.position, &command.id)?;
     if command.deliver_at_ms == 0 {
         found
             .iter()
@@ -57,9 +57,10 @@ pub(crate) fn reschedule<S: Store>(tx: &mut Tx<'_, S>, command: &Reschedule) -> 
 pub(super) fn delayed<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
-    named: (u64, &str),
+    position: u64,
+    message_id: &str,
 ) -> Result<(u64, Vec<(SubId, Run)>), Stop> {
-    let position = position_of(tx, queue, named)?;
+    let position = position_of(tx, queue, position, message_id)?;
     let row = tx.queue(queue)?;
     let mut found = Vec::new();
     for sub in row.subs.clone() {

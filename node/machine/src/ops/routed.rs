@@ -43,7 +43,12 @@ pub(super) fn publish<S: Store>(
     done: &mut Transacted,
 ) -> Result<(), Stop> {
     if let (name, Some(source @ 1..)) = partitions::split(&command.namespace) {
-        return pass(tx, (namespace, name, source), (command, nth), bounds, done);
+        let from = split::Sender {
+            id: namespace,
+            namespace: name,
+            partition: source,
+        };
+        return pass(tx, from, command, nth, bounds, done);
     }
     let PublishTo {
         lengths,
@@ -128,8 +133,9 @@ fn count<'a>(batches: impl IntoIterator<Item = &'a PublishTo>) -> u32 {
 /// outbox of their own, so that a full queue delays no other.
 fn pass<S: Store>(
     tx: &mut Tx<'_, S>,
-    from: (u32, &str, u32),
-    (command, nth): (&Transact, u32),
+    from: split::Sender<'_>,
+    command: &Transact,
+    nth: u32,
     bounds: &Bounds,
     done: &mut Transacted,
 ) -> Result<(), Stop> {

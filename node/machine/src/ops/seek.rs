@@ -56,7 +56,7 @@ pub(crate) fn purge<S: Store>(tx: &mut Tx<'_, S>, command: &Purge) -> Done {
     row.purges += u64::from(row.pending > 0);
     row.waiter_purges += u64::from(may_have_waiters);
     let next = row.next_position;
-    trace::note_all(tx, queue, (1, next.saturating_sub(1)), EventKind::Purged, 0)?;
+    trace::note_all(tx, queue, 1, next.saturating_sub(1), EventKind::Purged, 0)?;
     for (name, sub, held) in subs {
         purge_sub(
             tx,

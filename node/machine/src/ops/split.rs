@@ -242,10 +242,20 @@ impl Split {
     }
 }
 
+/// A partition that passes messages to partition 0.
+#[derive(Clone, Copy)]
+pub(super) struct Sender<'a> {
+    /// The id of the namespace that stores the partition.
+    pub(super) id: u32,
+    /// The namespace's name, without the partition.
+    pub(super) namespace: &'a str,
+    pub(super) partition: u32,
+}
+
 /// Leaves messages to partition 0, which has every queue, route and exchange.
 pub(super) fn pass_to_first<S: Store>(
     tx: &mut Tx<'_, S>,
-    from: (u32, &str, u32),
+    from: Sender<'_>,
     queue: &str,
     messages: Messages<'_>,
 ) -> Result<(), Stop> {
@@ -263,19 +273,21 @@ pub(super) fn pass_to_first<S: Store>(
 /// The same for a parcel. Returns its shared row.
 pub(super) fn pass_parcel<S: Store>(
     tx: &mut Tx<'_, S>,
-    (id, namespace, source): (u32, &str, u32),
+    from: Sender<'_>,
     queue: &str,
     stored: StoredParcel,
     is_copy: bool,
 ) -> Result<u64, Stop> {
-    let namespace = namespace.into();
-    let queue = queue.into();
-    let cargo = Cargo::Unplaced.into();
-    let to = Transit {
+    let Sender {
+        id,
         namespace,
-        source,
-        queue,
-        cargo,
+        partition,
+    } = from;
+    let to = Transit {
+        namespace: namespace.into(),
+        source: partition,
+        queue: queue.into(),
+        cargo: Cargo::Unplaced.into(),
         ..Transit::default()
     };
     transit::check_room(tx, id, &to)?;
@@ -334,7 +346,12 @@ pub(super) fn pass<S: Store>(
     let (namespace, Some(source @ 1..)) = partitions::split(&command.namespace) else {
         return Err(Refusal::UnknownQueue(queue.into()).into());
     };
-    pass_to_first(tx, (id, namespace, source), queue, messages)?;
+    let from = Sender {
+        id,
+        namespace,
+        partition: source,
+    };
+    pass_to_first(tx, from, queue, messages)?;
     Ok(vec![PositionRun {
         first_position: 0,
         count: messages.lengths.len() as u32,

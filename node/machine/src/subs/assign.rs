@@ -163,9 +163,8 @@ fn deal<S: Store>(
         if !room.is_left(tx) {
             return Ok(true);
         }
-        let turn = (sub.last_served, set_aside);
         let preferred = if sub.ranked {
-            Some(of_highest_priority(tx, id, turn)?)
+            Some(of_highest_priority(tx, id, sub.last_served, set_aside)?)
         } else {
             None
         };
@@ -176,7 +175,10 @@ fn deal<S: Store>(
         // Everyone who waits now is served at most once in a round, or as many as there is room for.
         let wanted = left.min(waiting);
         let some = room.count(tx, ROWS_PER_LEASE).min(wanted);
-        let served = preferred.map_or_else(|| next_waiting(&tx.rows, id, turn, some), Ok)?;
+        let served = preferred.map_or_else(
+            || next_waiting(&tx.rows, id, sub.last_served, set_aside, some),
+            Ok,
+        )?;
         for consumer in served.into_iter().take(some as usize) {
             let take = tx.consumer(consumer)?.free().min(share).min(left);
             let given = hand_out(tx, id, consumer, take, tail, &mut *room)?;
@@ -201,10 +203,11 @@ fn deal<S: Store>(
 pub(super) fn of_highest_priority<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
-    turn: (u64, Option<u64>),
+    last: u64,
+    except: Option<u64>,
 ) -> Result<Vec<u64>, StoreError> {
     let mut all = Vec::new();
-    for consumer in next_waiting(&tx.rows, id, turn, u64::MAX)? {
+    for consumer in next_waiting(&tx.rows, id, last, except, u64::MAX)? {
         all.push((tx.consumer(consumer)?.priority, consumer));
     }
     let highest = all.iter().map(|(priority, _)| *priority).max();
@@ -232,7 +235,7 @@ fn deal_suspects<S: Store>(
         let mut idle = None;
         let others = match sub.waiting {
             0 => Vec::new(),
-            _ => next_waiting(&tx.rows, id, (sub.last_served, None), IDLE_LOOKED_FOR)?,
+            _ => next_waiting(&tx.rows, id, sub.last_served, None, IDLE_LOOKED_FOR)?,
         };
         for consumer in first.into_iter().chain(others) {
             if tx.consumer(consumer)?.outstanding == 0 {
@@ -330,7 +333,8 @@ fn continue_keys<S: Store>(
 pub(super) fn next_waiting(
     rows: &impl Read,
     id: SubId,
-    (last, but): (u64, Option<u64>),
+    last: u64,
+    except: Option<u64>,
     most: u64,
 ) -> Result<Vec<u64>, StoreError> {
     let all = key::of_sub(Table::Waiting, id);
@@ -342,7 +346,7 @@ pub(super) fn next_waiting(
             let Some((key, _)) = rows.first(&from, &to)? else {
                 break;
             };
-            found.extend(Some(key::last_u64(&key)?).filter(|consumer| Some(*consumer) != but));
+            found.extend(Some(key::last_u64(&key)?).filter(|consumer| Some(*consumer) != except));
             from = key::Key::read(&key)?.next();
         }
     }

@@ -209,11 +209,9 @@ pub(crate) fn make_room<S: Store>(
         } else {
             0
         };
-        let too_much = (
-            over(size.messages, max_length).max(lag),
-            over(size.bytes, max_bytes),
-        );
-        drop_oldest(tx, size.id, too_much, (published, bytes))?;
+        let excess = over(size.messages, max_length).max(lag);
+        let excess_bytes = over(size.bytes, max_bytes);
+        drop_oldest(tx, size.id, excess, excess_bytes, published, bytes)?;
     }
     Ok(())
 }
@@ -271,13 +269,15 @@ fn sizes<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<Vec<Size>, Stor
 fn drop_oldest<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
-    (mut messages, mut bytes): (u64, u64),
-    published: (u64, u64),
+    mut messages: u64,
+    mut bytes: u64,
+    published: u64,
+    published_bytes: u64,
 ) -> Result<(), StoreError> {
     let mut dropped = 0;
     let mut dropped_bytes = 0;
     while messages > 0 || bytes > 0 {
-        if dropped >= published.0 && dropped_bytes >= published.1 && tx.is_full() {
+        if dropped >= published && dropped_bytes >= published_bytes && tx.is_full() {
             let tail = tx.queue(id.queue)?.next_position;
             tx.did(Kind::Dropped, id, tail, dropped);
             return Ok(());
@@ -286,7 +286,7 @@ fn drop_oldest<S: Store>(
         let most = if bytes > 0 {
             1
         } else {
-            messages.min(tx.room_in(id)?.max(published.0))
+            messages.min(tx.room_in(id)?.max(published))
         };
         let run = match runs::from(&tx.rows, id, 0)? {
             Some(run) => run,

@@ -57,7 +57,7 @@ pub(crate) fn let_go<S: Store>(
     to: u64,
     why: Why,
 ) -> Result<(), StoreError> {
-    take_out(tx, sub, run, (from, to))?;
+    take_out(tx, sub, run, from, to)?;
     complete(tx, sub, &run.part(from, to), why)
 }
 
@@ -66,7 +66,8 @@ pub(crate) fn take_out<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
     run: &Run,
-    (from, to): (u64, u64),
+    from: u64,
+    to: u64,
 ) -> Result<(), StoreError> {
     let in_lanes = !matches!(run.state, State::Parked | State::Delayed { .. });
     if !in_lanes || !tx.sub(sub)?.is_keyed() {

@@ -59,7 +59,7 @@ fn expire_part<S: Store>(
         // Only in a key that is parked anything waits for more than others of its key.
         State::Waiting if keyed => expire_waiting(tx, sub, run, from, to),
         _ => {
-            take_out(tx, sub, run, (from, to))?;
+            take_out(tx, sub, run, from, to)?;
             count_out(tx, sub, &run.part(from, to), Why::Expired)
         }
     }
@@ -102,7 +102,7 @@ fn expire_stretch<S: Store>(
     parked: bool,
 ) -> Result<(), StoreError> {
     if !parked {
-        take_out(tx, sub, run, (from, to))?;
+        take_out(tx, sub, run, from, to)?;
         return count_out(tx, sub, &run.part(from, to), Why::Expired);
     }
     // What left before it may have cut its run.

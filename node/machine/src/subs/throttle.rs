@@ -151,7 +151,6 @@ fn taker<S: Store>(
     sub: &Sub,
     run: &Run,
 ) -> Result<Option<u64>, StoreError> {
-    let turn = (sub.last_served, None);
     let candidates = if sub.is_total() {
         let attached = key::of_sub(
             Table::SubConsumer,
@@ -167,12 +166,13 @@ fn taker<S: Store>(
                 .transpose()?,
         )
     } else if sub.ranked && !run.goes_alone() {
-        of_highest_priority(tx, id, turn)?
+        of_highest_priority(tx, id, sub.last_served, None)?
     } else {
         next_waiting(
             &tx.rows,
             id,
-            turn,
+            sub.last_served,
+            None,
             if run.goes_alone() { IDLE_LOOKED_FOR } else { 1 },
         )?
     };

@@ -64,7 +64,8 @@ pub(crate) fn note<S: Store>(
 pub(crate) fn note_all<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
-    (first_position, count): (u64, u64),
+    first_position: u64,
+    count: u64,
     kind: EventKind,
     producer: u64,
 ) -> Result<(), StoreError> {

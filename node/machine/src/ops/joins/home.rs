@@ -140,7 +140,11 @@ impl Home {
         let stored = match self.queue(&tx.rows, queue)? {
             Some(id) if !is_behind && !follows_unplaced(tx, id)? => self.store(tx, id, &encoded),
             None if !self.is_accepted && self.partition > 0 => {
-                let from = (self.id, self.namespace.as_str(), self.partition);
+                let from = split::Sender {
+                    id: self.id,
+                    namespace: self.namespace.as_str(),
+                    partition: self.partition,
+                };
                 split::pass_to_first(tx, from, queue, encoded.messages()).map(|()| in_transit())
             }
             _ => Err(Refusal::UnknownQueue(queue.into()).into()),
