@@ -25,7 +25,7 @@ impl Clocks {
     }
 
     /// For the node with this id and this clock.
-    pub fn agreed(&self, (me, own_ms): (u64, u64), voters: &BTreeSet<u64>) -> AgreedTime {
+    pub fn agreed(&self, me: u64, own_ms: u64, voters: &BTreeSet<u64>) -> AgreedTime {
         let heard = self.0.lock();
         let by_now = |(wall_ms, at): &(u64, Instant)| {
             wall_ms.saturating_add(at.elapsed().as_millis() as u64)
@@ -55,7 +55,7 @@ mod tests {
     async fn minority_of_fast_clocks_does_not_set_cluster_time() {
         let clocks = Clocks::default();
         let voters = [1, 2, 3].into();
-        let agreed = |own_ms| clocks.agreed((1, own_ms), &voters);
+        let agreed = |own_ms| clocks.agreed(1, own_ms, &voters);
         clocks.note(9, 9000); // a learner
         assert_eq!(
             agreed(9000),
@@ -79,7 +79,7 @@ mod tests {
             [60, 58, 57]
         );
         assert_eq!(
-            clocks.agreed((1, 9000), &[1].into()),
+            clocks.agreed(1, 9000, &[1].into()),
             AgreedTime {
                 wall_ms: 9000,
                 unheard: 0

@@ -380,7 +380,8 @@ impl Map {
         let on_volume = volume.free_bytes.saturating_add(held.saturating_sub(used));
         FreeSpace::of(
             on_volume,
-            (used, self.limit_max),
+            used,
+            self.limit_max,
             owed,
             reserve_bytes,
             self.retry.is_waiting(),

@@ -52,7 +52,8 @@ impl FreeSpace {
     /// A tenth of the quota is kept.
     pub(crate) fn of(
         volume_bytes: u64,
-        (used_bytes, limit_bytes): (u64, u64),
+        used_bytes: u64,
+        limit_bytes: u64,
         owed: Owed,
         reserve_bytes: u64,
         waiting: bool,

@@ -117,7 +117,7 @@ impl Replica {
         self.0
             .network
             .clocks
-            .agreed((self.0.me.node_id, self.wall_ms()), &voters)
+            .agreed(self.0.me.node_id, self.wall_ms(), &voters)
     }
 
     /// Whether its disk is healthy and it is not drained.

@@ -84,7 +84,7 @@ impl LogSpace {
         } else {
             0
         };
-        let used = (self.live.load(Ordering::Relaxed), self.max_bytes);
+        let used = self.live.load(Ordering::Relaxed);
         let owed = Owed {
             volume_bytes: queued,
             quota_bytes: queued,
@@ -93,6 +93,7 @@ impl LogSpace {
         FreeSpace::of(
             on_volume,
             used,
+            self.max_bytes,
             owed,
             reserve_bytes,
             self.retry.is_waiting(),

@@ -260,7 +260,7 @@ impl Writer {
         )?;
         let (segment, at) = self.end_of_log();
         if segment > before.0 {
-            self.sum_up(before, &shards, true);
+            self.sum_up(before.0, before.1, &shards, true);
         }
         // What lies before a segment may go, so that it must begin with the heads of all shards.
         if at == 0 {
@@ -323,7 +323,7 @@ impl Writer {
     }
 
     /// Makes the summary of the segment with this number, whose batches end there.
-    fn sum_up(&mut self, (number, end): (u32, u64), shards: &[Arc<Shard>], is_final: bool) {
+    fn sum_up(&mut self, number: u32, end: u64, shards: &[Arc<Shard>], is_final: bool) {
         self.unsummed = 0;
         let Some(segment) = self.core.live.read().get(number).cloned() else {
             return;
@@ -350,7 +350,8 @@ impl Writer {
         if self.unsummed >= self.core.options.summary_records
             || buggify("storage/writer/early_summary")
         {
-            self.sum_up(self.end_of_log(), &self.shards(), false);
+            let (number, end) = self.end_of_log();
+            self.sum_up(number, end, &self.shards(), false);
             self.write_summary();
         }
     }
