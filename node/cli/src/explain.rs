@@ -116,17 +116,6 @@ fn text(obstacle: &Obstacle, part: &Part, Watched { queue, sub, .. }: &Watched) 
     } else {
         format!(" --sub {sub}")
     };
-    let of = |key: &[u8]| match key {
-        [] => String::new(),
-        key => format!(" of key {}", printable(key, 64)),
-    };
-    let who = |name: &str| {
-        if name.is_empty() {
-            "a consumer".into()
-        } else {
-            printable(name.as_bytes(), 128)
-        }
-    };
     match obstacle {
         Obstacle::Paused { since_ms } => {
             format!(
@@ -137,12 +126,12 @@ fn text(obstacle: &Obstacle, part: &Part, Watched { queue, sub, .. }: &Watched) 
         Obstacle::NoConsumer { since_ms } => format!("no consumer is attached{}", since(*since_ms)),
         Obstacle::Away { consumer, messages } => format!(
             "{} is disconnected; it holds {}, to be redelivered when its session expires",
-            who(consumer),
+            consumer_text(consumer),
             many(*messages, "message")
         ),
         Obstacle::Active { consumer, messages } => format!(
             "{} is the single active consumer; it holds {} and receives no more until it settles some",
-            who(consumer),
+            consumer_text(consumer),
             many(*messages, "message")
         ),
         Obstacle::NoCredit { consumers } => {
@@ -165,13 +154,44 @@ fn text(obstacle: &Obstacle, part: &Part, Watched { queue, sub, .. }: &Watched) 
                 "consumers died while holding message {position}, so it waits for an idle consumer"
             )
         }
+        Obstacle::Failed { messages } => {
+            format!("waiting for a retry: {}", many(*messages, "message"))
+        }
+        Obstacle::Parked { messages } => {
+            format!(
+                "parked: {}; `quorate parked list {queue}{of_sub}` shows why",
+                many(*messages, "message")
+            )
+        }
+        Obstacle::Leased {
+            messages,
+            consumer,
+            position,
+            until_ms,
+        } => format!(
+            "in flight: {}; {} holds message {position} until {}",
+            many(*messages, "message"),
+            consumer_text(consumer),
+            rfc3339(*until_ms)
+        ),
+        other => ordering_text(other, &queue, &of_sub),
+    }
+}
+
+/// Describes a message or key that blocks later messages. Passes any other obstacle on.
+fn ordering_text(obstacle: &Obstacle, queue: &str, of_sub: &str) -> String {
+    let of_key = |key: &[u8]| match key {
+        [] => String::new(),
+        key => format!(" of key {}", printable(key, 64)),
+    };
+    match obstacle {
         Obstacle::Retrying {
             position,
             key,
             until_ms,
             behind,
         } => {
-            let key = of(key);
+            let key = of_key(key);
             let until = rfc3339(*until_ms);
             format!(
                 "message {position}{key} will be retried at {until}; waiting behind it: {behind}"
@@ -184,7 +204,7 @@ fn text(obstacle: &Obstacle, part: &Part, Watched { queue, sub, .. }: &Watched) 
         } => format!(
             "message {position}{} is parked; waiting behind it: {behind}; \
              run `quorate parked redrive {queue}{of_sub}` or `discard`",
-            of(key)
+            of_key(key)
         ),
         Obstacle::KeyParked { key, messages } => {
             let key = if key.is_empty() {
@@ -203,34 +223,22 @@ fn text(obstacle: &Obstacle, part: &Part, Watched { queue, sub, .. }: &Watched) 
             until_ms,
             behind,
         } => {
-            let key = of(key);
+            let key = of_key(key);
             let until = rfc3339(*until_ms);
-            let consumer = who(consumer);
+            let consumer = consumer_text(consumer);
             format!(
                 "{consumer} holds message {position}{key} until {until}; waiting behind it: {behind}"
             )
         }
-        Obstacle::Failed { messages } => {
-            format!("waiting for a retry: {}", many(*messages, "message"))
-        }
-        Obstacle::Parked { messages } => {
-            format!(
-                "parked: {}; `quorate parked list {queue}{of_sub}` shows why",
-                many(*messages, "message")
-            )
-        }
-        Obstacle::Leased {
-            messages,
-            consumer,
-            position,
-            until_ms,
-        } => format!(
-            "in flight: {}; {} holds message {position} until {}",
-            many(*messages, "message"),
-            who(consumer),
-            rfc3339(*until_ms)
-        ),
         other => of_limit_or_join(other),
+    }
+}
+
+fn consumer_text(name: &str) -> String {
+    if name.is_empty() {
+        "a consumer".into()
+    } else {
+        printable(name.as_bytes(), 128)
     }
 }
 

@@ -48,16 +48,16 @@ pub(super) struct Args {
 
 pub(super) async fn run(Args { of }: Args) -> Result<(), Failure> {
     let client = of.connect().await?;
-    let mut before: Option<(Instant, u64)> = None;
+    let mut before: Option<Sample> = None;
     let look = async |frame: &mut Frame| {
         let figures = Figures::of(of.parts(&client).await?, &of.queue, &of.sub).await?;
         if frame.format == Format::Json {
             return frame.json(&figures.to_json());
         }
-        let now = (
-            Instant::now(),
-            figures.stats.iter().map(|one| one.stat.last_position).sum(),
-        );
+        let now = Sample {
+            at: Instant::now(),
+            last_position: figures.stats.iter().map(|one| one.stat.last_position).sum(),
+        };
         let rate = before
             .replace(now)
             .and_then(|before| published(before, now));
@@ -175,10 +175,17 @@ impl Figures {
     }
 }
 
+/// A queue's last position, summed over its partitions, at one refresh of a watch.
+#[derive(Clone, Copy)]
+struct Sample {
+    at: Instant,
+    last_position: u64,
+}
+
 /// Messages published a second between two looks: positions have no gaps. Not after the queue was made anew.
-fn published(before: (Instant, u64), now: (Instant, u64)) -> Option<String> {
-    let seconds = now.0.saturating_duration_since(before.0).as_secs_f64();
-    let messages = now.1.checked_sub(before.1)?;
+fn published(before: Sample, now: Sample) -> Option<String> {
+    let seconds = now.at.saturating_duration_since(before.at).as_secs_f64();
+    let messages = now.last_position.checked_sub(before.last_position)?;
     (seconds > 0.0).then(|| format!("{:.1}", messages as f64 / seconds))
 }
 
@@ -251,7 +258,11 @@ mod tests {
     #[test]
     fn publish_rate_is_computed_from_two_samples_of_the_last_message_position() {
         let first = Instant::now();
-        let rate = |ms, last| published((first, 10), (first + Duration::from_millis(ms), last));
+        let sample = |ms, last_position| Sample {
+            at: first + Duration::from_millis(ms),
+            last_position,
+        };
+        let rate = |ms, last| published(sample(0, 10), sample(ms, last));
         assert_eq!(rate(500, 35), Some("50.0".into()));
         assert_eq!(rate(500, 10), Some("0.0".into()));
         assert_eq!(rate(500, 9), None, "another queue of that name");
