@@ -256,7 +256,7 @@ impl<E> Session<E> {
                     self.service
                         .0
                         .tracer
-                        .settling(&self.context, (queue, subscription), &ranges);
+                        .settling(&self.context, queue, subscription, &ranges);
                 let mut pending = Vec::new();
                 for part in split(ranges)? {
                     let reasons = self.service.reasons(&self.shard, part.iter());

@@ -76,7 +76,7 @@ impl Service {
     ) -> Result<((Vec<KvEntry>, bool), u64), QueryError> {
         let limit = bounded("limit", limit, PAGE_MAX, PAGE_MAX)?;
         let needs = [Need::To(Permission::Peek, Subject::Keys(prefix))];
-        self.visible_keys(context, needs, (prefix, after, limit), |entry| {
+        self.visible_keys(context, needs, prefix, after, limit, |entry| {
             permit_key(context, entry).is_ok()
         })
         .await
@@ -96,9 +96,11 @@ impl Service {
         let mut deleted = 0;
         let mut after = String::new();
         for _ in 0..DELETE_BATCHES_MAX {
-            let page = (prefix, after.as_str(), TRANSACTION_PARTS_MAX as u32);
+            let limit = TRANSACTION_PARTS_MAX as u32;
             let is_own = |entry: &KvEntry| !quorate_terms::names::is_reserved_key(&entry.key);
-            let ((entries, more), _) = self.visible_keys(context, needs, page, is_own).await?;
+            let ((entries, more), _) = self
+                .visible_keys(context, needs, prefix, &after, limit, is_own)
+                .await?;
             let Some(last) = entries.last() else {
                 return Ok((deleted, false));
             };
@@ -130,7 +132,9 @@ impl Service {
         &self,
         context: &Context,
         needs: [Need<'_>; 1],
-        (prefix, after, limit): (&str, &str, u32),
+        prefix: &str,
+        after: &str,
+        limit: u32,
         is_visible: impl Fn(&KvEntry) -> bool,
     ) -> Result<((Vec<KvEntry>, bool), u64), QueryError> {
         let mut after = after.to_owned();

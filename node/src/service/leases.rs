@@ -36,7 +36,9 @@ impl Service {
         context.permit(need)?;
         check(&leases)?;
         if leases.iter().any(|lease| lease.report.is_some()) {
-            return self.settle_singly(context, source, leases).await;
+            return self
+                .settle_singly(context, source.0, source.1, leases)
+                .await;
         }
         let shard = self.shard(context)?;
         let since = Instant::now();
@@ -59,7 +61,7 @@ impl Service {
             Some(holders) => holders,
             None => self.query(context, [need], look).await?.0,
         };
-        let traced = self.0.tracer.settling(context, source, &leases);
+        let traced = self.0.tracer.settling(context, source.0, source.1, &leases);
         let mut by_holder: BTreeMap<u64, Vec<Range>> = BTreeMap::new();
         for (holder, lease) in holders.iter().zip(&leases) {
             holder.inspect(|holder| by_holder.entry(*holder).or_default().push(lease.clone()));
@@ -95,17 +97,18 @@ impl Service {
     fn settle_singly<'a>(
         &'a self,
         context: &'a Context,
-        source: (&'a str, &'a str),
+        queue: &'a str,
+        subscription: &'a str,
         leases: Vec<Range>,
     ) -> BoxFuture<'a, Result<Vec<LeaseResult>, CommandError>> {
         let settle = move |lease: Range| async move {
             let Some(bytes) = lease.report.as_ref().map(|report| report.len()) else {
                 return Ok(self
-                    .settle_leases(context, source, vec![lease])
+                    .settle_leases(context, (queue, subscription), vec![lease])
                     .await?
                     .remove(0));
             };
-            let settle = vec![(source.0.into(), source.1.into(), lease)];
+            let settle = vec![(queue.into(), subscription.into(), lease)];
             match self
                 .transact_once(
                     context,

@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use super::access::Need;
 use super::error::{CommandError, QueryError};
 use super::namespaces::Listed;
+use super::queues::DeliveryRules;
 use super::{Context, Service, bounded, check, or_default};
 use crate::shards::{FIRST, ShardId};
 
@@ -65,12 +66,16 @@ impl Service {
                 .await?
             }
         };
-        let delivery = (&settings, filter.as_ref(), &forward);
+        let delivery = DeliveryRules {
+            settings: &settings,
+            filter: filter.as_ref(),
+            forward: &forward,
+        };
         let done = self
             .propose_any(context, check(context, command)?, None)
             .await;
         let done = done.map_err(|error| {
-            self.with_differences(context, error, (&name, ""), Some(&own), delivery)
+            self.with_differences(context, error, &name, "", Some(&own), delivery)
         })?;
         let Reply::QueueCreated {
             settings,

@@ -37,6 +37,14 @@ pub struct Peek {
     pub state: Option<State>,
 }
 
+/// What a create request specifies for a subscription.
+#[derive(Clone, Copy)]
+pub(super) struct DeliveryRules<'a> {
+    pub(super) settings: &'a Settings,
+    pub(super) filter: Option<&'a Filter>,
+    pub(super) forward: &'a Forward,
+}
+
 impl Service {
     /// Creates a queue. Returns it, and whether it is new.
     ///
@@ -55,9 +63,10 @@ impl Service {
         &self,
         context: &Context,
         error: CommandError,
-        source: (&str, &str),
+        queue: &str,
+        subscription: &str,
         own: Option<&QueueSettings>,
-        delivery: (&Settings, Option<&Filter>, &Forward),
+        delivery: DeliveryRules<'_>,
     ) -> CommandError {
         if let CommandError::Refused(Refusal::QueueExists(name) | Refusal::SubscriptionExists(name)) =
             &error
@@ -65,9 +74,9 @@ impl Service {
             && let Ok(names) = read::differences(
                 &shard.state().read(),
                 &bind(context.namespace(), 0),
-                source,
+                (queue, subscription),
                 own,
-                delivery,
+                (delivery.settings, delivery.filter, delivery.forward),
             )
             && !names.is_empty()
         {

@@ -212,7 +212,7 @@ impl Service {
         };
         let mut from = search.selector.from_position.max(search.resume);
         for _ in 0..PAGES_MAX {
-            let (page, next) = self.page(context, search, (from, page_size)).await?;
+            let (page, next) = self.page(context, search, from, page_size).await?;
             let mut page = page.into_iter().take_while(|one| one.position <= last);
             let next = if next > last { 0 } else { next };
             while let Some(peeked) = page.next() {
@@ -267,7 +267,8 @@ impl Service {
                 .page(
                     context,
                     search,
-                    (from, (last - from + 1).min(PAGE_MAX.into()) as u32),
+                    from,
+                    (last - from + 1).min(PAGE_MAX.into()) as u32,
                 )
                 .await?;
             if (1..=last).contains(&next) {
@@ -290,7 +291,8 @@ impl Service {
         &self,
         context: &Context,
         search: &Search,
-        page: (u64, u32),
+        from: u64,
+        limit: u32,
     ) -> Result<(Vec<Peeked>, u64), QueryError> {
         let is_wanted = |state| search.states.is_empty() || search.states.contains(&state);
         let look = |state: &StateReader<'_>| {
@@ -298,7 +300,7 @@ impl Service {
                 state,
                 context.namespace(),
                 (&search.queue, &search.subscription),
-                page,
+                (from, limit),
                 is_wanted,
             )
         };

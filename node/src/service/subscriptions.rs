@@ -10,7 +10,7 @@ use quorate_storage::state::StateReader;
 
 use super::access::Need;
 use super::error::{CommandError, QueryError};
-use super::queues::aged;
+use super::queues::{DeliveryRules, aged};
 use super::{Context, Service};
 
 impl Service {
@@ -41,8 +41,12 @@ impl Service {
                 },
             )
             .await;
-        let delivery = (&settings, filter.as_ref(), &forward);
-        done.map_err(|error| self.with_differences(context, error, (&queue, &name), None, delivery))
+        let delivery = DeliveryRules {
+            settings: &settings,
+            filter: filter.as_ref(),
+            forward: &forward,
+        };
+        done.map_err(|error| self.with_differences(context, error, &queue, &name, None, delivery))
     }
 
     /// Replaces a subscription's limits, and how long it keeps statuses.

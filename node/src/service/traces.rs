@@ -175,7 +175,8 @@ impl Tracer {
     pub(super) fn settling<'a>(
         &self,
         context: &Context,
-        (queue, subscription): (&str, &str),
+        queue: &str,
+        subscription: &str,
         ranges: impl IntoIterator<Item = &'a Range>,
     ) -> Traced {
         if self.collector.is_none() {

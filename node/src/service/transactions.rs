@@ -377,7 +377,7 @@ impl Service {
                 } else {
                     subscription
                 };
-                tracer.settling(context, (queue, subscription), [range])
+                tracer.settling(context, queue, subscription, [range])
             });
         let settled: Vec<Traced> = settled.collect();
         let reasons = self.reasons(shard, transaction.settle.iter().map(|(_, _, range)| range));

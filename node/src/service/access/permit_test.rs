@@ -133,6 +133,7 @@ fn non_admin_needs_a_password_instead_of_a_token_to_modify_their_account() {
 }
 
 #[test]
+#[allow(clippy::too_many_lines)] // a table of cases
 fn commands_require_permission_on_every_resource_they_touch() {
     let encoded = |subject: &str| {
         Message {

@@ -108,7 +108,7 @@ impl Service {
         context.permit_command(&all.outline(context.namespace()).into())?;
         let each: Vec<_> = outlines
             .into_iter()
-            .map(|(key, message)| self.probe_one(context, key, message))
+            .map(|((queue, messages), message)| self.probe_one(context, queue, messages, message))
             .collect();
         let subjects = futures::stream::iter(each)
             .buffered(AT_ONCE)
@@ -197,7 +197,8 @@ impl Service {
     async fn probe_one(
         &self,
         context: &Context,
-        (queue, messages): (String, Bytes),
+        queue: String,
+        messages: Bytes,
         message: Message,
     ) -> Result<Option<SubjectRoute>, CommandError> {
         let namespace = bind(context.namespace(), 0);

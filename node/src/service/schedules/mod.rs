@@ -250,9 +250,15 @@ impl Service {
             Row::decode(entry.value.clone())
                 .is_ok_and(|row| context.permit(Need::Any(&row.queue)).is_ok())
         };
-        let page = (SCHEDULE_PREFIX, after.as_str(), PAGE_MAX);
         let ((found, more), _) = self
-            .visible_keys(context, [Need::Something], page, is_visible)
+            .visible_keys(
+                context,
+                [Need::Something],
+                SCHEDULE_PREFIX,
+                &after,
+                PAGE_MAX,
+                is_visible,
+            )
             .await?;
         let shard = self.shard(context)?;
         let shown = found.into_iter().map(|KvEntry { key, value, .. }| {
