@@ -11,14 +11,14 @@ use super::help;
 use super::partition::namespace_text;
 use super::terminal::quoted;
 
-/// Settings that stay as they were when a queue or subscription was created.
+/// Settings that cannot be changed after a queue or subscription is created.
 const FIXED: [&str; 2] = ["order", "retain.latest_per_key"];
 
-/// What was typed.
+/// The parsed command line.
 pub(super) struct Typed<'a> {
-    /// The verb, word by word.
+    /// The subcommand's path, such as `["queue", "create"]`.
     subcommand: Vec<&'a str>,
-    /// What was given to it.
+    /// The innermost subcommand's arguments.
     pub(super) given: &'a ArgMatches,
 }
 
@@ -33,7 +33,7 @@ impl<'a> Typed<'a> {
         Self { subcommand, given }
     }
 
-    /// The queue that the verb is about, if it names one.
+    /// The subcommand's queue argument, if it has one.
     pub(super) fn queue(&self) -> Option<&'a str> {
         self.given
             .try_get_one::<String>("queue")
@@ -42,14 +42,14 @@ impl<'a> Typed<'a> {
             .map(String::as_str)
     }
 
-    /// The option or argument that became a field: `--lease` for `lease_ms`, `NAME` for `name`.
+    /// The option or argument behind an API field: `--lease` for `lease_ms`, `NAME` for `name`.
     fn word_for(&self, field: &str) -> Option<String> {
         let command = help::command();
         let subcommand = self
             .subcommand
             .iter()
             .try_fold(&command, |command, word| command.find_subcommand(word))?;
-        // A time can be given in two ways.
+        // Both `--at` and `--delay` can set the delivery time.
         let is_time = |id: &str| field == "deliver_at_ms" && ["at", "delay"].contains(&id);
         let named = |id: &str| field.starts_with(id) || id.starts_with(field) || is_time(id);
         let typed = self
@@ -67,7 +67,7 @@ impl<'a> Typed<'a> {
     }
 }
 
-/// The same failure, with something to type.
+/// Rewrites the failure's hint in terms of commands and options.
 pub(super) fn adapted(mut failure: Failure, typed: &Typed<'_>) -> Failure {
     let hidden = failure
         .details
@@ -86,7 +86,7 @@ pub(super) fn adapted(mut failure: Failure, typed: &Typed<'_>) -> Failure {
             .try_get_one::<u32>("partitions")
             .is_ok_and(|count| count.is_some());
     let action = match failure.reason.as_deref() {
-        // The field is none of this verb's: it is a setting of the queue.
+        // These fields are settings of the queue, not options of this subcommand.
         Some("INVALID") if typed.subcommand == ["trace"] && failure.details.get("field") == Some("trace_bytes") => {
             typed.queue().map(quoted).map(|queue| format!("enable tracing: `quorate queue update {queue} --trace 64MiB`"))
         }
@@ -110,7 +110,7 @@ pub(super) fn adapted(mut failure: Failure, typed: &Typed<'_>) -> Failure {
         Some("UNKNOWN_NAMESPACE") if hidden.is_some() => {
             Some("check --namespace and --partition; `quorate namespace list` shows the partitions".into())
         }
-        // Such a command can consist of several requests, and the later ones were not made.
+        // These commands can send several requests, and the later ones were not sent.
         Some("IN_TRANSIT") if matches!(typed.subcommand[..], ["import"] | ["queue" | "sub", "create" | "update"]) => {
             Some("run the command again when all partitions are available, to complete it; that is safe".into())
         }
@@ -130,13 +130,13 @@ pub(super) fn adapted(mut failure: Failure, typed: &Typed<'_>) -> Failure {
     failure
 }
 
-/// Whether an update makes the settings those that were asked for.
+/// Whether an update can change all the settings that differ.
 fn can_change(details: &Details) -> bool {
     let differ = details.get(differs::SETTINGS).unwrap_or_default();
     !differ.split(' ').any(|name| FIXED.contains(&name))
 }
 
-/// The range of a duration, in the units that people type: the refusal has it in milliseconds.
+/// Formats a duration's valid range in command-line units. The server reports it in milliseconds.
 fn range(field: &str, details: &Details) -> Option<String> {
     const UNITS: [(u64, &str); 5] = [
         (86_400_000, "d"),

@@ -3,8 +3,8 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// What time it is.
-#[allow(clippy::disallowed_methods)] // the one place of the command line
+/// The current wall-clock time.
+#[allow(clippy::disallowed_methods)] // the CLI's only read of the system clock
 pub(super) fn now() -> SystemTime {
     SystemTime::now()
 }

@@ -136,7 +136,7 @@ fn list(all: &Contexts, format: Format) -> Result<(), Failure> {
     }
 }
 
-/// Exchanges a password for a token that ends by itself, and uses it from now on.
+/// Exchanges a password for an expiring token, and saves it in the context.
 pub(super) async fn login(args: Login) -> Result<(), Failure> {
     let Login { ttl, options } = args;
     let users = options.connect_to(Needs::Shard(0)).await?.users();
@@ -151,7 +151,7 @@ pub(super) async fn login(args: Login) -> Result<(), Failure> {
     fs::create_dir_all(&dir)
         .map_err(|e| Failure::new(format!("{}: {e}", dir.display()), "check the directory"))?;
     let token = users.new_token(&me.name);
-    // One that nobody else has: the token's own beginning says nothing of its end.
+    // The token's first characters make the name unique, and reveal nothing about the rest.
     let name = format!("login-{}", &token.as_str()[4..12]);
     let path = dir.join(format!("{name}.token"));
     let adding = users.add_token(&me.name, &name, &token, Some(ttl));
@@ -175,7 +175,7 @@ pub(super) async fn login(args: Login) -> Result<(), Failure> {
         .map(PathBuf::from);
     // Only the previous login's file, and only if no other context uses it.
     if let Some(old) = old.filter(|old| old.parent() == Some(&dir)) {
-        let _ = fs::remove_file(old); // it ends by itself
+        let _ = fs::remove_file(old); // the token expires anyway
     }
     all.write()
 }

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Failure;
 
-/// What a context says; the names are those of the options.
+/// A context's connection settings, named like the command-line options.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default, deny_unknown_fields)]
 pub(super) struct Context {
@@ -29,7 +29,7 @@ pub(super) struct Context {
     pub(super) namespace: Option<String>,
 }
 
-/// The file.
+/// The contents of `contexts.toml`.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Contexts {
@@ -39,7 +39,7 @@ pub(super) struct Contexts {
 }
 
 impl Context {
-    /// The context of this name, or else the one in use; what nobody has said is empty.
+    /// Returns the named context, or else the current one. With neither, returns an empty context.
     pub(super) fn find(name: Option<&str>) -> Result<Self, Failure> {
         let mut all = Contexts::read()?;
         let Some(wanted) = name.map(str::to_owned).or(all.current) else {
@@ -107,7 +107,7 @@ pub(super) fn unknown(name: &str) -> Failure {
     )
 }
 
-/// A path as it is written down.
+/// Formats a path for the contexts file, absolute if possible.
 pub(super) fn path_text(path: &Path) -> String {
     std::path::absolute(path)
         .unwrap_or_else(|_| path.to_owned())

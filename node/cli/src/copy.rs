@@ -123,7 +123,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     }
     let mut copied = copying.copied();
     if parts.iter().any(|part| part.number.is_some()) {
-        // They are sums over the partitions, and so name no message.
+        // These positions are sums over the partitions, so they identify no message.
         copied.position = 0;
         copied.position_before = 0;
     }

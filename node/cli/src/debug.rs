@@ -14,7 +14,7 @@ use crate::cluster::{status, version};
 use crate::options::Options;
 use crate::output::{Format, print_json, print_line, warn};
 
-/// A member or a leader that is away is not waited for longer: that may be the problem.
+/// Longest wait for a member or leader, since its absence may be the very problem to diagnose.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The directory in the archive.
 const ROOT: &str = "quorate-bundle";
@@ -39,7 +39,7 @@ Examples:
     },
 }
 
-/// Files by their names, and what could not be had.
+/// The archive's files by name, and the items that could not be collected.
 #[derive(Default)]
 struct Bundle {
     files: Vec<(String, String)>,
@@ -112,7 +112,7 @@ impl Bundle {
         Ok(bundle)
     }
 
-    /// An error goes into the bundle, unless the caller may not have one at all.
+    /// Records an error in the bundle. Only a permission error fails the whole command.
     fn unless_missing<T>(
         &mut self,
         what: &str,
@@ -137,9 +137,9 @@ impl Bundle {
             .mode(0o600)
             .open(path)?;
         if file.metadata()?.is_file() {
-            file.set_permissions(Permissions::from_mode(0o600))?; // it may have been there
+            file.set_permissions(Permissions::from_mode(0o600))?; // an existing file keeps its old mode
         }
-        // The files in it get its own owner and time.
+        // The entries inherit the archive's owner and modification time.
         let mut header = tar::Header::new_gnu();
         header.set_metadata(&file.metadata()?);
         header.set_entry_type(tar::EntryType::Regular);

@@ -20,7 +20,7 @@ pub(super) enum Cmd {
     Reschedule(Reschedule),
 }
 
-/// Which message.
+/// Selects a message by position or id.
 #[derive(clap::Args)]
 #[group(required = true, multiple = false)]
 struct Named {
@@ -35,7 +35,7 @@ impl Named {
     fn which(&self) -> Which {
         match &self.id {
             Some(id) => Which::Id(id.clone()),
-            None => Which::At(self.position.unwrap_or_default()), // clap sees to it that there is one of them
+            None => Which::At(self.position.unwrap_or_default()), // clap requires one of the two
         }
     }
 }

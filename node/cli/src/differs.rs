@@ -6,10 +6,10 @@ use serde_json::{Map, Value};
 
 use super::Failure;
 
-/// The detail with the settings that differ, by their names in JSON.
+/// Key of the error detail that lists the differing settings by their JSON names.
 pub(super) const SETTINGS: &str = "settings";
 
-/// Adds to a refusal how the settings that are there differ from those that were asked for.
+/// Adds to a failure how the existing settings differ from the requested ones.
 pub(super) fn told(mut failure: Failure, asked: Value, there: Value) -> Failure {
     let asked = flat(asked);
     let there = flat(there);
@@ -20,7 +20,7 @@ pub(super) fn told(mut failure: Failure, asked: Value, there: Value) -> Failure 
         .map(String::as_str)
         .collect();
     if names.is_empty() {
-        return failure; // it was changed in between
+        return failure; // the settings were changed concurrently
     }
     let value = |settings: &Map<String, Value>, name: &str| match settings.get(name) {
         None => "unset".to_owned(),
@@ -34,7 +34,7 @@ pub(super) fn told(mut failure: Failure, asked: Value, there: Value) -> Failure 
             value(&asked, name)
         )
     });
-    // The server has listed the names alone.
+    // Drop the server's list, which has only the names.
     if let (Some((said, _)), Some(reason)) =
         (failure.what.split_once(" settings ("), &failure.reason)
     {
@@ -51,7 +51,7 @@ pub(super) fn told(mut failure: Failure, asked: Value, there: Value) -> Failure 
     failure
 }
 
-/// Settings that have parts stand beside the others.
+/// Flattens nested settings into dotted names, such as `retain.count`.
 fn flat(settings: Value) -> Map<String, Value> {
     let mut found = Map::new();
     for (name, value) in settings.as_object().into_iter().flatten() {

@@ -7,7 +7,7 @@ use quorate_client::StoredMessage;
 
 use super::units::{Last, last, past};
 
-/// A part of a log. The node begins where it is asked to; the rest is looked at here, message by message.
+/// A selection of stored messages. The node seeks to the start, and the client applies the other conditions to each message.
 #[derive(clap::Args)]
 pub(super) struct Excerpt {
     /// Start at the first message published at or after this time; 1h means one hour ago.
@@ -27,7 +27,7 @@ impl Excerpt {
         matches!(self.to, Some(Last::Position(_)))
     }
 
-    /// Whether it takes this message, or is over before it: positions and times only grow.
+    /// Whether this message is past the end of the range. Positions and times only increase, so later messages are too.
     pub(super) fn is_over_at(&self, stored: &StoredMessage) -> bool {
         match self.to {
             None => false,
@@ -38,19 +38,19 @@ impl Excerpt {
         }
     }
 
-    /// Whether nothing of it can follow this message.
+    /// Whether the range ends at or before this message's position.
     pub(super) fn ends_with(&self, stored: &StoredMessage) -> bool {
         matches!(self.to, Some(Last::Position(last)) if stored.position >= last)
     }
 
-    /// Whether it is of the key, if one was named.
+    /// Whether the message matches `--key`, if that was given.
     pub(super) fn takes(&self, stored: &StoredMessage) -> bool {
         self.key
             .as_ref()
             .is_none_or(|key| stored.meta.key == key.as_bytes())
     }
 
-    /// What of these positions is in it, as far as that can be known of what is not there.
+    /// Clips a range of missing positions to `--to`. A time limit cannot be applied, because their times are unknown.
     pub(super) fn part_of(&self, range: &Range<u64>) -> Option<Range<u64>> {
         let end = match self.to {
             Some(Last::Position(last)) => range.end.min(last.saturating_add(1)),

@@ -42,7 +42,7 @@ pub(super) async fn run(Args { of }: Args) -> Result<(), Failure> {
             };
             Ok((obstacles, in_transit))
         };
-        // Each text once, with the partitions that it applies to.
+        // Each distinct line, with the partitions that it applies to.
         let mut lines: Vec<(String, Vec<u32>)> = Vec::new();
         for (part, answer) in parts.iter().zip(ask_each(&parts, ask).await) {
             for (line, object) in findings(answer, part, &of, parts.len() > 1)? {
@@ -74,7 +74,7 @@ pub(super) async fn run(Args { of }: Args) -> Result<(), Failure> {
     Ok(())
 }
 
-/// What there is to say about one partition, as text and, for an obstacle, as JSON.
+/// The findings for one partition, as text and, for obstacles, as JSON.
 fn findings(
     answer: Result<(Vec<Obstacle>, u64), Failure>,
     part: &Part,
@@ -108,7 +108,7 @@ fn findings(
     Ok(found)
 }
 
-/// What an obstacle is, and what helps.
+/// Describes an obstacle and, where there is one, its remedy.
 fn text(obstacle: &Obstacle, part: &Part, Watched { queue, sub, .. }: &Watched) -> String {
     let queue = crate::terminal::quoted(queue);
     let of_sub = if sub == "default" {
@@ -349,7 +349,7 @@ fn kind_and_count(obstacle: &Obstacle) -> (&'static str, u64) {
     }
 }
 
-/// Its kind, and what there is of position, key, consumer, times and count.
+/// The obstacle's kind, plus its position, key, consumer, times and count where it has them.
 fn to_json(obstacle: &Obstacle) -> Value {
     let mut object = Map::new();
     let (kind, count) = kind_and_count(obstacle);

@@ -15,25 +15,24 @@ use super::terminal::{errors_are_coloured, masked};
 pub struct Failure {
     /// What happened and why.
     pub what: String,
-    /// What to do about it; empty if there is nothing to say.
+    /// The suggested action; empty if there is none.
     pub action: String,
-    /// The stable name of the reason, where the cluster gave one.
+    /// The cluster's stable reason code, if it gave one.
     pub reason: Option<String>,
-    /// The facts by their names, where the cluster gave some.
+    /// The cluster's error details by name, if it gave any.
     pub details: Details,
-    /// Names that may have been meant, where one is not known.
+    /// "Did you mean" suggestions for an unknown name.
     pub meant: Vec<String>,
     /// Whether the same command may succeed later without a change.
     pub retry: bool,
     /// A node answered, but a request ran out of time. A shard may be down.
     pub has_waited: bool,
-    /// 1 refused or failed, 2 wrong usage, 3 ran out of time, 4 no leader or no connection; a node has three
-    /// more: see [`crate`].
+    /// The exit code: 1 rejected or failed, 2 usage error, 3 timeout, 4 no leader or no connection. See [`crate`] for a node's additional codes.
     pub code: u8,
 }
 
 impl Failure {
-    /// Refused or failed.
+    /// A rejection or general failure, with exit code 1.
     pub fn new(what: impl Into<String>, action: impl Into<String>) -> Self {
         let what = what.into();
         let action = action.into();
@@ -50,7 +49,7 @@ impl Failure {
         }
     }
 
-    /// Wrong usage.
+    /// A usage error, with exit code 2.
     pub fn usage(what: impl Into<String>, action: impl Into<String>) -> Self {
         Self {
             code: 2,
@@ -58,7 +57,7 @@ impl Failure {
         }
     }
 
-    /// Ran out of time.
+    /// A timeout, with exit code 3.
     pub fn time(what: impl Into<String>, action: impl Into<String>) -> Self {
         Self {
             code: 3,
@@ -66,14 +65,14 @@ impl Failure {
         }
     }
 
-    /// Puts what the command was about in front.
+    /// Prefixes the message with `subject`.
     #[must_use]
     pub fn about(mut self, subject: &str) -> Self {
         self.what = format!("{subject}: {}", self.what);
         self
     }
 
-    /// Refused, for a reason with a stable name, and a fact of it.
+    /// Adds a stable reason code and one detail.
     #[must_use]
     pub(super) fn because(mut self, reason: &str, detail: &str, value: &str) -> Self {
         self.details = [(detail, value)].into_iter().collect();
@@ -82,7 +81,7 @@ impl Failure {
         self
     }
 
-    /// Asks something, before the reason.
+    /// Appends text to the message, before the trailing reason code.
     pub(super) fn ask(&mut self, question: &str) {
         let reason = self
             .reason
@@ -92,21 +91,21 @@ impl Failure {
         self.what = format!("{said}; {question}{reason}");
     }
 
-    /// Whether it may pass by itself: the leader was lost, time ran out, or the cluster says so.
+    /// Whether the failure is transient: a lost leader, a timeout, or an error that the cluster marks as retryable.
     pub(super) fn may_pass(&self) -> bool {
         self.retry || matches!(self.code, 3 | 4)
     }
 
-    /// Says it on standard error.
+    /// Prints the failure to standard error, and returns its exit code.
     pub(super) fn report(&self, format: Format) -> ExitCode {
-        // If it cannot be said there is nobody to say that to.
+        // A failed write to standard error cannot be reported anywhere.
         let _ = std::io::stderr()
             .lock()
             .write_all(self.told(format).as_bytes());
         ExitCode::from(self.code)
     }
 
-    /// As standard error shows it.
+    /// Formats the failure for standard error.
     pub(super) fn told(&self, format: Format) -> String {
         match format {
             Format::Json => format!("{}\n", json_line(&self.to_json())),
@@ -114,7 +113,7 @@ impl Failure {
         }
     }
 
-    /// One or two lines.
+    /// Formats the message and, on a second line, any suggested action.
     pub(super) fn for_people(&self, coloured: bool) -> String {
         let (on, off) = if coloured {
             ("\x1b[1;31m", "\x1b[0m")
@@ -158,7 +157,7 @@ impl From<Error> for Failure {
         };
         let what = match (&error, cause) {
             (Error::Refused(refusal), _) => format!("{refusal} ({})", refusal.reason),
-            // Its outcome is known: it is committed.
+            // The request is committed, so do not report its outcome as unknown.
             (_, Error::Refused(refusal)) if refusal.reason == Reason::InTransit => {
                 format!("{refusal} ({})", refusal.reason)
             }
@@ -193,7 +192,7 @@ fn is_from_node(EndpointAnswer { answer, .. }: &EndpointAnswer) -> bool {
     SIGNS.iter().any(|sign| answer.contains(sign))
 }
 
-/// What to do, where the command line knows more than the client.
+/// The suggested action. Replaces the client's where the CLI can be more specific.
 fn action(error: &Error) -> String {
     match error {
         Error::Config(_) => "correct that option; see --help for valid values".into(),

@@ -9,19 +9,19 @@ use super::output::{Format, json_line, unwritable};
 use super::table::Table;
 use super::terminal::{columns, masked};
 
-/// So many bytes are gathered before they are written, where nobody waits for the whole.
+/// Buffer size at which a streaming frame is written out.
 const PORTION_BYTES: usize = 64 * 1024;
 
-/// Gathers what a verb shows, so that it is written at once.
+/// Buffers a command's output, to write it in one piece.
 pub(super) struct Frame {
     pub(super) format: Format,
     shown: Vec<u8>,
-    /// What is gathered is written out piece by piece, so that a long list needs no memory.
+    /// Whether output is written in chunks as it accumulates, so that a long list uses little memory.
     flows: bool,
 }
 
 impl Frame {
-    /// One that is shown once.
+    /// A frame for a single run of a command, written in chunks.
     pub(super) fn once(format: Format) -> Self {
         Self {
             format,
@@ -30,7 +30,7 @@ impl Frame {
         }
     }
 
-    /// One of many, which is to be seen whole.
+    /// A frame for one refresh of a watch, buffered in full.
     pub(super) fn whole(format: Format) -> Self {
         Self {
             flows: false,
@@ -38,12 +38,12 @@ impl Frame {
         }
     }
 
-    /// A line, or what has lines already.
+    /// Appends one or more lines of text, with control characters masked.
     pub(super) fn line(&mut self, line: &str) -> Result<(), Failure> {
         self.bytes(masked(line).as_bytes())
     }
 
-    /// Bytes, as a line.
+    /// Appends raw bytes and a newline.
     pub(super) fn bytes(&mut self, bytes: &[u8]) -> Result<(), Failure> {
         self.shown.extend_from_slice(bytes);
         self.shown.push(b'\n');
@@ -54,22 +54,22 @@ impl Frame {
         }
     }
 
-    /// One object on one line.
+    /// Appends a JSON value as one line.
     pub(super) fn json(&mut self, value: &Value) -> Result<(), Failure> {
         self.bytes(json_line(value).as_bytes())
     }
 
-    /// A table.
+    /// Appends a table, fitted to the terminal's width.
     pub(super) fn table(&mut self, table: &Table) -> Result<(), Failure> {
         self.bytes(table.text(columns()).as_bytes())
     }
 
-    /// What was gathered and not written.
+    /// The buffered output that has not been written yet.
     pub(super) fn shown(&self) -> &[u8] {
         &self.shown
     }
 
-    /// Writes what was gathered. A reader that went away is no error: it has what it wanted.
+    /// Writes the buffer. A broken pipe is not an error: the reader has all it wanted.
     pub(super) fn write(&mut self) -> Result<(), Failure> {
         let mut stdout = std::io::stdout().lock();
         let written = stdout.write_all(&self.shown).and_then(|()| stdout.flush());

@@ -16,7 +16,7 @@ pub(super) enum Cmd {
     Remove(Args),
 }
 
-/// For whom, what, and of what.
+/// The user, permissions and pattern of a grant.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -42,7 +42,7 @@ pub(super) struct Args {
     options: Options,
 }
 
-/// What a name is of.
+/// The kind of resource that a name or pattern refers to.
 #[derive(clap::Args, Clone, Copy, Debug)]
 pub(super) struct Of {
     /// Match subjects instead of queues, such as `orders.*.created` or `orders.>`.
@@ -81,7 +81,7 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
     print_done(&args.user, what, args.options.output)
 }
 
-/// Removing what is not there succeeds, so that a script can be repeated, but it is never silent.
+/// Revokes a grant. A missing grant is only a warning, so that scripts can be rerun.
 async fn remove(client: &Client, user: &str, grant: Grant) -> Result<&'static str, Failure> {
     let users = client.users().list().await?;
     let before = users
@@ -134,7 +134,7 @@ async fn remove(client: &Client, user: &str, grant: Grant) -> Result<&'static st
     })
 }
 
-/// Whether one grant gives a permission on something that another names.
+/// Whether `one` gives `permission` on any resource that `other` matches.
 fn overlaps(one: &Grant, other: &Grant, permission: Permission) -> bool {
     let covers = |wide: &str, narrow: &str| match one.resource {
         Resource::Subject => quorate_terms::pattern::covers(wide, narrow),
@@ -154,7 +154,7 @@ fn overlaps(one: &Grant, other: &Grant, permission: Permission) -> bool {
             || one.permissions.contains(&permission) && names)
 }
 
-/// `publish,consume queue order* in shop`.
+/// Formats a grant, such as `publish,consume queue order* in shop`.
 pub(super) fn shown(grant: &Grant) -> String {
     let permissions: Vec<String> = grant.permissions.iter().map(ToString::to_string).collect();
     let Grant {

@@ -7,7 +7,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use super::Failure;
 use super::options::Options;
 
-/// Verbs and options that Quorate does not have in the place where they were typed, and the advice for them.
+/// Subcommands and options familiar from other brokers, each with the hint to show when the parser rejects it.
 const HABITS: &[(&[&str], &str)] = &[
     (&["produce", "send", "enqueue"], "use `quorate publish`"),
     (
@@ -78,7 +78,7 @@ const HABITS: &[(&[&str], &str)] = &[
     ),
 ];
 
-/// The failure to report instead of this error, if the error is about one of the words.
+/// A failure with a better hint, if clap's error is about a word in `HABITS` or a misplaced option.
 pub(super) fn explain(error: &clap::Error) -> Option<Failure> {
     let (context, kind) = match error.kind() {
         ErrorKind::InvalidSubcommand => (ContextKind::InvalidSubcommand, "subcommand"),
@@ -95,7 +95,7 @@ pub(super) fn explain(error: &clap::Error) -> Option<Failure> {
             action,
         ));
     }
-    // A word without dashes that is no verb here is an argument too many, such as a body without quotes.
+    // An unexpected word without dashes is just an extra argument, such as an unquoted body.
     if word.starts_with("--") != (context == ContextKind::InvalidArg) {
         return None;
     }

@@ -8,9 +8,9 @@ use super::cluster::quorum::Quorum;
 use super::options::Options;
 use super::output::{Format, print_json, print_line};
 
-/// Clocks that differ by more are wrong: time limits of messages are kept by the leader's.
+/// Maximum tolerated clock skew. Message deadlines follow the leader's clock.
 const CLOCK_DIFFERENCE_MS_MAX: u64 = 1000;
-/// A replica that lags by more entries would take long to lead.
+/// Maximum tolerated lag. A replica further behind would be slow to take over as leader.
 const LAG_ENTRIES_MAX: u64 = 10_000;
 
 #[derive(clap::Args)]
@@ -76,7 +76,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     }
 }
 
-/// What is wrong with the replicas, each in a few words.
+/// Returns a short description of each problem that the check finds in the replicas.
 fn of_replicas(check: Check, replicas: &[ReplicaStatus]) -> Vec<String> {
     let quorum = Quorum::of(replicas);
     let unless = |holds: bool| {

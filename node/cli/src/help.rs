@@ -7,10 +7,10 @@ use clap::{ColorChoice, Command, CommandFactory as _};
 use super::Cli;
 use super::terminal::is_plain;
 
-/// What the examples of a help text begin with.
+/// The heading that starts a help text's examples.
 pub(super) const EXAMPLES: &str = "Examples:\n";
 
-/// The verbs as the first help shows them: what one reaches for together stands together.
+/// The subcommands as the top-level help lists them, grouped by task.
 const GROUPS: [(&str, &[&str]); 7] = [
     ("Servers", &["dev", "serve", "tls"]),
     (
@@ -58,7 +58,7 @@ const STYLES: Styles = Styles::styled()
     .literal(AnsiColor::Cyan.on_default())
     .placeholder(AnsiColor::Green.on_default());
 
-/// The command line, ready to read arguments.
+/// Builds the argument parser, with the help layout and colours.
 pub(super) fn command() -> Command {
     let plain = is_plain();
     let command = Cli::command().styles(STYLES);
@@ -74,20 +74,20 @@ pub(super) fn command() -> Command {
     })
 }
 
-/// The verbs in their groups, each with what it is for, and the heading of the options.
+/// The grouped list of subcommands with their summaries, followed by the options heading.
 fn verbs(command: &Command) -> StyledStr {
     use std::fmt::Write as _;
     let header = STYLES.get_header();
     let literal = STYLES.get_literal();
     let mut text = StyledStr::new();
     for (group, names) in GROUPS {
-        // Without the server some verbs are not there.
+        // A client-only build lacks some subcommands.
         let is_there = |name: &&&str| **name == "help" || command.find_subcommand(**name).is_some();
         let names: Vec<&&str> = names.iter().filter(is_there).collect();
         if names.is_empty() {
             continue;
         }
-        // Writing to a text cannot fail.
+        // Writing to a string cannot fail.
         let _ = writeln!(text, "{header}{group}:{header:#}");
         for name in names {
             let about = command
@@ -105,7 +105,7 @@ fn verbs(command: &Command) -> StyledStr {
     text
 }
 
-/// Gives the heading of the examples the look of the others, everywhere.
+/// Styles the examples heading like the other headings, in all subcommands.
 fn laid_out(command: Command) -> Command {
     let header = STYLES.get_header();
     let text = command.get_after_help().map(ToString::to_string);

@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 
 use super::units::rfc3339;
 
-/// What a name ends in whose value is bytes in Base64.
+/// The suffix of keys whose value is Base64-encoded.
 const BASE64: &str = "_base64";
 
 /// Puts `bytes` under `name` if they are UTF-8, else under `name` + `_base64`.
@@ -19,7 +19,7 @@ pub(super) fn put_bytes(object: &mut Map<String, Value>, name: &str, bytes: &[u8
     };
 }
 
-/// A message as every verb shows it; each adds what it knows beside.
+/// The message fields common to all subcommands. Each adds its own.
 pub(super) fn message(
     position: u64,
     published_at_ms: u64,
@@ -51,7 +51,7 @@ pub(super) fn message(
     object
 }
 
-/// Puts a key; none is `null`.
+/// Inserts the message key, or `null` if it is empty.
 fn put_key(object: &mut Map<String, Value>, key: &[u8]) {
     if key.is_empty() {
         object.insert("key".into(), Value::Null);
@@ -60,8 +60,7 @@ fn put_key(object: &mut Map<String, Value>, key: &[u8]) {
     }
 }
 
-/// Headers as an object. Several with one name are an array; values that are not UTF-8 stand under
-/// `name_base64`, and so do those of a name that ends like this itself, or nobody could tell them apart.
+/// Converts headers to an object, with an array for a repeated name. Values that are not UTF-8 go under `name_base64`. So do values whose name already ends in `_base64`, which would otherwise be ambiguous.
 pub(super) fn headers<'a>(headers: impl Iterator<Item = (&'a str, &'a [u8])>) -> Value {
     let mut object = Map::new();
     for (name, value) in headers {
@@ -81,7 +80,7 @@ pub(super) fn headers<'a>(headers: impl Iterator<Item = (&'a str, &'a [u8])>) ->
     Value::Object(object)
 }
 
-/// What [`put_bytes`] has put under `name`: a text, or bytes in Base64 if the name says so.
+/// The inverse of [`put_bytes`]: reads a string, and decodes it if `name` ends in `_base64`.
 pub(super) fn bytes(name: &str, value: &Value) -> Result<Bytes, String> {
     let text = value
         .as_str()
@@ -95,7 +94,7 @@ pub(super) fn bytes(name: &str, value: &Value) -> Result<Bytes, String> {
         .map_err(|error| format!("{name:?} is not valid Base64: {error}"))
 }
 
-/// What [`headers`] has made an object of.
+/// The inverse of [`headers`].
 pub(super) fn read_headers(object: &Value) -> Result<Vec<(String, Bytes)>, String> {
     let object = object.as_object().ok_or("\"headers\" is not an object")?;
     let mut headers = Vec::new();
@@ -113,7 +112,7 @@ pub(super) fn read_headers(object: &Value) -> Result<Vec<(String, Bytes)>, Strin
     Ok(headers)
 }
 
-/// Text that stands in for bytes in a table.
+/// Formats bytes for display, with control characters masked, truncated to `chars_max`.
 pub(super) fn printable(bytes: &[u8], chars_max: usize) -> String {
     let text = String::from_utf8_lossy(bytes);
     let shown: String = text

@@ -237,7 +237,7 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
             match (found, args.options.output) {
                 (Some(found), format) => print(&found, format),
                 (None, Format::Json) => print_json(&json!({ "key": args.key, "version": 0 })),
-                (None, Format::Table) => Ok(()), // it is gone
+                (None, Format::Table) => Ok(()), // the key was deleted or has expired
             }
         }
     }
@@ -271,7 +271,7 @@ async fn get(args: Get) -> Result<(), Failure> {
     let look = async |frame: &mut Frame| match (kv.get(&args.key).await?, frame.format) {
         (Some(found), Format::Json) => frame.json(&object(&found)),
         (Some(found), Format::Table) => frame.bytes(&found.value),
-        // Who watches a key waits for it.
+        // A watch keeps waiting for a missing key.
         (None, Format::Json) if args.watch.is_on() => {
             frame.json(&json!({ "key": args.key, "version": 0 }))
         }
@@ -309,7 +309,7 @@ async fn list(
                 frame.json(&labelled(part.number, object(entry)))?;
                 continue;
             }
-            // The rows of schedules are of no use to people, unless they ask for them.
+            // The table hides the internal keys of schedules, unless the prefix asks for them.
             if entry.key.starts_with("$schedule/") && !prefix.starts_with('$') {
                 continue;
             }

@@ -378,11 +378,11 @@ Examples:
     Man(man::Args),
 }
 
-/// Reads the command line, runs the verb, and says what went wrong if it did.
+/// Parses the command line, runs the subcommand, and reports any failure.
 fn main() -> ExitCode {
     let matches = match help::command().try_get_matches() {
         Ok(matches) => matches,
-        // clap exits with 2 for wrong usage.
+        // clap exits with 2 on a usage error.
         Err(error) => {
             return habits::explain(&error)
                 .unwrap_or_else(|| error.exit())

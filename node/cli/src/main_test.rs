@@ -37,7 +37,7 @@ fn parser_accepts_valid_and_rejects_invalid_usage() {
         "quorate tls issue n1 --host a,10.0.0.1",
         "quorate bench pipeline --producers 8 --consumers 8 --size 1KiB --seconds 5",
     ] {
-        // Options of a verb follow it; those before it are wrong usage.
+        // Options must follow the subcommand; placing them before it is a usage error.
         let parsed = Cli::try_parse_from(right.split(' '));
         assert_eq!(parsed.is_ok(), !right.starts_with("quorate -o"), "{right}");
     }

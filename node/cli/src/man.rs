@@ -61,7 +61,7 @@ pub(super) fn run(args: &Args) -> Result<(), Failure> {
     print_bytes_line(page.trim_ascii_end())
 }
 
-/// Writes the page of a command and those below it. Returns how many.
+/// Writes the pages of a command and all its subcommands. Returns the number of pages.
 fn write_all(command: &Command, dir: &Path) -> io::Result<usize> {
     std::fs::write(
         dir.join(Man::new(command.clone()).get_filename()),
@@ -94,8 +94,7 @@ fn page(command: &Command) -> io::Result<Vec<u8>> {
     Ok(page)
 }
 
-/// The examples of a help text: sentences as text, commands as they are typed. What follows an empty line is
-/// text again.
+/// Converts a help text's examples to roff: descriptions as paragraphs, commands verbatim. Text after an empty line becomes the notes section.
 fn examples(after_help: &str) -> String {
     let (examples, rest) = after_help.split_once("\n\n").unwrap_or((after_help, ""));
     let mut text = ".SH EXAMPLES\n".to_owned();
@@ -105,7 +104,7 @@ fn examples(after_help: &str) -> String {
         .skip_while(|line| line.starts_with(EXAMPLES.trim_end()))
     {
         let command = line.strip_prefix("    ");
-        // Writing to a text cannot fail.
+        // Writing to a string cannot fail.
         let _ = match (typed, command) {
             (false, Some(_)) => writeln!(text, ".RS 4\n.nf"),
             (true, None) => writeln!(text, ".fi\n.RE"),
@@ -128,7 +127,7 @@ fn examples(after_help: &str) -> String {
     text
 }
 
-/// A line that the formatter takes as it is.
+/// Escapes a line so that roff prints it literally.
 fn escaped(line: &str) -> String {
     format!(
         "\\&{}",

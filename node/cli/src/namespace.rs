@@ -135,7 +135,7 @@ impl Put {
         Ok(())
     }
 
-    /// The quotas, those that were not given as they are.
+    /// Overrides the quotas in `now` with the options that were given.
     fn over(&self, now: Quotas) -> Quotas {
         Quotas {
             queues: self.max_queues.unwrap_or(now.queues),

@@ -23,7 +23,7 @@ pub(super) fn keep_timeout() {
     IS_TIMEOUT_GIVEN.store(true, Ordering::Relaxed);
 }
 
-/// How to reach the cluster and how to answer.
+/// Connection and output options.
 #[derive(clap::Args, Clone, Debug)]
 #[command(next_help_heading = "Connection and output")]
 pub(super) struct Options {
@@ -70,7 +70,7 @@ pub(super) struct Options {
 }
 
 impl Options {
-    /// Those that were given to a verb; `None` if it takes none.
+    /// The options given to a subcommand; `None` if it does not take them.
     pub(super) fn of(subcommand: &ArgMatches) -> Option<Self> {
         subcommand.try_contains_id("endpoint").ok()?;
         Self::from_arg_matches(subcommand).ok()
@@ -94,7 +94,7 @@ impl Options {
         }
     }
 
-    /// A client whose calls take no longer than this, nor than `--timeout` says.
+    /// A client whose timeout is the shorter of `at_most` and `--timeout`.
     pub(super) fn client_within(&self, at_most: Duration) -> Result<Client, Failure> {
         self.build(at_most, &[])
     }
@@ -169,17 +169,17 @@ impl Options {
             .clone()
     }
 
-    /// How to reach the cluster: by options, else variables, else the context.
+    /// Resolves the connection settings. Precedence: option, environment variable, context.
     pub(super) fn connection(&self) -> Result<Context, Failure> {
         Ok(self.connection_over(Context::find(self.named_context().as_deref())?))
     }
 
-    /// The context that an option or a variable names.
+    /// The context named by `--context` or `QUORATE_CONTEXT`.
     pub(super) fn named_context(&self) -> Option<String> {
         self.context.clone().or_else(|| variable("QUORATE_CONTEXT"))
     }
 
-    /// The options and variables, and `context` for the rest.
+    /// Overrides `context` with the options and environment variables that are set.
     pub(super) fn connection_over(&self, context: Context) -> Context {
         let file = |given: &Option<String>, name, kept: Option<String>| {
             let given = given.clone().or_else(|| variable(name));
@@ -210,7 +210,7 @@ impl Options {
         }
     }
 
-    /// What to do about options that no client can be built of.
+    /// The hint for options that the client builder rejected.
     fn corrected(&self, problem: &str) -> &'static str {
         if self.timeout.is_zero() {
             "use --timeout 1ms or more"

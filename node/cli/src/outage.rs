@@ -1,4 +1,4 @@
-//! Commands while a shard has no quorum: they give up early, and name that shard.
+//! Makes commands fail fast when a shard that they need has no quorum, and names that shard in the error.
 
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -13,21 +13,21 @@ use super::partition::list_text;
 
 /// The timeout of each request once a majority is known to be unreachable. It still allows for an election.
 const OUTAGE_TIMEOUT: Duration = Duration::from_secs(3);
-/// A node first waits for the nodes that do not answer.
+/// Long enough for the answering node to time out on unreachable peers first.
 pub(super) const LAYOUT_TIMEOUT: Duration = Duration::from_secs(5);
 const LOCATE_TIMEOUT: Duration = Duration::from_secs(3);
 /// An error describes at most this many shards.
 const NAMED_MAX: usize = 3;
 
-/// The layout in which this command found a shard that it needs without a quorum.
+/// The cluster layout, saved if it shows that a shard this command needs has no quorum.
 static FOUND: OnceLock<Layout> = OnceLock::new();
 
-/// The shards that a command cannot do without.
+/// The shards that a command requires.
 #[derive(Clone, Copy)]
 pub(super) enum Needs {
-    /// Those of the namespace, as far as its queues use them.
+    /// The namespace's shards, as far as its queues use them.
     Namespace,
-    /// That of one partition of the namespace. The command can run for long without the others.
+    /// The shard of one partition of the namespace. The command can run for a long time without the others.
     Partition(u32),
     Shard(u32),
     All,
@@ -46,7 +46,7 @@ impl Needs {
     }
 }
 
-/// The same client, with a short timeout if a shard that it needs has no quorum.
+/// Shortens the client's timeout if a required shard has no quorum.
 pub(super) async fn impatient(client: Client, needs: Needs) -> Result<Client, Failure> {
     let namespace = client.namespace();
     // Asking every node for its replicas is too costly for each command.
@@ -84,7 +84,7 @@ pub(super) async fn impatient(client: Client, needs: Needs) -> Result<Client, Fa
     Ok(client.with_timeout(OUTAGE_TIMEOUT))
 }
 
-/// The failure of a call in a partition that is known to be down, so that it need not be made.
+/// A failure if the client's partition is known to be down, so that the caller can skip the request.
 pub(super) fn of_partition(client: &Client) -> Option<Failure> {
     let layout = FOUND.get()?;
     let name = client.namespace();
@@ -96,7 +96,7 @@ pub(super) fn of_partition(client: &Client) -> Option<Failure> {
     Some(unavailable(shard, layout, &name))
 }
 
-/// Why a command that needs all shards has failed, if one was found to be down.
+/// A failure that names a shard known to be down, for commands that need all shards.
 pub(super) fn of_any_shard(client: &Client) -> Option<Failure> {
     let layout = FOUND.get()?;
     let shard = layout
@@ -115,7 +115,7 @@ fn unavailable(shard: &ShardInfo, layout: &Layout, namespace: &str) -> Failure {
     }
 }
 
-/// Names the shards of the namespace that were found to be down.
+/// Warns about the namespace's shards that are known to be down.
 pub(super) fn warn_if_found(client: &Client) {
     let Some(layout) = FOUND.get() else { return };
     let name = client.namespace();
@@ -132,7 +132,7 @@ pub(super) fn warn_if_found(client: &Client) {
     }
 }
 
-/// Names the shards that a command has waited for in vain, if the cluster has data shards.
+/// Adds the unavailable shards to a timeout error, if the cluster has data shards.
 pub(super) async fn explained(mut failure: Failure, options: &Options) -> Failure {
     let Some(client) = options.client().ok().filter(|_| failure.has_waited) else {
         return failure;
@@ -194,7 +194,7 @@ async fn sharded_layout(client: &Client) -> Option<Layout> {
     layout.ok().filter(|layout| layout.shards.len() > 1)
 }
 
-/// The nodes that are to hold a replica of the shard, and do not answer.
+/// The unreachable nodes among those assigned a replica of the shard.
 pub(super) fn unreachable<'a>(shard: &'a ShardInfo, layout: &Layout) -> Vec<&'a str> {
     let is_up = |name: &&String| {
         layout

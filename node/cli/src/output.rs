@@ -8,7 +8,7 @@ use super::Failure;
 use super::table::Table;
 use super::terminal::{columns, controls, errors_are_coloured, masked};
 
-/// How a command answers on standard output.
+/// The format of a command's output.
 #[derive(clap::ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Format {
     /// Human-readable text.
@@ -17,14 +17,14 @@ pub(super) enum Format {
     Json,
 }
 
-/// Says on standard error what the user should know though the command goes on.
+/// Prints a warning to standard error.
 pub(super) fn warn(what: &str) {
     let (on, off) = if errors_are_coloured() {
         ("\x1b[1;33m", "\x1b[0m")
     } else {
         ("", "")
     };
-    // If it cannot be said there is nobody to say that to.
+    // A failed write to standard error cannot be reported anywhere.
     let _ = writeln!(
         std::io::stderr().lock(),
         "{on}warning:{off} {}",
@@ -32,7 +32,7 @@ pub(super) fn warn(what: &str) {
     );
 }
 
-/// One line of JSON. What could control a terminal is escaped, which changes no value.
+/// Formats one line of JSON. Terminal control characters are escaped, which does not change the values.
 pub(super) fn json_line(value: &Value) -> String {
     let text = value.to_string();
     if !text.contains(controls) {
@@ -58,7 +58,7 @@ pub(super) fn print_json(value: &Value) -> Result<(), Failure> {
     print_bytes_line(json_line(value).as_bytes())
 }
 
-/// Reports a change to something with a name.
+/// Reports a successful change to a named item.
 pub(super) fn print_done(name: &str, what: &str, format: Format) -> Result<(), Failure> {
     match format {
         Format::Json => print_json(&serde_json::json!({ "name": name })),
@@ -71,7 +71,7 @@ pub(super) fn print_line(line: &str) -> Result<(), Failure> {
     print_bytes_line(masked(line).as_bytes())
 }
 
-/// Writes bytes as a line. A reader that went away is no error: it has what it wanted.
+/// Writes raw bytes and a newline. A broken pipe is not an error: the reader has all it wanted.
 pub(super) fn print_bytes_line(bytes: &[u8]) -> Result<(), Failure> {
     let mut stdout = std::io::stdout().lock();
     let written = stdout
@@ -83,7 +83,7 @@ pub(super) fn print_bytes_line(bytes: &[u8]) -> Result<(), Failure> {
     }
 }
 
-/// Standard output does not take what was written.
+/// The failure for a write error on standard output.
 pub(super) fn unwritable(error: &std::io::Error) -> Failure {
     Failure::new(
         format!("failed to write to standard output: {error}"),
@@ -91,7 +91,7 @@ pub(super) fn unwritable(error: &std::io::Error) -> Failure {
     )
 }
 
-/// Says on standard error that a list goes on.
+/// Notes on standard error that a list was truncated.
 pub(super) fn note_more(shown: u64) {
     let _ = writeln!(
         std::io::stderr().lock(),
@@ -101,5 +101,5 @@ pub(super) fn note_more(shown: u64) {
 
 /// Prints a hint on standard error.
 pub(super) fn note(text: &str) {
-    let _ = writeln!(std::io::stderr(), "{text}"); // nobody may be reading
+    let _ = writeln!(std::io::stderr(), "{text}"); // standard error may be closed
 }

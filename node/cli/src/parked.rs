@@ -133,7 +133,7 @@ pub(super) struct Move {
     options: Options,
 }
 
-/// Which of the parked messages.
+/// Selects parked messages.
 #[derive(clap::Args)]
 pub(super) struct Which {
     /// Only messages that match key=K, subject=PATTERN, header.NAME=VALUE, position=P or position=P..Q. If
@@ -175,7 +175,7 @@ fn condition(text: &str) -> Result<Condition, String> {
 }
 
 impl Which {
-    /// The partitions to search. The same position is another message in each, so it needs a choice.
+    /// The partitions to search. Positions are per partition, so a position condition requires `--partition`.
     async fn parts(
         &self,
         part: OfQueue,
@@ -213,7 +213,7 @@ impl Which {
                     ("position", true)
                 }
             };
-            // A selector holds one of each, and dropping a condition would select too much.
+            // A selector holds one condition per field, and dropping the other would select too many messages.
             if is_single
                 && seen
                     .iter()

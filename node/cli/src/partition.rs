@@ -12,7 +12,7 @@ use super::output::warn;
 
 /// Requests in flight when a command asks every partition.
 const CALLS_MAX: usize = 64;
-/// Longest wait for a lookup that only decides about a warning.
+/// Timeout of lookups that are needed only for a warning.
 pub(super) const LOOKUP_MAX: Duration = Duration::from_secs(3);
 
 pub(super) const FIRST_DATA_SHARD: &str = "the cluster now has a data shard. From now on there is no \
@@ -47,7 +47,7 @@ pub(super) fn check_namespace(name: &str) -> Result<(), Failure> {
     }
 }
 
-/// A namespace, or one of its partitions, for people.
+/// Formats the internal name of a namespace or partition for display.
 pub(super) fn namespace_text(name: &str) -> String {
     match split(name) {
         (namespace, Some(partition)) => format!("{namespace} (partition {partition})"),
@@ -63,7 +63,7 @@ pub(super) fn position_text(partition: Option<u32>, position: u64) -> String {
     )
 }
 
-/// What follows a position in a sentence.
+/// Returns ` in partition N`, or an empty string, to append to a position.
 pub(super) fn suffix(partition: Option<u32>) -> String {
     partition.map_or_else(String::new, |partition| {
         format!(" in partition {partition}")
@@ -93,7 +93,7 @@ pub(super) fn list_text(partitions: &[u32]) -> String {
     )
 }
 
-/// A client bound to one partition, or without a number the plain client.
+/// A client bound to one partition, or the unbound client if `number` is `None`.
 pub(super) struct Part {
     pub(super) number: Option<u32>,
     pub(super) client: Client,
@@ -116,7 +116,7 @@ impl Part {
         }
     }
 
-    /// The error of a call in this partition.
+    /// Converts a request's error to a failure, naming the partition if the error is transient.
     pub(super) fn failed(&self, error: Error) -> Failure {
         let failure = Failure::from(error);
         match self.number {
@@ -161,7 +161,7 @@ pub(super) async fn all_of(client: &Client, queue: &str) -> Result<Vec<Part>, Fa
     Ok(Part::all(client, count_of(client, queue).await?))
 }
 
-/// Warns about the partitions of a queue that do not answer, unless they are those in `known`.
+/// Warns about a queue's unresponsive partitions, unless the set is still `known`. Updates `known`.
 pub(super) async fn warn_if_missing(
     client: &Client,
     queue: &str,
@@ -232,7 +232,7 @@ impl OfQueue {
         }
     }
 
-    /// The chosen partition, or each one. A command with a position must choose.
+    /// The chosen partition, or all of them. A command that takes a position must choose one.
     pub(super) async fn each(
         self,
         client: &Client,
@@ -257,7 +257,7 @@ impl OfQueue {
     }
 }
 
-/// The option `--partition` of a command about keys or sessions, which each partition has for itself.
+/// The `--partition` option of commands about keys or sessions, which are per partition.
 #[derive(clap::Args, Clone, Copy)]
 pub(super) struct OfNamespace {
     /// Use this partition of the namespace, counted from 0 [default: all, but 0 for a single key].
@@ -283,13 +283,13 @@ impl OfNamespace {
         client
     }
 
-    /// The chosen partition, or each one.
+    /// The chosen partition, or all of them.
     pub(super) async fn each(self, client: &Client) -> Result<Vec<Part>, Failure> {
         if self.partition.is_some() {
             return Ok(vec![Part::new(client, self.partition)]);
         }
         let count = match client.namespaces().details(&client.namespace()).await {
-            // The command itself reports what it lacks.
+            // Let the command's own request report the refusal.
             Err(Error::Refused(refusal)) if !refusal.retry => 0,
             found => found?.partition_shards.len(),
         };
@@ -302,7 +302,7 @@ pub(super) async fn adding<T>(client: &Client, change: impl Future<Output = T>) 
     let layout = client.cluster().layout().await;
     let had_none = layout.is_ok_and(|layout| layout.shards.iter().all(|shard| shard.id == 0));
     let outcome = Box::pin(change).await;
-    // Also after a failure, which may have left some shards. The layout could be out of date here.
+    // Check even after a failure, which may have created some shards. Use the namespaces, because the layout could be stale.
     if had_none
         && let Ok(namespaces) = client.namespaces().list_details().await
         && namespaces

@@ -98,7 +98,7 @@ pub(super) async fn parked(
     Ok(())
 }
 
-/// Counts parked messages; `alone`: without those that are parked with their keys only.
+/// Counts parked messages. With `alone`, excludes those that are parked only because their key is.
 pub(super) async fn count_parked(
     parts: &[Part],
     queue: &str,
@@ -115,7 +115,7 @@ pub(super) async fn count_parked(
     Ok(found)
 }
 
-/// Returns whether there are more than `count`.
+/// Calls `each` for up to `count` parked messages. Returns whether there are more.
 async fn each_parked(
     parts: &[Part],
     queue: &str,
@@ -172,7 +172,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
             state: args.state.map(State::asked_for),
         };
         while !has_more {
-            // One more, to learn whether the list goes on.
+            // Request one extra message to detect whether there are more.
             what.count = u32::try_from(left.saturating_add(1))
                 .unwrap_or(PAGE_MAX)
                 .min(PAGE_MAX);

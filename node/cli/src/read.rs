@@ -114,9 +114,9 @@ async fn read_all(args: &Args, start: Start) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Reads while messages are `left` to print.
+/// Prints up to `left` messages of one partition, and decrements `left` for each.
 async fn read(args: &Args, part: &Part, start: Start, left: &mut u64) -> Result<(), Failure> {
-    // The node counts what it sends, and knows nothing of keys and ids.
+    // The node does not filter by key or id, so it cannot apply the count when they are given.
     let picks = args.excerpt.key.is_some() || args.id.is_some();
     let count = if picks || args.count.is_none() {
         0
@@ -155,7 +155,7 @@ async fn read(args: &Args, part: &Part, start: Start, left: &mut u64) -> Result<
                 if args.excerpt.ends_with(&stored) {
                     break;
                 }
-                // Buffered messages need no waiting, which would keep out signals.
+                // Buffered messages never block, so yield to let signals be handled.
                 tokio::task::consume_budget().await;
             }
             Some(Err(error)) if args.follow && error.retryable() => {

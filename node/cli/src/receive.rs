@@ -20,14 +20,13 @@ use super::partition::{OfQueue, labelled, position_text, warn_if_missing};
 use super::stop::Stop;
 use super::units::{duration, size};
 
-/// Bytes written out, flushed and acknowledged together, when they are there at once: what a pipe takes whose
-/// reader is slow.
+/// Output size up to which available messages are written, flushed and acknowledged as one batch. This much fits in a pipe with a slow reader.
 const PORTION_BYTES: usize = 64 * 1024;
 
 /// How often a partitioned queue is checked for partitions that are down.
 const PARTITION_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
-/// How often leases are looked at while they last.
+/// How many times per lease duration to check whether leases need extending.
 const LOOKS_IN_A_LEASE: u32 = 8;
 
 #[derive(clap::Args)]
@@ -111,7 +110,7 @@ enum End {
 
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let mut stop = Stop::listen()?;
-    // More credit than messages wanted would lease what is not taken.
+    // Credit beyond `--count` would lease messages that are never printed.
     let wanted = u32::try_from(args.count.unwrap_or(u64::MAX))
         .unwrap_or(u32::MAX)
         .max(1);
@@ -178,7 +177,7 @@ struct Run<'a> {
     consumer: Consumer<Bytes, Raw>,
     stdout: Stdout,
     received: u64,
-    /// With `--no-ack`, until the end.
+    /// With `--no-ack`, the deliveries to hold until exit.
     held: Vec<Delivery<Bytes>>,
     bad_acks: u64,
 }
@@ -229,7 +228,7 @@ impl Run<'_> {
         Ok(End::Done)
     }
 
-    /// Takes what has arrived, up to a portion, and formats it.
+    /// Collects and formats the available deliveries, up to one batch.
     fn gather(
         &mut self,
         first: Delivery<Bytes>,
@@ -244,19 +243,19 @@ impl Run<'_> {
             self.received += 1;
             let more = self.args.count.is_none_or(|count| self.received < count);
             if more && out.len() < PORTION_BYTES {
-                // An error that waits behind the deliveries is met by the next `next`.
+                // An error queued behind the deliveries is returned by the next call to `next`.
                 next = self.consumer.try_next().and_then(Result::ok);
             }
         }
     }
 
-    /// What was written out and flushed is acknowledged, or whatever was asked for.
+    /// Settles the deliveries that were written and flushed, with the requested outcome.
     async fn settle(&mut self, portion: &mut Vec<Delivery<Bytes>>) {
         if self.args.no_ack {
             self.held.append(portion);
             return;
         }
-        // Before the settles, which would otherwise make room for a message that is not wanted.
+        // Lower the credit first, or settling would free credit for messages beyond `--count`.
         if let Some(count) = self.args.count {
             let left = u32::try_from(count - self.received).unwrap_or(u32::MAX);
             if left < self.args.credit {
@@ -331,12 +330,12 @@ impl Run<'_> {
         out.push(b'\n');
     }
 
-    /// Waits for the acknowledgements, gives back the rest, and says how it went.
+    /// Waits for the acknowledgements, releases the remaining messages, and returns the command's result.
     async fn end(mut self, ended: Result<End, Failure>) -> Result<(), Failure> {
         let connected = self.consumer.is_connected();
         match self.consumer.settled().await {
             Ok(failures) => self.complain(&failures),
-            Err(Error::Closed(_)) => {} // the error that ended the consumer is told below
+            Err(Error::Closed(_)) => {} // the error that closed the consumer is reported below
             Err(error) => return Err(error.into()),
         }
         if let Err(error) = self.consumer.detach().await
@@ -379,7 +378,7 @@ impl Run<'_> {
     }
 }
 
-/// Extends the leases of what is held, and of what waits at the consumer, for as long as it is polled.
+/// Keeps extending the leases of the `held` deliveries, and of those buffered in `waiting`, until dropped.
 async fn keep(
     lease: Duration,
     held: &[&[Delivery<Bytes>]],
@@ -395,7 +394,7 @@ async fn keep(
             .copied()
             .flatten()
             .filter(|delivery| delivery.lease_left() < lease / 2);
-        // Who lost a lease has shown the message all the same.
+        // Ignore lost leases, since the message is printed either way.
         drop(join_all(due.map(|delivery| delivery.extend(None))).await);
     }
 }

@@ -5,7 +5,7 @@ mod check;
 
 use clap::{Arg, Command, CommandFactory as _};
 
-/// Under each of its names.
+/// Lists a command's arguments and subcommands, under its name and each alias.
 fn walk(above: &str, command: &Command, lines: &mut Vec<String>) {
     for name in command.get_all_aliases().chain([command.get_name()]) {
         let path = format!("{above} {name}").trim_start().to_owned();

@@ -33,7 +33,7 @@ pub(super) struct Args {
     options: Options,
 }
 
-/// Waits for the answer as long as `--timeout` says; the question expires with it.
+/// Waits for the reply up to `--timeout`, after which the request expires too.
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let client = args.options.connect().await?;
     let mut input = Input::open(args.body.as_deref(), None, Form::Whole).await?;

@@ -140,7 +140,7 @@ async fn create(args: Create) -> Result<(), Failure> {
         .schedules()
         .put(&args.name, &cron, &queue, message)
         .await?;
-    // The schedule is stored, whatever comes of this.
+    // The schedule is stored, so a failed lookup must not fail the command.
     let problem = client
         .schedules()
         .problems()

@@ -12,7 +12,7 @@ use serde_json::json;
 use super::Failure;
 use super::output::{Format, print_json, print_line};
 
-/// Where a new token goes: into a file before anybody knows it, or to standard output once it holds.
+/// Where a new token goes: to a file before it is registered, or to standard output afterwards.
 #[derive(clap::Args, Clone, Debug)]
 pub(super) struct To {
     /// Write the token to this new file, readable only by its owner, instead of printing it.
@@ -21,14 +21,14 @@ pub(super) struct To {
 }
 
 impl To {
-    /// Into this file.
+    /// Writes the token to `path`.
     pub(super) fn file(path: &Path) -> Self {
         Self {
             to: Some(path.to_owned()),
         }
     }
 
-    /// Keeps a token and hands it in. It stays if nobody knows whether that was done.
+    /// Saves a token and registers it with the cluster. The token is kept if the outcome is unknown.
     pub(super) async fn keep(
         &self,
         token: &Token,
@@ -54,7 +54,7 @@ impl To {
         let done = hand_in.await;
         let is_lost = matches!(&done, Err(error) if !matches!(error, Error::Unknown { .. }));
         match (&self.to, format) {
-            // It never held. If the file cannot be removed, it is worth nothing.
+            // The token was never valid, so a file that cannot be removed is harmless.
             (Some(path), _) if is_lost => drop(std::fs::remove_file(path)),
             (None, _) if is_lost => {}
             (Some(path), Format::Json) => print_json(&json!({ "token_file": path }))?,
@@ -98,7 +98,7 @@ pub(super) fn read(path: &Path) -> Result<String, Failure> {
         .ok_or_else(empty)
 }
 
-/// A password: the first line of a file, or what is typed at the terminal, which does not show it.
+/// Reads a password from the first line of a file, or from the terminal without echo.
 pub(super) fn password(file: Option<&Path>) -> Result<String, Failure> {
     if let Some(file) = file {
         return read(file);

@@ -18,7 +18,7 @@ use crate::table::{table, verdict};
 use crate::units::bytes_for_people;
 use crate::watch::Watch;
 
-/// How often a command that waits for moves looks.
+/// How often to poll the layout while waiting for moves.
 pub(crate) const POLL: Duration = Duration::from_millis(250);
 
 pub(super) const EXAMPLES: &str = "\
@@ -189,7 +189,7 @@ async fn await_move(cluster: &Cluster, id: u32, to: &String) -> Result<Layout, F
     }
 }
 
-/// Waits without a timeout until the layout is as wanted. Says on standard error what it waits for.
+/// Waits without a timeout until `is_done` accepts the layout. Warns about anything that delays it.
 pub(crate) async fn wait(
     cluster: &Cluster,
     is_done: impl Fn(&Layout) -> bool,
@@ -216,7 +216,7 @@ pub(crate) async fn wait(
             .filter(|it| !it.reachable && !it.leaving);
         let down = down.map(|it| format!("{} is unreachable, which may hold up moves", it.name));
         for line in stopped.chain(down).chain(blocked(&layout)) {
-            // Free space changes all the time, which is no news.
+            // Free space changes constantly, so ignore it when deduplicating warnings.
             let gist = line
                 .split(" MiB")
                 .map(|part| part.trim_end_matches(char::is_numeric))
@@ -230,7 +230,7 @@ pub(crate) async fn wait(
     }
 }
 
-/// A line for each shard whose move cannot go on.
+/// A line for each shard whose move is blocked.
 pub(crate) fn blocked(layout: &Layout) -> impl Iterator<Item = String> {
     layout.shards.iter().filter_map(|it| {
         Some(format!(
@@ -241,7 +241,7 @@ pub(crate) fn blocked(layout: &Layout) -> impl Iterator<Item = String> {
     })
 }
 
-/// A move in words. A shard that grows has no source, and one that shrinks no target.
+/// Describes a move. Adding a replica has no source, and removing one has no target.
 pub(crate) fn route(from: Option<&str>, to: Option<&str>) -> String {
     match (from, to) {
         (Some(from), Some(to)) => format!("{from} to {to}"),

@@ -182,14 +182,14 @@ struct Sample {
     last_position: u64,
 }
 
-/// Messages published a second between two looks: positions have no gaps. Not after the queue was made anew.
+/// Messages published per second between two samples, using the fact that positions have no gaps. `None` if the position went back because the queue was recreated.
 fn published(before: Sample, now: Sample) -> Option<String> {
     let seconds = now.at.saturating_duration_since(before.at).as_secs_f64();
     let messages = now.last_position.checked_sub(before.last_position)?;
     (seconds > 0.0).then(|| format!("{:.1}", messages as f64 / seconds))
 }
 
-/// Length, ready, leased, parked, oldest and consumers, as lists have them.
+/// The cells that lists show: length, ready, leased, parked, oldest and consumers.
 pub(super) fn short(stat: Option<QueueStat>) -> [String; 6] {
     let Some(stat) = stat else {
         return ["-"; 6].map(str::to_owned);

@@ -9,11 +9,11 @@ pub(super) fn listen(kind: SignalKind) -> Result<Signal, Failure> {
         .map_err(|error| Failure::new(format!("failed to install a signal handler: {error}"), ""))
 }
 
-/// Waits for the request to stop.
+/// Listens for shutdown signals.
 pub(super) struct Stop {
     interrupt: Signal,
     terminate: Signal,
-    /// Only for who ends with its terminal.
+    /// Set only for commands that stop when their terminal closes.
     hangup: Option<Signal>,
 }
 
@@ -27,7 +27,7 @@ impl Stop {
         })
     }
 
-    /// For what a terminal leaves behind when it is closed.
+    /// Also stops on SIGHUP, so that closing the terminal leaves nothing behind.
     #[cfg(feature = "node")]
     pub(super) fn with_hangup() -> Result<Self, Failure> {
         Ok(Self {
@@ -36,7 +36,7 @@ impl Stop {
         })
     }
 
-    /// Returns when one of the signals came. Cancel safe.
+    /// Waits for one of the signals. Cancel safe.
     pub(super) async fn asked(&mut self) {
         let hangup = async {
             match &mut self.hangup {

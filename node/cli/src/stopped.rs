@@ -10,7 +10,7 @@ use quorate_storage::{DataDir, Error, shard_dirs};
 
 use super::Failure;
 
-/// Those of the system, but damage is an error like any other: no promise depends on this process.
+/// The system's components, except that corruption is an ordinary error: no guarantee depends on this process.
 pub(super) fn parts() -> Components {
     Components {
         on_fatal: Arc::new(|_| {}),
@@ -31,7 +31,7 @@ pub(super) fn replica_path(path: &Path, shard: u32) -> PathBuf {
     }
 }
 
-/// Opens it to read from it.
+/// Opens a shard's replica for reading.
 pub(super) async fn open(path: &Path, shard: u32) -> Result<Stopped, Failure> {
     if let Some(found) = DataDir::data_shard_at(path).filter(|found| *found != shard) {
         return Err(Failure::new(

@@ -7,20 +7,20 @@ use super::options::Options;
 use super::partition::LOOKUP_MAX;
 use super::queue::restored;
 
-/// Longest that the names are looked for: the command has failed already, and its user waits.
+/// Timeout for listing names. It is short because the command has already failed and the user is waiting.
 const LOOK_MAX: Duration = Duration::from_millis(500);
-/// Most names that are told.
+/// Maximum number of suggestions.
 const NAMES_MAX: usize = 3;
 
-/// What a refusal does not know.
+/// A name that the cluster reported as unknown.
 struct Unknown<'a> {
     kind: &'static str,
     name: &'a str,
-    /// The command that lists what there is.
+    /// The command that lists the existing names.
     list: String,
 }
 
-/// Adds to a refused name those that are like it, or where names are listed. The exit code stays.
+/// Adds similar names to an unknown-name error, or else the command that lists all names. Keeps the exit code.
 pub(super) async fn meant(mut failure: Failure, options: &Options, queue: Option<&str>) -> Failure {
     let Some(unknown) = unknown(&failure, queue) else {
         return failure;
@@ -54,7 +54,7 @@ pub(super) async fn meant(mut failure: Failure, options: &Options, queue: Option
     failure
 }
 
-/// What the refusal says is not known.
+/// Extracts the unknown name from a failure.
 fn unknown<'a>(failure: &'a Failure, queue: Option<&str>) -> Option<Unknown<'a>> {
     let (kind, list) = match failure.reason.as_deref()? {
         "UNKNOWN_QUEUE" => ("queue", "quorate queue list".to_owned()),
@@ -72,7 +72,7 @@ fn unknown<'a>(failure: &'a Failure, queue: Option<&str>) -> Option<Unknown<'a>>
     })
 }
 
-/// The names that there are. None if they cannot be had: the refusal is told anyway.
+/// Lists the existing names. Returns none on error, so that the original failure is still reported.
 async fn names(unknown: &Unknown<'_>, options: &Options, queue: Option<&str>) -> Vec<String> {
     let Ok(client) = options.client_within(LOOK_MAX) else {
         return Vec::new();
@@ -97,7 +97,7 @@ async fn names(unknown: &Unknown<'_>, options: &Options, queue: Option<&str>) ->
     }
 }
 
-/// Names like this one, the likest first: a letter in three may be another, or it is the beginning of theirs.
+/// Similar names, closest first: those within one edit per three characters, or that start with `name`.
 fn near(name: &str, names: &[String]) -> Vec<String> {
     let asked = name.to_lowercase();
     let length = asked.chars().count();

@@ -7,7 +7,7 @@ use comfy_table::{Attribute, Color, ContentArrangement, presets};
 use super::partition::Part;
 use super::terminal::{coloured, controls};
 
-/// `--wide` was given: one command line is one process.
+/// Whether `--wide` was given. It can be global because a process runs one command.
 static WIDE: AtomicBool = AtomicBool::new(false);
 
 /// Tables keep all columns from now on, however narrow the terminal is.
@@ -15,19 +15,19 @@ pub(super) fn keep_columns() {
     WIDE.store(true, Ordering::Relaxed);
 }
 
-/// Rows under names.
+/// Column headings and rows.
 pub(super) struct Table {
     names: Vec<&'static str>,
-    /// Columns that a terminal without room for all does without, the least important first.
+    /// Columns to drop if the terminal is too narrow, least important first.
     spare: &'static [&'static str],
     rows: Vec<Vec<Cell>>,
 }
 
-/// What stands in a row under a name.
+/// One cell of a table.
 #[derive(Clone)]
 pub(super) struct Cell {
     text: String,
-    /// Whether it is good news, which its colour says.
+    /// Colours the cell green if true, or red if false.
     good: Option<bool>,
 }
 
@@ -40,7 +40,7 @@ pub(super) fn table(names: &[&'static str]) -> Table {
     }
 }
 
-/// A cell whose colour says whether it is good news.
+/// A cell that is green if `good`, otherwise red.
 pub(super) fn verdict(text: &str, good: bool) -> Cell {
     Cell {
         good: Some(good),
@@ -48,7 +48,7 @@ pub(super) fn verdict(text: &str, good: bool) -> Cell {
     }
 }
 
-/// A cell of several lines. A line break within a text never starts one, since it could forge a row.
+/// A multi-line cell. Line breaks within an item are masked, since they could forge a row.
 pub(super) fn lines(lines: impl Iterator<Item = String>) -> Cell {
     Cell {
         text: lines
@@ -61,7 +61,7 @@ pub(super) fn lines(lines: impl Iterator<Item = String>) -> Cell {
 
 impl From<&str> for Cell {
     fn from(text: &str) -> Self {
-        // Whoever published a message, or named a session, chose what stands here.
+        // The text is untrusted: it may come from a message or a session name.
         Self {
             text: text.replace(controls, "·"),
             good: None,
@@ -76,7 +76,7 @@ impl From<String> for Cell {
 }
 
 impl Table {
-    /// Names the columns that a narrow terminal does without, the least important first.
+    /// Sets the columns to drop if the terminal is too narrow, least important first.
     pub(super) fn sparing(self, spare: &'static [&'static str]) -> Self {
         Self { spare, ..self }
     }
@@ -103,7 +103,7 @@ impl Table {
         self.rows.push(cells.into_iter().map(Into::into).collect());
     }
 
-    /// As it is shown where a line has so much room.
+    /// Renders the table, dropping optional columns to fit the given line width.
     pub(super) fn text(&self, room: usize) -> String {
         let room = if WIDE.load(Ordering::Relaxed) {
             usize::MAX
@@ -147,7 +147,7 @@ impl Table {
         table.trim_fmt()
     }
 
-    /// What a column takes, with a space to both sides.
+    /// A column's width, including one space of padding on each side.
     fn width(&self, column: usize) -> usize {
         let cells = self
             .rows

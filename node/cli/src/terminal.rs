@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::io::IsTerminal as _;
 
-/// Whether standard output may carry colours and move the cursor: a terminal, and nobody objects.
+/// Whether standard output may use colours and cursor movement: it is a terminal, and colours are not disabled.
 pub(super) fn coloured() -> bool {
     std::io::stdout().is_terminal() && !is_plain()
 }
@@ -13,19 +13,19 @@ pub(super) fn errors_are_coloured() -> bool {
     std::io::stderr().is_terminal() && !is_plain()
 }
 
-/// Whether the user objects to colours (no-color.org), or the terminal knows none.
+/// Whether colours are disabled by `NO_COLOR` (no-color.org) or a dumb terminal.
 pub(super) fn is_plain() -> bool {
     let objects = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
     objects || std::env::var_os("TERM").is_some_and(|term| term == "dumb")
 }
 
-/// Whether a character changes what a terminal does, or the direction in which it writes what follows.
+/// Whether a character is a control character or changes the text direction.
 pub(super) fn controls(c: char) -> bool {
     c.is_control()
         || matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
-/// What may be shown to people: whoever wrote it does not control their terminal.
+/// Masks control characters except newline and tab, so that untrusted text cannot control the terminal.
 pub(super) fn masked(text: &str) -> Cow<'_, str> {
     let controls = |c: char| controls(c) && !matches!(c, '\n' | '\t');
     if text.contains(controls) {
@@ -35,7 +35,7 @@ pub(super) fn masked(text: &str) -> Cow<'_, str> {
     }
 }
 
-/// A name as one word of a suggested shell command.
+/// Quotes a name, if necessary, for use in a suggested shell command.
 pub(super) fn quoted(name: &str) -> Cow<'_, str> {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-/:@".contains(c);
     if name.chars().all(is_plain) {
@@ -45,7 +45,7 @@ pub(super) fn quoted(name: &str) -> Cow<'_, str> {
     }
 }
 
-/// How many characters a line of standard output has room for.
+/// The terminal's width; `usize::MAX` if it is unknown or standard output is not a terminal.
 pub(super) fn columns() -> usize {
     let stdout = std::io::stdout();
     if !stdout.is_terminal() {

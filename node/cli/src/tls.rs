@@ -17,10 +17,10 @@ use super::Failure;
 use super::clock::now_ms;
 use super::output::print_line;
 
-/// The authority's certificate and its key, in their directory.
+/// File stem of the CA's certificate and key.
 const CA: &str = "ca";
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
-/// Clocks may differ: a new certificate is valid a little earlier.
+/// How far certificates are backdated, to tolerate clock skew.
 const BACKDATED: Duration = DAY;
 
 #[derive(Subcommand)]
@@ -127,7 +127,7 @@ fn issue(args: &IssueArgs) -> Result<(), Failure> {
     ))
 }
 
-/// Makes the authority of a cluster in a directory.
+/// Creates a cluster's CA in `dir`.
 pub(super) fn make_authority(dir: &Path, cluster: &str, days: u32) -> Result<(), Failure> {
     check_name(cluster)?;
     fs::create_dir_all(dir).map_err(|e| unwritable(dir, &e))?;
@@ -138,8 +138,7 @@ pub(super) fn make_authority(dir: &Path, cluster: &str, days: u32) -> Result<(),
     write(dir, CA, &key, &certificate.pem())
 }
 
-/// Lets the authority in a directory sign a new certificate there: for a node that clients reach by these
-/// hosts, or without any for a program. `named` are the nodes or the user. Returns the name of the cluster.
+/// Issues a certificate with the CA in `dir`: for a node reachable at `hosts`, or for a client if that is `None`. `named` lists the nodes or the user. Returns the cluster's name.
 pub(super) fn sign(
     dir: &Path,
     name: &str,
@@ -184,8 +183,7 @@ pub(super) fn sign(
     Ok(cluster.to_owned())
 }
 
-/// What an authority's certificate says of it: the same each time, but for its dates, since it names who
-/// signs.
+/// The CA certificate's parameters. Signing rebuilds them to identify the issuer, so only the dates may vary between calls.
 fn authority(cluster: &str, days: u32) -> Result<CertificateParams, Failure> {
     let mut params = CertificateParams::new(Vec::new()).map_err(unmade)?;
     params.distinguished_name = common_name(&format!("authority of {cluster}"));
@@ -206,7 +204,7 @@ fn uri(name: &str) -> Result<SanType, Failure> {
     Ok(SanType::URI(name.try_into().map_err(unmade)?))
 }
 
-/// Lets a certificate be valid from yesterday on.
+/// Makes a certificate valid from yesterday until `days` from now.
 fn last(params: &mut CertificateParams, days: u32) -> Result<(), Failure> {
     let now = UNIX_EPOCH + Duration::from_millis(now_ms());
     let date = |time| {
@@ -232,7 +230,7 @@ fn last(params: &mut CertificateParams, days: u32) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Writes a certificate, and a key that only its owner reads. What is there stays.
+/// Writes a certificate, and a key that only its owner can read. Never overwrites a file.
 fn write(dir: &Path, name: &str, key: &KeyPair, certificate: &str) -> Result<(), Failure> {
     let new = |extension: &str, mode: u32, text: &str| {
         let path = dir.join(format!("{name}.{extension}"));
@@ -248,7 +246,7 @@ fn write(dir: &Path, name: &str, key: &KeyPair, certificate: &str) -> Result<(),
     new("crt", 0o644, certificate)
 }
 
-/// Names become parts of files and URIs.
+/// Validates a name, which becomes part of file names and URIs.
 fn check_name(name: &str) -> Result<(), Failure> {
     if quorate_terms::names::is_name(name) && name.len() <= 64 {
         return Ok(());

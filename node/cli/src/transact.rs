@@ -69,7 +69,7 @@ pub(super) struct Args {
     options: Options,
 }
 
-/// What names a lease.
+/// A lease, as `--ack` identifies it.
 #[derive(Clone, Debug)]
 struct Lease {
     queue: String,
@@ -106,13 +106,13 @@ impl FromStr for Lease {
     }
 }
 
-/// A queue and one of its subscriptions, `default` if none is named.
+/// Splits `QUEUE[/SUBSCRIPTION]`. An empty subscription means `default`.
 fn place(text: &str) -> (String, String) {
     let (queue, subscription) = text.rsplit_once('/').unwrap_or((text, ""));
     (queue.to_owned(), subscription.to_owned())
 }
 
-/// A name and what it is given.
+/// Parses `NAME=VALUE`.
 fn pair<T: FromStr>(text: &str) -> Result<(String, T), String> {
     let split = text
         .split_once('=')

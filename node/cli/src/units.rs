@@ -21,7 +21,7 @@ pub(super) fn duration(text: &str) -> Result<Duration, String> {
     })
 }
 
-/// Reads a duration after which something is over.
+/// Parses a lifetime, which must not be zero.
 pub(super) fn lifetime(text: &str) -> Result<Duration, String> {
     match duration(text)? {
         Duration::ZERO => {
@@ -93,7 +93,7 @@ pub(super) fn time(text: &str) -> Result<SystemTime, String> {
     time.ok_or_else(bad)
 }
 
-/// Reads a time in the past: as such, or as how long ago it was, such as `1h`.
+/// Parses a past time: a timestamp, or a duration ago such as `1h`.
 pub(super) fn past(text: &str) -> Result<SystemTime, String> {
     match duration(text) {
         Ok(ago) => Ok(now()
@@ -103,16 +103,16 @@ pub(super) fn past(text: &str) -> Result<SystemTime, String> {
     }
 }
 
-/// The last of what is asked for.
+/// The inclusive end of a range of messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Last {
     /// This position.
     Position(u64),
-    /// What was published at this time or before.
+    /// The last message published at or before this time.
     Time(SystemTime),
 }
 
-/// Reads where something ends: a position, or a time in the past.
+/// Parses the end of a range: a position, or a time in the past.
 pub(super) fn last(text: &str) -> Result<Last, String> {
     match text.parse() {
         Ok(position) => Ok(Last::Position(position)),
@@ -142,7 +142,7 @@ pub(super) fn start(text: &str) -> Result<Start, String> {
     }
 }
 
-/// Reads `100`, `64KiB`, `10GiB`, also `1kB` and `1MB` in powers of ten; in bytes.
+/// Parses a size in bytes, such as `100`, `64KiB` or `10GiB`. `1kB` and `1MB` are powers of ten.
 pub(super) fn size(text: &str) -> Result<u64, String> {
     let bad = || format!("{text:?} is not a valid size; write 100, 64KiB, 10GiB");
     let digits = text
@@ -167,7 +167,7 @@ pub(super) fn size(text: &str) -> Result<u64, String> {
         .ok_or_else(|| format!("{text:?} is too large"))
 }
 
-/// Reads bytes a second of work in the background; 0 means no limit.
+/// Parses a rate limit for background work, in bytes per second; 0 means no limit.
 pub(super) fn rate(text: &str) -> Result<u64, String> {
     match size(text)? {
         1..quorate_terms::limits::RATE_MIN => Err(format!(
@@ -177,7 +177,7 @@ pub(super) fn rate(text: &str) -> Result<u64, String> {
     }
 }
 
-/// `1536` as `1.5 KiB`.
+/// Formats a size, such as `1536` as `1.5 KiB`.
 pub(super) fn bytes_for_people(bytes: u64) -> String {
     const UNITS: [&str; 5] = ["KiB", "MiB", "GiB", "TiB", "PiB"];
     if bytes < 1024 {
@@ -203,7 +203,7 @@ pub(super) fn rfc3339(ms: u64) -> String {
     }
 }
 
-/// `1 message`, `2 messages`.
+/// Formats a count with its noun: `1 message`, `2 messages`.
 pub(super) fn many(n: u64, one: &str) -> String {
     if n == 1 {
         format!("1 {one}")
@@ -212,12 +212,12 @@ pub(super) fn many(n: u64, one: &str) -> String {
     }
 }
 
-/// Whole milliseconds, as JSON has them.
+/// Converts to whole milliseconds, the unit in JSON output.
 pub(super) fn ms(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// 90.5 s as `1m 30s`.
+/// Formats a duration, in whole seconds from 1 s on: 90.5 s as `1m 30s`.
 pub(super) fn age(age: Duration) -> String {
     let ms = ms(age);
     let coarse = if ms >= 1000 { ms - ms % 1000 } else { ms };

@@ -209,7 +209,7 @@ async fn list(options: &Options) -> Result<(), Failure> {
     print_table(&out)
 }
 
-/// A user as programs see it.
+/// A user as JSON.
 pub(super) fn to_json(user: &User) -> Value {
     let token = |(name, expires_ms): &(String, u64)| match expires_ms {
         0 => json!({ "name": name }),

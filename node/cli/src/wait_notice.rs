@@ -12,19 +12,19 @@ use tokio::time::Instant;
 
 use super::output::warn;
 
-/// So long nothing is said: a node may be about to listen.
+/// Delay before the warning, since a node may be about to start listening.
 const SILENT: Duration = Duration::from_secs(1);
 
 /// Plain TCP that warns, once, if no connection was made for a while.
 pub(super) struct WaitNotice {
     since: Instant,
-    /// There was a connection, or a warning.
+    /// Set after the first connection or the warning.
     is_known: Arc<AtomicBool>,
     timeout: Duration,
 }
 
 impl WaitNotice {
-    /// Of a client whose calls take no longer than `timeout`.
+    /// Creates the connector. `timeout` is the client's request timeout, which the warning mentions.
     pub(super) fn new(timeout: Duration) -> Self {
         Self {
             since: Instant::now(),

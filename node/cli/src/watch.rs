@@ -17,15 +17,14 @@ use super::stop::Stop;
 use super::terminal::coloured;
 use super::units::{duration, rfc3339};
 
-/// A look takes no longer than this or the interval: long enough for a new leader, and who watches wants to
-/// know.
+/// Timeout of a refresh's requests, unless the interval is longer. It allows for an election, yet shows an outage promptly.
 const LOOK_MAX: Duration = Duration::from_secs(3);
-/// How long a reader may be gone before that is noticed.
+/// How often to check whether standard output is still being read.
 const READER_LOOK: Duration = Duration::from_secs(1);
-/// Rows of a terminal that does not say how many it has.
+/// The terminal's height if it reports none.
 const ROWS: usize = 24;
 
-/// The flag.
+/// The `--watch` option.
 #[derive(clap::Args, Clone, Copy, Debug)]
 pub(super) struct Watch {
     /// Refresh at this interval, 100ms to 1h, until Ctrl-C [default: 1s].
@@ -55,7 +54,7 @@ impl Watch {
         self.watch.is_some()
     }
 
-    /// A client for the looks.
+    /// A client whose timeout suits the refresh interval.
     pub(super) fn client(self, options: &Options) -> Result<Client, Failure> {
         match self.watch {
             Some(interval) => options.client_within(interval.max(LOOK_MAX)),
@@ -63,7 +62,7 @@ impl Watch {
         }
     }
 
-    /// A client for looks into the namespace. See [`Options::connect`].
+    /// A client for queries in the namespace. See [`Options::connect`].
     pub(super) async fn connect(self, options: &Options) -> Result<Client, Failure> {
         if self.is_on() {
             self.client(options)
@@ -72,8 +71,7 @@ impl Watch {
         }
     }
 
-    /// Shows what `look` gathers, once or as often as it was asked for. A watch ends with Ctrl-C, when nobody
-    /// reads it any more, or when it is refused; it outlives a lost leader.
+    /// Prints the output of `look`, once or at each interval. A watch ends on Ctrl-C, when its output is closed, or on a permanent error. It survives the loss of the leader.
     pub(super) async fn show(
         self,
         options: &Options,
@@ -115,7 +113,7 @@ impl Watch {
     }
 }
 
-/// A subscription that is looked at, once or again and again.
+/// The arguments of commands that show a subscription, once or with `--watch`.
 #[derive(clap::Args)]
 pub(super) struct Watched {
     /// The queue.
@@ -137,7 +135,7 @@ impl Watched {
         self.watch.connect(&self.options).await
     }
 
-    /// The partitions to look at. Their number can grow during a watch.
+    /// The partitions to query. Their number can grow during a watch.
     pub(super) async fn parts(&self, client: &Client) -> Result<Vec<Part>, Failure> {
         self.part.each(client, &self.queue, false).await
     }
@@ -151,11 +149,11 @@ impl Watched {
     }
 }
 
-/// Where frames go.
+/// Writes a watch's frames to standard output.
 struct Screen {
     format: Format,
     title: String,
-    /// A terminal, where each frame takes the place of the one before.
+    /// Whether each frame replaces the previous one, as on a terminal.
     redraws: bool,
     frames: u64,
 }
@@ -176,7 +174,7 @@ impl Screen {
         }
     }
 
-    /// Writes a frame in one piece; false if nobody reads any more.
+    /// Writes a frame in one piece. Returns false if the output was closed.
     fn show(&mut self, frame: &Frame, failed: Option<&Failure>) -> Result<bool, Failure> {
         let mut text = Vec::new();
         match self.format {
@@ -212,8 +210,7 @@ impl Screen {
     }
 }
 
-/// A frame over the one before: each line ends what stood there, and nothing is cleared that is written
-/// again, so nothing flickers. Lines are cut at the edges of the terminal.
+/// Adds the escape codes that draw a frame over the previous one. Clearing only what the new text does not overwrite avoids flicker. The text is clipped to the terminal.
 fn redrawn(text: &[u8], rows: usize, first: bool) -> Vec<u8> {
     let lines: Vec<&[u8]> = text
         .strip_suffix(b"\n")

@@ -16,15 +16,15 @@ use object_store::{
     WriteMultipart,
 };
 
-/// Bytes of one request, so that each has a deadline of its own.
+/// Minimum size of an upload part. Each part is a request with its own timeout.
 const PART_BYTES: u64 = 8 << 20;
-/// Half of the parts that S3 takes for an object: the length of a backup is only estimated.
+/// Half of S3's limit on parts per object, because a backup's size is only an estimate.
 const PARTS_MAX: u64 = 5_000;
 
-/// Deadline of a whole download. It fails much sooner if no bytes arrive.
+/// Timeout of a whole download. A stalled download fails much sooner.
 const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 3600);
 
-/// An object, or a folder of them.
+/// An S3 object or folder.
 pub(super) struct Object {
     store: AmazonS3,
     path: Path,
@@ -50,7 +50,7 @@ impl Object {
         })
     }
 
-    /// Begins to write about so many bytes. The object is there only when that is finished.
+    /// Starts an upload of roughly `bytes` bytes. The object appears only when the upload is finished.
     pub(super) async fn write(&self, bytes: u64) -> io::Result<WriteMultipart> {
         let upload = self.store.put_multipart(&self.path).await?;
         Ok(WriteMultipart::new_with_chunk_size(

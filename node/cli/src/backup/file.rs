@@ -11,11 +11,10 @@ use tokio::fs::{self, File};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 
 const PIECE_BYTES: usize = 256 << 10;
-/// A file is synced after so many bytes: one long sync would hold up a log on the same disk.
+/// Bytes written between syncs. One long sync would stall a Raft log on the same disk.
 const SYNC_BYTES: usize = 16 << 20;
 
-/// A file that gets its name when it is complete, and is removed if it is dropped before. Only its owner may
-/// read it.
+/// A temporary file that is renamed when finished, and deleted if dropped earlier. Only its owner can read it.
 pub(super) struct NewFile {
     file: File,
     partial: TempPath,
@@ -66,7 +65,7 @@ impl NewFile {
 
     async fn sync(&mut self) -> io::Result<()> {
         self.unsynced_bytes = 0;
-        self.file.flush().await?; // only this reports that the last write has failed
+        self.file.flush().await?; // only `flush` reports a failure of the last write
         self.file.sync_all().await
     }
 }

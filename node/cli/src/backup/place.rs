@@ -17,10 +17,10 @@ use super::bucket::Object;
 use super::file::{self, NewFile};
 use crate::Failure;
 
-/// Parts that are on their way to S3 at a time.
+/// Maximum number of concurrent part uploads to S3.
 const PARTS_IN_FLIGHT: usize = 2;
 
-/// A backup, or a folder of them.
+/// The location of a backup, or of a folder of backups.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Place {
     /// Standard input or output.
@@ -62,7 +62,7 @@ impl fmt::Display for Place {
 }
 
 impl Place {
-    /// Checks the settings that it needs, without any request.
+    /// Validates the bucket name and AWS variables of an S3 location, without sending a request.
     pub(crate) fn checked(self) -> Result<Self, String> {
         if let Self::S3 { bucket, .. } = &self {
             super::bucket::check_settings(bucket)?;
@@ -70,7 +70,7 @@ impl Place {
         Ok(self)
     }
 
-    /// The backup that is here.
+    /// Streams the backup at this location.
     pub(crate) fn read(&self) -> BackupBytes {
         let place = self.clone();
         let name = self.to_string();
@@ -87,7 +87,7 @@ impl Place {
             .boxed()
     }
 
-    /// Puts a backup here and checks it on its way. It replaces what was here only when it is found whole.
+    /// Writes a backup, verifying it as it streams. An existing one is replaced only if the new one is complete and valid.
     pub(super) async fn write(
         &self,
         mut backup: BoxStream<'_, Result<Bytes, Failure>>,
@@ -120,7 +120,7 @@ impl Place {
         copied
     }
 
-    /// What has this name in this folder.
+    /// The location of `name` in this folder.
     fn join(&self, name: &str) -> Self {
         match self {
             Self::Pipe => Self::Pipe,
@@ -132,7 +132,7 @@ impl Place {
         }
     }
 
-    /// What is in this folder.
+    /// Lists the names in this folder.
     async fn names(&self) -> Result<Vec<String>, Failure> {
         let listed = match self {
             Self::Pipe => Ok(Vec::new()),
@@ -151,7 +151,7 @@ impl Place {
         deleted.map_err(|e| self.failed("delete", &e))
     }
 
-    /// What to do if it cannot be reached.
+    /// The hint to show if this location is inaccessible.
     pub(super) fn advice(&self) -> &'static str {
         match self {
             Self::Pipe => "check the program at the other end of the pipe",
@@ -184,7 +184,7 @@ impl BackupStore for Place {
     }
 }
 
-/// A place that is being written.
+/// A backup destination that is open for writing.
 enum Sink {
     Pipe(Stdout),
     File(NewFile),
@@ -227,7 +227,7 @@ impl Sink {
 
     async fn give_up(self) {
         if let Self::S3(upload) = self {
-            let _ = upload.abort().await; // why it is given up says more
+            let _ = upload.abort().await; // the original error is the one to report
         }
     }
 }

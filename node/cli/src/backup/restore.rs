@@ -54,7 +54,7 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(args: Args) -> Result<(), Failure> {
-    // A path that is mistyped leaves no directory behind.
+    // Read first, so that a mistyped path leaves no data directory behind.
     let mut backup = args.path.read();
     let first = backup
         .try_next()

@@ -12,24 +12,24 @@ use quorate_load::{Broker, Consumer, Orders, Payload, Producer};
 use super::{Args, Body};
 use crate::Failure;
 
-/// Connections of all producers, and as many of all consumers.
+/// Maximum number of connections for the producers. The consumers get as many again.
 const CONNECTIONS_MAX: u32 = 64;
-/// Most deliveries taken at once, so that acknowledgements leave meanwhile.
+/// Maximum deliveries taken at once. Small batches keep acknowledgements flowing.
 pub(super) const BATCH: u32 = 32;
 
-/// A cluster as several programs use it that know nothing of one another.
+/// Separate clients of one cluster, which act like independent applications.
 pub(super) struct Cluster {
     producing: Vec<Client>,
     consuming: Vec<Client>,
     queues: Vec<String>,
-    /// Of a producer.
+    /// Maximum unconfirmed messages per producer.
     window: u32,
-    /// Of a consumer.
+    /// Credit per consumer.
     credit: u32,
     batch: u32,
     keys: Option<Keys>,
     orders: Option<Arc<Orders>>,
-    /// Of each queue, or 0.
+    /// Partitions per queue; 0 if the queues are not partitioned.
     pub(super) partitions: u32,
 }
 
@@ -42,7 +42,7 @@ struct Keys {
 
 impl Cluster {
     pub(super) fn new(args: &Args, queues: &[String]) -> Result<Self, Failure> {
-        // Enough to keep a consumer busy for a round trip; a bound of the client's memory nevertheless.
+        // Enough credit to keep a consumer busy for a round trip, capped to bound the client's memory.
         let share = u64::from(args.window) * u64::from(args.producers) / u64::from(args.consumers);
         let credit = u32::try_from((share * 2).clamp(256, 16_384)).unwrap_or(16_384);
         let producing = clients(args)?;
@@ -64,7 +64,7 @@ impl Cluster {
         })
     }
 
-    /// Its consumers take up to this many deliveries at once.
+    /// Sets how many deliveries a consumer takes at once.
     pub(super) fn taking(self, batch: u32) -> Self {
         Self {
             batch,
@@ -83,7 +83,7 @@ impl Cluster {
     }
 }
 
-/// A connection for each producer or consumer, and many share some.
+/// One client per producer or consumer. Beyond `CONNECTIONS_MAX`, they share clients.
 fn clients(args: &Args) -> Result<Vec<Client>, Failure> {
     (0..args.producers.max(args.consumers).min(CONNECTIONS_MAX))
         .map(|_| args.options.client())
@@ -114,7 +114,7 @@ impl Broker for Cluster {
     }
 }
 
-/// See [`Producer`].
+/// The benchmark's [`Producer`], with optional key and JSON body generators.
 pub(super) struct Publisher(
     quorate_client::Producer<Bytes, Raw>,
     Option<Keys>,
@@ -146,7 +146,7 @@ impl Producer for Publisher {
     }
 }
 
-/// See [`Consumer`].
+/// The benchmark's [`Consumer`], with its batch size.
 pub(super) struct Subscriber(quorate_client::Consumer<Bytes, Raw>, usize);
 
 impl Consumer for Subscriber {

@@ -78,10 +78,10 @@ Examples:
     },
 }
 
-/// Producers of a workflow hold back while twice its depth waits for each worker, or this many in all.
+/// In `bench transact`, producers pause at a backlog of twice the depth per worker, but never below this many messages.
 const WAITING_MIN: u32 = 512;
 
-/// A run whose consumers receive nothing for so long has lost something.
+/// If consumers receive nothing for this long, the missing messages count as lost.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Load settings. The benchmark creates its own queues and deletes them at the end.
@@ -151,7 +151,7 @@ impl Args {
         Load {
             producers: self.producers,
             consumers: self.consumers,
-            // The client's producer keeps its own.
+            // The client's producer enforces its own window.
             window: None,
             size: self.size,
             rate: self.rate,
@@ -206,14 +206,14 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
     report.verdict()
 }
 
-/// What is measured.
+/// The workload to measure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Work {
     Publish,
-    /// So many messages.
+    /// Drains a backlog of this many messages.
     Receive(u64),
     Pipeline,
-    /// The last of the queues gets what follows.
+    /// Publishes follow-up messages to the last queue.
     Transact(Shape),
 }
 
@@ -254,7 +254,7 @@ async fn measure(
     }
 }
 
-/// A load that lasts for a time.
+/// Runs the publish or pipeline workload for a fixed time.
 async fn flow(
     client: &Client,
     args: &Args,
@@ -276,7 +276,7 @@ async fn flow(
     Ok(report)
 }
 
-/// A load whose consumers work by transactions.
+/// Runs the workload whose consumers commit a transaction per message.
 async fn steps(
     client: &Client,
     args: &Args,
@@ -313,7 +313,7 @@ async fn steps(
     Ok(report)
 }
 
-/// A backlog, first made and then taken.
+/// Publishes a backlog, then measures how fast it drains.
 async fn drain(args: &Args, names: &[String], messages: u64) -> Result<Report, Failure> {
     let backlog = Backlog::make(&Cluster::new(args, names)?, args.load(), messages).await?;
     let cluster = Cluster::new(args, names)?;
@@ -327,7 +327,7 @@ async fn drain(args: &Args, names: &[String], messages: u64) -> Result<Report, F
     ))
 }
 
-/// Messages in the queues, by the cluster's own linearizable count.
+/// Counts the messages in the queues with linearizable reads.
 async fn stored(client: &Client, names: &[String]) -> Result<u64, Failure> {
     let mut length = 0;
     for name in names {
@@ -336,7 +336,7 @@ async fn stored(client: &Client, names: &[String]) -> Result<u64, Failure> {
     Ok(length)
 }
 
-/// Deletes the queues, also those that only may have been made, and the keys of workers.
+/// Deletes the workers' KV keys and the queues, including those whose creation had an unknown outcome.
 async fn clean(client: &Client, args: &Args, names: &[String], work: Work) -> Result<(), Failure> {
     let queues = client.queues();
     let mut trouble = Ok(());

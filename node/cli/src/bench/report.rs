@@ -8,20 +8,20 @@ use crate::Failure;
 use crate::output::{Format, print_json, print_table};
 use crate::table::{Cell, table, verdict};
 
-/// See the module.
+/// The results of one benchmark run.
 pub(super) struct Report {
     work: Work,
     size: usize,
     seconds: f64,
-    /// Confirmed, or where there are consumers acknowledged, in the measured time.
+    /// Messages acknowledged during the measurement, or confirmed if there are no consumers.
     messages: u64,
     pub(super) errors: u64,
     error: Option<String>,
     confirm: Percentiles,
     end_to_end: Percentiles,
-    /// Of transactions, where the work is in them.
+    /// Commit latency, for the transaction workload.
     pub(super) commit: Percentiles,
-    /// Where there are consumers, of what they received.
+    /// Whether the received messages passed verification. Without consumers, whether the stored count matches.
     pub(super) verified: bool,
 }
 
@@ -58,7 +58,7 @@ impl Report {
         }
     }
 
-    /// A run that broke a promise, or met errors, has failed.
+    /// Fails if the run had errors or violated a delivery guarantee.
     pub(super) fn verdict(&self) -> Result<(), Failure> {
         if let Some(error) = &self.error {
             return Err(Failure::new(
@@ -100,7 +100,7 @@ impl Report {
             "errors": self.errors,
             "verified": self.verified,
         });
-        // A backlog is made before the clock runs, and how long it lies there says nothing.
+        // The backlog is published before the measurement, so its latencies are meaningless.
         if !matches!(self.work, Work::Receive(_)) {
             object["confirm_us"] = percentiles(self.confirm);
         }

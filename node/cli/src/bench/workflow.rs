@@ -25,7 +25,7 @@ pub(crate) struct Shape {
 }
 
 impl Shape {
-    /// The KV keys of all workers.
+    /// The total number of KV keys that the workers write.
     pub(super) fn keys(self, workers: u32) -> usize {
         self.kv_keys.unwrap_or(workers) as usize
     }
@@ -43,27 +43,27 @@ impl Shape {
     }
 }
 
-/// A cluster whose consumers work by transactions.
+/// A cluster whose consumers commit one transaction per message.
 pub(super) struct Workflow {
     cluster: Cluster,
     steps: Steps,
     tallies: mpsc::Receiver<Tally>,
 }
 
-/// What each worker knows of the steps.
+/// The settings that all workers share.
 #[derive(Clone)]
 struct Steps {
-    /// The queue that they publish to.
+    /// The queue for follow-up messages.
     next: String,
     shape: Shape,
     workers: u32,
-    /// What was committed before is not timed.
+    /// The end of the warm-up. Transactions that start earlier are not timed.
     from: Instant,
     done: mpsc::Sender<Tally>,
 }
 
 impl Workflow {
-    /// Steps of so many workers that publish to the queue `next` and are timed from that moment on.
+    /// Creates a workflow whose workers publish to the queue `next`. Timing starts at `from`.
     pub(super) fn new(
         cluster: Cluster,
         workers: u32,
@@ -85,7 +85,7 @@ impl Workflow {
         }
     }
 
-    /// How many steps were committed, and how long a commit took; once all workers have finished.
+    /// Returns the number of commits and their latency. Call it after all workers have finished.
     pub(super) fn committed(mut self) -> (u64, Percentiles) {
         let mut total = Tally::default();
         while let Ok(tally) = self.tallies.try_recv() {
@@ -134,15 +134,15 @@ impl Broker for Workflow {
     }
 }
 
-/// Commits a transaction for each message, side by side for those that came together.
+/// Commits one transaction per message. Those of one batch run concurrently.
 pub(super) struct Worker {
     messages: Subscriber,
-    /// One for each partition.
+    /// One client per partition.
     clients: Vec<Client>,
     keys: Vec<String>,
     /// Index of the key to write next.
     turn: usize,
-    /// By partition and key. A key that was not written there has version 0, or no entry.
+    /// Key versions, indexed by partition and key. An unwritten key has version 0, or no entry.
     versions: Vec<Vec<u64>>,
     steps: Steps,
     tally: Tally,
@@ -217,7 +217,7 @@ impl Consumer for Worker {
     }
 
     async fn finish(self) -> Result<(), Error> {
-        // Nobody listens any more where the run was given up.
+        // The receiver is gone if the run was aborted.
         let _ = self.steps.done.try_send(self.tally);
         self.messages.finish().await
     }

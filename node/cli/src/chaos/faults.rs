@@ -30,7 +30,7 @@ const TAKEOVER_MAX: Duration = Duration::from_secs(8);
 const HEAD_START_MAX: Duration = Duration::from_secs(2);
 /// Replacements without an acknowledgement for this long have finished. Resumed workers get as long.
 const IDLE: Duration = Duration::from_millis(400);
-/// The writes that are remembered, to tell retries from first attempts.
+/// Maximum number of writes remembered to distinguish retries from first attempts.
 const WRITES_MAX: usize = 1_000_000;
 
 pub(super) struct Faults {
@@ -44,11 +44,11 @@ pub(super) struct Faults {
 
 #[derive(Default)]
 struct Progress {
-    /// Each with how often its trigger has occurred.
+    /// Faults not yet injected, each with the number of times its trigger has occurred.
     waiting: Vec<(Fault, u64)>,
     injected: Vec<Fault>,
     active: Option<Active>,
-    /// The node that a fault has hit, and the sessions of its time, for [`Faults::finish`].
+    /// The leader and the consumer sessions when the fault began, for [`Faults::finish`].
     struck: Option<(Option<usize>, Sessions)>,
     writes: BTreeSet<(bool, u64, u64)>,
 }
@@ -176,7 +176,7 @@ impl Faults {
         }
         self.acknowledgements
             .fetch_add(is_ack.into(), Ordering::Relaxed);
-        // A refusal says that nothing happened, which is not known for a retry.
+        // A refusal promises that nothing was stored, which may be false for a retry.
         let fillable = write.fillable(state).filter(|_| is_first_attempt);
         let occurred = [
             (Kind::KillBeforeAck, acknowledged.len()),
@@ -306,7 +306,7 @@ impl Faults {
             "workers paused past their leases; replacements started",
             held,
         );
-        // Their connections would time out. Clients that run reconnect.
+        // The paused workers' connections would time out, so reset them. Running clients reconnect.
         let sessions = stage.sessions();
         let since = Instant::now();
         stage.nodes.reset_clients(false);
@@ -342,7 +342,7 @@ impl Faults {
     }
 }
 
-/// The part of a fault that has to happen before its command goes on. Returns what happened.
+/// Injects the part of a fault that must happen before its command continues. Returns the text for the timeline.
 fn strike(stage: &Stage, kind: Kind, leader: Option<usize>) -> Option<String> {
     Some(match kind {
         Kind::KillBeforeAck | Kind::KillAfterAck => {
@@ -377,7 +377,7 @@ fn strike(stage: &Stage, kind: Kind, leader: Option<usize>) -> Option<String> {
     })
 }
 
-/// What the nodes call.
+/// The interceptor through which the nodes trigger faults.
 pub(super) struct Hook(pub Arc<Faults>);
 
 impl Interceptor for Hook {

@@ -16,7 +16,7 @@ pub(super) struct Gateway {
     name: &'static str,
     listener: TcpListener,
     endpoints: Vec<String>,
-    /// Has all its tasks.
+    /// Runs all the gateway's tasks, so shutting it down kills them.
     runtime: Mutex<Option<Runtime>>,
 }
 
@@ -40,7 +40,7 @@ impl Gateway {
         ))
     }
 
-    /// Starts it, unless it runs. Until then, new connections wait.
+    /// Starts the gateway unless it is running. While it is down, new connections wait.
     pub(super) fn start(&self) -> io::Result<()> {
         let mut running = self.runtime.lock();
         if running.is_some() {
@@ -76,7 +76,7 @@ impl Gateway {
         Ok(())
     }
 
-    /// It neither repeats its requests nor ends its sessions.
+    /// Kills the gateway, which then neither retries its requests nor ends its sessions.
     pub(super) fn kill(&self) {
         self.runtime
             .lock()

@@ -30,7 +30,7 @@ use trial::Trial;
 
 const TIMEOUT: &str = "2m";
 const REPORT_DIR: &str = "quorate-chaos";
-/// After a signal, the time to clean up and report. Output that nobody reads could block that for ever.
+/// Time allowed for cleanup and the report after a signal. Unread output could otherwise block the exit forever.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often a reduced plan is run again, to see how reliably it fails.
 const CONFIRMATIONS: u32 = 2;
@@ -270,8 +270,7 @@ impl Search {
         Ok(is_same)
     }
 
-    /// Whether the plan fails every time. If not, it looks for a duration of its last fault with which it
-    /// does.
+    /// Returns whether the plan fails every time, trying other durations for its last fault if necessary.
     async fn steady(&mut self, failed: &mut Trial) -> Result<bool, Failure> {
         let faults = failed.injected.0.clone();
         let Some((last, earlier)) = faults.split_last() else {

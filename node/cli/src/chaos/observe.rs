@@ -16,12 +16,12 @@ use super::timeline::{Kind, Place, Timeline};
 
 /// What a client's command settles and publishes.
 pub(super) struct Write {
-    /// Its answer comes after the deliveries that it causes, so the timeline uses this time.
+    /// When the command was proposed. The timeline uses this because the reply comes after the deliveries that the command causes.
     proposed: Instant,
     namespace: String,
     pub settles: Vec<(Outcome, Place)>,
     pub batches: Vec<PublishTo>,
-    /// The same for a retry: whether it is a transaction, its producer and its sequence number.
+    /// Identifies the write across retries: whether it is a transaction, its producer and its sequence number.
     pub identity: Option<(bool, u64, u64)>,
 }
 
@@ -100,7 +100,7 @@ impl Write {
         self.batches.iter().map(|batch| batch.lengths.len()).sum()
     }
 
-    /// A queue that could be full for this command: the next one of a step, or one with a limit.
+    /// A target queue that may be reported as full: any if the command also settles messages, otherwise one that rejects publishes at its limit.
     pub(super) fn fillable(&self, state: &State) -> Option<&str> {
         let rejects = |queue: &str| {
             read::queue(&state.read(), &self.namespace, queue)

@@ -94,7 +94,7 @@ impl Plan {
 }
 
 impl Fault {
-    /// The same with each other duration that a seed can draw, longest first.
+    /// Copies of this fault with each other duration that a seed can draw, longest first.
     pub(super) fn variants(self) -> Vec<Self> {
         let all = BTreeSet::from_iter(
             self.kind

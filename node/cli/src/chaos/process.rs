@@ -42,7 +42,7 @@ pub(super) type Environment = Vec<(&'static str, OsString)>;
 pub(super) struct Group {
     leader: Child,
     mark: String,
-    /// Once it is reaped, its id may be another process's.
+    /// Whether the leader has been reaped, after which another process may reuse its id.
     has_ended: bool,
 }
 
@@ -86,7 +86,7 @@ impl Group {
     /// A signal fails only if its process has ended.
     pub(super) fn signal(&self, signal: Signal) {
         let group = Pid::from_child(&self.leader);
-        // At once, because finding the others takes time, and stopped parents still lead to them.
+        // Signal the group first, because finding escaped descendants takes time. Stop it rather than kill it, so that they can still be found through their parents.
         let _ = kill_process_group(
             group,
             if signal == Signal::KILL {
@@ -205,7 +205,7 @@ pub(super) fn adopt_orphans() -> io::Result<()> {
     Ok(())
 }
 
-/// Kills and reaps the children that no group has claimed. `spared` were there before the user's commands.
+/// Kills and reaps the children that no group has claimed, except `spared`, which predate the user's commands.
 pub(super) fn kill_orphans(spared: &[Pid]) {
     while let Some(child) = children().into_iter().find(|child| !spared.contains(child)) {
         if kill_process(child, Signal::KILL)

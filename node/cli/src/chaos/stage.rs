@@ -17,12 +17,12 @@ use super::gateway::Gateway;
 use super::process::{self, Environment, Group};
 
 pub(super) const POLL: Duration = Duration::from_millis(20);
-/// A running client reconnects within this time, so a session without a stream is that of a dead worker.
+/// A running client reconnects within this time, so a session still without a stream belongs to a dead worker.
 const RECONNECT: Duration = Duration::from_millis(700);
 
 pub(super) struct Stage {
     pub nodes: Nodes,
-    /// The workers have their own, so that it can die with them.
+    /// The workers have their own gateway, so that it can be killed with them.
     pub workers_gateway: Gateway,
     pub checks_gateway: Gateway,
     pub workers: Mutex<Vec<Worker>>,
@@ -88,7 +88,7 @@ impl Stage {
             ("QUORATE_HTTP_URL", self.nodes.http_url().into()),
             ("QUORATE_AMQP_URL", gateway.url()?.into()),
             ("QUORATE_CHAOS_DIR", self.scratch.clone().into()),
-            // A killed worker would lose what it has buffered.
+            // A killed worker would lose its buffered output.
             ("PYTHONUNBUFFERED", "1".into()),
         ];
         Group::start(
@@ -158,8 +158,7 @@ impl Stage {
         )
     }
 
-    /// Ends those of these sessions that have lost their worker, as their timeout would do later. That costs
-    /// their messages no attempt. A receive over HTTP has no stream to lose, so its lease runs out by itself.
+    /// Ends the given sessions whose worker is gone, without waiting for their timeout. This does not count as a failed attempt. An HTTP receive has no stream to lose, so its lease simply expires.
     pub(super) async fn end_abandoned(&self, sessions: &Sessions, since: Instant) {
         sleep(RECONNECT.saturating_sub(since.elapsed())).await;
         for (_, shard) in self.nodes.leaders() {

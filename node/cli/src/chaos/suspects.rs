@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::timeline::{Content, Kind, Place, Reason, Timeline};
 
 const REPEATED_MAX: usize = 4;
-/// Messages that a fault was aimed at, but that were not repeated.
+/// How many messages to add that a fault targeted but did not repeat.
 const OTHERS_MAX: usize = 2;
 
 /// The repeated messages come first, and among them those that the check's `output` singles out.

@@ -64,7 +64,7 @@ pub(super) enum Kind {
     Settled,
     /// A fault begins.
     Fault,
-    /// A fault goes on or ends, or a worker has exited.
+    /// A fault continues or ends, or a worker has exited.
     Note,
 }
 
@@ -88,7 +88,7 @@ pub(super) struct Content {
     body_hash: u64,
 }
 
-/// Why a message is in a report, from the most telling reason on.
+/// Why a message is in a report, most informative reason first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Reason {

@@ -25,7 +25,7 @@ const OUTPUT_BYTES_MAX: u64 = 16 << 10;
 /// A shell's statuses for a command that it cannot execute or find.
 const NOT_EXECUTED: [u8; 2] = [126, 127];
 const NOT_FOUND: &str = "failed, because a program is missing or not executable";
-/// A worker that has failed so often before anything was delivered is taken for broken.
+/// A worker that fails this many times before the first delivery is considered broken.
 const FAILED_STARTS_MAX: usize = 30;
 
 /// The result of a run.
@@ -36,7 +36,7 @@ pub(super) struct Trial {
     pub status: Option<u8>,
     pub took: Duration,
     pub timeline: Timeline,
-    /// The end of each command's output, the check's first.
+    /// The tail of each command's output, starting with the check.
     pub outputs: Vec<(String, String)>,
     /// The workers that exited by themselves, by the name of their output.
     pub exited: Vec<String>,
@@ -138,7 +138,7 @@ impl Run<'_> {
                     );
                 }
             }
-            // What it left running, such as a database, lives until the run ends.
+            // Processes that the setup left running, such as a database, live until the run ends.
             self.stage.setup.lock().replace(setup);
         }
         self.faults.arm(&self.stage);

@@ -246,7 +246,7 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
                 0
             };
             let mut seen = cluster.version().await?;
-            seen.active = seen.active.max(raised); // another node may answer, which is a little behind
+            seen.active = seen.active.max(raised); // the answering node may lag slightly
             version::print(&seen, options.output)
         }
     }

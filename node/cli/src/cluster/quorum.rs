@@ -5,19 +5,19 @@ use std::fmt;
 
 use quorate_client::{ReplicaStatus, Role};
 
-/// The voters, as a node that asked them all sees them.
+/// The state of a shard's voters, as seen by a node that polled them all.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Quorum {
     /// The shard, if the cluster has data shards.
     pub(crate) shard: Option<u32>,
     voters: usize,
-    /// Names of those that do not answer.
+    /// Names of the unreachable voters.
     away: Vec<String>,
     leader: Option<String>,
 }
 
 impl Quorum {
-    /// That of the shard that is closest to stopping.
+    /// The quorum of the shard that is closest to being unavailable.
     pub(crate) fn of(replicas: &[ReplicaStatus]) -> Self {
         let ids: BTreeSet<u32> = replicas.iter().map(|replica| replica.shard).collect();
         let is_sharded = ids.iter().any(|id| *id != 0);
@@ -57,7 +57,7 @@ impl Quorum {
         }
     }
 
-    /// How many more voters may fail; `None` if too few answer already.
+    /// How many more voters may fail; `None` if the quorum is already lost.
     pub(crate) fn may_fail(&self) -> Option<usize> {
         (self.voters - self.away.len()).checked_sub(self.voters / 2 + 1)
     }

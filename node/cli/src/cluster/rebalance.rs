@@ -65,7 +65,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     print(&layout, args.options.output)
 }
 
-/// Missing replicas are added, and leaving nodes vacated, also while balancing is paused.
+/// Whether a planned move will run. Even while balancing is paused, missing replicas are added and leaving nodes are vacated.
 fn will_run(layout: &Layout, planned: &PlannedMove) -> bool {
     let is_leaving = |name: &String| {
         layout

@@ -25,7 +25,7 @@ pub(super) async fn remove(name: &str, cancel: bool, options: &Options) -> Resul
             .iter()
             .any(|member| member.name == name);
         match cluster.remove(name).await {
-            // An attempt whose answer was lost has removed it.
+            // An earlier attempt removed it, but its response was lost.
             Err(e)
                 if was_member
                     && e.reason() == Some(&Reason::UnknownMember)
@@ -40,7 +40,7 @@ pub(super) async fn remove(name: &str, cancel: bool, options: &Options) -> Resul
     }
 }
 
-/// Moves the replicas of data shards off these nodes. All are marked first, so that none gets another's.
+/// Moves the replicas of data shards off these nodes. All are marked as leaving first, so that no replica moves between them.
 async fn vacate(cluster: &Cluster, names: &[String]) -> Result<(), Failure> {
     // An older server has no data shards, and does not know the calls below.
     if cluster
@@ -63,8 +63,7 @@ async fn vacate(cluster: &Cluster, names: &[String]) -> Result<(), Failure> {
     crate::shard::wait(cluster, is_done).await.map(drop)
 }
 
-/// Removes the members whose number is `to` or more, the highest first. Each leaves before the next one is
-/// asked to, so that a majority is there all the time.
+/// Removes the members whose ordinal is `to` or higher, highest first. They leave one at a time to preserve the quorum.
 pub(super) async fn run(to: u64, options: &Options) -> Result<(), Failure> {
     let cluster = options.connect_to(Needs::Shard(0)).await?.cluster();
     let members = cluster.members().await?.members;
@@ -72,7 +71,7 @@ pub(super) async fn run(to: u64, options: &Options) -> Result<(), Failure> {
     vacate(&cluster, &surplus).await?;
     for name in &surplus {
         match cluster.remove(name).await {
-            // An attempt whose answer was lost has removed it.
+            // An earlier attempt removed it, but its response was lost.
             Err(e) if e.reason() == Some(&Reason::UnknownMember) => {}
             done => done?,
         }
@@ -87,7 +86,7 @@ pub(super) async fn run(to: u64, options: &Options) -> Result<(), Failure> {
     }
 }
 
-/// Those whose number is `to` or more, the highest first. A member that is being replaced has its name twice.
+/// The names whose ordinal is `to` or higher, highest first. Takes a set because a member that is being replaced is listed twice.
 fn surplus(names: BTreeSet<String>, to: u64) -> Result<Vec<String>, Failure> {
     let numbered = names.iter().filter_map(|name| {
         let (set, number) = name.rsplit_once('-')?;

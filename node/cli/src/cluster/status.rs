@@ -12,9 +12,9 @@ use crate::table::{Cell, table, verdict};
 use crate::units::{bytes_for_people, ms};
 use crate::watch::Watch;
 
-/// Exit code of a look at a cluster without a quorum, for scripts.
+/// Exit code when a shard has no quorum, for scripts.
 const NO_QUORUM: u8 = 4;
-/// A smaller difference of a clock is shown in JSON only: the node that answers may lag by some of it.
+/// Smaller clock skew is shown only in JSON, because part of it may be the answering node's lag.
 const CLOCK_SHOWN_MS: u64 = 5000;
 
 pub(crate) async fn run(
@@ -54,7 +54,7 @@ pub(crate) async fn run(
     })
 }
 
-/// What `cluster status` shows: in a line whether the cluster goes on, then each replica.
+/// Prints the quorum summary, then one row per replica.
 fn print(replicas: &[ReplicaStatus], frame: &mut Frame) -> Result<(), Failure> {
     if frame.format == Format::Json {
         return replicas
@@ -93,7 +93,7 @@ fn print(replicas: &[ReplicaStatus], frame: &mut Frame) -> Result<(), Failure> {
         "DISK",
     ])
     .sparing(SPARE);
-    // How far the leader of the shard has committed is what the others are measured by.
+    // Lag is measured against the shard's highest commit index.
     let ahead = |shard| {
         let of_shard = replicas.iter().filter(|replica| replica.shard == shard);
         of_shard.map(|replica| replica.committed).max().unwrap_or(0)
@@ -137,7 +137,7 @@ fn print(replicas: &[ReplicaStatus], frame: &mut Frame) -> Result<(), Failure> {
     frame.table(&out)
 }
 
-/// What is rare, and so has no column.
+/// Warns about conditions that are too rare to have a column.
 fn warnings(replicas: &[ReplicaStatus], frame: &mut Frame) -> Result<(), Failure> {
     match replicas.iter().map(|replica| replica.data_loss_epoch).max() {
         None | Some(0) => {}
@@ -165,7 +165,7 @@ fn warnings(replicas: &[ReplicaStatus], frame: &mut Frame) -> Result<(), Failure
     Ok(())
 }
 
-/// Whether the state is that of the others that were looked at after the same entry.
+/// Compares a replica's state digest with the others taken at the same log index.
 fn agrees(replica: &ReplicaStatus, replicas: &[ReplicaStatus]) -> Cell {
     let is_comparable = |one: &&ReplicaStatus| {
         (one.shard, one.digest_index) == (replica.shard, replica.digest_index)
@@ -186,7 +186,7 @@ fn digest(replica: &ReplicaStatus) -> String {
     format!("{}:{}", replica.digest_index, replica.digest)
 }
 
-/// The state of a disk in a word, and for how long it has been stalled.
+/// The disk's state, plus the duration if it is stalled.
 fn disk(replica: &ReplicaStatus) -> String {
     match (replica.disk, disk_name(replica.disk)) {
         (DiskState::Stalled, name) => format!("{name} {}s", replica.log_stalled.as_secs()),
@@ -205,7 +205,7 @@ fn disk_name(disk: DiskState) -> &'static str {
     }
 }
 
-/// What nobody could tell is null.
+/// Values that an unreachable replica could not report are null.
 pub(crate) fn to_json(replica: &ReplicaStatus) -> Value {
     let known = replica.role != Role::Unreachable;
     let told = |value: Value| if known { value } else { Value::Null };
@@ -235,7 +235,7 @@ pub(crate) fn to_json(replica: &ReplicaStatus) -> Value {
     })
 }
 
-/// A candidate is a follower without a leader: the names in JSON don't grow.
+/// Reports a candidate as a follower, because the set of role names in JSON is stable.
 fn stable_role(role: Role) -> &'static str {
     match role {
         Role::Candidate => "follower",

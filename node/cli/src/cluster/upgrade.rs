@@ -36,8 +36,7 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
     let cluster = options.client()?.cluster();
     let mut upgrade = Upgrade::of(&cluster.version().await?);
     if matches!(subcommand, Cmd::Finalize { .. }) {
-        // By its number, so that a member with the former program is an error.
-        // A member that has just restarted may not have recorded its versions yet.
+        // Request the version explicitly, so that a member on the old release causes an error. A member that has just restarted may not have recorded its versions yet.
         let target = (upgrade.target > upgrade.active).then_some(upgrade.target);
         upgrade.active = cluster.raise_version(target).await?;
         upgrade.target = upgrade.target.max(upgrade.active);
@@ -60,7 +59,7 @@ struct Upgrade {
     active: u32,
     /// The highest version that a member writes.
     target: u32,
-    /// Members that do not read it.
+    /// Members that cannot read the target version.
     behind: Vec<String>,
 }
 
@@ -79,7 +78,7 @@ impl Upgrade {
         }
     }
 
-    /// In a word, and in a sentence.
+    /// Returns the state's name and a description.
     fn state(&self) -> (&'static str, String) {
         let Self {
             active,

@@ -104,7 +104,7 @@ fn of(shard: u32) -> String {
     }
 }
 
-/// Those of the named node, or all if all answer: the work takes a replica out of service, or may end it.
+/// The named node's replicas, or all replicas. The latter requires all to be reachable, because maintenance takes a replica out of service and may stop it.
 async fn replicas(
     cluster: &Cluster,
     name: Option<String>,
@@ -115,7 +115,7 @@ async fn replicas(
         name.as_ref().is_none_or(|name| *name == one.name) && shard.is_none_or(|id| id == one.shard)
     });
     if replicas.is_empty() {
-        // The server says what is wrong.
+        // Let the server report the error.
         return Ok(vec![(name.unwrap_or_default(), shard.unwrap_or(0))]);
     }
     if let Some(away) = replicas

@@ -8,7 +8,7 @@ use crate::frame::Frame;
 use crate::output::Format;
 use crate::table::table;
 
-/// The versions of each member's program.
+/// Prints the format versions that each member reads and writes.
 pub(super) fn print(seen: &Versions, format: Format) -> Result<(), Failure> {
     let mut frame = Frame::once(format);
     let mut out = table(&["NAME", "ID", "READS", "WRITES", "ACTIVE"]);

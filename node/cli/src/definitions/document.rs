@@ -29,8 +29,7 @@ section! {
 }
 
 section! {
-    /// Without `quotas` they stay as they are: a team's file need not know them. With `partitions` it is in
-    /// data shards, unless it `starts-in-shard-0`, as one does that was created without partitions.
+    /// Without `quotas`, the quotas are unchanged, so a team's file can omit them. With `partitions`, the namespace is in data shards, unless `starts-in-shard-0` marks it as created without partitions.
     Namespace {
         partitions: Option<u32>,
         shards: Option<u32>,
@@ -72,7 +71,7 @@ section! {
 }
 
 impl Document {
-    /// What the cluster has: all of it, or of what another document names.
+    /// Fetches the cluster's definitions: all of them, or only those needed to compare with `like`.
     pub(super) async fn fetch(client: &Client, like: Option<&Document>) -> Result<Self, Failure> {
         let mut all = Self::default();
         for found in client.namespaces().list().await? {
@@ -116,7 +115,7 @@ impl Document {
     }
 }
 
-/// `None` for what was deleted meanwhile, or is unknown to an older server.
+/// Returns `None` if the item was deleted concurrently, or an older server lacks the request.
 fn found<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
     match result {
         Err(error)
@@ -133,7 +132,7 @@ fn found<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
 }
 
 impl Namespace {
-    /// Leaves out the queues that end with an AMQP connection, and the bindings to them.
+    /// Omits the queues that live only as long as an AMQP connection, and the bindings to them.
     async fn fetch(&mut self, client: &Client) -> Result<(), Failure> {
         let topology = client.topology();
         for QueueDetails {
@@ -259,7 +258,7 @@ impl Grant {
 }
 
 impl User {
-    /// A grant for each permission, so that it does not matter how they are grouped.
+    /// Splits the grants into one per permission, so that their grouping does not affect comparisons.
     pub(super) fn permissions(&self) -> Vec<quorate_client::Grant> {
         let single = |grant: &Grant, permission: Permission| quorate_client::Grant {
             namespace: given(grant.namespace.clone()).unwrap_or_else(|| "default".into()),

@@ -44,7 +44,7 @@ pub(crate) async fn run(Args { options }: Args) -> Result<(), Failure> {
     print_bytes_line(text.strip_suffix('\n').unwrap_or(&text).as_bytes())
 }
 
-/// A rule whose target was deleted forwards nothing, and no cluster would accept it.
+/// Drops forward rules whose target queue was deleted. They forward nothing, and an import would reject them.
 async fn drop_dead_rules(client: &Client, document: &mut Document) {
     for (space, namespace) in &mut document.namespaces {
         let names: BTreeSet<String> = namespace.queues.keys().cloned().collect();
@@ -60,7 +60,7 @@ async fn drop_dead_rules(client: &Client, document: &mut Document) {
                     let Some(to) = rule.as_ref().filter(|to| !names.contains(*to)) else {
                         continue;
                     };
-                    // It may also be hidden from this user.
+                    // The target may exist but be hidden from this user.
                     let shown = client.in_namespace(space).queues().show(to).await;
                     if shown.is_err_and(|error| error.reason() == Some(&Reason::UnknownQueue)) {
                         warn(&format!(

@@ -87,8 +87,7 @@ pub(crate) async fn run(
     }
 }
 
-/// Leaves the quotas on queues and subscriptions for the caller to set afterwards: a namespace may hold more
-/// than they allow, and a new queue has a `default` subscription for a moment.
+/// Applies the steps, but defers queue and subscription quotas to the caller in `later`: a namespace may already exceed them, and a new queue briefly has a `default` subscription.
 async fn apply(
     client: &Client,
     steps: Vec<Step>,
@@ -204,7 +203,7 @@ fn words(action: &Action) -> (&'static str, &'static str) {
     }
 }
 
-/// The file has all settings of what it names, so an update asks for no revision.
+/// Applies one action. The file specifies all settings of each item, so updates skip the revision check.
 async fn carry_out(client: &Client, path: &[String], action: Action) -> Result<(), Failure> {
     let name = &path[path.len() - 1];
     let queues = || client.in_namespace(&path[0]).queues();

@@ -22,15 +22,14 @@ const DEFAULT: &str = "default";
 
 /// One call to the cluster.
 pub(super) struct Step {
-    /// Names: of a namespace, a queue in it and a subscription of that, as far as they are needed. Or of a
-    /// user.
+    /// The target's path: namespace, queue and subscription, as far as they apply. For a user, only the name.
     pub(super) path: Vec<String>,
     pub(super) action: Action,
-    /// What is different afterwards, for people.
+    /// The changes, as human-readable diff lines.
     pub(super) changes: Vec<String>,
 }
 
-/// A number of partitions, on at most so many shards; 0 is the default.
+/// A partition count, and the maximum number of shards to use (0 for the default).
 #[derive(Clone, Copy)]
 pub(super) struct Spread {
     pub(super) partitions: u32,
@@ -38,7 +37,7 @@ pub(super) struct Spread {
 }
 
 pub(super) enum Action {
-    /// And whether it goes to a data shard.
+    /// The flag is true if the namespace goes in a data shard.
     CreateNamespace(Quotas, bool),
     AddPartitions(Spread),
     UpdateNamespace(Quotas),
@@ -56,14 +55,14 @@ pub(super) enum Action {
     CreateSubscription(SubscriptionSettings),
     UpdateSubscription(SubscriptionSettings),
     SetLimits(quorate_client::SubscriptionOptions),
-    /// Only the one that a new queue comes with, if the file has others instead.
+    /// Deletes a new queue's `default` subscription, if the file lists only others.
     DeleteSubscription,
     CreateUser,
     Grant(Grant),
     Revoke(Grant),
 }
 
-/// The steps in an order that works: a forward rule needs its queue, and permissions are taken away last.
+/// Plans the steps in dependency order: queues before the rules that forward to them, and revocations last.
 pub(super) fn plan(there: &Document, wanted: &Document) -> Result<Vec<Step>, Failure> {
     if there.users.is_empty() && !wanted.users.is_empty() {
         return Err(Failure::new(
@@ -152,7 +151,7 @@ fn check_spread(there: Option<&Namespace>, wanted: &Namespace) -> Result<(), Fai
     Ok(())
 }
 
-/// An import never remaps keys: that needs a drained queue, and a decision.
+/// Rejects a change of the partition count. Remapping keys needs a drained queue and the user's explicit consent.
 fn check_count(there: Option<&Queue>, wanted: &Queue) -> Result<(), Failure> {
     check_range("partitions", wanted.partitions, PARTITIONS_MAX)?;
     match (
@@ -167,7 +166,7 @@ fn check_count(there: Option<&Queue>, wanted: &Queue) -> Result<(), Failure> {
     }
 }
 
-/// Subscriptions that stay although the file lists others for their queue: each keeps messages stored.
+/// Existing subscriptions that the file omits while listing others for their queue. They remain, and keep retaining messages.
 pub(super) fn unlisted(there: &Document, wanted: &Document) -> Vec<String> {
     let mut found = Vec::new();
     for (space, namespace) in &wanted.namespaces {
@@ -263,7 +262,7 @@ impl Plan {
         self.topology(name, &there.cloned().unwrap_or_default(), wanted)
     }
 
-    /// Exchanges, bindings and policies that the file lacks stay.
+    /// Plans exchanges, bindings and policies. Those missing from the file are kept.
     fn topology(
         &mut self,
         space: &str,
@@ -327,7 +326,7 @@ impl Plan {
         Ok(())
     }
 
-    /// Without `options` in the file, they stay as they are.
+    /// Plans a queue's options. They are unchanged if the file has no `options`.
     fn options(&mut self, path: [&str; 2], there: &Queue, wanted: &Queue) -> Result<(), Failure> {
         let Some(options) = wanted.options.clone().map(QueueOptions::from) else {
             return Ok(());

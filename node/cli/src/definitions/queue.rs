@@ -38,8 +38,7 @@ section! {
 }
 
 impl Queue {
-    /// Without partitions, compression, options, subscriptions and defaults, so that two which mean the same
-    /// are equal.
+    /// Converts settings, omitting defaults so that equivalent queues compare equal. Leaves partitions, compression, options and subscriptions unset.
     pub(super) fn of(settings: QueueSettings) -> Result<Self, Failure> {
         let retain = settings.retain;
         Ok(Self {
@@ -65,7 +64,7 @@ impl Queue {
         })
     }
 
-    /// An ordinary queue in place of a topic would lack its settings and refuse its transactions.
+    /// Rejects a Kafka topic that does not exist yet. An ordinary queue in its place would lack the topic's settings and reject its transactions.
     pub(super) fn check_kind(&self, there: Option<&Self>) -> Result<(), Failure> {
         if !self.kafka_topic || there.is_some_and(|there| there.kafka_topic) {
             return Ok(());
@@ -76,8 +75,7 @@ impl Queue {
         ))
     }
 
-    /// Refuses what a partitioned queue cannot have. By the time that the cluster does, the import may have
-    /// created data shards for good.
+    /// Rejects settings that a partitioned queue cannot have. The cluster would too, but only after the import may have created permanent data shards.
     pub(super) fn check_partitioned(&self) -> Result<(), Failure> {
         let unsupported = |what: String| {
             Err(Failure::new(

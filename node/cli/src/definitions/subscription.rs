@@ -42,7 +42,7 @@ section! {
 }
 
 impl Limits {
-    /// Without defaults, so that two which mean the same are equal.
+    /// Omits default values, so that equivalent settings compare equal.
     pub(super) fn of(options: SubscriptionOptions) -> Self {
         let SubscriptionOptions {
             keep_status,
@@ -89,7 +89,7 @@ section! {
 }
 
 impl Subscription {
-    /// Without defaults, so that two which mean the same are equal.
+    /// Omits default values, so that equivalent settings compare equal.
     pub(super) fn of(settings: SubscriptionSettings) -> Result<Self, Failure> {
         fn unless<T: PartialEq>(value: Option<T>, default: Option<T>) -> Option<T> {
             if value == default { None } else { value }

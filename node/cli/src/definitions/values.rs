@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::units;
 
-/// `30s`, `7d`.
+/// A duration, such as `30s` or `7d`.
 #[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub(super) struct Span(pub(super) Duration);
@@ -35,7 +35,7 @@ impl From<Span> for String {
     }
 }
 
-/// `1000`, `10GiB`.
+/// A size in bytes, such as `1000` or `10GiB`.
 #[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 #[serde(try_from = "Value", into = "String")]
 pub(super) struct Size(pub(super) u64);
@@ -65,7 +65,7 @@ impl From<Size> for String {
     }
 }
 
-/// In the largest unit that loses nothing.
+/// Formats a number in the largest unit that divides it exactly.
 fn exact(number: u64, units: &[(u64, &str)]) -> String {
     let (factor, unit) = units
         .iter()
@@ -74,7 +74,7 @@ fn exact(number: u64, units: &[(u64, &str)]) -> String {
     format!("{}{unit}", number / factor)
 }
 
-/// An enum of the client under the names that the command line has for it.
+/// Defines a copy of a client enum that serializes with the command line's names.
 macro_rules! word {
     ($name:ident: $first:ident, $($other:ident),*) => {
         #[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
@@ -128,7 +128,7 @@ pub(super) fn given<T: Default + PartialEq>(value: T) -> Option<T> {
     (!is_default(&value)).then_some(value)
 }
 
-/// A part of the file. Each of its fields may be left out, and one that is not known is an error.
+/// Defines a section of the file. All its fields are optional, and unknown fields are errors.
 macro_rules! section {
     ($(#[$doc:meta])* $name:ident { $($field:ident: $type:ty,)* }) => {
         $(#[$doc])*

@@ -15,10 +15,10 @@ use crate::partition::labelled;
 use crate::units::{many, rfc3339};
 use crate::{Failure, json};
 
-/// After so many positions in a row that cannot be read, it is not one batch that is damaged.
+/// Give up after this many consecutive unreadable positions, which is far more than one damaged batch.
 const UNREADABLE_MAX: u64 = 100 * PUBLISH_MESSAGES_MAX as u64;
 
-/// Prints the messages of a queue, or those that a subscription is not done with. It goes around damage.
+/// Prints a queue's messages, or only those that a subscription has not finished. Skips corrupt data.
 pub(super) fn messages(
     rows: &impl Read,
     namespace: &str,

@@ -94,7 +94,7 @@ pub(super) fn print(node: &Stopped, output: Format) -> Result<(), Failure> {
     })
 }
 
-/// By the names of namespace, queue and subscription.
+/// All subscriptions' statistics, with their namespace, queue and subscription names.
 fn subscriptions(rows: &impl Read) -> Result<Vec<([String; 3], Stat)>, ReadError> {
     let mut found = Vec::new();
     for namespace in namespaces(rows)? {
@@ -113,12 +113,12 @@ fn subscriptions(rows: &impl Read) -> Result<Vec<([String; 3], Stat)>, ReadError
     Ok(found)
 }
 
-/// The stored names, which include the number of any partition but the first.
+/// The internal namespace names, which include the partition number except for partition 0.
 pub(super) fn namespaces(rows: &impl Read) -> Result<Vec<String>, ReadError> {
     names(|after| read::namespaces(rows, after, 0), |one| one.name)
 }
 
-/// The names on all pages of a list.
+/// Collects the names from all pages of a list.
 fn names<T>(
     page: impl Fn(&str) -> Result<(Vec<T>, bool), ReadError>,
     name: fn(T) -> String,

@@ -9,13 +9,12 @@ use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, BufReader};
 
 use crate::Failure;
 
-/// Read ahead so much.
+/// Size of the read buffer.
 const BUFFER_BYTES: usize = 1024 * 1024;
-/// The longest line with an object: each byte of the longest body may be written as six characters, and there
-/// is more than the body.
+/// Maximum length of a JSON line. Each body byte may be escaped as six characters, and other fields need space too.
 const OBJECT_BYTES_MAX: usize = 6 * BODY_BYTES_MAX + 1024 * 1024;
 
-/// How messages stand in a file.
+/// The format of an input file.
 #[derive(clap::ValueEnum, Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Form {
     /// One message per line, without the newline.
@@ -35,12 +34,12 @@ pub(crate) struct Line {
     pub(crate) body: Bytes,
 }
 
-/// See the module.
+/// A source of message bodies.
 pub(crate) struct Input {
     reader: Box<dyn AsyncBufRead + Send + Unpin>,
-    /// What is read, for people.
+    /// The source's name, for error messages.
     name: String,
-    /// The beginning of the next line, kept here so that reading may be interrupted at any point.
+    /// The incomplete next line, kept here to make reading cancel safe.
     partial: BytesMut,
     lines: u64,
     form: Form,
@@ -48,7 +47,7 @@ pub(crate) struct Input {
 }
 
 impl Input {
-    /// An argument is one message, whatever is said of files.
+    /// Opens `body`, `file` or standard input. `body` is always one message, regardless of `form`.
     pub(crate) async fn open(
         body: Option<&str>,
         file: Option<&Path>,
@@ -106,12 +105,12 @@ impl Input {
         Ok(None)
     }
 
-    /// Blank lines are skipped from now on: each line has to be JSON.
+    /// Skips blank lines from now on, because each line must be JSON.
     pub(crate) fn expect_json(&mut self) {
         self.skips_blank_lines = true;
     }
 
-    /// The next line with its end.
+    /// The next line, including its terminator.
     async fn next_raw(&mut self) -> Result<Option<Line>, Failure> {
         loop {
             let chunk = self.reader.fill_buf().await.map_err(|error| {
@@ -133,7 +132,7 @@ impl Input {
                 chunk.iter().position(|byte| *byte == b'\n')
             };
             let taken = end.unwrap_or(chunk.len());
-            // What no cluster takes is refused before it is sent.
+            // Reject an oversized message here instead of sending it.
             let most = if self.form == Form::Jsonl {
                 OBJECT_BYTES_MAX
             } else {

@@ -115,7 +115,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     .bind(&client, &args.queue)
     .await?;
     let queue = part.client.raw_queue(&args.queue);
-    // Stopping at a refusal sends everything through one partition, which hides the positions in the others.
+    // Stopping at a refusal sends everything through one partition, which hides the positions in the others, so a single message does without it.
     let producer = queue
         .producer()
         .window(args.window)
@@ -143,7 +143,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     run.report.end(ended, args.options.output)
 }
 
-/// What the parser of the command line cannot tell.
+/// Checks the option combinations that clap cannot.
 fn check(args: &Args, is_one: bool) -> Result<(), Failure> {
     if args.id.is_some() && !is_one {
         return Err(Failure::usage(
@@ -164,7 +164,7 @@ fn check(args: &Args, is_one: bool) -> Result<(), Failure> {
 /// One run of the command.
 struct Run<'a> {
     args: &'a Args,
-    /// Line number and receipt to come, in the order of the input.
+    /// Line numbers and pending receipts, in input order.
     pending: VecDeque<(u64, Pending)>,
     report: Report,
     bar: ProgressBar,
@@ -213,8 +213,7 @@ impl Run<'_> {
         }
     }
 
-    /// Waits for the oldest receipt and takes all that are there; true if one brought an error. Waits for
-    /// ever if none is to come. Cancel safe.
+    /// Waits for the oldest receipt, then records all that are ready. Returns whether any line has failed. Waits forever if none is pending. Cancel safe.
     async fn receipts(&mut self) -> bool {
         let Some((number, pending)) = self.pending.front_mut() else {
             return std::future::pending().await;
@@ -298,7 +297,7 @@ impl Run<'_> {
 fn field(value: &serde_json::Value, pointer: &str, line: u64) -> Result<String, Failure> {
     match value.pointer(pointer) {
         Some(serde_json::Value::String(text)) => Ok(text.clone()),
-        // Several numbers would be the same text.
+        // Rounding could map different numbers to the same text.
         Some(serde_json::Value::Number(number)) if number.is_f64() => Err(Failure::new(
             format!("line {line} has a number at {pointer} that is not a 64-bit integer"),
             "write it as a string",
@@ -314,7 +313,7 @@ fn field(value: &serde_json::Value, pointer: &str, line: u64) -> Result<String, 
 }
 
 fn progress(lines: bool) -> ProgressBar {
-    // A bar is drawn over and over, which a log or a screen reader has no use for.
+    // A progress bar redraws constantly, which is noise in a log or a screen reader.
     if !lines || is_plain() {
         return ProgressBar::hidden();
     }

@@ -10,7 +10,7 @@ use serde_json::{Map, Value};
 use crate::json::{bytes, read_headers};
 use crate::units::{duration, lifetime, time};
 
-/// What verbs print of a message that is said of its place in a queue, and means nothing for a new one.
+/// Output fields that describe a stored message's position or state. They are ignored when publishing.
 const OF_ITS_PLACE: [&str; 13] = [
     "partition",
     "position",
@@ -26,15 +26,14 @@ const OF_ITS_PLACE: [&str; 13] = [
     "from_partition",
     "queue",
 ];
-/// What an object may say.
+/// The valid fields, for error messages.
 const FIELDS: &str =
     "body or body_base64, key or key_base64, id, headers, subject, delay or at, ttl and priority";
 
-/// Reads a message from a line. It has what `given` says wherever the line says nothing, and all headers of
-/// both. The problem is worded to follow "line 7: ".
+/// Parses a message from a line. `given` supplies defaults for omitted fields, and the headers of both are combined. The error is worded to follow "line 7: ".
 pub(super) fn message(line: &[u8], given: Meta) -> Result<Message<Bytes>, String> {
     let object: Map<String, Value> = serde_json::from_slice(line).map_err(|error| {
-        let problem = error.to_string(); // it ends in a place, whose line is the first of this one
+        let problem = error.to_string(); // ends in "at line 1", which would mislead
         format!(
             "not a JSON object: {}",
             problem.split(" at line ").next().unwrap_or_default()
@@ -58,7 +57,7 @@ pub(super) fn message(line: &[u8], given: Meta) -> Result<Message<Bytes>, String
         let span = || duration(text()?).map_err(|problem| format!("{name:?}: {problem}"));
         match name.as_str() {
             name if OF_ITS_PLACE.contains(&name) => {}
-            // Whoever has no key prints it like this.
+            // Null counts as omitted: a message without a key is printed with a null key.
             "key" | "id" | "subject" | "headers" | "delay" | "at" | "ttl" | "priority"
                 if value.is_null() => {}
             "body" | "body_base64" if body.is_some() => {

@@ -20,7 +20,7 @@ enum Target {
 /// Counts receipts and remembers the first failure.
 #[derive(Default)]
 pub(super) struct Report {
-    /// The input is one message, which has no lines.
+    /// Whether the input is a single message rather than lines.
     pub(super) whole: bool,
     /// Messages with a receipt.
     pub(super) published: u64,
@@ -36,13 +36,13 @@ pub(super) struct Report {
     pub(super) failed: Option<(u64, Error)>,
     /// First line whose outcome is unknown.
     unknown_from: Option<u64>,
-    /// That line is committed, and waits for its partition.
+    /// Whether the line `unknown_from` is committed but not yet relayed to its partition.
     is_in_transit: bool,
     pub(super) seconds: f64,
 }
 
 impl Report {
-    /// Of one message, or of one a line.
+    /// Creates a report for a single message if `whole`, otherwise for one message per line.
     pub(super) fn of(whole: bool) -> Self {
         Self {
             whole,
@@ -50,7 +50,7 @@ impl Report {
         }
     }
 
-    /// Notes a message for a queue with so many partitions.
+    /// Records which partition a message was sent to. `partitions` is the queue's partition count.
     pub(super) fn sent_to(&mut self, partitions: u32, partition: Option<u32>) {
         self.target = match (self.target, partition) {
             _ if partitions == 0 => Target::Unpartitioned,
@@ -78,7 +78,7 @@ impl Report {
             first => first.min(receipt.position),
         };
         self.last_position = self.last_position.max(receipt.position);
-        // That the input was stopped may be known before all receipts are.
+        // A later line's failure may be recorded before the earlier receipts arrive.
         if self.failed.as_ref().is_none_or(|(first, _)| line < *first) {
             self.complete_to = line;
         }
@@ -93,17 +93,17 @@ impl Report {
     }
 
     pub(super) fn not_sent(&mut self, line: u64, error: Error) {
-        // Lines are answered in their order, but the refusal of a later one may have stopped the input first.
+        // Results arrive in line order, but a later line may have failed to send first. Keep the earliest failure.
         if self.failed.as_ref().is_none_or(|(first, _)| line < *first) {
             self.failed = Some((line, error));
         }
     }
 
-    /// Says what was stored, and ends as the run did.
+    /// Prints what was stored, and returns the result of the run.
     pub(super) fn end(self, ended: Result<(), Failure>, format: Format) -> Result<(), Failure> {
         self.print(format)?;
         if self.whole {
-            // There is nothing to tell apart.
+            // A single message needs no line numbers.
             return self.failed.map_or(ended, |(_, error)| Err(error.into()));
         }
         let progress = self.progress();

@@ -7,7 +7,7 @@ use super::restored;
 use crate::output::warn;
 use crate::partition::{LOOKUP_MAX, Part, ask_each, count_of, list_text};
 
-/// Prints them on standard error. They are advice, so a failure to get them is no error.
+/// Prints a queue's warnings to standard error. They are only advice, so a failure to fetch them is ignored.
 pub(crate) async fn warn_about(client: &Client, name: &str) {
     warnings(client, name)
         .await
@@ -16,7 +16,7 @@ pub(crate) async fn warn_about(client: &Client, name: &str) {
         .for_each(|warning| warn(warning));
 }
 
-/// The counts in a warning are those of one partition, so it names the partitions that have it.
+/// Fetches a queue's warnings. Their counts are per partition, so each names the partitions that it applies to.
 pub(super) async fn warnings(client: &Client, name: &str) -> Result<Vec<String>, Error> {
     let partitions = count_of(client, name).await?;
     if partitions == 0 {

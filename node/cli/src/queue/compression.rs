@@ -24,7 +24,7 @@ impl From<CompressionArg> for Compression {
     }
 }
 
-/// Sets it if it was given. Returns whether that was a change.
+/// Sets the compression if it was given. Returns whether it changed.
 pub(crate) async fn apply(
     given: Option<CompressionArg>,
     client: &Client,
@@ -34,8 +34,7 @@ pub(crate) async fn apply(
     Ok(client.queues().set_compression(queue, given.into()).await?)
 }
 
-/// The same as the second step of a create. The default may be left from an interrupted one; any other
-/// setting is somebody's choice.
+/// Sets the compression as the second step of `queue create`. It may replace the default, which an interrupted create leaves behind, but not another explicit choice.
 pub(super) async fn on_create(
     given: Option<CompressionArg>,
     client: &Client,

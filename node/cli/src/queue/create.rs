@@ -175,7 +175,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         super::check::warn_about(&client, &args.name).await;
     }
     answer.created |= is_declared;
-    // Without a number, the cluster accepts an existing queue with any.
+    // Without a partition count, the cluster accepts an existing queue with any count.
     let has = if answer.created || partitions > 0 {
         partitions
     } else {
@@ -224,7 +224,7 @@ fn report(
     }
 }
 
-/// The queue as it would be, if it were not there already.
+/// The queue that this request would have created, for comparison with the existing one.
 fn meant(new: NewQueue, there: &QueueInfo) -> QueueInfo {
     let NewQueue {
         mut settings,

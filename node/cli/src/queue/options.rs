@@ -41,7 +41,7 @@ fn other_options(name: &str) -> Failure {
 }
 
 impl OptionFlags {
-    /// Refuses what a partitioned queue cannot have, so that it is not created without it.
+    /// Rejects options that a partitioned queue cannot have, before the queue is created without them.
     pub(super) fn check_partitioned(&self) -> Result<(), Failure> {
         if !self.auto_delete && self.expires.is_none() && self.dead_letter_exchange.is_none() {
             return Ok(());
@@ -111,12 +111,12 @@ impl OptionFlags {
     }
 }
 
-/// What a queue has besides its settings.
+/// A queue's options, its bindings and the limits of its default subscription.
 #[derive(Default)]
 pub(super) struct Extras(QueueOptions, Vec<Binding>, serde_json::Map<String, Value>);
 
 impl Extras {
-    /// Nothing from a server that does not know them.
+    /// Fetches them, or returns empty values if the server does not support them.
     pub(super) async fn of(client: &Client, name: &str) -> Self {
         let topology = client.topology();
         let found = tokio::try_join!(topology.queue(name), topology.bindings_to(name));

@@ -14,7 +14,7 @@ pub(super) fn is_lacking(error: &Error) -> bool {
     error.reason() == Some(&Reason::UnknownQueue)
 }
 
-/// Follows the name of a partition that lacks a queue.
+/// The warning for a partition that lacks a queue, worded to follow the partition's name.
 pub(super) fn lacking(queue: &str, partitions: u32) -> String {
     format!(
         "lacks the queue {queue:?}. {CAUSE}: {}",
@@ -22,7 +22,7 @@ pub(super) fn lacking(queue: &str, partitions: u32) -> String {
     )
 }
 
-/// `partitions` is what partition 0 knows of the queue, if anything.
+/// Suggests a repair command. `partitions` is the count according to partition 0, if that has the queue.
 fn repair(queue: &str, partitions: Option<u32>) -> String {
     let queue = quoted(queue);
     match partitions {
@@ -57,7 +57,7 @@ pub(super) fn warn_if_lacking(queues: &[QueueDetails]) {
     }
 }
 
-/// Warns about the queues, or the one, that another shard knows with more partitions than partition 0 does.
+/// Warns about queues that have more partitions according to another shard than according to partition 0. `only` limits the check to one queue.
 pub(super) async fn warn_if_forgotten(client: &Client, only: Option<&str>) {
     for (what, action) in forgotten(client, only).await {
         warn(&format!("{what}. {CAUSE}: {action}"));

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::Failure;
 use crate::units::{bytes_for_people, duration, ms, size};
 
-/// What one `--retain` says.
+/// One `--retain` rule.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Rule {
     UntilDone,
@@ -41,7 +41,7 @@ pub(super) fn rule(text: &str) -> Result<Rule, String> {
     }
 }
 
-/// All of them together. The same kind twice is a contradiction.
+/// Combines the rules. Repeating a kind of rule is an error.
 pub(super) fn all(rules: &[Rule]) -> Result<Retain, Failure> {
     let mut retain = Retain::default();
     for rule in rules {
@@ -72,7 +72,7 @@ pub(super) fn to_json(retain: Retain) -> Value {
     })
 }
 
-/// As `--retain` says it, but for sizes, which are rounded.
+/// Formats the rules in `--retain` syntax, with rounded sizes.
 pub(super) fn for_people(retain: Retain) -> String {
     let close = |text: String| text.replace(' ', "");
     let rules = [

@@ -97,7 +97,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
             revision,
             ..
         } = client.queues().show(&args.name).await?;
-        // A zero takes away what there was.
+        // Zero removes the setting.
         settings.ttl = args.ttl.or(settings.ttl).filter(|ttl| !ttl.is_zero());
         settings.priorities = args.priorities.unwrap_or(settings.priorities);
         settings.max_length = args
@@ -116,7 +116,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         settings.on_full = FullArg::changed(args.on_full, limited, settings.on_full);
         if !args.retain.is_empty() {
             let mut given = retain::all(&args.retain)?;
-            given.latest_per_key |= settings.retain.latest_per_key; // it stays as it was set
+            given.latest_per_key |= settings.retain.latest_per_key; // fixed at creation
             settings.retain = given;
         }
         if routes {

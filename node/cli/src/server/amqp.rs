@@ -99,7 +99,7 @@ impl Amqp {
         )
     }
 
-    /// Call while the node still serves.
+    /// Stops the gateway. Call it while the node is still serving.
     pub(super) async fn stop(self) {
         if let Some((gateway, accepting)) = self.0 {
             drop(accepting);

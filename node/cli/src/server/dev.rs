@@ -21,7 +21,7 @@ use crate::{Failure, build_info};
 
 /// Distance between the ports of two nodes.
 const PORTS_PER_NODE: u16 = 10;
-/// So many of them are used: for clients, peers and health.
+/// Ports that each node uses: for clients, peers and HTTP.
 const PORTS_USED: usize = 3;
 
 const SPREAD_TIMEOUT: Duration = Duration::from_secs(60);
@@ -219,7 +219,7 @@ pub async fn run(args: Args) -> Result<(), Failure> {
             .filter_map(|it| quorate_kafka::Gateway::start(it, Default::default())),
     );
     let mut leadership = nodes[0].shard().leadership.clone();
-    // The value is released inside: kept, it would block everybody who reads the leadership.
+    // Drop the watch's read guard right away. Holding it would block other users of the leadership channel.
     let led = async { leadership.wait_for(|l| l.leader.is_some()).await.is_ok() };
     tokio::select! {
         biased;
@@ -284,7 +284,7 @@ fn warn_if_old_format(nodes: &[Node], is_new: bool) {
 async fn spread_partitions(nodes: &[Node]) {
     let count = nodes.len() as u32;
     let spread = async {
-        // Only the leader can, once all nodes have joined.
+        // Only the leader can add partitions, and it must wait until all nodes have joined.
         for service in nodes.iter().map(Node::service).cycle() {
             if let Ok(context) = service.admit_node(String::new())
                 && nodes.iter().all(|node| node.service().is_member())
@@ -337,7 +337,7 @@ fn secure(dir: &Path, parts: &Components) -> Result<Secured, Failure> {
     )
 }
 
-/// Three for each node: those that the flag says, or any that are free.
+/// Returns three ports per node: counted from `--port-base`, or free ones if that is 0.
 async fn ports(args: &Args, parts: &mut Components) -> Result<Vec<u16>, Failure> {
     if args.port_base != 0 {
         let of_node = |node| {
@@ -366,7 +366,7 @@ fn wrong_log(e: Invalid) -> Failure {
     Failure::usage(e.to_string(), "correct the RUST_LOG environment variable")
 }
 
-/// As for `serve`, but the advice names the ports, since no addresses were given.
+/// Like the start failure of `serve`, but the hints refer to ports, because `dev` takes no addresses.
 fn dev_not_started(e: &StartError) -> Failure {
     match e {
         StartError::Listen { addr, source, .. }
@@ -394,7 +394,7 @@ fn dev_not_started(e: &StartError) -> Failure {
     }
 }
 
-/// The nodes listen on these ports: each for clients, for its peers and for health.
+/// Builds the nodes' configurations. `ports` has each node's client, peer and HTTP port.
 fn configs(args: &Args, ports: &[u16], dir: &Path) -> Vec<Config> {
     let addr = |ip, port| SocketAddr::new(ip, port).to_string();
     let nodes = || {

@@ -21,7 +21,7 @@ struct Fallback {
 }
 
 impl Settings {
-    /// The node's network.
+    /// The node's transport: TCP, with the fallback host if one is set.
     pub(super) fn transport(&self) -> Result<Arc<dyn Transport>, Invalid> {
         let key = "peer-fallback-host";
         let is_host = |part: &str| {
@@ -61,8 +61,7 @@ impl Transport for Fallback {
         let mut own = self.inner.connect(addr);
         let Some(fallback) = fallback else { return own };
         let inner = self.inner.clone();
-        // Only the own address's error is returned: a refusal starts an election, and a Service without
-        // endpoints refuses too.
+        // Return only the primary address's error: a refused connection starts an election, and a Service without endpoints also refuses connections.
         Box::pin(async move {
             match tokio::time::timeout(HEAD_START, &mut own).await {
                 Ok(Err(error)) if error.kind() != io::ErrorKind::ConnectionRefused => {

@@ -244,7 +244,7 @@ pub struct Args {
 }
 
 impl Args {
-    /// The runtime that the settings ask for. [`super::serve::run`] reports what is wrong with them.
+    /// Builds the runtime that the settings specify. Invalid settings are reported later by [`super::serve::run`].
     pub fn runtime(&mut self) -> std::io::Result<Runtime> {
         let settings = self
             .first

@@ -58,7 +58,7 @@ fn is_host(text: &str) -> bool {
         .all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte))
 }
 
-/// As browsers send it, or it would never match.
+/// Accepts an origin only in the form that browsers send, since any other would never match.
 fn is_origin(text: &str) -> bool {
     reqwest::Url::parse(text).is_ok_and(|url| {
         url.origin()

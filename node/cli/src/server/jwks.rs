@@ -37,7 +37,7 @@ async fn get(url: &str) -> reqwest::Result<Option<Bytes>> {
     Ok(Some(body.freeze()))
 }
 
-/// With its causes, and without the URL, which may hold a password.
+/// Formats an error with its causes, but without the URL, which may contain a password.
 fn describe(error: reqwest::Error) -> String {
     let error = error.without_url();
     let causes = std::iter::successors(Some(&error as &dyn std::error::Error), |error| {

@@ -9,16 +9,15 @@ use tracing_subscriber::{Layer as _, Registry, fmt, reload};
 
 use super::recent::Lines;
 
-/// What these say at lower levels is for their authors. h2 warns of single frames, which any client can send
-/// without end.
+/// These libraries' messages below `error` help only their own developers. h2 warns about individual frames, so any client could flood the log.
 const LIBRARIES: &str = "openraft=error,h2=error";
 
 /// What is logged, and how.
 #[derive(Debug)]
 pub struct Log {
-    /// Levels, for everything and for single modules.
+    /// The default and per-module levels.
     pub levels: Targets,
-    /// An object a line, instead of text.
+    /// Whether to log one JSON object per line instead of text.
     pub is_json: bool,
 }
 
@@ -26,13 +25,13 @@ pub struct Log {
 pub(super) struct Levels(reload::Handle<Targets, Registry>);
 
 impl Levels {
-    /// From now on these are in force.
+    /// Replaces the active levels.
     pub(super) fn set(&self, levels: Targets) {
-        let _ = self.0.reload(levels); // fails only without a log
+        let _ = self.0.reload(levels); // fails only if no subscriber is installed
     }
 }
 
-/// The levels that the setting `log` names. `RUST_LOG` goes before it, as in other programs.
+/// Parses the `log` setting. `RUST_LOG` overrides it, as in other programs.
 pub(super) fn levels(text: &str) -> Result<Targets, Invalid> {
     let wrong = |text: &str, why: &str| Invalid {
         key: "log",
@@ -41,7 +40,7 @@ pub(super) fn levels(text: &str) -> Result<Targets, Invalid> {
     if let Some(text) = by_variable() {
         return parse(&text).map_err(|e| wrong(&text, &format!("invalid RUST_LOG: {e}")));
     }
-    // A word that is no level would be taken for the name of a module, and nothing else be logged.
+    // An invalid level would be parsed as a module name, which would silence everything else.
     let is_level = |part: &str| part.contains('=') || part.trim().parse::<LevelFilter>().is_ok();
     if let Some(part) = text.split(',').find(|part| !is_level(part)) {
         return Err(wrong(
@@ -63,7 +62,7 @@ fn parse(levels: &str) -> Result<Targets, ParseError> {
         .parse()
 }
 
-/// What `RUST_LOG` says, if anything.
+/// The value of `RUST_LOG`, unless it is unset or empty.
 pub(super) fn by_variable() -> Option<String> {
     std::env::var("RUST_LOG")
         .ok()
@@ -82,7 +81,7 @@ pub(super) fn is_json(text: &str) -> Result<bool, Invalid> {
     }
 }
 
-/// Writes the log to standard error, and keeps its end for debug bundles.
+/// Logs to standard error, and keeps the latest lines for debug bundles.
 pub(super) fn to_stderr(log: Log) -> Levels {
     let (levels, handle) = reload::Layer::new(log.levels);
     let lines = fmt::layer().with_writer(std::io::stderr);
@@ -92,7 +91,7 @@ pub(super) fn to_stderr(log: Log) -> Levels {
             .with_ansi(crate::terminal::errors_are_coloured())
             .boxed(),
     };
-    // At lower levels libraries log what they send, and so credentials.
+    // Below `info`, libraries log what they send, including credentials.
     let recent = fmt::layer()
         .with_ansi(false)
         .with_writer((|| Lines).with_max_level(tracing::Level::INFO));

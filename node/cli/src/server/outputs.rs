@@ -19,7 +19,7 @@ impl Settings {
         })
     }
 
-    /// The backups that the node makes by itself, if any.
+    /// The schedule of automatic backups, if they are enabled.
     pub fn backups(&self) -> Result<Option<Schedule>, Error> {
         let every = Duration::from_millis(millis("backup-every", self.text("backup-every"))?);
         if every.as_secs() == 0 {
@@ -43,7 +43,7 @@ impl Settings {
         }))
     }
 
-    /// Where a setting has backups, if it is given.
+    /// Parses a setting as a backup location; `None` if it is unset.
     pub fn place(&self, key: &'static str) -> Result<Option<Place>, Error> {
         match self.text(key) {
             "" => Ok(None),

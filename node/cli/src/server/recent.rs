@@ -6,10 +6,10 @@ use std::sync::{Mutex, PoisonError};
 
 use quorate_node::service::process::Process;
 
-/// So much of the log is kept, in bytes.
+/// Bytes of recent log output to keep.
 const LOG_BYTES_MAX: usize = 1 << 20;
 
-/// A process has one log.
+/// The recent log output of the whole process.
 static LOG: Mutex<VecDeque<u8>> = Mutex::new(VecDeque::new());
 
 /// Keeps the last lines that are written to it.
@@ -32,7 +32,7 @@ impl io::Write for Lines {
     }
 }
 
-/// See the module.
+/// The source of settings and log lines for debug bundles.
 pub(super) struct Recent {
     pub(super) settings: String,
 }
@@ -48,7 +48,7 @@ impl Process for Recent {
     }
 }
 
-/// Settings name the files of secrets. Only a URL can hold one itself: before its host, or in its query.
+/// Redacts the user info and query of URLs. Other settings only name the files that contain secrets.
 fn without_credentials(text: &str) -> String {
     let mut clean = String::with_capacity(text.len());
     let mut rest = text;

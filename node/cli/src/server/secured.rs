@@ -15,12 +15,12 @@ use crate::terminal::quoted;
 use crate::{Failure, secret, tls};
 
 const ADMIN: &str = "admin";
-/// By which clients reach the nodes.
+/// The host names and addresses that node certificates cover.
 const HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
-/// Of the certificates: longer than anybody tries something.
+/// Validity of the certificates, long enough for any trial.
 const DAYS: u32 = 365;
 
-/// Files in the directory of the data; found again at the next start.
+/// The certificates and token, stored in the data directory and reused at the next start.
 pub(super) struct Secured {
     certificates: PathBuf,
     token_file: PathBuf,
@@ -28,7 +28,7 @@ pub(super) struct Secured {
 }
 
 impl Secured {
-    /// Makes what is not there yet. `secret` is random.
+    /// Creates the CA and the token file if they are missing. `secret` must be random.
     pub(super) fn prepare(dir: &Path, secret: [u8; 32]) -> Result<Self, Failure> {
         let certificates = dir.join("tls");
         let token_file = dir.join("admin.token");
@@ -62,7 +62,7 @@ impl Secured {
         })
     }
 
-    /// Has a node encrypt its connections, and admit nobody but the administrator.
+    /// Configures a node to use TLS and to require the administrator's token.
     pub(super) fn apply(&self, config: &mut Config, host: IpAddr) -> Result<(), Failure> {
         let mut stem = config.name.clone();
         let mut hosts = HOSTS.map(str::to_owned).to_vec();
@@ -93,7 +93,7 @@ impl Secured {
         Ok(())
     }
 
-    /// Makes the administrator, unless it is there. Returns the commands that use the cluster.
+    /// Creates the administrator unless it exists. Returns example shell commands for using the cluster.
     pub(super) async fn open(&self, endpoints: &[String]) -> Result<[String; 3], Failure> {
         let ca = self.certificates.join("ca.crt");
         let client = Client::builder()

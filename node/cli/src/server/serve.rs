@@ -22,14 +22,14 @@ use super::{log, systemd};
 use crate::Failure;
 use crate::output::print_line;
 
-/// Exit code of a node that is no member any more: starting it again does not help.
+/// Exit code of a node that was removed from the cluster. Restarting it does not help.
 const REMOVED: u8 = 8;
-/// Exit code of a node whose program is too old, or too new, for what the cluster writes.
+/// Exit code of a node whose release is too old or too new for the cluster's data format.
 const UNREADABLE: u8 = 7;
-/// Exit code of a node whose state is not that of the others: started again, it would hide that from alerts.
+/// Exit code of a node whose state has diverged from the other replicas. A restart would hide that from alerts.
 const DIFFERS: u8 = 9;
 
-/// A node that has been shut down has let go of its directory by then.
+/// How long a stopped node may take to release its data directory.
 const LETS_GO_WITHIN: Duration = Duration::from_secs(5);
 
 /// Serves until SIGTERM or SIGINT.
@@ -125,7 +125,7 @@ pub async fn run(mut args: Args) -> Result<(), Failure> {
     }
 }
 
-/// Fails with what to do next. A removed node in a new pod first prepares its directory for joining again.
+/// Returns the failure for a fatal error. A removed node in a new pod first prepares its directory for rejoining.
 async fn give_up(config: &Config, why: &Fatal) -> Result<(), Failure> {
     let begin_anew = async || pod::begin_anew(config).map_err(StartError::from);
     if matches!(why, Fatal::Removed { .. }) && once_let_go(begin_anew).await? {
@@ -137,7 +137,7 @@ async fn give_up(config: &Config, why: &Fatal) -> Result<(), Failure> {
     Err(failed(config, why))
 }
 
-/// Whether a recovery has left the node out, and it is to start again as a new member.
+/// Whether a recovery excluded this node, which should now restart as a new member.
 fn rejoins(why: &Fatal, config: &Config) -> bool {
     matches!(why, Fatal::Removed { .. }) && left_out::is_to_rejoin(&config.data_dir)
 }
@@ -152,7 +152,7 @@ fn warn_of_dev_directory(config: &Config) {
     }
 }
 
-/// Runs the node until it is to stop, or cannot go on.
+/// Runs the node until a stop signal or a fatal error.
 async fn serve(
     config: &Config,
     parts: &Components,
@@ -180,7 +180,7 @@ async fn serve(
         () = stop.asked() => Ok(()),
         why = node.ended() => Err(why),
     };
-    // Whoever is to go on needs the time to close its files.
+    // Set no exit deadline for a node that restarts in this process, which needs time to close its files.
     if matches!(&ended, Err(why) if !matches!(why, Fatal::Recovers { .. }) && !rejoins(why, config))
     {
         end_in_time();
@@ -195,8 +195,7 @@ async fn serve(
     Ok(ended)
 }
 
-/// Does something to the directory of a node that was shut down, when the last thing that the node had begun
-/// has let go of it: an answer that was on its way may hold it for a moment longer than the node.
+/// Retries an operation on a stopped node's directory while that is still in use. An in-flight response may hold it briefly after shutdown.
 async fn once_let_go<T>(attempt: impl AsyncFn() -> Result<T, StartError>) -> Result<T, Failure> {
     let until = Instant::now() + LETS_GO_WITHIN;
     loop {
@@ -211,8 +210,7 @@ async fn once_let_go<T>(attempt: impl AsyncFn() -> Result<T, StartError>) -> Res
     }
 }
 
-/// Lets a node have as many connections of clients as it was told, and as the system gives it descriptors
-/// for. `nodes` share them.
+/// Caps a node's client connections by the open file limit, which `nodes` nodes share.
 pub(super) fn fit_descriptors(config: &mut Config, nodes: u64) {
     let wanted = config.client_connections_max;
     let all = descriptors::raise();
@@ -245,12 +243,12 @@ fn wrong(e: settings::Error) -> Failure {
     Failure::usage(e.to_string(), action)
 }
 
-/// Follows advice that takes a directory out of service.
+/// Appended to hints that take a data directory out of service.
 const KEEP: &str = "Keep the old directory: it may hold the last copy of messages, unless `quorate cluster status` \
                     shows all voters of every shard and none was recovered or restored since. `quorate inspect` \
                     can extract them";
 
-/// What to do with a node that was removed.
+/// The hint for a node that was removed.
 fn after_removal(config: &Config) -> String {
     if config.pod_uid.is_some() {
         return "to add it back, delete its pod, but not its volume: the new pod joins as a new member"
@@ -269,7 +267,7 @@ fn after_removal(config: &Config) -> String {
     }
 }
 
-/// A node that cannot go on.
+/// Maps a fatal error to a failure, with its exit code and hint.
 fn failed(config: &Config, why: &Fatal) -> Failure {
     let name = &config.name;
     if let Fatal::Removed { .. } = why {
@@ -305,7 +303,7 @@ fn failed(config: &Config, why: &Fatal) -> Failure {
     Failure::new(format!("{name} has stopped: {why}"), action)
 }
 
-/// A node that does not start. What to do stands in the error itself where there is more than one thing.
+/// Maps a start error to a failure. Errors with several possible remedies carry their own hint.
 pub(super) fn not_started(e: &StartError) -> Failure {
     match e {
         StartError::Config(_) | StartError::NoCluster => Failure::usage(e.to_string(), ""),

@@ -10,7 +10,7 @@ use quorate_node::service::access::credentials::Secret;
 use quorate_node::service::access::jwt::{Issuer, Keys};
 use quorate_tls::Identity;
 
-/// Length of the shortest first token, in bytes: what is shorter could be guessed.
+/// Minimum length of the first token, in bytes. A shorter one could be guessed.
 const FIRST_TOKEN_BYTES_MIN: usize = 32;
 
 /// Every setting, in the order that `--print-config` shows them.
@@ -87,15 +87,15 @@ pub enum Source {
     Variable(String),
     /// The file of `--config`.
     File(PathBuf),
-    /// Nobody said anything.
+    /// The built-in default.
     Default,
 }
 
-/// Values as texts, with their sources.
+/// The unparsed values of the settings, with their sources.
 #[derive(Debug)]
 pub struct Settings(BTreeMap<&'static str, (String, Source)>);
 
-/// Settings that cannot be read.
+/// An error in reading the settings.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The file cannot be read.
@@ -138,7 +138,7 @@ impl Settings {
         Ok(Self(all))
     }
 
-    /// One line a setting: what applies and where it came from. The lines are a valid settings file.
+    /// Formats each setting's effective value and source as one line. The result is a valid settings file.
     pub fn print(&self) -> String {
         let lines = self.0.iter().map(|(key, (value, source))| {
             let source = match source {
@@ -155,7 +155,7 @@ impl Settings {
         lines.collect()
     }
 
-    /// The settings as a node takes them.
+    /// Parses the settings into a node's configuration.
     pub fn config(&self) -> Result<Config, Error> {
         let text = |key: &'static str| self.0.get(key).map(|(value, _)| value.as_str());
         let missing = |key| Invalid {
@@ -244,7 +244,7 @@ impl Settings {
         }
     }
 
-    /// Where spans of messages go, if anywhere.
+    /// The OpenTelemetry collector for message spans, if one is set.
     pub fn otlp_endpoint(&self) -> Option<&str> {
         self.0
             .get("otlp-endpoint")
@@ -252,7 +252,7 @@ impl Settings {
             .filter(|value| !value.is_empty())
     }
 
-    /// Empty if it is not given and has no default.
+    /// The setting's value; empty if it is unset and has no default.
     pub(super) fn text(&self, key: &'static str) -> &str {
         self.0.get(key).map_or("", |(value, _)| value.as_str())
     }
@@ -268,8 +268,7 @@ impl Settings {
         }
     }
 
-    /// The hash of the token that makes the first user. A file that is gone has done that: nobody has a token
-    /// of this hash.
+    /// The hash of the token that creates the first user. A missing file is assumed to have been used already, and yields a hash that no token matches.
     fn first_token(&self) -> Result<Option<[u8; 32]>, Invalid> {
         let key = "first-token-file";
         let Some((path, _)) = self.0.get(key) else {
@@ -296,7 +295,7 @@ impl Settings {
         Ok(Some(Secret::new(token.to_owned()).hash()))
     }
 
-    /// Whose signed tokens are accepted: name, audience and keys go together.
+    /// The trusted JWT issuer. Its name, audience and keys must be set together.
     fn jwt(&self) -> Result<Option<Issuer>, Invalid> {
         let text = |key: &'static str| self.0.get(key).map(|(value, _)| value.clone());
         let keys = ["jwt-issuer", "jwt-audience", "jwt-keys"];
@@ -336,7 +335,7 @@ impl Settings {
         }
     }
 
-    /// Certificates: the node's own, its key and whose members it accepts go together.
+    /// The TLS settings. The node's certificate, its key and the peer CA must be set together.
     fn tls(&self) -> Result<Option<Tls>, Invalid> {
         let path = |key: &'static str| self.0.get(key).map(|(value, _)| PathBuf::from(value));
         let keys = ["tls-cert", "tls-key", "tls-peer-ca"];
@@ -370,7 +369,7 @@ pub(super) fn number<T: std::str::FromStr>(key: &'static str, value: &str) -> Re
     })
 }
 
-/// The variable that says the same as a key.
+/// The environment variable for a setting.
 pub(super) fn variable(key: &str) -> String {
     format!("QUORATE_{}", key.replace('-', "_").to_uppercase())
 }
@@ -416,7 +415,7 @@ fn default(key: &str) -> Option<String> {
     }
 }
 
-/// Keys and values of a TOML file, values as texts.
+/// Reads a TOML file, converting its values to strings.
 fn read_file(path: &Path) -> Result<BTreeMap<String, String>, Error> {
     let failed = |problem: String| Error::File {
         path: path.into(),
@@ -466,7 +465,7 @@ fn is_switch(key: &str) -> bool {
         || default(key).is_some_and(|it| it == "true")
 }
 
-/// Whether a setting may be a plain number: of things, or of bytes.
+/// Whether a setting accepts a plain number: a count or a size in bytes.
 fn is_counted(key: &str) -> bool {
     default(key).is_some_and(|it| it.parse::<u64>().is_ok() || it.ends_with("iB"))
 }
@@ -475,7 +474,7 @@ fn is_duration(key: &str) -> bool {
     default(key).is_some_and(|it| crate::units::duration(&it).is_ok())
 }
 
-/// `n1=host:7401,n2=host:7401`.
+/// Parses a member list such as `n1=host:7401,n2=host:7401`.
 fn bootstrap(list: &str) -> Result<Vec<(String, String)>, Invalid> {
     let members = list
         .split(',')

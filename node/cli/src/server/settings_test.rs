@@ -5,7 +5,7 @@ use super::*;
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/configuration.md");
 const TABLE: &str = "| setting | variable | default | |\n|---|---|---|---|\n";
 
-/// The settings with what the help of `serve` says of them.
+/// Builds the table of settings from the help of `serve`.
 fn table() -> String {
     let command = crate::help::command();
     let serve = command.find_subcommand("serve").expect("the subcommand");

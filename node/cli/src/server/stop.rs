@@ -12,13 +12,12 @@ use tokio_util::sync::CancellationToken;
 use crate::Failure;
 use crate::stop::{Stop, listen};
 
-/// A node that was asked to stop ends within this, in good order or not.
+/// A stopping node exits within this time, gracefully or not.
 const STOP_WITHIN: Duration = Duration::from_secs(15);
-/// What it exits with then.
+/// Exit code when graceful shutdown times out.
 const NOT_IN_ORDER: i32 = 6;
 
-/// The request to stop, for a node. A thread of its own hears it, since every thread of the runtime may hang
-/// in a call to the disk.
+/// A node's shutdown signal. A dedicated thread listens for it, because all runtime threads may be stuck in disk I/O.
 pub(super) struct NodeStop {
     asked: CancellationToken,
 }
@@ -51,7 +50,7 @@ impl NodeStop {
                 }
             }
         };
-        // It ends with the token, or with the process.
+        // The thread ends when the token is cancelled or the process exits.
         drop(Threads.run("quorate-signals", Box::pin(thread)));
         listening
             .await
@@ -59,7 +58,7 @@ impl NodeStop {
         Ok(stop)
     }
 
-    /// Returns when the node is to stop. Cancel safe.
+    /// Waits for the shutdown signal. Cancel safe.
     pub(super) async fn asked(&self) {
         self.asked.cancelled().await;
     }
@@ -86,8 +85,7 @@ async fn until_stop(mut stop: Stop, mut hangup: Signal, reload: impl Fn()) {
     end_in_time();
 }
 
-/// From now on the process ends in bounded time: a disk that hangs would keep it for ever. A thread does it,
-/// since every thread of the runtime may be waiting for that disk; it goes with the process.
+/// Forces the process to exit after `STOP_WITHIN`, since a hung disk could block shutdown forever. The timer has its own thread, because all runtime threads may be waiting for that disk.
 pub(super) fn end_in_time() {
     let end = async {
         Threads.pause(STOP_WITHIN).await;

@@ -3,7 +3,7 @@
 use sd_notify::NotifyState;
 use tokio_util::task::AbortOnDropHandle;
 
-/// The node is a member and serves. That needs no quorum, so nodes can be restarted one after the other.
+/// Reports that the node is a member and is serving. This needs no quorum, so nodes can be restarted one after the other.
 pub(super) fn ready() {
     tell(NotifyState::Ready);
 }
@@ -12,7 +12,7 @@ pub(super) fn stopping() {
     tell(NotifyState::Stopping);
 }
 
-/// Says that the runtime turns, as `/livez` does, if systemd watches for that.
+/// Sends watchdog pings, if systemd expects them. Like `/livez`, they show that the runtime is responsive.
 pub(super) fn watchdog() -> Option<AbortOnDropHandle<()>> {
     let interval = sd_notify::watchdog_enabled()? / 3;
     Some(AbortOnDropHandle::new(tokio::spawn(async move {

@@ -16,17 +16,17 @@ use quorate_node::service::traces::{Span, Traces};
 
 use crate::clock::now;
 
-/// At its end a node waits so long for the collector to take what is left.
+/// How long a stopping node waits for the remaining spans to be exported.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Sends spans in batches, from a thread of its own. What the collector does not take is dropped.
+/// Exports spans in batches, on a dedicated thread. Spans that the collector does not accept are dropped.
 pub(super) struct Collector {
     provider: SdkTracerProvider,
     tracer: SdkTracer,
 }
 
 impl Collector {
-    /// Sends to this address, such as `http://127.0.0.1:4317`. `name` is the node's.
+    /// Creates an exporter to `endpoint`, such as `http://127.0.0.1:4317`, for the node `name`.
     pub(super) fn at(endpoint: &str, name: &str) -> Result<Self, Invalid> {
         let wrong = |problem| Invalid {
             key: "otlp-endpoint",
@@ -55,7 +55,7 @@ impl Collector {
         })
     }
 
-    /// Sends what is left. It blocks.
+    /// Exports the remaining spans, blocking the thread.
     pub(super) fn flush(&self) {
         if let Err(e) = self.provider.shutdown_with_timeout(FLUSH_TIMEOUT) {
             tracing::warn!("failed to export the remaining spans: {e}");

@@ -3,10 +3,10 @@
 use quorate_client::Forward;
 use serde_json::{Value, json};
 
-/// What is given up, as users write it.
+/// The events that trigger forwarding, as written on the command line.
 const EVENTS: [&str; 4] = ["exhausted", "parked", "expired", "dropped"];
 
-/// The queue that gets copies on some events; without one nobody does.
+/// One `--forward` rule: indexes into `EVENTS`, and their target queue. No target removes the rule.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Rule {
     events: Vec<usize>,
@@ -27,7 +27,7 @@ pub(super) fn rule(text: &str) -> Result<Rule, String> {
     })
 }
 
-/// The rules after those that were named were replaced.
+/// Returns `rules` with the `named` rules applied.
 pub(super) fn changed(named: &[Rule], mut rules: Forward) -> Forward {
     for rule in named {
         for event in &rule.events {
@@ -45,7 +45,7 @@ pub(super) fn changed(named: &[Rule], mut rules: Forward) -> Forward {
     rules
 }
 
-/// Each event that has a queue.
+/// The events that have a target, each with its queue.
 fn each(rules: &Forward) -> impl Iterator<Item = (&'static str, &str)> {
     let all = [
         &rules.exhausted,

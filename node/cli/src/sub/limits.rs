@@ -49,7 +49,7 @@ impl LimitFlags {
         *self != Self::default()
     }
 
-    /// Refuses what a new subscription cannot have, so that it is not created without its limits.
+    /// Validates the limits, so that a subscription is not created without them.
     pub(crate) fn check(&self, order: DeliveryOrder) -> Result<(), Failure> {
         let valid = self.changed(SubscriptionOptions::default()).validate(order);
         valid.map_err(|error| {
@@ -88,7 +88,7 @@ impl LimitFlags {
         options
     }
 
-    /// Changes the options that were named, and keeps the others. Returns whether that made a difference.
+    /// Changes the given options and keeps the others. Returns whether anything changed.
     pub(crate) async fn apply(
         &self,
         client: &Client,

@@ -247,7 +247,7 @@ fn show(
     }
     let mut out = table(&["SETTING", "VALUE"]);
     if let Value::Object(all) = &mut all {
-        all.remove("stat"); // below
+        all.remove("stat"); // printed as its own table below
         if all.contains_key("forward") {
             all["forward"] = forward::text(&sub.settings.forward).into();
         }
@@ -270,7 +270,7 @@ fn show(
     figures.print(frame, None)
 }
 
-/// What became of its messages so far.
+/// The subscription's cumulative counts of message outcomes.
 fn counts(stat: &QueueStat) -> [(&'static str, u64); 7] {
     [
         ("acknowledged", stat.acknowledged),
@@ -283,7 +283,7 @@ fn counts(stat: &QueueStat) -> [(&'static str, u64); 7] {
     ]
 }
 
-/// A subscription as it is listed.
+/// Looks up a subscription by name. An empty name means `default`.
 pub(super) async fn find(
     client: &quorate_client::Client,
     queue: &str,

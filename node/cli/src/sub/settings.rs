@@ -13,7 +13,7 @@ use super::forward::{self, Rule};
 use crate::Failure;
 use crate::units::{duration, duration_range, header, ms};
 
-/// How a subscription orders what it hands out.
+/// A subscription's delivery order.
 #[derive(clap::ValueEnum, Clone, Copy)]
 pub(crate) enum OrderArg {
     /// No ordering guarantee; consumers compete for messages.
@@ -36,7 +36,7 @@ pub(crate) enum ExhaustedArg {
     Discard,
 }
 
-/// What happens to a publish that there is no room for.
+/// The overflow policy when a backlog limit is reached.
 #[derive(clap::ValueEnum, Clone, Copy)]
 pub(crate) enum FullArg {
     /// Reject the publish.
@@ -53,7 +53,7 @@ impl FullArg {
         }
     }
 
-    /// What applies after a change: without a limit there is nothing to say about it.
+    /// The policy after an update: the given one, or else the previous one if there is still a limit.
     pub(crate) fn changed(
         named: Option<Self>,
         limited: bool,
@@ -164,7 +164,7 @@ impl SubFlags {
         })
     }
 
-    /// Whether any was named.
+    /// Whether any of these options was given.
     pub(crate) fn is_given(&self) -> bool {
         self.lease.is_some()
             || self.backoff.is_some()
@@ -182,7 +182,7 @@ impl SubFlags {
             || self.limits.is_given()
     }
 
-    /// Replaces in settings what was named; a zero takes a limit away.
+    /// Overrides `settings` with the options that were given. Zero removes a limit.
     pub(crate) fn change(&self, settings: &mut SubscriptionSettings) {
         settings.lease = self.lease.or(settings.lease);
         settings.backoff = self.backoff.or(settings.backoff);
@@ -203,12 +203,12 @@ impl SubFlags {
             FullArg::changed(self.on_lag, settings.max_lag.is_some(), settings.on_lag);
         settings.forward = forward::changed(&self.forward, std::mem::take(&mut settings.forward));
         if self.filter.is_some() || !self.filter_header.is_empty() {
-            settings.filter = Some(self.filter()); // an empty one ends the filtering
+            settings.filter = Some(self.filter()); // an empty filter turns filtering off
         }
     }
 }
 
-/// The settings that a cluster makes of these: with its defaults.
+/// Fills in the defaults that the cluster would apply.
 pub(crate) fn filled(mut settings: SubscriptionSettings) -> SubscriptionSettings {
     let ms = Duration::from_millis;
     settings.lease.get_or_insert_with(|| ms(LEASE_MS_DEFAULT));

@@ -45,7 +45,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     }
 }
 
-/// Reads the settings, changes what was named, and writes them if nobody changed them meanwhile.
+/// Applies the given options to the current settings. Fails if those were changed concurrently.
 pub(crate) async fn update_sub(
     client: &Client,
     queue: &str,
