@@ -9,7 +9,7 @@ use super::error::QueryError;
 use super::{Context, Service, bounded};
 
 impl Service {
-    /// The acts since a time, from a number on, of one user or of all.
+    /// Audit records since `since_ms`, starting at number `from`, for one user or for all.
     ///
     /// # Errors
     /// See [`QueryError`].
@@ -28,8 +28,7 @@ impl Service {
         Ok(self.query(context, [Need::Admin], look).await?.0)
     }
 
-    /// Records an act that is not done by a command. It has happened, whatever comes of this. One whose
-    /// subject is longer than any name is not recorded, like an unlawful command.
+    /// Writes an audit record for an action that is not a command. The action has already happened, so a failure here is only logged. A subject longer than any valid name is not recorded, just as an invalid command is not.
     pub(super) async fn note(&self, context: &Context, act: Act, subject: String, done: bool) {
         if subject.len() > NODE_NAME_BYTES_MAX {
             return;

@@ -12,21 +12,19 @@ use crate::shards::proposal::{Hold, Permit};
 
 use super::error::{CommandError, NoSpace, Overload};
 
-/// Bounds of admission.
+/// Admission limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// What was read from clients and has no answer yet, in bytes, over all streams: so much of messages, and
-    /// as much of all else. As much of each waits to be let in; what comes then is refused.
+    /// The maximum bytes of in-flight requests across all streams. It applies separately to messages and to other commands. For each, the same amount may wait for admission; further requests are rejected.
     pub unanswered_bytes_max: usize,
 }
 
-/// What is longer is admitted a few at a time, so that on a slow disk what is short does not wait behind more
-/// of it than that.
+/// Requests of this size or more are admitted only a few at a time, which limits how long small requests wait behind them on a slow disk.
 const LONG_BYTES_MIN: usize = 1024 * 1024;
-/// So much of it: two requests of the greatest length.
+/// The maximum bytes of large requests in flight: two of the maximum size.
 const LONG_BYTES_MAX: usize = 2 * REQUEST_BYTES_MAX;
 
-/// So many bytes are let in; as many wait. Each namespace has a fair share of both.
+/// Equal byte budgets for admitted and for waiting requests. Each namespace has a fair share of both.
 #[derive(Clone)]
 struct Budget {
     admitted: quorate_budget::Budget,
@@ -39,7 +37,7 @@ impl Budget {
         Self { admitted, waiting }
     }
 
-    /// A place among what waits; refused if there is none.
+    /// Reserves a place in the admission queue; fails if the queue is full.
     fn wait(&self, owner: &Arc<str>, bytes: usize) -> Result<quorate_budget::Permit, Overload> {
         self.waiting
             .share(Arc::clone(owner))
@@ -55,7 +53,7 @@ impl Budget {
     }
 }
 
-/// A request takes some memory however short it is.
+/// Even a tiny request uses some memory.
 fn counted(bytes: usize) -> usize {
     if planted(Bug::AdmissionUnbounded) {
         0
@@ -64,20 +62,20 @@ fn counted(bytes: usize) -> usize {
     }
 }
 
-/// Admits publishes. Clones share the bounds.
+/// Admits publishes and other commands. Clones share the limits.
 #[derive(Clone)]
 pub struct Admission {
     messages: Budget,
-    /// Of what carries no messages, so that settling never waits behind publishing.
+    /// The budget for commands without messages, so that settles never wait behind publishes.
     commands: Budget,
-    /// Of what is long, besides.
+    /// An additional limit for large requests.
     long: Arc<Semaphore>,
     /// Whether the shard's voters lack space.
     voters: Option<watch::Receiver<Option<Shortage>>>,
 }
 
 impl Admission {
-    /// Admission within `limits`.
+    /// Creates admission control with these limits.
     pub fn new(limits: &Limits) -> Self {
         Self {
             messages: Budget::new(limits.unanswered_bytes_max),
@@ -87,15 +85,14 @@ impl Admission {
         }
     }
 
-    /// Room for so many bytes until the permit is dropped; waits for it, which is the backpressure that a
-    /// producer feels.
+    /// Reserves `bytes` until the permit is dropped. Waiting for it is what applies backpressure to producers.
     ///
     /// # Errors
-    /// So much waits already that this would be too much to hold.
+    /// The admission queue is full.
     pub async fn room(&self, owner: &str, bytes: usize) -> Result<Permit, CommandError> {
         let owner = owner.into();
         let _waits = self.messages.wait(&owner, bytes)?;
-        // First, so that what waits for the long ones before it holds nothing that a short one needs.
+        // Acquired first, so that a waiting large request holds no budget that a small one needs.
         let long = match u32::try_from(bytes.min(LONG_BYTES_MAX)) {
             Ok(long) if bytes >= LONG_BYTES_MIN && !planted(Bug::AdmissionUnbounded) => {
                 self.long.clone().acquire_many_owned(long).await.ok()
@@ -105,7 +102,7 @@ impl Admission {
         Ok(Some(self.messages.take(owner, bytes).await.with(long)))
     }
 
-    /// The same for a command that carries no messages.
+    /// Like [`Self::room`], for a command that carries no messages.
     ///
     /// # Errors
     /// As [`Self::room`].
@@ -115,7 +112,7 @@ impl Admission {
         Ok(Some(self.commands.take(owner, bytes).await))
     }
 
-    /// Admission to one shard. It shares the budgets, and lets nothing new in while `refusal` says why.
+    /// Admission for one shard. It shares the budgets, and rejects new data while `refusal` reports a shortage.
     #[must_use]
     pub fn of_shard(&self, refusal: watch::Receiver<Option<Shortage>>) -> Self {
         Self {
@@ -125,10 +122,7 @@ impl Admission {
         }
     }
 
-    /// An error while too many voters, or the leader itself, have no room for what is new. What was let in
-    /// and has no answer yet counts, with a quarter for the pages around it. A leader whose disk runs short
-    /// lets another one lead, and is not to refuse meanwhile what that one would take: half of its reserve is
-    /// there for that.
+    /// Fails while the leader or too many voters lack disk space for new data. In-flight bytes count as used, plus 25% for page overhead. A leader that is low on disk space hands over leadership; meanwhile it may use half of its reserve, so that it does not reject what its successor would accept.
     pub fn check_space(&self, node: &str, room: FreeSpace) -> Result<(), NoSpace> {
         if let Some(why) = self
             .voters
@@ -190,7 +184,7 @@ mod tests {
             refused.contains("n1 has 12 KiB free (reserve: 1024 KiB)"),
             "{refused}"
         );
-        // While another one takes over, half of what the disk has in reserve is there.
+        // During a leadership transfer, half of the disk's reserve is available.
         let on_disk = |free_bytes| FreeSpace {
             bound: Bound::Volume,
             ..room(free_bytes)

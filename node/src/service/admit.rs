@@ -42,7 +42,7 @@ impl Target {
 }
 
 impl Service {
-    /// Admits a request to a namespace; none named means the one called `default`.
+    /// Admits a request to a namespace; an empty name means `default`.
     ///
     /// # Errors
     /// See [`AdmitError`].
@@ -97,7 +97,7 @@ impl Service {
                 .namespace()
                 .map_or(id, |name| catalogue.shard_of(name));
             if right != id {
-                // Strangers are not told which namespaces exist.
+                // Authenticate first, so that strangers cannot learn which namespaces exist.
                 self.authenticate(credentials, true).await?;
                 let is_old = matches!(target, Target::NamespaceIn(_, None));
                 return Err(if is_old {
@@ -160,7 +160,7 @@ impl Service {
         Ok(context)
     }
 
-    /// Admits what the node does by itself, which may do everything.
+    /// Admits an internal request of the node, with full permissions.
     ///
     /// # Errors
     /// The node is stopping, or has no replica of the namespace's shard.
@@ -186,7 +186,7 @@ impl Service {
         !self.0.directory.catalogue().layout.shards.is_empty()
     }
 
-    /// Why this node cannot serve a shard of which it has no replica.
+    /// The redirect or error for a shard of which this node has no replica.
     pub(super) async fn elsewhere(&self, id: ShardId) -> Unavailable {
         match id == FIRST || self.0.directory.catalogue().layout.shard(id).is_some() {
             true => self.0.directory.redirect(id).await,

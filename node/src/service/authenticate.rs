@@ -19,7 +19,7 @@ use super::error::{AdmitError, Overload, Unavailable};
 use super::{Context, Service};
 use crate::shards::{FIRST, Shard};
 
-/// How often the user of open streams is checked for changes.
+/// How often to check whether the user of an open stream has changed.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// One check for all streams with the same user, revision and expiry, so that idle streams cost nothing.
@@ -29,10 +29,10 @@ pub(super) struct Watches(Mutex<BTreeMap<WatchKey, Weak<CancellationToken>>>);
 /// The replica's address in memory, and the user's id, revision and expiry.
 type WatchKey = (usize, (u64, u64, u64));
 
-/// What the state says of credentials.
+/// The result of looking up credentials.
 enum Found {
     Is(Principal),
-    /// If this is the password.
+    /// Authenticated if the password matches.
     If(Option<UserInfo>, Secret),
     Nobody(Unauthenticated),
     /// Not known until the JWT issuer's keys are fetched.
@@ -53,7 +53,7 @@ impl<R: Read> Users<'_, R> {
         })
     }
 
-    /// An invalid name is that of nobody.
+    /// An invalid name is treated as an unknown user.
     fn find(&self, name: &str) -> Result<Option<UserInfo>, ReadError> {
         match self {
             Self::State(state) => read::user(*state, name).or_else(|e| match e {
@@ -80,8 +80,7 @@ impl<R: Read> Users<'_, R> {
 }
 
 impl Service {
-    /// Who makes a request. The users are those of shard 0, or with `by_copy` and on a data node those of the
-    /// node's catalogue, which needs no leader.
+    /// Authenticates the caller against the users in shard 0. With `by_copy`, or on a data node, it uses the node's copy of the catalogue instead, which needs no leader.
     pub(super) async fn authenticate(
         &self,
         credentials: &Credentials,
@@ -118,8 +117,7 @@ impl Service {
         Ok(decided?)
     }
 
-    /// Who asks, as the state has it. A follower may not have heard of a user yet, and leaves it to the
-    /// leader to say that there is none.
+    /// Authenticates against a shard's state. A follower may not have applied a new user yet, so only the leader rejects credentials.
     async fn authenticate_in(
         &self,
         shard: &Shard,
@@ -159,7 +157,7 @@ impl Service {
         self.0.proofs.first_token.is_none() && !has_users
     }
 
-    /// Returns when the user of a context has changed, or the token by which it was admitted is over.
+    /// Returns when the context's user has changed or its token has expired.
     pub(super) async fn access_changed(&self, context: &Context) -> Unavailable {
         let key = match context.principal() {
             Principal::Node => return std::future::pending().await,
@@ -203,7 +201,7 @@ impl Service {
         changed
     }
 
-    /// Whether the state that is here knows the user as it was. A state that cannot be read says nothing.
+    /// Whether the user is unchanged in the local state, its token has not expired, and a data shard's catalogue is not outdated. An unreadable state counts as unchanged.
     fn is_current(&self, context: &Context) -> bool {
         let Ok(shard) = self.shard(context) else {
             return true;

@@ -16,23 +16,22 @@ use super::error::{Overload, QueryError, Unavailable};
 use super::{Context, Service};
 use crate::shards::Shard;
 
-/// Most bytes of one answer.
+/// The maximum size of one response chunk.
 const PIECE_BYTES: usize = 64 << 10;
-/// Answers that wait to be taken.
+/// How many chunks are buffered for the client.
 const PIECES_AHEAD: usize = 8;
-/// A backup is given up when nothing of it is taken for so long.
+/// A backup is aborted if the client reads nothing for this long.
 pub(super) const TAKEN_WITHIN: Duration = Duration::from_secs(60);
-/// How often it is looked whether a backup stands in the way.
+/// How often to check whether a backup must be aborted.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 
 pub(super) type Pieces = mpsc::Sender<Result<Bytes, QueryError>>;
 
 impl Service {
-    /// A backup of everything that was acknowledged before the call, at most so many bytes a second; 0: no
-    /// limit. It goes on if another node begins to lead.
+    /// Streams a backup of everything acknowledged before the call, at up to `bytes_per_second` (0: unlimited). It continues across a leader change.
     ///
     /// # Errors
-    /// See [`QueryError`], here and in the stream. It is the leader's to begin.
+    /// See [`QueryError`], both here and in the stream. Only the leader can start a backup.
     pub async fn backup(
         &self,
         context: &Context,
@@ -63,7 +62,7 @@ impl Service {
         let stopping = self.0.stopping.clone();
         let sending = Box::pin(send(pieces.clone()));
         self.0.streams.spawn(async move {
-            // A place is kept for the error: a stream that just ends says that the backup is complete.
+            // Reserve a slot for the error: a stream that ends without one means that the backup is complete.
             let Ok(last_word) = pieces.try_reserve() else {
                 return;
             };
@@ -115,7 +114,7 @@ impl Service {
         };
         let sending = async {
             for mut part in parts {
-                let _ = part.steps.send(true).await; // a part that has ended says why
+                let _ = part.steps.send(true).await; // if the part has ended, its stream reports why
                 while let Some(bytes) = part.pieces.next().await {
                     send(
                         bytes.map_err(|why| Part::failed(part.id, &why))?,
@@ -177,8 +176,7 @@ async fn send(
     Ok(())
 }
 
-/// Returns when the node needs the room that a backup holds. One that began with little room goes on until a
-/// write waits: it may be the operator's way out.
+/// Returns when the node needs the disk space that a backup pins. A backup that started with little space continues until a write blocks, because the operator may need it to recover.
 async fn in_the_way(shard: &Shard) {
     let log = shard.replica.log();
     let state = shard.state();

@@ -50,7 +50,7 @@ impl Part {
     }
 
     async fn step(&mut self) -> Result<(), QueryError> {
-        let _ = self.steps.send(true).await; // a part that has ended says why
+        let _ = self.steps.send(true).await; // if the part has ended, its stream reports why
         self.confirmed()
             .await
             .map_err(|why| Self::failed(self.id, &why))

@@ -18,18 +18,18 @@ use crate::shards::{FIRST, Shard, ShardId};
 /// A member that does not answer within this is listed as unreachable.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(700);
 
-/// Who belongs to the cluster.
+/// The cluster's membership.
 #[derive(Debug, Clone)]
 pub struct Members {
     /// The cluster's id.
     pub cluster_id: [u8; 16],
     /// The members.
     pub membership: Membership,
-    /// Who leads; 0: nobody, as far as this node knows.
+    /// The leader's id; 0 if this node knows of none.
     pub leader: u64,
 }
 
-/// A member, and what it says of its replicas.
+/// A member and the replica status that it reports.
 #[derive(Debug, Clone)]
 pub struct NodeStatus {
     /// Its id.
@@ -42,8 +42,7 @@ pub struct NodeStatus {
     pub voter: bool,
     /// Whether it has no replica of shard 0.
     pub is_data_node: bool,
-    /// How far its wall clock is ahead of replicated time at least, in milliseconds; 0 where the difference
-    /// is less than the time that it took to ask. A node that has just started compares with its own clock.
+    /// A lower bound on how far its wall clock is ahead of replicated time, in milliseconds; 0 if the difference is within the request's round trip. A node that has just started compares with its own clock.
     pub clock_ahead_ms: i64,
     /// Its replicas; `None` if it does not answer.
     pub replicas: Option<Vec<ReplicaStatus>>,
@@ -115,7 +114,7 @@ impl Service {
         all
     }
 
-    /// What each node says of its replicas.
+    /// Collects the replica status of every node.
     ///
     /// # Errors
     /// See [`Unavailable`].
@@ -123,7 +122,7 @@ impl Service {
         let me = self.me()?;
         let membership = self.nodes();
         let directory = &self.0.directory;
-        // A new member that has not heard of itself yet knows no members, or those of long ago.
+        // Until a new member has applied its own addition, its membership is empty or outdated.
         if membership.members.is_empty()
             || !directory.is_data_node() && membership.index() < me.joined_at
         {
@@ -252,7 +251,7 @@ impl Service {
         Ok(first_version(&shard.replica).unwrap_or_else(|| shard.replica.active_version()))
     }
 
-    /// Raises the active version; to 0: the highest that all members read. Returns what is active now.
+    /// Raises the active version to `to`; 0 means the highest that all members can read. Returns the new active version.
     ///
     /// # Errors
     /// See [`RaiseVersionError`].
@@ -291,7 +290,7 @@ impl Service {
     }
 }
 
-/// How far a clock that said this is ahead of the one that saw the question leave and the answer come.
+/// How far a remote clock reading lies after the response's local time (positive) or before the request's (negative); 0 if it lies between them.
 fn ahead(said_ms: u64, asked_ms: u64, answered_ms: u64) -> i64 {
     let difference =
         |one: u64, other: u64| i64::try_from(i128::from(one) - i128::from(other)).unwrap_or(0);

@@ -14,7 +14,7 @@ use super::{Context, Service};
 pub type ConnectionId = (&'static str, u64);
 
 impl Service {
-    /// Checks that this node may count a gateway's connection. The future says when that ends.
+    /// Checks that this node may count a gateway's connection. The returned future completes when it no longer may.
     ///
     /// # Errors
     /// See [`QueryError`].
@@ -70,7 +70,7 @@ impl Service {
     }
 }
 
-/// Streams by whose they are and their connections.
+/// Stream counts by owner (a user or namespace) and connection.
 #[derive(Default)]
 pub(super) struct Shares(Mutex<BTreeMap<String, BTreeMap<ConnectionId, usize>>>);
 
@@ -82,7 +82,7 @@ pub struct Share {
 }
 
 impl Shares {
-    /// Counts a stream; `None` if that would be one connection more than `max`.
+    /// Counts a stream; `None` if its connection would exceed `max`.
     fn take(self: &Arc<Self>, whose: String, connection: ConnectionId, max: u64) -> Option<Share> {
         let mut all = self.0.lock();
         let connections = all.entry(whose.clone()).or_default();

@@ -37,39 +37,38 @@ pub use crate::shards::proposal::Urgency;
 
 /// How long a stream may take to answer its settles in flight, when the node stops or loses leadership.
 pub const FINISH_TIMEOUT: Duration = Duration::from_secs(2);
-/// Events that wait for the client.
+/// How many events are buffered for the client.
 const EVENTS_WAITING_MAX: usize = 4;
-/// Bodies in one event, in bytes; a single message may be larger.
+/// The maximum bytes of message bodies in one event; a single message may be larger.
 const EVENT_BYTES: usize = 256 * 1024;
-/// Requests of one stream that are read and not answered yet.
+/// The maximum number of in-flight requests per stream.
 const REQUESTS_UNANSWERED_MAX: usize = 256;
 
-/// Why no event follows.
+/// Why a consumer stream ended.
 pub type ConsumerEnded<E> = Ended<ConsumeError, E>;
 
-/// What a consumer is told, in order. The last item may be the reason why no more follow.
+/// A consumer's events, in order. The last item may be the reason why the stream ended.
 pub type Events<E> = Ready<Result<Event, ConsumerEnded<E>>>;
 
-/// A request in the order of answers.
+/// A request that is queued for its response, in request order.
 enum InOrder<E> {
-    /// A settle with the client's id, and the time at which it was read: the less passes between the request
-    /// and that, the better the client knows what time it is here.
+    /// A settle, with the client's request id and the time at which it was read. The sooner that time is taken, the better the client can estimate this node's clock.
     Settle(u64, (u64, Instant), Vec<Pending>, Traced),
-    /// A settle of nothing: only the time is asked for.
+    /// An empty settle, which only asks for the time.
     Time(u64, u64),
     /// A new credit.
     Credit(u32, Pending),
     /// The end of the session.
     Detach(Pending),
-    /// The stream ends with this.
+    /// An error that ends the stream.
     Fails(ConsumerEnded<E>),
 }
 
-/// How a stream ends while its session goes on.
+/// Why a stream ends while its session remains.
 enum Cut<E> {
-    /// The client is gone.
+    /// The client disconnected.
     ByClient,
-    /// The client is told why.
+    /// The reason is sent to the client.
     Because(ConsumerEnded<E>),
 }
 
@@ -88,17 +87,16 @@ struct Session<E> {
     source: (String, String),
     consumer: u64,
     generation: u64,
-    /// Whether messages of the subscription wait for those before them.
+    /// Whether the subscription delivers in order.
     is_ordered: bool,
     session_timeout: Duration,
-    /// When it was asked for.
+    /// The replicated time at which the attach was requested.
     now_ms: u64,
     events: Outgoing<Result<Event, ConsumerEnded<E>>>,
 }
 
 impl Service {
-    /// Attaches a consumer session and carries out what its client asks for. Ends when the requests, the
-    /// session or the leadership do, or the node stops.
+    /// Attaches a consumer session and executes its requests. The stream ends with the request stream or the session, on loss of leadership, or when the node stops.
     ///
     /// # Errors
     /// The session is not attached: see [`CommandError`].
@@ -129,7 +127,7 @@ impl Service {
         }
         let asked = Instant::now();
         let attached = self.propose(context, attach).await?;
-        // Not before: a request may wait for this node to lead, and only then does it know the time.
+        // Only now: the request may have waited for this node to become leader, and only a leader knows the replicated time.
         let now_ms = shard.time.not_passed_at(asked);
         if buggify("node/consume/lose_attached") {
             return Err(CommandError::Unknown);
@@ -182,8 +180,7 @@ impl<E> Session<E> {
             () = self.events.closed() => (Err(Cut::ByClient), false),
             cut = self.read(requests, ordered) => (Err(cut), false),
         };
-        // The reader is gone, so the writer ends after the last answer. The client repeats unread settles at
-        // the next leader, but cannot learn there what became of those that were proposed here.
+        // The reader has been dropped, so the writer ends after the last response. The client resends unread settles to the next leader, but cannot learn there the outcome of those proposed here.
         if is_leaving
             && matches!(
                 tokio::time::timeout(FINISH_TIMEOUT, write).await,
@@ -201,8 +198,7 @@ impl<E> Session<E> {
         }
     }
 
-    /// Reads requests and gives them their place in the order of commands. Ends with the client's side; after
-    /// a `detach` the writer ends the stream.
+    /// Reads requests and submits them in order. Returns when the client closes its side; after a `detach`, the writer ends the stream instead.
     async fn read(
         &self,
         mut requests: impl Stream<Item = Result<Request, E>> + Unpin,
@@ -228,7 +224,7 @@ impl<E> Session<E> {
             let last = matches!(item, InOrder::Detach(_) | InOrder::Fails(_));
             place.send(item);
             if last {
-                return std::future::pending().await; // the writer has the last word
+                return std::future::pending().await; // the writer ends the stream
             }
         }
     }
@@ -300,7 +296,7 @@ impl<E> Session<E> {
         })
     }
 
-    /// Writes deliveries and answers. `Ok` after the session has ended, an error when only the stream has.
+    /// Writes deliveries and responses. Returns `Ok` after a detach, and an error if the stream ends otherwise.
     async fn write(
         &self,
         attached: Attached,
@@ -316,10 +312,10 @@ impl<E> Session<E> {
             now_ms,
         })
         .await?;
-        // The stream hears every lease assigned from here on; those before it are in the state.
+        // Leases assigned from now on arrive as notifications; earlier ones are in the state.
         let held = self.held(self.consumer)?;
         if !held.is_session {
-            return Err(ConsumeError::SessionEnded.into()); // before the stream opened: no news will tell
+            return Err(ConsumeError::SessionEnded.into()); // it ended before the stream opened, so no notification will come
         }
         for lease in &held.leases {
             self.deliver(*lease, settings.auto_ack, &Gone::default())
@@ -346,15 +342,14 @@ impl<E> Session<E> {
                 item = news.recv() => match item {
                     Some(Notification::Assigned(lease)) if lease.first_token < held.next_token => {}
                     Some(Notification::Assigned(lease)) => self.deliver(lease, settings.auto_ack, &gone).await?,
-                    // Not if the look at the state was later: that a lease is over, and what followed, is in
-                    // there.
+                    // Skip a revocation that happened before the state was read: `held` already reflects it and what followed.
                     Some(Notification::Revoked(lease)) if !held.may_hold(lease.first_token) => {}
                     Some(Notification::Revoked(lease)) => {
                         gone.told(&lease);
                         self.send(Event::Revoked(lease)).await?;
                     }
                     Some(Notification::Ended) => {
-                        // The end that this stream asked for is answered first.
+                        // If this stream sent the detach, respond to that first.
                         while let Ok(item) = in_order.try_recv() {
                             if self.answer(item, &mut gone).await? {
                                 return Ok(());
@@ -383,7 +378,7 @@ impl<E> Session<E> {
         }
     }
 
-    /// Sends what was leased, in events of bounded size.
+    /// Sends a lease's messages, in events of bounded size.
     async fn deliver(&self, lease: Lease, auto_ack: bool, gone: &Gone) -> Result<(), Cut<E>> {
         let mut rest = lease;
         while rest.count > 0 {
@@ -467,8 +462,7 @@ impl<E> Session<E> {
         Ok(())
     }
 
-    /// How much the next event may have. Where many clients take nothing, it is little, and not made before
-    /// this one has taken what waits.
+    /// The size limit for the next event. When the send budget is scarce, waits until this client has read its buffered events, and returns a small limit.
     async fn event_bytes(&self) -> usize {
         if !self.service.send_budget().is_scarce() {
             return EVENT_BYTES;
@@ -477,14 +471,13 @@ impl<E> Session<E> {
         LEAST_BYTES
     }
 
-    /// Acknowledges what is about to be sent, in as many settles as that takes. Returns what was not
-    /// acknowledged, and is not sent: it is another's by now.
+    /// Acknowledges messages before they are sent, in as many settles as needed. Returns the rejected ranges, which now belong to another consumer and must not be sent.
     async fn acknowledge(&self, lease: &Lease) -> Result<Vec<NotSettled>, Cut<E>> {
         let mut refused = Vec::new();
         for begin in (0..u64::from(lease.count)).step_by(SETTLE_MESSAGES_MAX as usize) {
             let range = SettleRange {
                 first_position: lease.first_position + begin,
-                // At most the lease's own.
+                // Cannot exceed the lease's count, so it fits in a `u32`.
                 count: (u64::from(lease.count) - begin).min(SETTLE_MESSAGES_MAX) as u32,
                 first_token: lease.first_token + begin,
                 outcome: Outcome::Ack.into(),

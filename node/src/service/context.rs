@@ -11,17 +11,16 @@ use super::error::{CommandError, QueryError, Unavailable};
 use super::served::Served;
 use crate::shards::{FIRST, ShardId};
 
-/// What every operation needs: who asks, in which namespace, and which shard holds it. Only
-/// [`Service::admit`](super::Service::admit) makes one, so that nothing is done for whoever was not admitted.
+/// The caller, namespace and shard of a request. Only [`Service::admit`](super::Service::admit) creates one, so no operation runs for a request that was not admitted.
 #[derive(Debug, Clone)]
 pub struct Context {
     principal: Principal,
     namespace: String,
-    /// `None` for a request to a data node as such.
+    /// `None` for a node-level request to a data node.
     served: Option<Arc<Served>>,
     /// The service has checked the permissions for the commands itself.
     is_vouched: bool,
-    /// Commands that have an audit record get it.
+    /// Whether auditable commands are recorded in the audit log.
     is_audited: bool,
     /// The client knows neither shards nor partitions.
     pub(super) is_legacy: bool,
@@ -64,7 +63,7 @@ impl Context {
         self.is_audited
     }
 
-    /// Who asks.
+    /// The caller.
     pub fn principal(&self) -> &Principal {
         &self.principal
     }
@@ -74,12 +73,12 @@ impl Context {
         &self.namespace
     }
 
-    /// The same without `@0`, which tells apart the partitions but not the ways to name them.
+    /// The namespace without an `@0` suffix, so that each partition has exactly one name.
     pub(super) fn stored_namespace(&self) -> &str {
         partitions::stored(&self.namespace)
     }
 
-    /// An error in terms that the client knows. To an older one, any new reason means that nothing was done.
+    /// Converts an error to one that the client understands. An older client takes any unknown reason to mean that nothing happened.
     pub(super) fn told(&self, error: CommandError) -> CommandError {
         match error {
             CommandError::InTransit(_) if self.is_legacy => CommandError::Unknown,
@@ -108,7 +107,7 @@ impl Context {
         }
     }
 
-    /// The shard that holds it.
+    /// The shard that holds the namespace.
     pub fn shard(&self) -> ShardId {
         self.served
             .as_ref()

@@ -17,28 +17,27 @@ use super::error::{
 use super::reason::Reason;
 use crate::cluster::{RaiseError, RemoveError};
 
-/// A sentence and a fact are cut to so many bytes: they travel in headers, which have little room, and a
-/// name that was given may have any length.
+/// The maximum length of an error message or detail. They are sent in size-limited headers, and may quote a name of any length.
 const TOLD_BYTES_MAX: usize = 1024;
 
-/// Facts by their names.
+/// Structured error details, as name-value pairs.
 pub type Details = Vec<(&'static str, String)>;
 
-/// An error as any protocol may tell it.
+/// A protocol-independent description of an error.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Description {
-    /// Why.
+    /// The stable reason code.
     pub reason: Reason,
-    /// What happened, for people.
+    /// A human-readable message.
     pub message: String,
-    /// What to do about it, for people.
+    /// A human-readable hint on how to resolve the error.
     pub action: &'static str,
-    /// The facts of the message.
+    /// The message's values in structured form.
     pub details: Details,
 }
 
 impl Description {
-    /// Without details, and with the reason's usual action.
+    /// Creates a description with the reason's default hint and no details.
     pub fn new(reason: Reason, message: impl Into<String>) -> Self {
         Self {
             reason,
@@ -48,21 +47,21 @@ impl Description {
         }
     }
 
-    /// The same, with facts.
+    /// Adds details.
     #[must_use]
     pub fn with<const N: usize>(mut self, details: [(&'static str, &dyn Display); N]) -> Self {
         self.details.extend(facts(details));
         self
     }
 
-    /// The same, with another thing to do.
+    /// Replaces the hint.
     #[must_use]
     pub fn action(self, action: &'static str) -> Self {
         Self { action, ..self }
     }
 }
 
-/// No more than so many bytes of a text, and a sign that there was more.
+/// Truncates a text to `bytes_max` bytes, and appends an ellipsis if it was longer.
 pub(super) fn cut(mut text: String, bytes_max: usize) -> String {
     if text.len() > bytes_max {
         text.truncate(text.floor_char_boundary(bytes_max));
@@ -73,7 +72,7 @@ pub(super) fn cut(mut text: String, bytes_max: usize) -> String {
 
 /// An error that clients are notified of.
 pub trait Describe {
-    /// What it means.
+    /// Returns the client-facing description.
     fn describe(&self) -> Description;
 }
 
@@ -114,7 +113,7 @@ impl Describe for Unavailable {
     }
 }
 
-/// What to do about a bound on a rate.
+/// The hint for rate limit errors.
 const SLOWER: &str = "retry after one second, at a lower rate";
 
 impl Describe for Overload {

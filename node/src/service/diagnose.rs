@@ -10,14 +10,14 @@ use super::metrics::Samples;
 use super::process::Process;
 use super::{Context, Service};
 
-/// The figures of the queues are left out after this: a node that is stuck must still report.
+/// Queue metrics are omitted after this timeout, so that a stuck node still reports.
 const QUEUES_WITHIN: Duration = Duration::from_millis(500);
 
 /// A node's report.
 pub struct Diagnosis {
     /// Its name.
     pub name: String,
-    /// The release of its program.
+    /// The program's version.
     pub program: &'static str,
     /// See [`Process::settings`].
     pub settings: String,
@@ -28,7 +28,7 @@ pub struct Diagnosis {
 }
 
 impl Service {
-    /// From now on a diagnosis has settings and a log; a second call changes nothing.
+    /// Registers the source of a diagnosis's settings and log. Later calls have no effect.
     pub fn runs_in(&self, process: Arc<dyn Process>) {
         let _ = self.0.process.set(process);
     }
@@ -36,7 +36,7 @@ impl Service {
     /// This node's report. It needs no leader.
     ///
     /// # Errors
-    /// The caller is no administrator, or the node is no member yet.
+    /// The caller is not an administrator, or the node is not a member yet.
     pub async fn diagnose(
         &self,
         context: &Context,

@@ -85,11 +85,11 @@ pub enum CommandError {
     NoSpace(NoSpace),
     /// A load limit is reached.
     Overload(Overload),
-    /// The catalogue was not changed, or the change has not spread.
+    /// The catalogue change failed, or has not propagated.
     Catalogue(CatalogueError),
     /// Leadership was lost after the command was proposed. It may or may not take effect.
     Unknown,
-    /// It is committed, but another partition lacks its messages or its definition so far, for this reason.
+    /// The command is committed, but its messages or definition have not reached another partition yet, for this reason.
     InTransit(String),
     /// An internal error.
     Internal(String),
@@ -232,7 +232,7 @@ from! {
 impl From<Refusal> for CommandError {
     fn from(refusal: Refusal) -> Self {
         match refusal {
-            // Nothing is wrong with the command: it may be permitted by what the user is now.
+            // The command itself is valid, and the user's updated permissions may allow it.
             Refusal::AccessChanged => Self::Unavailable(Unavailable::AccessChanged),
             refusal => Self::Refused(refusal),
         }
@@ -243,7 +243,7 @@ impl From<ShardError> for AdmitError {
     fn from(e: ShardError) -> Self {
         match e {
             ShardError::Unavailable(why) => Self::Unavailable(why),
-            ShardError::Unknown => Self::Unavailable(Unavailable::NoQuorum), // a look changes nothing
+            ShardError::Unknown => Self::Unavailable(Unavailable::NoQuorum), // a read has no effect
             ShardError::Internal(what) => Self::Internal(what),
         }
     }
@@ -269,7 +269,7 @@ impl From<ShardError> for QueryError {
     fn from(e: ShardError) -> Self {
         match e {
             ShardError::Unavailable(why) => Self::Unavailable(why),
-            ShardError::Unknown => Self::Unavailable(Unavailable::NoQuorum), // a look changes nothing
+            ShardError::Unknown => Self::Unavailable(Unavailable::NoQuorum), // a read has no effect
             ShardError::Internal(what) => Self::Internal(what),
         }
     }

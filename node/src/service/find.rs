@@ -14,9 +14,9 @@ use super::search::Search;
 use super::send_budget::LEAST_BYTES;
 use super::{Context, Service};
 
-/// A call ends with the queue at which it has searched this many subscriptions.
+/// A call stops after the queue that brings it to this many subscriptions.
 const SUBSCRIPTIONS_MAX: usize = 20;
-/// Messages from one scan of a subscription.
+/// The maximum number of matches from one scan of a subscription.
 const MATCHES_MAX: u32 = 20;
 const BODY_BYTES_MAX: usize = 200;
 
@@ -106,7 +106,7 @@ impl Service {
             .await?;
         let mut found = self.search(context, &search, MATCHES_MAX, cut).await?;
         if found.next != 0 && found.messages.len() >= MATCHES_MAX as usize {
-            // Newer messages that only contain the text must not crowd out those that it names.
+            // Newer substring matches must not crowd out whole-word matches.
             let whole = Search {
                 is_whole: true,
                 ..search.clone()
@@ -118,7 +118,7 @@ impl Service {
             );
         }
         if found.next != 0 && has_parked {
-            // What is stuck is often older than the scan reaches.
+            // Parked messages are often older than the scan reaches.
             let parked = Search {
                 states: vec![State::Parked],
                 ..search.clone()

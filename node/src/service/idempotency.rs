@@ -59,7 +59,7 @@ struct Record {
 pub(super) struct Sessions(Mutex<BTreeMap<String, (ProducerOpened, u64)>>);
 
 impl Service {
-    /// Carries out a transaction. With a key, a repeat returns the first result, marked as a duplicate.
+    /// Executes a transaction. With a key, a repeat returns the first result, marked as a duplicate.
     ///
     /// # Errors
     /// Nothing happened and the key is unused, unless the error is [`CommandError::Unknown`].

@@ -1,8 +1,6 @@
 //! Refuses to raise a queue's partition count while that would break running workers.
 //!
-//! Beside a partitioned lease, a transaction can use only that partition's keys and messages. A worker that
-//! uses others would fail after its side effects, until its messages are parked. So the leader of partition 0
-//! remembers which queues it has seen settled beside keys or cancels.
+//! A transaction that settles a partitioned lease can use only that partition's keys and messages. A worker that uses others would fail after its side effects, until its messages are parked. So the leader of partition 0 remembers which queues were settled in transactions that also use keys or cancels.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,10 +16,10 @@ use tokio::time::Instant;
 use crate::shards::Shard;
 
 const REMEMBERED_FOR: Duration = Duration::from_secs(7 * 86_400);
-/// The most namespaces, and the most queues of each.
+/// The maximum number of tracked namespaces, and of tracked queues in each.
 const REMEMBERED_MAX: usize = 1024;
 
-/// By namespace and queue, when it was last settled beside keys or cancels.
+/// When each queue was last settled together with keys or cancels, by namespace and queue.
 #[derive(Default)]
 pub(super) struct KeyUse(Mutex<BTreeMap<String, BTreeMap<String, Instant>>>);
 
@@ -41,7 +39,7 @@ impl KeyUse {
         }
     }
 
-    /// The refusal of this count for a queue, if it would break consumers that are attached.
+    /// Returns a refusal if this partition count would break attached consumers.
     pub(super) fn check(
         &self,
         shard: &Shard,

@@ -18,7 +18,7 @@ pub const WAIT_MS_MAX: u64 = 60_000;
 /// One call of [`Service::delete_keys`] runs at most this many transactions.
 const DELETE_BATCHES_MAX: usize = 64;
 
-/// Refused if only the node writes this key.
+/// Rejects a reserved key, which only the node may write.
 pub(super) fn check_key(key: &str) -> Result<(), Refusal> {
     let problem = match key {
         _ if key.starts_with(SCHEDULE_PREFIX) => {
@@ -39,7 +39,7 @@ pub(super) fn check_key(key: &str) -> Result<(), Refusal> {
 }
 
 impl Service {
-    /// Keys that are there, in the order in which they were asked for.
+    /// Returns those of the keys that exist, in request order.
     ///
     /// # Errors
     /// See [`QueryError`].
@@ -126,8 +126,7 @@ impl Service {
         Ok((deleted, true))
     }
 
-    /// A page of the keys that pass a filter. It is empty only at the end, so that a client can go on from
-    /// it.
+    /// A page of the keys that pass a filter. Only the last page can be empty, so a client always has a key to continue from.
     pub(super) async fn visible_keys(
         &self,
         context: &Context,
@@ -155,7 +154,7 @@ impl Service {
         }
     }
 
-    /// A key as soon as its version is another than this one (0: it is absent), or after `wait_ms`.
+    /// Returns a key as soon as its version differs from `version` (0: absent), or after `wait_ms`.
     ///
     /// # Errors
     /// See [`QueryError`].
@@ -175,7 +174,7 @@ impl Service {
             .watch(context.owner(), &keys[0])
             .ok_or(Overload::Watches)?;
         loop {
-            // Before it looks: a change after the look is not missed.
+            // Register before the read, so that no later change is missed.
             let changed = watch.changed();
             let (mut found, applied_index) = self.keys(context, &keys).await?;
             let entry = found.pop();

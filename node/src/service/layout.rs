@@ -22,7 +22,7 @@ pub struct Overview {
     pub shards: Vec<ShardInfo>,
     /// Whether balancing is paused.
     pub is_paused: bool,
-    /// What would follow the moves under way.
+    /// The moves planned after those in progress.
     pub planned: Vec<Move>,
 }
 
@@ -33,7 +33,7 @@ pub struct ShardInfo {
     pub entry: ShardEntry,
     /// Empty if no reachable node leads.
     pub leader: String,
-    /// Those that the caller has a permission in. Empty for shard 0.
+    /// The shard's namespaces in which the caller has a permission. Empty for shard 0.
     pub namespaces: Vec<String>,
     /// Log entries that the target of the move lacks.
     pub lag_entries: u64,
@@ -169,7 +169,7 @@ impl Service {
             .await
     }
 
-    /// Has a node found a data shard again, after the loss of all its replicas.
+    /// Recreates a data shard on a node, after all its replicas are lost.
     pub async fn refound_shard(
         &self,
         context: &Context,

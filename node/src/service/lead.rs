@@ -9,14 +9,14 @@ use super::access::Need;
 use super::error::{LeadError, Unfit};
 use super::{Context, Service};
 
-/// A member that is to let others lead answers when another one does, or when it has waited long enough.
+/// A draining member responds once another node leads, or once its handover times out.
 const DRAIN_TIMEOUT: Duration = HAND_OVER_TIMEOUT.saturating_add(Duration::from_secs(1));
-/// How long a follower may answer after the majority.
+/// How long to wait for a follower that responds later than the majority.
 const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
 const REPORT_POLL: Duration = Duration::from_millis(20);
 
 impl Service {
-    /// The error for a name that no member of the context's shard has.
+    /// The error for a name that is not a member of the context's shard.
     pub(super) fn no_member(&self, context: &Context, name: &str) -> LeadError {
         match self.0.directory.catalogue().layout.node(name) {
             Some(_) => Unfit::new(
@@ -28,12 +28,10 @@ impl Service {
         }
     }
 
-    /// Lets the member of this name lead; none named: the one whose log is longest, of those whose disks are
-    /// well. If `instead_of` is somebody who does not lead any more, nothing is done: that was asked for
-    /// before. Returns the leader's name.
+    /// Transfers leadership to the member `to`. If that is empty, chooses the member with the longest log among those with healthy disks, but does nothing if `instead_of` is no longer the leader: the request is then a repeat. Returns the leader's name.
     ///
     /// # Errors
-    /// See [`LeadError`]. It is the leader's to do.
+    /// See [`LeadError`]. Only the leader can do this.
     pub async fn transfer_leader(
         &self,
         context: &Context,
@@ -97,11 +95,10 @@ impl Service {
         }
     }
 
-    /// The member of this name is to let others lead, or may lead again. Ends with the node's process.
-    /// Returns when it does not lead any more, or when nobody took over within [`HAND_OVER_TIMEOUT`].
+    /// Drains a member so that it gives up leadership, or lets it lead again. The setting lasts until that node restarts. Returns once it no longer leads, or after [`HAND_OVER_TIMEOUT`] if no other node took over.
     ///
     /// # Errors
-    /// See [`LeadError`]. Any member can pass it on.
+    /// See [`LeadError`]. Any member can forward the request.
     pub async fn drain(
         &self,
         context: &Context,
@@ -138,7 +135,7 @@ fn why_unfit(leader: &Replica, id: u64) -> Option<&'static str> {
     }
 }
 
-/// Whoever came last, where a new member takes the place of a lost one.
+/// Finds a member by name. If a replacement shares its name with a lost member, returns the newer one.
 pub(super) fn named<'a>(
     membership: &'a Membership,
     name: &'a str,

@@ -45,7 +45,7 @@ impl Service {
         }
     }
 
-    /// Returns when this node no longer takes `leader` for the shard's leader.
+    /// Returns when this node no longer considers `leader` to be the shard's leader.
     pub async fn leader_replaced(&self, shard: ShardId, leader: &Host) {
         self.0.directory.host_replaced(shard, leader).await;
     }

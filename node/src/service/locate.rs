@@ -11,7 +11,7 @@ use super::error::CommandError;
 use super::{Context, Service, or_default};
 use crate::shards::ShardId;
 
-/// Short enough for an answer within the second after which clients repeat a call.
+/// Short enough to respond within one second, after which clients retry a call.
 const OUTAGE_LOOK_INTERVAL: Duration = Duration::from_millis(400);
 
 impl Service {

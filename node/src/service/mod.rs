@@ -104,13 +104,12 @@ pub use rate_limit::{RateLimiter, UserLimits};
 pub use relay::Purpose;
 pub use served::Chores;
 
-/// Backups that a node makes at a time: each keeps pages and records from being reused.
+/// The maximum number of concurrent backups per node. Each one keeps pages and records from being reused.
 const BACKUPS_MAX: usize = 2;
-/// A data node is in touch for this long after the leader of shard 0 has answered it.
+/// A data node counts as connected for this long after a response from the leader of shard 0.
 const CONFIRMED_WITHIN: std::time::Duration = std::time::Duration::from_secs(3);
 
-/// What a node can be asked. Before the node is a member there is no shard, and every request is refused.
-/// Clones share it.
+/// The node's API. Until the node is a member, it has no shard and rejects every request. Clones share the same state.
 #[derive(Clone)]
 pub struct Service(Arc<Shared>);
 
@@ -132,18 +131,18 @@ struct Shared {
     tracer: Arc<Tracer>,
     gathered: Gathered,
     access_watches: authenticate::Watches,
-    /// A permit for each backup that may be made besides those under way.
+    /// One permit for each additional backup that may start.
     backups: Arc<Semaphore>,
     /// Owns the tasks of open streams.
     streams: TaskTracker,
 }
 
-/// Why a stream of answers ended.
+/// Why a response stream ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Ended<P, E> {
     /// The service ended it.
     Service(P),
-    /// The stream of requests ended with this.
+    /// The request stream failed with this error.
     Requests(E),
 }
 
@@ -154,8 +153,7 @@ impl<P, E> From<P> for Ended<P, E> {
 }
 
 impl Service {
-    /// A service without a shard yet. `traces` takes the spans of traced messages, `stopping` sends open
-    /// streams elsewhere.
+    /// Creates a service without any shard yet. `traces` receives the spans of traced messages. Cancelling `stopping` ends open streams, so that their clients move to another node.
     pub fn new(
         (transport, directory): (Arc<dyn Transport>, Directory),
         admission: Admission,
@@ -188,7 +186,7 @@ impl Service {
         Self(Arc::new(shared))
     }
 
-    /// What is counted of the node's work.
+    /// The node's request counters and histograms.
     pub fn meters(&self) -> Arc<Meters> {
         self.0.meters.clone()
     }
@@ -198,7 +196,7 @@ impl Service {
         self.0.proofs.random.id()
     }
 
-    /// What is ready for clients.
+    /// The memory budget for responses that clients have not read yet.
     pub fn send_budget(&self) -> &SendBudget {
         &self.0.send_budget
     }
@@ -208,9 +206,7 @@ impl Service {
         self.0.is_member.load(Ordering::Acquire)
     }
 
-    /// What a node needs to take requests, and whether it has it. A node that is drained counts as unready:
-    /// it is about to be taken down. One shard with a leader is enough, so that the outage of another does
-    /// not take every node out of a load balancer.
+    /// The readiness checks, and whether each passes. A drained node is not ready, because it is about to be taken down. One shard with a leader is enough, so that an outage of another shard does not remove every node from a load balancer.
     pub fn readiness(&self) -> [(&'static str, bool); 7] {
         let directory = &self.0.directory;
         let all = self.all_served();
@@ -252,7 +248,7 @@ impl Service {
         self.0.streams.wait().await;
     }
 
-    /// From now on requests are admitted.
+    /// Starts admitting requests.
     pub fn open(&self) {
         self.0.is_member.store(true, Ordering::Release);
     }
@@ -276,7 +272,7 @@ impl Service {
         typed::<C>(self.propose_any(context, command, None).await?)
     }
 
-    /// The same of a command that was checked. `room` is what its bytes are counted against.
+    /// Like `propose`, for a command that is already checked and has its admission permit.
     async fn propose_with<C: Ask>(
         &self,
         context: &Context,
@@ -333,7 +329,7 @@ impl Service {
         })
     }
 
-    /// Takes a command without messages into the order of commands.
+    /// Submits a command that carries no messages, without waiting for its reply.
     async fn submit(
         &self,
         context: &Context,
@@ -364,8 +360,7 @@ impl Service {
         Ok(self.shard(context)?.replica.written_version() >= version)
     }
 
-    /// Looks at the state, linearizably, for whoever may have what is needed in that state. Comes with the
-    /// index of the entry whose state it was.
+    /// Runs a linearizable read, if the caller has the required permissions in the state that is read. Also returns that state's applied index.
     async fn query<'n, T>(
         &self,
         context: &Context,
@@ -387,8 +382,7 @@ impl Service {
     }
 }
 
-/// Looks at a command that a client sent, before anything is done for it: what is unlawful, too long or not
-/// permitted costs no entry.
+/// Validates and authorizes a client's command up front, so that an invalid, oversized or forbidden one costs no log entry.
 fn check(context: &Context, op: Op) -> Result<Measured, CommandError> {
     if !planted(Bug::CheckSkipped) {
         op.validate()?;
@@ -407,7 +401,7 @@ fn check(context: &Context, op: Op) -> Result<Measured, CommandError> {
     })?)
 }
 
-/// What a command without messages takes until it is answered, in bytes: encoded, and taken apart.
+/// The memory that a command without messages uses while in flight, in bytes, counting its encoded and decoded forms.
 fn cost(command: &Measured) -> usize {
     const PART_BYTES: usize = 128;
     let parts = match command.op() {
@@ -417,7 +411,7 @@ fn cost(command: &Measured) -> usize {
     command.bytes() + parts * PART_BYTES
 }
 
-/// The reply of a command in the answer to it.
+/// Extracts a command's typed reply from the result of its proposal.
 fn reply<C: Ask>(shard: &Shard, answer: proposal::Answer) -> Result<C::Reply, CommandError> {
     typed::<C>(answer.map_err(|e| shard.not_done(e))??)
 }
@@ -428,13 +422,13 @@ fn typed<C: Ask>(reply: Reply) -> Result<C::Reply, CommandError> {
     })
 }
 
-/// A count from a request: 0 means the default, and more than the most is refused.
+/// Validates a count from a request: 0 means the default, and a value above the limit is rejected.
 fn bounded(field: &'static str, given: u32, default: u32, most: u32) -> Result<u32, Refusal> {
     Refusal::unless_at_most(field, given, most, "")?;
     Ok(if given == 0 { default } else { given })
 }
 
-/// The namespace or subscription that is meant: none named means the one called `default`.
+/// Replaces an empty namespace or subscription name with `default`.
 fn or_default(name: String) -> String {
     if name.is_empty() {
         "default".into()

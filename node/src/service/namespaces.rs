@@ -14,7 +14,7 @@ use super::partitions::AT_ONCE;
 use super::{Context, Service, bounded};
 use crate::shards::{FIRST, ShardId};
 
-/// Somebody else may change the namespace meanwhile, so often.
+/// The maximum number of attempts when the namespace is changed concurrently.
 const ATTEMPTS_MAX: u32 = 8;
 
 /// New quotas. Older clients do not know the quotas on keys, so absent ones keep their values.
@@ -46,7 +46,7 @@ pub struct Listed {
 }
 
 impl Listed {
-    /// One that this state holds.
+    /// Builds the listing of a namespace that is stored in `state`.
     pub(super) fn stored(
         state: &impl Read,
         shard: ShardId,
@@ -113,8 +113,7 @@ impl Service {
         }
     }
 
-    /// Replaces the quotas of a namespace if its revision is still this one; 0: whatever it is. Returns the
-    /// new one.
+    /// Replaces a namespace's quotas if it still has `revision` (0: any). Returns the new revision.
     ///
     /// # Errors
     /// See [`CommandError`].
@@ -170,7 +169,7 @@ impl Service {
         };
         let ((partitions, placed), _) = self.query(context, [Need::Admin], look).await?;
         if !partitions.is_empty() && name != "default" {
-            // No partition goes while another is in use.
+            // Delete no partition while any other is in use.
             let mut all = self.list_placed(placed.into_iter().collect()).await;
             if all.is_empty() {
                 let state = self.shard(context)?.state().read();
@@ -252,7 +251,7 @@ impl Service {
         }
     }
 
-    /// The context's namespace, for whoever may do something there.
+    /// The context's namespace. Requires any permission in it.
     ///
     /// # Errors
     /// See [`QueryError`].
@@ -261,7 +260,7 @@ impl Service {
             .await
     }
 
-    /// The same with its shards. Unless the context names a partition, the counts cover all.
+    /// Like [`Self::namespace`], with its shards. Unless the context names a partition, the counts cover all partitions.
     ///
     /// # Errors
     /// See [`QueryError`].
@@ -287,7 +286,7 @@ impl Service {
             .0)
     }
 
-    /// The namespaces by name in which whoever asks may do something, and whether there are more.
+    /// The namespaces in which the caller has a permission, sorted by name, and whether there are more.
     ///
     /// # Errors
     /// See [`QueryError`].
@@ -338,7 +337,7 @@ impl Service {
         ))
     }
 
-    /// The same of those in the context's shard, if asked for with the hidden ones of partitions.
+    /// Like [`Self::namespaces`], for the context's shard only. `with_hidden` includes the hidden namespaces of partitions.
     pub(super) async fn stored_namespaces(
         &self,
         context: &Context,

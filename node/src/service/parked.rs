@@ -12,7 +12,7 @@ use super::error::{CommandError, QueryError};
 use super::search::{Search, last_reason};
 use super::{Context, Service, reply};
 
-/// Groups that one call returns, and commands that one call proposes.
+/// The maximum number of groups that one call returns, and of commands that it proposes.
 const GROUPS_MAX: usize = 256;
 
 /// Parked messages with the same last failure reason.

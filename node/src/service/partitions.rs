@@ -23,7 +23,7 @@ use crate::shards::{FIRST, ShardId};
 
 /// A call that adds partitions starts no further step after this.
 const ADD_WITHIN: Duration = Duration::from_millis(700);
-/// Partitions that are changed at a time.
+/// How many partitions are changed concurrently.
 pub(super) const AT_ONCE: usize = 64;
 
 impl Service {
@@ -192,8 +192,7 @@ impl Service {
             .map(drop)
     }
 
-    /// A caller extends the namespace when it lacks partitions, which can create shards for good. So the
-    /// state machine first gets to refuse the command for any other reason.
+    /// If the namespace lacks partitions, the caller adds them, which can create shards permanently. So the state machine first gets the chance to reject the command for any other reason.
     async fn partition_command(
         &self,
         context: &Context,
@@ -212,9 +211,7 @@ impl Service {
         .into())
     }
 
-    /// The partitions that a new producer is to send to; 0 if the queue has none, or the caller may not know.
-    /// It is also 0 while some lack a change of the queue: relayed messages wait for that, and direct ones
-    /// would not.
+    /// The partition count for a new producer; 0 if the queue is not partitioned or the caller may not see it. It is also 0 while a change of the queue has not reached every partition: relayed messages wait for that, but direct ones would not.
     pub fn partitions_hint(&self, context: &Context, queue: &str) -> u32 {
         let look = |shard: &crate::shards::Shard| {
             let state = shard.state().read();
@@ -230,8 +227,7 @@ impl Service {
             .unwrap_or(0)
     }
 
-    /// Adds partitions to a namespace for a short time, up to `partitions`. Those from `shards` on share the
-    /// shards of the earlier ones. Returns how many it has now.
+    /// Adds partitions to a namespace until it has `partitions` or a short deadline passes. Partitions from index `shards` on reuse the shards of the earlier ones. Returns the current count.
     ///
     /// # Errors
     /// See [`CommandError`].
@@ -328,7 +324,7 @@ impl Service {
         }
     }
 
-    /// The hidden namespaces of a namespace's partitions, with what they hold.
+    /// The hidden namespaces of a namespace's partitions, with their usage.
     pub(super) async fn list_partitions(
         &self,
         context: &Context,
@@ -356,7 +352,7 @@ impl Service {
         Ok(stored)
     }
 
-    /// Adds what a namespace's other partitions hold to what partition 0 holds.
+    /// Adds the usage of a namespace's other partitions to that of partition 0.
     pub(super) async fn with_partitions(
         &self,
         context: &Context,
@@ -380,7 +376,7 @@ impl Service {
     }
 }
 
-/// The shard of each partition. One that follows a missing one does not count yet.
+/// The shard of each partition, up to the first missing partition.
 pub(super) fn without_gaps(
     first: ShardId,
     others: std::collections::BTreeMap<u32, ShardId>,

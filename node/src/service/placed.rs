@@ -16,7 +16,7 @@ use super::namespaces::Listed;
 use super::{Context, Service};
 use crate::shards::ShardId;
 
-/// How long a deletion waits for the namespace's shard. It goes on after that.
+/// How long a delete call waits for the namespace's shard. The deletion continues after that.
 const DELETE_TIMEOUT: Duration = Duration::from_secs(5);
 const DELETE_POLL: Duration = Duration::from_millis(20);
 
@@ -102,7 +102,7 @@ impl Service {
             .try_for_each(Listed::check_empty)
     }
 
-    /// Asks the shards of these namespaces what they hold.
+    /// Asks the shards of these namespaces for their usage.
     pub(super) async fn list_placed(&self, placements: Vec<Placement>) -> Vec<Listed> {
         let mut names = BTreeMap::<ShardId, Vec<String>>::new();
         for placement in &placements {

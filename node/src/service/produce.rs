@@ -32,19 +32,19 @@ use super::{Context, Ended, Service, check};
 use crate::shards::Shard;
 use crate::shards::proposal::{Pending, Urgency};
 
-/// Batches of one stream that are read and not answered yet.
+/// The maximum number of in-flight batches per stream.
 const BATCHES_UNANSWERED_MAX: usize = 256;
-/// What a message takes besides its bytes while it is under way.
+/// The memory overhead of an in-flight message, in addition to its own bytes.
 const MESSAGE_BYTES: usize = 64;
-/// Batches to a queue without limits after which it is looked at again.
+/// How many batches skip the precheck after a queue was found to have no limits.
 const BATCHES_UNLOOKED_MAX: u32 = 64;
-/// Answers that wait for the stream.
+/// How many responses are buffered for the client.
 const ANSWERS_WAITING_MAX: usize = 64;
 
-/// Messages of a producer.
+/// A batch of messages from a producer.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Batch {
-    /// The queue; none named: those with a route for a message's subject.
+    /// The queue; if empty, each message is routed by its subject.
     pub queue: String,
     /// Sequence number of the first message.
     pub first_seq: u64,
@@ -52,28 +52,28 @@ pub struct Batch {
     pub acked_seq: u64,
     /// Encoded messages: [`quorate_machine::message::Message`].
     pub messages: Vec<Bytes>,
-    /// Ends the session; there are no messages then.
+    /// Ends the session. The batch must then have no messages.
     pub close: bool,
 }
 
-/// The answer to a batch.
+/// The response to a batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Answer {
     /// Sequence number of its first message.
     pub first_seq: u64,
     /// How many messages it has.
     pub count: u32,
-    /// Positions of the messages, or why it was refused. The stream goes on in any case.
+    /// The messages' positions, or why the batch was rejected. The stream continues either way.
     pub outcome: Result<Vec<PositionRun>, CommandError>,
 }
 
-/// Why no answer follows: nothing is known of batches without one.
+/// Why a producer stream ended. The outcome of batches without a response is unknown.
 pub type ProducerEnded<E> = Ended<CommandError, E>;
 
-/// Answers in the order of the batches. The last item may be the reason why no more follow.
+/// Responses in batch order. The last item may be the reason why the stream ended.
 pub type Answers<E> = ReceiverStream<Result<Answer, ProducerEnded<E>>>;
 
-/// A batch in the order of answers.
+/// A batch that is queued for its response, in request order.
 struct InOrder<E> {
     first_seq: u64,
     count: u32,
@@ -88,7 +88,7 @@ enum BatchOutcome<E> {
     Pending(Pending),
     /// Refused before it was proposed.
     Refused(CommandError),
-    /// Not taken: the stream ends, and the client goes on at the leader.
+    /// Not accepted: the stream ends, and the client resumes at the leader.
     NotTaken(ProducerEnded<E>),
 }
 
@@ -102,18 +102,18 @@ struct Session {
     looked: Looked,
 }
 
-/// When the queue that is published to was looked at, and had no limit.
+/// Remembers that the target queue had no limits when it was last checked.
 #[derive(Default)]
 struct Looked {
     queue: String,
-    /// For so many batches nobody looks again.
+    /// How many more batches skip the check.
     batches_left: u32,
-    /// Batches that had been refused then.
+    /// The number of rejected batches at the time of the check.
     refused: u64,
 }
 
 impl Service {
-    /// Opens a producer session, and fences who had it before.
+    /// Opens a producer session, and fences its previous holder.
     ///
     /// # Errors
     /// See [`CommandError`].
@@ -132,8 +132,7 @@ impl Service {
         .await
     }
 
-    /// Opens a producer session and publishes what comes. Ends when the batches or the leadership do, or the
-    /// node stops; an error among the batches ends it in its turn.
+    /// Opens a producer session and publishes the incoming batches. The stream ends with the batches, on loss of leadership, or when the node stops. An error in `batches` ends it after the responses to earlier batches.
     ///
     /// # Errors
     /// The session is not opened: see [`CommandError`].
@@ -181,7 +180,7 @@ impl Service {
 }
 
 impl Session {
-    /// Reads batches until there are no more; dropping `ordered` then lets the answers end.
+    /// Reads batches until the stream ends. Dropping `ordered` then ends the response stream.
     async fn read<E>(
         mut self,
         mut batches: impl Stream<Item = Result<Batch, E>> + Unpin,
@@ -208,7 +207,7 @@ impl Session {
         }
     }
 
-    /// Checks a batch and gives it its place in the order of commands.
+    /// Checks a batch and submits it, in request order.
     async fn admit<E>(&mut self, batch: Batch) -> InOrder<E> {
         let since = Instant::now();
         let first_seq = batch.first_seq;
@@ -269,8 +268,7 @@ impl Session {
         }
     }
 
-    /// Whether a publish would be refused. A queue without limits takes what comes: it is looked at now and
-    /// then, and when something was refused.
+    /// Returns the refusal that a publish would get, if any. A queue without limits accepts everything, so it is rechecked only periodically and after a refusal.
     async fn precheck(&mut self, command: &Measured) -> Result<Option<Refusal>, CommandError> {
         let Some(Op::Publish(Publish { queue, .. })) = command.op() else {
             return Ok(None);
@@ -340,11 +338,10 @@ impl Session {
     }
 }
 
-/// Takes in the encoded messages of a batch. Returns their lengths, their bytes, and what there is in any of
-/// them.
+/// Validates and packs a batch's encoded messages. Returns their lengths, their bytes, and the union of their attribute flags.
 ///
 /// # Errors
-/// One cannot be read or is not within its limits, or they are too many or too long together.
+/// A message is malformed or exceeds its limits, or the batch has too many messages or bytes.
 pub(super) fn pack(messages: &[Bytes], shard: &Shard) -> Result<(Vec<u32>, Bytes, u32), Refusal> {
     at_most("messages", messages.len(), PUBLISH_MESSAGES_MAX)?;
     let mut attributes = 0;
@@ -376,14 +373,13 @@ pub(super) fn pack(messages: &[Bytes], shard: &Shard) -> Result<(Vec<u32>, Bytes
     Ok((lengths, bytes, attributes))
 }
 
-/// Whether something of the batch is new to a session that had stored everything up to `last_seq` when it was
-/// opened. What is sent again takes no room, and has to get its receipt.
+/// Whether the batch has messages beyond `last_seq`, the last one stored when the session was opened. A resent batch needs no disk space, and must still get its receipt.
 fn takes_room(batch: &Batch, last_seq: u64) -> bool {
     let end = batch.first_seq.saturating_add(batch.messages.len() as u64);
     batch.first_seq == 0 || end > last_seq.saturating_add(1)
 }
 
-/// Answers batches in the order they were read. Returns what ends the stream, or nothing if all is answered.
+/// Responds to batches in the order they were read. Returns the error that ends the stream, if any.
 async fn answer_in_order<E>(
     service: &Service,
     context: &Context,
@@ -422,7 +418,7 @@ async fn answer_in_order<E>(
                     }
                     Ok(Ok(_)) => Ok(Vec::new()), // closed
                     Ok(Err(refusal)) => match CommandError::from(refusal) {
-                        // What follows would be refused as well: the client goes on as who it is now.
+                        // Later batches would be rejected too, so the client has to reconnect with its updated permissions.
                         changed @ CommandError::Unavailable(_) => return Some(changed.into()),
                         refused => Err(refused),
                     },

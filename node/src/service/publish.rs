@@ -24,7 +24,7 @@ const WRITERS_MAX: usize = 2;
 /// A larger message gains nothing from sharing a command.
 const GATHERED_BYTES_MAX: usize = 16 * 1024;
 const COMMAND_BYTES_MAX: usize = 512 * 1024;
-/// Over all lanes. Callers can go away and leave their messages behind, so connections do not bound this.
+/// The limit across all lanes. Callers can disconnect and leave their messages behind, so the connection limit does not bound this.
 const WAITING_MAX: usize = 8192;
 
 type Stored = Result<PositionRun, CommandError>;

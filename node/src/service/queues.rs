@@ -22,18 +22,18 @@ use crate::shards::proposal::UNSTAMPED_MS_MAX;
 
 const PEEK_DEFAULT: u32 = 20;
 
-/// Which messages a peek shows.
+/// Selects the messages that a peek returns.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Peek {
     /// The queue.
     pub queue: String,
-    /// The subscription; none named: `default`.
+    /// The subscription; empty means `default`.
     pub subscription: String,
-    /// From this position on.
+    /// The position to start from.
     pub from_position: u64,
-    /// At most so many; 0: 20.
+    /// The maximum number of messages; 0 means 20.
     pub count: u32,
-    /// In this state; `None`: in any but done.
+    /// Only messages in this state; `None`: any state except done.
     pub state: Option<State>,
 }
 
@@ -58,7 +58,7 @@ impl Service {
         self.create_partitioned_queue(context, command, 0).await
     }
 
-    /// Adds to the refusal of an existing queue or subscription which of its settings differ.
+    /// If `error` says that the queue or subscription already exists, adds which of its settings differ.
     pub(super) fn with_differences(
         &self,
         context: &Context,
@@ -93,7 +93,7 @@ impl Service {
         error
     }
 
-    /// Queues by name, those for which whoever asks has any permission, and whether there are more.
+    /// The queues on which the caller has any permission, sorted by name, and whether there are more.
     ///
     /// # Errors
     /// See [`QueryError`].
@@ -136,7 +136,7 @@ impl Service {
         }
     }
 
-    /// A queue, with the figures of its subscription `default`.
+    /// A queue, with the statistics of its `default` subscription.
     ///
     /// # Errors
     /// See [`QueryError`].
@@ -179,7 +179,7 @@ impl Service {
         ))
     }
 
-    /// Deletes a queue and what it holds.
+    /// Deletes a queue and its messages.
     ///
     /// # Errors
     /// See [`CommandError`].
@@ -213,7 +213,7 @@ impl Service {
         .await
     }
 
-    /// Removes the messages of a queue that nobody holds.
+    /// Removes all of a queue's messages that are not leased.
     ///
     /// # Errors
     /// See [`CommandError`].
@@ -248,7 +248,7 @@ impl Service {
         self.propose(context, command).await
     }
 
-    /// Messages of a subscription, and the position to go on from.
+    /// Messages of a subscription, and the position to continue from.
     ///
     /// # Errors
     /// See [`QueryError`].
@@ -276,7 +276,7 @@ impl Service {
         .await
     }
 
-    /// What became of a message, from a row of the queue's trace on.
+    /// A message's history, starting at row `from` of the queue's trace.
     ///
     /// # Errors
     /// See [`QueryError`].
@@ -294,7 +294,7 @@ impl Service {
         self.query(context, [need], look).await
     }
 
-    /// How a subscription is doing; none named: `default`.
+    /// A subscription's statistics; an empty name means `default`.
     ///
     /// # Errors
     /// See [`QueryError`].
@@ -402,8 +402,7 @@ fn with_age(
     Ok(queue)
 }
 
-/// Where nothing happens no entry says what time it is, but the leader knows: messages grow older all the
-/// same.
+/// Adds the time since the last entry to the ages in `stat`. In an idle shard no entry advances the state's clock, but messages still age.
 pub(super) fn aged(stat: Stat, state: &impl Read, shard: &Shard) -> Result<Stat, ReadError> {
     let unstamped_ms = shard.time.now_ms().saturating_sub(read::now_ms(state)?);
     Ok(stat.older_by(unstamped_ms.min(UNSTAMPED_MS_MAX)))

@@ -10,29 +10,29 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// So much can be caught up on.
+/// How much unused allowance can be spent as a burst.
 const BURST: Duration = Duration::from_secs(1);
-/// How often the quota of a namespace is looked at.
+/// How often a namespace's quota is read again.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// Borrowers are refused only beyond this debt, because some clients do not retry.
 const DEBT_MAX: Duration = Duration::from_secs(3600);
-/// The same for an amount that the longest pause does not pay for.
+/// The debt limit for an amount that costs more than the longest pause.
 const LARGE_DEBT_MAX: Duration = Duration::from_secs(300);
-/// For each of these in the debt, a borrower pauses for its cost once more.
+/// Each such span of debt adds one more multiple of its cost to a borrower's pause.
 const PRICE_STEP: Duration = Duration::from_secs(10);
-/// Above so many, those are forgotten that have not used anything for a while.
+/// Above this many entries, idle ones are evicted.
 const REMEMBERED: usize = 1024;
 
-/// What a user may have of a node.
+/// Per-user limits on one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct UserLimits {
-    /// Calls, batches and transactions in a second; 0: as many as it likes.
+    /// Calls, batches and transactions per second; 0: unlimited.
     pub requests_per_second: u64,
-    /// Connections on which it has producers or consumers.
+    /// The maximum number of connections with producers or consumers.
     pub connections_max: u64,
 }
 
-/// What has been used.
+/// Tracks the rate limit usage of each namespace and user.
 pub struct RateLimiter {
     user: UserLimits,
     namespaces: Mutex<BTreeMap<String, Used>>,
@@ -43,13 +43,13 @@ pub struct RateLimiter {
 struct Used {
     per_second: u64,
     looked_at: Instant,
-    /// All that was used is paid for then.
+    /// The time at which all usage so far is paid off.
     until: Instant,
-    /// The end of the debt that borrowers have made.
+    /// The time at which the borrowers' debt is paid off.
     borrowed_until: Instant,
-    /// Like `until`, for the half of the rate that the others get meanwhile.
+    /// Like `until`, for the half of the rate that non-borrowers get during a debt.
     share_until: Instant,
-    /// Likewise for the half that is lent at the lowest price, so that an old debt stops no small borrower.
+    /// Like `until`, for the half that is lent at the lowest price, so that an old debt does not block small borrowers.
     cheap_until: Instant,
 }
 
@@ -73,7 +73,7 @@ impl Used {
         Duration::from_micros(u64::try_from(micros).unwrap_or(u64::MAX))
     }
 
-    /// Uses so much, or says how long it takes until that is possible.
+    /// Consumes `amount`, or returns how long to wait until that is possible.
     fn take(&mut self, amount: u64, now: Instant) -> Result<(), Duration> {
         let is_shared = now < self.borrowed_until;
         let from = if is_shared {
@@ -92,7 +92,7 @@ impl Used {
         Ok(())
     }
 
-    /// Uses so much in advance, and returns the borrower's pause. The error is the debt.
+    /// Consumes `amount` in advance, and returns the borrower's pause. The error is the debt.
     fn borrow(
         &mut self,
         amount: u64,
@@ -112,7 +112,7 @@ impl Used {
         }
         self.until = paid_at(self.until, cost, now);
         self.borrowed_until = self.until;
-        // It pays for its own amount, at a price that rises until all borrowers together keep the rate.
+        // A borrower pays for its own amount, at a price that rises until all borrowers together stay within the rate.
         let mut price = 1 + (debt.as_secs() / PRICE_STEP.as_secs()) as u32;
         let cheap_until = paid_at(self.cheap_until, 2 * cost, now);
         if cheap_until <= now {
@@ -158,7 +158,7 @@ fn update<T>(
         }
     };
     if now >= used.looked_at + LOOK_INTERVAL {
-        // A debt that was made at another rate does not count.
+        // A rate change cancels the debt.
         if let Some(changed) = per_second().filter(|rate| *rate != used.per_second) {
             *used = Used::new(changed, now);
         }
@@ -168,7 +168,7 @@ fn update<T>(
 }
 
 impl RateLimiter {
-    /// Each user may have so much.
+    /// Creates a limiter with these per-user limits.
     pub fn new(user: UserLimits) -> Self {
         Self {
             user,
@@ -177,15 +177,15 @@ impl RateLimiter {
         }
     }
 
-    /// What each user may have.
+    /// The per-user limits.
     pub fn user_limits(&self) -> UserLimits {
         self.user
     }
 
-    /// Uses so many messages of a namespace, whose quota is looked at now and then.
+    /// Charges messages to a namespace. `quota` is called periodically to refresh its rate.
     ///
     /// # Errors
-    /// How long it takes until that is possible.
+    /// How long to wait before retrying.
     pub fn publish(
         &self,
         namespace: &str,
@@ -195,7 +195,7 @@ impl RateLimiter {
         take(&self.namespaces, namespace, messages, quota)
     }
 
-    /// The same for a publisher that pauses afterwards. Returns for how long.
+    /// Like [`Self::publish`], for a publisher that pauses afterwards. Returns the pause.
     ///
     /// # Errors
     /// The debt for earlier messages, if pauses of `pause_max` have not kept it in bounds.
@@ -211,10 +211,10 @@ impl RateLimiter {
         })
     }
 
-    /// Uses a request of a user.
+    /// Charges one request to a user.
     ///
     /// # Errors
-    /// How long it takes until that is possible.
+    /// How long to wait before retrying.
     pub fn ask(&self, user: &str) -> Result<(), Duration> {
         match self.user.requests_per_second {
             0 => Ok(()),
@@ -237,7 +237,7 @@ mod tests {
             }
             tokio::time::advance(Duration::from_millis(1)).await;
         }
-        // Ten seconds, and the one before that nobody used.
+        // Ten seconds of allowance, plus the initial one-second burst.
         assert!((1100..=1110).contains(&taken), "{taken}");
         assert!(
             take(&all, "b", 1_000_000, || Some(100)).is_ok(),

@@ -11,25 +11,25 @@ use super::send_budget::{Outgoing, Permit, Ready, SendBudget};
 use super::{Context, Service};
 use crate::shards::Shard;
 
-/// Parts that wait for the stream.
+/// How many pages are buffered for the client.
 const PARTS_WAITING_MAX: usize = 1;
-/// A follower looks at a busy queue at most this often, so that messages come in batches.
+/// A reader that follows a busy queue polls it at most this often, so that messages arrive in batches.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// What a reader wants.
+/// A read request.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Wanted {
     /// The queue.
     pub queue: String,
-    /// From where on.
+    /// Where to start.
     pub start: Start,
-    /// At most so many messages; 0: all.
+    /// The maximum number of messages; 0: all.
     pub count: u64,
-    /// Goes on with what is published later.
+    /// Keeps streaming messages that are published later.
     pub follow: bool,
 }
 
-/// What is read. The last item may be the reason why no more follow.
+/// The stream of pages. The last item may be the reason why it ended.
 pub type Parts = Ready<Result<Page, QueryError>>;
 
 /// A reader's first page, or its position if the send budget had no space for it.
@@ -81,7 +81,7 @@ impl Service {
             follow,
         } = wanted;
         let left = if count == 0 { u64::MAX } else { count };
-        // The first part is read as every read is: what was acknowledged before the call is in it.
+        // The first page is a linearizable read, so it sees everything acknowledged before the call.
         let first = self.read_page(context, &queue, &start, left).await?;
         let (parts, ready) = Ready::new(PARTS_WAITING_MAX);
         let shard = self.shard(context)?.clone();
@@ -145,7 +145,7 @@ impl Reader {
             if next >= end {
                 self.wait_for(queue, next).await?;
             }
-            // The next part is not read before the client has taken the one before it.
+            // Do not read the next page until the client has received the previous one.
             if self.parts.reserve().await.is_err() {
                 return Ok(());
             }

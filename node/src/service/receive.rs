@@ -35,13 +35,13 @@ pub struct Receive {
     pub queue: String,
     /// The subscription; empty means `default`.
     pub subscription: String,
-    /// The most messages; 0 means 1.
+    /// The maximum number of messages; 0 means 1.
     pub count: u32,
-    /// The most bytes, unless the first message is larger; 0 means the largest that is allowed.
+    /// The maximum bytes, unless the first message is larger; 0 means the largest allowed value.
     pub bytes: usize,
     /// How long to wait for the first message.
     pub wait_ms: u64,
-    /// The length of the leases; 0: as the subscription has it.
+    /// The lease duration; 0 means the subscription's setting.
     pub lease_ms: u64,
     /// The consumer's name in listings.
     pub name: String,
@@ -227,7 +227,7 @@ impl Call {
         {
             return nothing();
         }
-        // The attach has ended the credit if messages were ready then.
+        // If messages were ready at the attach, it has already set the credit to 0.
         if read::consumer(&self.shard.state().read(), consumer)?
             .is_none_or(|session| session.credit > 0)
         {
@@ -238,7 +238,7 @@ impl Call {
                 away: 0,
             };
             match self.service.propose(&self.context, stop).await {
-                // Its queue is gone, for example. The next call reports that.
+                // For example, its queue was deleted. The next call reports that.
                 Err(CommandError::Refused(Refusal::UnknownConsumer)) => return nothing(),
                 done => done?,
             }
@@ -309,7 +309,7 @@ impl Call {
             .collect())
     }
 
-    /// The messages and their encoding, and its length.
+    /// Loads the messages and encodes the response. Also returns the encoded length.
     fn load(&self, leases: &[Lease]) -> Result<((Received, Bytes), usize), CommandError> {
         let now_ms = self.shard.time.now_ms();
         let mut deliveries = Vec::new();

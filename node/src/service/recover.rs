@@ -9,10 +9,10 @@ use super::access::Need;
 use super::error::{LeadError, Unfit};
 use super::{Context, Service};
 
-/// The member that is to go on answers within this.
+/// How long to wait for the member chosen for a recovery to respond.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A member, when it is to be decided who goes on.
+/// A member, as a candidate to recover from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Survivor {
     /// Its id.
@@ -28,10 +28,10 @@ pub struct Survivor {
 }
 
 impl Service {
-    /// Who answers, and how long the log of each is.
+    /// Lists the members, with the last log entry of each that responds.
     ///
     /// # Errors
-    /// See [`LeadError`]. Any member can tell.
+    /// See [`LeadError`]. Any member can serve the request.
     pub async fn survivors(&self, context: &Context) -> Result<Vec<Survivor>, LeadError> {
         context.permit(Need::Admin)?;
         let replica = &self.shard(context)?.replica;
@@ -69,12 +69,10 @@ impl Service {
         Ok(self.shard(context)?.replica.me().node_id)
     }
 
-    /// Has the member of this name go on alone, with the log that it has. What the others had beyond that is
-    /// lost. Returns before it does.
+    /// Makes the named member continue alone from its own log. Entries that only other members had are lost. Returns before the recovery completes.
     ///
     /// # Errors
-    /// See [`LeadError`]: a majority answers, the member does not, or another one has a longer log. Any
-    /// member can pass it on.
+    /// See [`LeadError`]: a majority is reachable, the member is not, or another member has a longer log. Any member can forward the request.
     pub async fn recover(&self, context: &Context, name: &str) -> Result<(), LeadError> {
         let survivors = self.survivors(context).await?;
         let chosen = survivors
@@ -104,7 +102,7 @@ impl Service {
     }
 }
 
-/// Why a member is not to go on alone.
+/// Why the cluster must not be recovered from this member.
 fn unfit(chosen: &Survivor, all: &[Survivor]) -> Option<String> {
     let voters = all.iter().filter(|one| one.voter);
     let count = voters.clone().count();

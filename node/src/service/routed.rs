@@ -1,5 +1,4 @@
-//! Completes transactions that publish through exchanges. An entry routes only so much for one namespace, so
-//! a transaction may be postponed, or leave copies to later entries.
+//! Completes transactions that publish through exchanges. One entry does only a limited amount of routing per namespace, so a transaction may be postponed, or leave copies to later entries.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -67,7 +66,7 @@ impl Service {
     ) -> Result<(), CommandError> {
         let shard = self.shard(context)?;
         let deadline = tokio::time::Instant::now() + FAN_OUT_TIMEOUT;
-        // The only refusal is that the namespace is gone.
+        // The only possible refusal is that the namespace was deleted.
         while read::is_fanning_out(&shard.state().read(), context.namespace(), fan_out)
             .unwrap_or(false)
         {

@@ -19,7 +19,7 @@ use super::{Context, Service, bounded};
 const PAGES_MAX: usize = 20;
 const COUNT_DEFAULT: u32 = 20;
 
-/// Which messages are wanted: those that match everything that is given.
+/// Search criteria. A message must match all that are set.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Search {
     /// The queue.
@@ -46,7 +46,7 @@ pub struct Search {
     pub positions: Vec<u64>,
     /// Scans from the last position backwards.
     pub newest_first: bool,
-    /// Where an earlier call said to continue.
+    /// The continuation position from an earlier call.
     pub resume: u64,
 }
 
@@ -95,7 +95,7 @@ impl Search {
                 })
     }
 
-    /// Passes on one message if it matches. Returns whether the scan goes on.
+    /// Passes a message to `each` if it matches. Returns whether the scan continues.
     fn visit(
         &self,
         mut peeked: Peeked,
@@ -107,7 +107,7 @@ impl Search {
     }
 }
 
-/// Whether `o-1` occurs other than in `o-13`.
+/// Whether `text` occurs as a whole word: `o-1` does not match in `o-13`.
 fn has_word(body: &[u8], text: &str) -> bool {
     let body = String::from_utf8_lossy(body);
     let is_inside = |neighbour: Option<char>| {
@@ -229,7 +229,7 @@ impl Service {
         Ok(from)
     }
 
-    /// The same from the end. Each read covers a window of positions, which grows while it fits in one page.
+    /// Like `scan`, from the end. Each read covers a window of positions, which grows while it fits in one page.
     async fn scan_backwards(
         &self,
         context: &Context,

@@ -22,22 +22,22 @@ use tokio::time::Instant;
 
 use super::error::Overload;
 
-/// For so long a client may take nothing while others wait for room.
+/// How long a client may read nothing while others are waiting for budget.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Stalled clients are disconnected well before this.
 const STUCK_AFTER: Duration = Duration::from_secs(90);
-/// How often whoever waits looks for such clients.
+/// How often waiting responses check for stalled clients.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// What is longer has a room of its own: a few long messages do not keep the short ones waiting.
+/// Larger responses have their own budget, so that a few of them cannot block small ones.
 const SHORT_BYTES_MAX: usize = 512 * 1024;
-/// Room for what is short, in bytes.
+/// The budget for small responses, in bytes.
 const SHORT_BUDGET_BYTES: usize = 128 * 1024 * 1024;
-/// Room for what is long, in bytes. What one namespace leaves of it holds the longest message.
+/// The budget for large responses, in bytes. What one namespace has to leave free fits the largest message.
 const LONG_BUDGET_BYTES: usize = 96 * 1024 * 1024;
-/// Everything takes at least so much: where a client takes nothing, the transport keeps some more for it.
+/// The minimum charge for a response, because the transport buffers more data for a client that does not read.
 pub(crate) const LEAST_BYTES: usize = 64 * 1024;
 
-/// The room of a node. Clones share it.
+/// A node's memory budget for unread responses. Clones share it.
 #[derive(Clone)]
 pub struct SendBudget(Arc<Shared>);
 
@@ -45,7 +45,7 @@ struct Shared {
     short: Budget,
     long: Budget,
     began: Instant,
-    /// When somebody last looked for clients that take nothing.
+    /// When the last check for stalled clients ran.
     looked_ms: AtomicU64,
     clients: Mutex<Clients>,
     /// The last period in which responses have waited, and none of them got memory.
@@ -58,21 +58,20 @@ struct Clients {
     calls: BTreeMap<u64, Arc<Call>>,
 }
 
-/// A call whose answer somebody is to take.
+/// A call whose response the client has to read.
 struct Call {
-    /// When it was handed what it has not taken yet, in milliseconds since the outbox began; 0: it has taken
-    /// all.
+    /// When the client was last handed data that it has not read, in milliseconds since the budget was created; 0 if it has read everything.
     handed_ms: AtomicU64,
     disconnect: Box<dyn Fn() + Send + Sync>,
 }
 
-/// The room that something takes until it is dropped.
+/// A reservation of send budget, released on drop.
 pub struct Permit {
     _permit: quorate_budget::Permit,
     _holding: Holding,
 }
 
-/// What a client does about the answer to a call, until the call is over.
+/// Tracks a client's progress in reading a response, until the call ends.
 pub struct Taker {
     send_budget: SendBudget,
     id: u64,
@@ -93,10 +92,10 @@ impl Default for SendBudget {
 }
 
 impl SendBudget {
-    /// Room for so many bytes, if there is some now.
+    /// Reserves `bytes` without waiting.
     ///
     /// # Errors
-    /// There is none: clients do not take what they asked for.
+    /// The budget is exhausted, because clients are not reading their responses.
     pub fn try_acquire(&self, owner: &str, bytes: usize) -> Result<Permit, Overload> {
         match self.of(owner, bytes).try_acquire(bytes.max(LEAST_BYTES)) {
             Some(permit) => Ok(Permit::new(permit, bytes)),
@@ -107,7 +106,7 @@ impl SendBudget {
         }
     }
 
-    /// The same, as soon as there is some.
+    /// Reserves `bytes`, waiting until they are available.
     async fn room(&self, owner: &str, bytes: usize) -> Permit {
         let share = self.of(owner, bytes);
         let mut permit = std::pin::pin!(share.acquire(bytes.max(LEAST_BYTES)));
@@ -140,12 +139,12 @@ impl SendBudget {
             .is_some_and(|since| since.elapsed() > STUCK_AFTER)
     }
 
-    /// Whether half of the room for what is short is taken.
+    /// Whether more than half of the budget for small responses is in use.
     pub(super) fn is_scarce(&self) -> bool {
         self.0.short.used() > SHORT_BUDGET_BYTES / 2
     }
 
-    /// Makes something of a length for a client. If there is no room for it, it is made again once there is.
+    /// Builds a response with `make`, which also returns its size. If the budget is exhausted, drops the response, waits for capacity and builds it again.
     ///
     /// # Errors
     /// Those of `make`.
@@ -169,7 +168,7 @@ impl SendBudget {
         }
     }
 
-    /// Follows how an answer is taken. `disconnect` ends the connection.
+    /// Starts tracking how a client reads a response. `disconnect` closes its connection.
     pub fn taker(&self, disconnect: impl Fn() + Send + Sync + 'static) -> Taker {
         let handed_ms = AtomicU64::new(self.now_ms());
         let call = Arc::new(Call {
@@ -201,7 +200,7 @@ impl SendBudget {
         self.0.began.elapsed().as_millis() as u64 + 1
     }
 
-    /// Goes through all calls, so once in a while only, however many find no room.
+    /// Disconnects stalled clients. This scans all calls, so it is rate-limited, however many responses are waiting.
     fn disconnect_idle(&self) {
         let now_ms = self.now_ms();
         let looked_ms = self.0.looked_ms.load(Ordering::Relaxed);
@@ -242,14 +241,14 @@ impl Permit {
 }
 
 impl Taker {
-    /// The client was handed a part of the answer.
+    /// Records that the client was handed part of the response.
     pub fn handed(&self) {
         self.call
             .handed_ms
             .store(self.send_budget.now_ms(), Ordering::Relaxed);
     }
 
-    /// It has taken all that it was handed.
+    /// Records that the client has read everything so far.
     pub fn took(&self) {
         self.call.handed_ms.store(0, Ordering::Relaxed);
     }
@@ -261,17 +260,17 @@ impl Drop for Taker {
     }
 }
 
-/// What is ready for a client, in order. The room of each comes back when the client asks for the next.
+/// A stream of buffered responses. Each one's budget is released when the client polls for the next.
 pub struct Ready<T> {
     items: mpsc::Receiver<(T, Option<Permit>)>,
     last: Option<Permit>,
 }
 
-/// Something for a client, and its room.
+/// The sending half of [`Ready`]. Each item carries its permit.
 pub(super) type Outgoing<T> = mpsc::Sender<(T, Option<Permit>)>;
 
 impl<T> Ready<T> {
-    /// So many may wait.
+    /// Creates a channel that buffers up to `waiting_max` items.
     pub(super) fn new(waiting_max: usize) -> (Outgoing<T>, Self) {
         let (sender, items) = mpsc::channel(waiting_max);
         (sender, Self { items, last: None })

@@ -13,20 +13,20 @@ use quorate_machine::reply::{Refusal, Reply};
 pub struct Sequence(Mutex<Inner>);
 
 struct Inner {
-    /// The last sequence number that is stored, as far as answers have told.
+    /// The last sequence number that responses have confirmed as stored.
     stored: u64,
-    /// First and last sequence numbers of the batches that are proposed and have no answer, in their order.
+    /// The first and last sequence numbers of each in-flight batch, in order.
     under_way: VecDeque<(u64, u64)>,
-    /// The last that is stored if all of them are.
+    /// The last stored sequence number if all in-flight batches succeed.
     hoped: u64,
-    /// Answers that were refusals.
+    /// The number of rejected batches.
     refused: u64,
-    /// The session is over, or another's: that never changes.
+    /// Set once the session has ended or is fenced, which is permanent.
     over: Option<Refusal>,
 }
 
 impl Sequence {
-    /// Of a session that has stored everything up to `stored`.
+    /// Starts tracking a session that has stored everything up to `stored`.
     pub fn new(stored: u64) -> Self {
         let under_way = VecDeque::new();
         let over = None;
@@ -39,7 +39,7 @@ impl Sequence {
         }))
     }
 
-    /// Why a batch that begins with this number is refused, if that is certain.
+    /// The refusal that a batch starting at `first_seq` is certain to get, if any.
     pub fn refusal(&self, first_seq: u64) -> Option<Refusal> {
         let inner = self.0.lock();
         let gap = Refusal::SequenceGap {
@@ -52,7 +52,7 @@ impl Sequence {
             .or_else(|| (first_seq > inner.hoped.saturating_add(1)).then_some(gap))
     }
 
-    /// A batch was proposed; one without messages ends the session.
+    /// Records a proposed batch; one without messages ends the session.
     pub fn proposed(&self, first_seq: u64, count: u64) {
         let mut inner = self.0.lock();
         let batch = if count == 0 {
@@ -64,7 +64,7 @@ impl Sequence {
         inner.hoped = continued(inner.hoped, batch);
     }
 
-    /// The oldest batch under way has its answer.
+    /// Records the reply to the oldest in-flight batch.
     pub fn answered(&self, answer: &Result<Reply, Refusal>) {
         let mut inner = self.0.lock();
         let Some(batch) = inner.under_way.pop_front() else {
@@ -95,7 +95,7 @@ impl Sequence {
     }
 }
 
-/// The last number that is stored after a batch, if it is not refused for another reason than a gap.
+/// The last stored sequence number after a batch, assuming that only a gap can get it rejected.
 fn continued(last: u64, (first, end): (u64, u64)) -> u64 {
     if first.saturating_sub(1) <= last {
         last.max(end)
@@ -154,7 +154,7 @@ mod tests {
             (gap(7, 0), gap(3, 0))
         );
         assert_eq!(sequence.refusal(1), None);
-        // It comes again, while those that were proposed behind it still have no answer.
+        // The batch is resent while those proposed after it are still in flight.
         sequence.proposed(1, 2);
         sequence.proposed(3, 2);
         for _ in 0..2 {

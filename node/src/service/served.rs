@@ -43,7 +43,7 @@ pub struct Chores {
 }
 
 impl Service {
-    /// From now on this replica is served.
+    /// Starts serving a replica.
     pub fn serve(&self, shard: Shard, members: Members, chores: Chores) {
         let served = Arc::new(Served {
             admission: self.0.admission.of_shard(shard.replica.refusal()),

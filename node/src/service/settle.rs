@@ -12,19 +12,18 @@ use quorate_machine::limits::{
 use quorate_machine::reply::Refusal;
 use quorate_terms::failure;
 
-/// What is to become of consecutive messages that a consumer holds.
+/// The requested outcome for consecutive messages that a consumer holds.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Range {
     /// Position of the first message.
     pub first_position: u64,
-    /// How many.
+    /// The number of messages.
     pub count: u32,
-    /// Token of the first; the others follow.
+    /// The first message's token; the others are consecutive.
     pub first_token: u64,
-    /// What becomes of them. One that is not specified is refused.
+    /// The outcome. An unspecified one is rejected.
     pub outcome: Outcome,
-    /// With [`Outcome::Retry`], after how long, and with [`Outcome::Extend`], for how long, in milliseconds;
-    /// 0: as the subscription has it.
+    /// The delay with [`Outcome::Retry`], or the extension with [`Outcome::Extend`], in milliseconds; 0 means the subscription's setting.
     pub delay_ms: u64,
     /// With [`Outcome::Retry`] and [`Outcome::Park`]: why, [joined](failure::join) with a stack trace.
     pub reason: String,
@@ -32,7 +31,7 @@ pub struct Range {
     pub report: Option<Bytes>,
 }
 
-/// A settle of a consumer. Its ranges share the reasons that they have in common.
+/// Builds a consumer's settle command. Ranges with the same reason share one copy of it.
 pub(super) fn settle(consumer: u64, ranges: Vec<Range>, mut reasons: Reasons) -> command::Settle {
     let ranges = ranges
         .into_iter()
@@ -96,20 +95,20 @@ fn parts(ranges: Vec<Range>) -> Vec<Vec<Range>> {
     parts
 }
 
-/// Whether a settle may have so many ranges. An edge asks before it takes them apart.
+/// Checks the number of ranges in a settle. Edges call this before they decode the ranges.
 ///
 /// # Errors
-/// They are too many.
+/// There are too many ranges.
 pub fn check_count(ranges: usize) -> Result<(), Refusal> {
     at_most("ranges", ranges, SETTLE_REQUEST_RANGES_MAX)
 }
 
-/// Counts are looked at before anything is done for what they count.
+/// Checks a count, before any work is done on the items.
 pub(super) fn at_most(field: &'static str, found: usize, limit: usize) -> Result<(), Refusal> {
     Refusal::unless_at_most(field, found, limit, "at once")
 }
 
-/// A range with the number of its reason.
+/// Converts a range to its command form, replacing its reason with the reason's number.
 pub(super) fn with_number(range: Range, reasons: &mut Reasons) -> command::SettleRange {
     let Range {
         first_position,
@@ -132,7 +131,7 @@ pub(super) fn with_number(range: Range, reasons: &mut Reasons) -> command::Settl
     }
 }
 
-/// The reasons that ranges have in common, each once.
+/// The distinct failure reasons of a command's ranges.
 pub(super) struct Reasons {
     numbers: BTreeMap<String, u32>,
     are_kept: bool,
@@ -141,7 +140,7 @@ pub(super) struct Reasons {
 }
 
 impl Reasons {
-    /// None yet. Those that are not kept are forgotten as they come.
+    /// Creates an empty set. Unless `are_kept`, reasons are discarded as they are added.
     pub(super) fn new(are_kept: bool) -> Self {
         Self {
             numbers: BTreeMap::new(),
@@ -164,13 +163,13 @@ impl Reasons {
         if reason.is_empty() || !self.are_kept {
             return 0;
         }
-        // As many as there are ranges at most.
+        // There are never more reasons than ranges.
         let next =
             u32::try_from(self.numbers.len() + 1).unwrap_or(command::SettleRange::REASON_TOO_LONG);
         *self.numbers.entry(reason).or_insert(next)
     }
 
-    /// In the order of their numbers.
+    /// The reasons, ordered by their numbers.
     pub(super) fn into_list(self) -> Vec<String> {
         let mut list = vec![String::new(); self.numbers.len()];
         for (reason, number) in self.numbers {

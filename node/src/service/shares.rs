@@ -11,11 +11,11 @@ use super::access::Principal;
 use super::error::Overload;
 use super::{Context, Service};
 
-/// A call waits no longer than this.
+/// The longest that a call waits for a rate limit.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Service {
-    /// Waits until a batch of so many messages may be taken: the back pressure of a stream.
+    /// Waits until the rate limits allow a batch of `messages`, which applies backpressure to a stream.
     pub(super) async fn enforce_rate_limit(&self, context: &Context, messages: u64) {
         while let Err((_, wait)) = self.use_request(context) {
             tokio::time::sleep(wait).await;
@@ -25,18 +25,18 @@ impl Service {
         }
     }
 
-    /// Lets a user make a call, if that does not take long.
+    /// Charges a call to the user's rate limit, waiting briefly if necessary.
     ///
     /// # Errors
-    /// There is too much before it.
+    /// The wait would exceed `WAIT_TIMEOUT`.
     pub(super) async fn let_ask(&self, context: &Context) -> Result<(), Overload> {
         soon(|| self.use_request(context)).await
     }
 
-    /// The same of the messages that a call publishes.
+    /// Charges a call's messages to the namespace's rate limit, waiting briefly if necessary.
     ///
     /// # Errors
-    /// There is too much before them.
+    /// The wait would exceed `WAIT_TIMEOUT`.
     pub(super) async fn let_publish(
         &self,
         context: &Context,
@@ -65,7 +65,7 @@ impl Service {
         charged.map_err(|_| Overload::NamespaceRate)
     }
 
-    /// On how many connections there may be producers and consumers of a namespace, and of a user.
+    /// The limits on connections with producers or consumers: the namespace's and the user's.
     pub(super) fn connections_max(&self, context: &Context) -> (u64, u64) {
         let quota = self.quotas(context).map_or(0, |quotas| quotas.connections);
         (
@@ -74,7 +74,7 @@ impl Service {
         )
     }
 
-    /// What the state that is here says that a namespace may have, if it knows.
+    /// The namespace's quotas from the local state, if it is known there.
     fn quotas(&self, context: &Context) -> Option<Quotas> {
         let state = self.shard(context).ok()?.state().read();
         Some(read::namespace(&state, context.namespace()).ok()?.quotas)

@@ -11,10 +11,10 @@ use super::{Context, Service};
 use crate::shards::Shard;
 
 impl Service {
-    /// An error unless the shard, which is led here, has room for something new.
+    /// Fails if this node leads the shard and it lacks disk space for new data.
     pub(super) fn check_room(&self, shard: &Shard) -> Result<(), CommandError> {
         if !shard.leadership.borrow().mine {
-            return Ok(()); // the proposal says who leads
+            return Ok(()); // the proposal will redirect to the leader
         }
         let Some(served) = self.served(shard.id()) else {
             return Ok(());
@@ -26,8 +26,7 @@ impl Service {
             .check_space(&self.me()?.name, log.room().tighter(state.room()))?)
     }
 
-    /// For the reasons of failures that ranges give: a message may have kilobytes of them, so they are
-    /// something new. Most settles give none, and nobody asks for room.
+    /// Creates the reason set for these ranges. Failure reasons can take kilobytes per message, so they are kept only if there is disk space. Most settles have none, and skip the check.
     pub(super) fn reasons<'a>(
         &self,
         shard: &Shard,
@@ -41,8 +40,7 @@ impl Service {
         reasons
     }
 
-    /// [`Self::check_room`] before a queue is made. What exists is answered as ever: whoever consumes may
-    /// begin with making it.
+    /// [`Self::check_room`] before creating a queue. An existing queue skips the check, because consumers may start by creating their queue.
     pub(super) fn check_room_for_queue(
         &self,
         context: &Context,
@@ -55,7 +53,7 @@ impl Service {
         }
     }
 
-    /// [`Self::check_room`] before a subscription is made.
+    /// [`Self::check_room`] before creating a subscription.
     pub(super) fn check_room_for_sub(
         &self,
         context: &Context,

@@ -13,7 +13,7 @@ use super::error::{Overload, QueryError, Unavailable};
 use super::kv::WAIT_MS_MAX;
 use super::{Context, Service};
 
-/// A purge, a deletion or a parked key affects any number of messages at once, and so wakes nobody.
+/// How often to poll. A purge, a deletion or a parked key affects any number of messages at once, so it wakes no watchers.
 const RECHECK: Duration = Duration::from_secs(1);
 
 impl Service {

@@ -68,7 +68,7 @@ impl Service {
         .await
     }
 
-    /// The subscriptions of a queue, with their figures.
+    /// The subscriptions of a queue, with their statistics.
     ///
     /// # Errors
     /// See [`QueryError`].
@@ -143,7 +143,7 @@ impl Service {
         .await
     }
 
-    /// Moves a subscription. Returns the position from which it goes on.
+    /// Seeks a subscription. Returns the position from which it continues.
     ///
     /// # Errors
     /// See [`CommandError`].
@@ -158,7 +158,7 @@ impl Service {
         .await
     }
 
-    /// Why nothing is delivered.
+    /// Explains why a subscription is not delivering messages.
     ///
     /// # Errors
     /// See [`QueryError`].
@@ -202,7 +202,7 @@ impl Service {
         Ok((obstacles, applied_index))
     }
 
-    /// Who takes messages from a subscription.
+    /// The consumers of a subscription.
     ///
     /// # Errors
     /// See [`QueryError`].

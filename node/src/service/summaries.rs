@@ -8,7 +8,7 @@ use super::{Context, Service};
 use crate::shards::Shard;
 use crate::shards::proposal::UNSTAMPED_MS_MAX;
 
-/// Entries are applied between two pages.
+/// Queues per read. Entries are applied between reads.
 const PAGE_QUEUES: u32 = 128;
 
 impl Service {

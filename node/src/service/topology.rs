@@ -25,7 +25,7 @@ impl Service {
         self.propose(context, command).await
     }
 
-    /// A queue with its options, and the index of the entry whose state that is.
+    /// A queue with its options, and the applied index of the read.
     pub async fn declared_queue(
         &self,
         context: &Context,
@@ -49,7 +49,7 @@ impl Service {
         .await
     }
 
-    /// Deletes a queue under conditions.
+    /// Deletes a queue if the command's conditions hold.
     pub async fn remove_queue(
         &self,
         context: &Context,
@@ -191,7 +191,7 @@ impl Service {
             .0)
     }
 
-    /// The same, of the bindings whose owners lack the permissions for them.
+    /// Like [`Self::bindings`], for the bindings whose owners lack the required permissions.
     pub async fn stopped_bindings(
         &self,
         context: &Context,

@@ -22,20 +22,20 @@ use tokio::time::Instant;
 use super::context::Context;
 use super::settle::Range;
 
-/// Header that says which trace a message belongs to.
+/// The header that identifies a message's trace.
 const TRACEPARENT: &str = "traceparent";
-/// Its length in version 00, of which all later ones have the beginning.
+/// The header's length in version 00. Later versions only append to it.
 const TRACEPARENT_BYTES: usize = 55;
-/// Messages of traces that consumers hold and that are remembered. Beyond it some have no span `settle`.
+/// The maximum number of leased traced messages to remember. Beyond that, some get no `settle` span.
 const HELD_MAX: usize = 10_000;
 
-/// Collects what ended.
+/// Receives finished spans.
 pub trait Traces: Send + Sync {
-    /// Takes a span that ends now. It must not block.
+    /// Receives a span that has just ended. It must not block.
     fn ended(&self, span: Span);
 }
 
-/// Something that happened to a message.
+/// One step in a message's life.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Span {
     /// `store`, `deliver` or `settle`.
@@ -44,28 +44,28 @@ pub struct Span {
     pub parent: String,
     /// The message's namespace.
     pub namespace: String,
-    /// The message's queue; empty if it went wherever its subject has a route to.
+    /// The message's queue; empty if it was routed by subject.
     pub queue: String,
     /// Its position; 0 if it was not stored.
     pub position: u64,
     /// How long it took.
     pub took: Duration,
-    /// What became of it: such as `ack` for `settle`.
+    /// The outcome, such as `ack` for a `settle` span.
     pub outcome: &'static str,
 }
 
-/// Messages of traces in a batch, or in a settle.
+/// The traced messages of a batch or a settle.
 #[derive(Debug, Default)]
 pub(super) struct Traced {
     queue: String,
-    /// Their places in the batch or their positions, their parents, and what becomes of them.
+    /// Each message's index in the batch (or position, in a settle), `traceparent` and outcome.
     messages: Vec<(u64, String, &'static str)>,
 }
 
-/// Queue, subscription and position, in a namespace.
+/// Namespace, queue, subscription and position.
 type Lease = (String, String, String, u64);
 
-/// Finds the messages that belong to traces. Does nothing where nobody collects them.
+/// Finds traced messages and reports their spans. Does nothing without a collector.
 #[derive(Default)]
 pub(super) struct Tracer {
     collector: Option<Arc<dyn Traces>>,
@@ -80,7 +80,7 @@ impl Tracer {
         }
     }
 
-    /// Looks through a batch for `queue`.
+    /// Finds the traced messages in a batch for `queue`.
     pub(super) fn look(&self, queue: &str, messages: &[Bytes]) -> Traced {
         if self.collector.is_none() {
             return Traced::default();
@@ -94,7 +94,7 @@ impl Tracer {
         }
     }
 
-    /// The batch is on disk, or was refused.
+    /// Reports the `store` spans of a batch that was stored or rejected.
     pub(super) fn stored(
         &self,
         context: &Context,
@@ -127,8 +127,7 @@ impl Tracer {
         }
     }
 
-    /// A consumer of this queue and subscription has messages from now on: their positions, and how long ago
-    /// they were published.
+    /// Reports `deliver` spans. `deliveries` yields each message's position, age and encoded form.
     pub(super) fn delivered<'m>(
         &self,
         context: &Context,
@@ -171,7 +170,7 @@ impl Tracer {
         }
     }
 
-    /// Leases of this queue and subscription are being settled.
+    /// Finds the traced messages among the leases that are being settled.
     pub(super) fn settling<'a>(
         &self,
         context: &Context,
@@ -212,7 +211,7 @@ impl Tracer {
         }
     }
 
-    /// They are settled.
+    /// Reports the `settle` spans.
     pub(super) fn settled(&self, context: &Context, traced: Traced, since: Instant) {
         let Some(collector) = self
             .collector
@@ -238,7 +237,7 @@ impl Tracer {
     }
 }
 
-/// The `traceparent` of an encoded message whose trace is recorded.
+/// The `traceparent` of an encoded message, if its trace is sampled.
 fn parent(message: &Bytes) -> Option<String> {
     let headers = Message::decode(message.clone()).ok()?.headers;
     let header = headers

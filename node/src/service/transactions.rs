@@ -22,8 +22,7 @@ use super::traces::Traced;
 use super::{Context, Service, check};
 use crate::shards::Shard;
 
-/// What a part of a transaction takes besides its bytes while it is under way: as it was read, and as a
-/// command.
+/// The memory overhead of each part of an in-flight transaction, in addition to its own bytes. It covers both the request and the command.
 const PART_BYTES: usize = 256;
 /// How often a waiting response checks whether its relay is blocked.
 const BLOCKED_POLL: Duration = Duration::from_millis(10);
@@ -39,34 +38,34 @@ pub enum Arrival {
     Skip,
 }
 
-/// What happens whole or not at all.
+/// A set of operations that apply atomically.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Transaction {
-    /// The session under which it is carried out once: its producer.
+    /// The producer session that deduplicates retries of the transaction.
     pub producer: u64,
     /// The session's epoch.
     pub epoch: u64,
     /// Number of the transaction in its session.
     pub seq: u64,
-    /// The session has the answers up to this number.
+    /// The client has received the responses up to this sequence number.
     pub acked_seq: u64,
-    /// What has to be the case.
+    /// The preconditions.
     pub require: Vec<Require>,
-    /// Leases that are settled: of which queue and subscription, and which.
+    /// The leases to settle: queue, subscription and range.
     pub settle: Vec<(String, String, Range)>,
-    /// Messages that are not due yet, which are cancelled.
+    /// The delayed messages to cancel.
     pub cancel: Vec<Cancel>,
     /// Parked messages that are taken out of their subscriptions.
     pub take_parked: Vec<TakeParked>,
-    /// Encoded messages that are published, by their queues.
+    /// The encoded messages to publish, by queue.
     pub publish: Vec<(String, Vec<Bytes>)>,
-    /// Keys that are written.
+    /// The keys to write.
     pub put: Vec<Put>,
     /// Steps of fan-ins and events.
     pub joins: Vec<Join>,
     /// A [`Tolerance`](quorate_machine::command::Tolerance).
     pub tolerance: i32,
-    /// Length of the request as it came, in bytes.
+    /// The encoded size of the request, in bytes.
     pub bytes: usize,
 }
 
@@ -92,11 +91,10 @@ pub struct Counts {
 }
 
 impl Counts {
-    /// Whether a transaction may have so many. An edge asks before it takes them apart: nothing is done for
-    /// more.
+    /// Checks the counts against their limits. Edges call this before they decode the parts, so that an oversized request costs no work.
     ///
     /// # Errors
-    /// There are too many of some.
+    /// A count exceeds its limit.
     pub fn check(&self) -> Result<(), Refusal> {
         at_most("require", self.require, TRANSACTION_PARTS_MAX)?;
         at_most("settle", self.settle, SETTLE_RANGES_MAX)?;
@@ -176,12 +174,12 @@ impl Transaction {
         }
     }
 
-    /// What it takes while it is under way, in bytes.
+    /// Its memory use while in flight, in bytes.
     fn cost(&self) -> usize {
         self.bytes + self.counts().sum() * PART_BYTES
     }
 
-    /// What is acknowledged or deleted takes no room: that goes on when the disk is full.
+    /// Acks and deletes need no disk space, so they keep working when the disk is full.
     fn takes_room(&self) -> bool {
         !self.publish.is_empty() || !self.joins.is_empty() || self.put.iter().any(|put| !put.delete)
     }
@@ -259,10 +257,10 @@ impl Transaction {
 }
 
 impl Service {
-    /// Carries out a transaction.
+    /// Executes a transaction.
     ///
     /// # Errors
-    /// Nothing of it happened, but for [`CommandError::Unknown`] and [`CommandError::InTransit`].
+    /// Nothing was applied, unless the error is [`CommandError::Unknown`] or [`CommandError::InTransit`].
     pub async fn transact(
         &self,
         context: &Context,
@@ -272,8 +270,7 @@ impl Service {
             .await
     }
 
-    /// The same with a choice of how long to wait. The result has `transit` only if messages may not have
-    /// arrived yet.
+    /// Like [`Service::transact`], with a choice of how long to wait for relays. The result has `transit` only if messages may not have arrived yet.
     ///
     /// # Errors
     /// As for [`Service::transact`].

@@ -12,18 +12,18 @@ use super::lead::named;
 use super::served::Served;
 use super::{Context, Service};
 
-/// A member says within this how far it is.
+/// How long to wait for a member's progress report.
 const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often the leader looks for a member with too many free pages.
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);
-/// How long it waits after a compaction that failed.
+/// How long the leader waits after a failed compaction.
 const FAILED_PAUSE: Duration = Duration::from_secs(600);
 
 impl Service {
-    /// Has the member of this name begin the work, or say how far it is.
+    /// Asks the named member to start the work, or to report its progress.
     ///
     /// # Errors
-    /// See [`LeadError`]. Any member can pass it on.
+    /// See [`LeadError`]. Any member can forward the request.
     pub async fn upkeep(
         &self,
         context: &Context,
@@ -52,8 +52,7 @@ impl Service {
         so_far.map_err(|why| Unfit::new(name, &why).into())
     }
 
-    /// While this node leads, it has members compacted that have more than so many bytes of free pages, one
-    /// at a time.
+    /// While this node leads, compacts members that have more than `above_bytes` of free pages, one at a time.
     pub(super) async fn keep_compact(self, served: Arc<Served>, above_bytes: u64) {
         let context = Context::new(Principal::Node, String::new(), Some(served));
         loop {
@@ -87,8 +86,7 @@ impl Service {
     }
 }
 
-/// Nobody while a member is away or drained; the leader last. A copy costs what is in use, so more than that
-/// must be free.
+/// Chooses the next member to compact: none while any member is unreachable or drained, and the leader last. Compaction copies the pages in use, so more than that amount must be free.
 fn next_to_compact(accounts: &[NodeStatus], above_bytes: u64) -> Option<&str> {
     let replicas = accounts
         .iter()

@@ -13,12 +13,12 @@ use super::access::{Need, Principal, Proof, Subject};
 use super::error::{CommandError, Overload, QueryError, Unavailable};
 use super::{Context, Service, bounded, or_default};
 
-/// Somebody else may change the user meanwhile, so often.
+/// The maximum number of attempts when the user is changed concurrently.
 const ATTEMPTS_MAX: u32 = 8;
-/// Length of the shortest password, in bytes: NIST SP 800-63B.
+/// The minimum password length in bytes, from NIST SP 800-63B.
 const PASSWORD_BYTES_MIN: usize = 8;
 
-/// The token of a browser session is named with this and 12 hexadecimal digits.
+/// A browser session's token name is this prefix followed by 12 hexadecimal digits.
 pub const SESSION_PREFIX: &str = "session-";
 
 fn is_session(token: &ApiToken) -> bool {
@@ -26,14 +26,14 @@ fn is_session(token: &ApiToken) -> bool {
     token.expires_ms != 0 && token.name.strip_prefix(SESSION_PREFIX).is_some_and(is_id)
 }
 
-/// What is to become of a user.
+/// Changes to a user.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Change {
     /// Replaces the password; an empty one removes it.
     pub password: Option<Secret>,
-    /// Permissions that it gets besides.
+    /// Permissions to add.
     pub grant: Vec<Grant>,
-    /// Permissions that it has no longer.
+    /// Permissions to remove.
     pub revoke: Vec<Grant>,
 }
 
@@ -84,7 +84,7 @@ impl Service {
             )
             .await
             .map(drop);
-        // The first user ends the access without credentials.
+        // Creating the first user revokes anonymous access.
         self.spread(context, done, *context.principal() == Principal::Anyone)
             .await
     }
@@ -274,7 +274,7 @@ impl Service {
         .await
     }
 
-    /// The user who asks, as it is now; `None` if there are no users.
+    /// The caller's current user record; `None` if there are no users.
     ///
     /// # Errors
     /// See [`QueryError`].
@@ -319,7 +319,7 @@ impl Service {
         )))
     }
 
-    /// Whether a user has a permission. Whoever asks is the user, or an administrator.
+    /// Whether a user has a permission. The caller must be that user or an administrator.
     ///
     /// # Errors
     /// See [`QueryError`].
@@ -368,7 +368,7 @@ impl Service {
         found.ok_or_else(|| Refusal::UnknownUser(name.to_owned()).into())
     }
 
-    /// Changes a user as it is, however often somebody else does so meanwhile.
+    /// Reads, changes and writes a user, retrying on concurrent changes.
     pub(super) async fn change_user(
         &self,
         context: &Context,
@@ -410,7 +410,7 @@ impl Service {
         done: Result<(), CommandError>,
         revokes: bool,
     ) -> Result<(), CommandError> {
-        // A repeated revocation finds nothing left to revoke, and has to wait all the same.
+        // A repeated revocation finds nothing left to revoke, but must still wait.
         let is_repeated = matches!(
             done,
             Err(CommandError::Refused(
@@ -476,7 +476,7 @@ fn check_size(change: &Change) -> Result<(), Refusal> {
     )
 }
 
-/// Adds permissions to what there is for the same.
+/// Adds a grant, merging it into an existing one for the same resource.
 fn grant(grants: &mut Vec<Grant>, more: Grant) {
     match grants.iter_mut().find(|one| is_for_the_same(one, &more)) {
         Some(one) => {

@@ -6,15 +6,15 @@ use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq as _;
 use zeroize::Zeroizing;
 
-/// What every token begins with, so that it is known for what it is where it should not be.
+/// The prefix of every API token, so that a leaked one is easy to recognize.
 pub(in crate::service) const TOKEN_PREFIX: &str = "qrt_";
 
-/// Something that is not to be seen: it is in no `Debug`, and wiped from memory when it is dropped.
+/// A secret string. `Debug` hides it, and it is wiped from memory on drop.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(Zeroizing<String>);
 
 impl Secret {
-    /// Takes it over.
+    /// Takes ownership of the string.
     pub fn new(secret: String) -> Self {
         Self(Zeroizing::new(secret))
     }
@@ -24,12 +24,12 @@ impl Secret {
         &self.0
     }
 
-    /// SHA-256 of it. That is enough for what was drawn at random, and not for passwords.
+    /// The secret's SHA-256 hash. That is strong enough for random tokens, but not for passwords.
     pub fn hash(&self) -> [u8; 32] {
         Sha256::digest(self.0.as_bytes()).into()
     }
 
-    /// Whether it has this hash. Takes as long whatever the difference is.
+    /// Whether the secret has this hash, compared in constant time.
     pub fn has_hash(&self, hash: &[u8]) -> bool {
         self.hash().as_slice().ct_eq(hash).into()
     }
@@ -41,25 +41,25 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// What a request says of who asks.
+/// The credentials that came with a request.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum Credentials {
-    /// Nothing.
+    /// No credentials.
     #[default]
     None,
-    /// A token, whole.
+    /// A complete token.
     Token(Secret),
-    /// A name and its password.
+    /// A user name and its password.
     Password(String, Secret),
     /// A certificate that names a user, and was verified when the connection was made.
     Certificate(String),
-    /// A name, and the stored key of the SCRAM verifier that its login has satisfied.
+    /// A user name, and the stored key of the SCRAM verifier that its login matched.
     Scram(String, bytes::Bytes),
-    /// Something that cannot be read.
+    /// Malformed credentials.
     Unreadable,
 }
 
-/// Whose token it is, by what it says.
+/// The user name embedded in a token. The token is not verified.
 pub fn user_of(token: &Secret) -> Option<&str> {
     token
         .expose()

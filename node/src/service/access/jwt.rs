@@ -16,11 +16,11 @@ use tokio::sync::Notify;
 
 use super::credentials::Secret;
 
-/// By how much the clock of the issuer may be off, in seconds.
+/// The tolerated skew of the issuer's clock, in seconds.
 const SKEW_SECONDS: u64 = 60;
-/// So many tokens are known at once.
+/// The maximum number of cached tokens.
 const KNOWN_MAX: usize = 4096;
-/// Whoever could verify with one of the other algorithms could sign, too.
+/// Asymmetric algorithms only: with a symmetric one, anyone who can verify could also sign.
 const ALGORITHMS: [Algorithm; 9] = [
     Algorithm::ES256,
     Algorithm::ES384,
@@ -33,7 +33,7 @@ const ALGORITHMS: [Algorithm; 9] = [
     Algorithm::PS512,
 ];
 
-/// Whose tokens are accepted.
+/// The issuer whose tokens are accepted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Issuer {
     /// The claim `iss`.
@@ -46,16 +46,16 @@ pub struct Issuer {
     pub user_claim: String,
 }
 
-/// Where the keys of an issuer are.
+/// Where an issuer's keys come from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Keys {
     /// In a file, which is read again when it changes.
     File(PathBuf),
-    /// At an address of the issuer, which is asked again and again.
+    /// At a URL of the issuer, which is polled.
     Url(String),
 }
 
-/// The keys that were fetched from an issuer's address; none at first.
+/// The keys fetched from an issuer's URL; initially empty.
 pub struct Fetched {
     keys: Mutex<Arc<JwkSet>>,
     unknown: Notify,
@@ -64,7 +64,7 @@ pub struct Fetched {
 
 #[derive(Default)]
 struct Fetches {
-    /// How many have begun.
+    /// How many fetches have started.
     begun: u64,
     /// The number of the last one that succeeded.
     succeeded: u64,
@@ -75,7 +75,7 @@ struct Fetches {
 /// Why a token is not accepted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rejected {
-    /// It is malformed, forged, expired, or for someone else.
+    /// It is malformed, forged, expired, or from another issuer or for another audience.
     Invalid,
     /// No known key verifies it, but the issuer may have a new one. The client should retry.
     KeysPending,
@@ -101,10 +101,10 @@ impl Fetched {
         Rejected::KeysPending
     }
 
-    /// Replaces the keys, if these are others.
+    /// Replaces the keys if they have changed.
     ///
     /// # Errors
-    /// It is no JWK set, or there is no key in it: the keys from before stay.
+    /// The text is not a JWK set, or contains no supported key. The previous keys are kept.
     pub fn replace(&self, text: &[u8]) -> Result<(), String> {
         let new = parse(text)?;
         let mut keys = self.keys.lock();
@@ -117,7 +117,7 @@ impl Fetched {
         Ok(())
     }
 
-    /// Waits for a token whose key is not among these.
+    /// Waits until a token arrives that none of these keys verifies.
     pub async fn unknown_key(&self) {
         self.unknown.notified().await;
     }
@@ -146,7 +146,7 @@ enum Source {
     Url(Arc<Fetched>),
 }
 
-/// Looks at tokens.
+/// Verifies JWTs.
 pub struct Jwt {
     issuer: Issuer,
     keys: Source,
@@ -155,19 +155,19 @@ pub struct Jwt {
 
 #[derive(Default)]
 struct Known {
-    /// The keys by which they were verified.
+    /// The keys that verified the cached tokens.
     by: Option<Arc<JwkSet>>,
     tokens: BTreeMap<[u8; 32], Shown>,
 }
 
-/// What a token says.
+/// The claims of a verified token.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Shown {
     /// Name of the user.
     pub user: String,
-    /// When it is over, in milliseconds since 1970.
+    /// When it expires, in milliseconds since 1970.
     pub until_ms: u64,
-    /// When it begins to hold.
+    /// When it becomes valid.
     from_ms: u64,
 }
 
@@ -182,7 +182,7 @@ struct Claims {
 }
 
 impl Jwt {
-    /// Accepts the tokens of an issuer.
+    /// Creates a verifier for an issuer's tokens.
     ///
     /// # Errors
     /// The keys cannot be read.
@@ -212,8 +212,7 @@ impl Jwt {
         })
     }
 
-    /// The address from which somebody has to fetch the keys, and where they belong; none if they are in a
-    /// file.
+    /// The URL from which the caller must fetch the keys, and where to store them; `None` if the keys are in a file.
     pub fn to_fetch(&self) -> Option<(String, Arc<Fetched>)> {
         match (&self.issuer.keys, &self.keys) {
             (Keys::Url(url), Source::Url(fetched)) => Some((url.clone(), Arc::clone(fetched))),
@@ -226,7 +225,7 @@ impl Jwt {
         &self.issuer.name
     }
 
-    /// What a token says, if it holds at this time.
+    /// Returns the token's claims if it is valid at `now_ms`.
     ///
     /// # Errors
     /// See [`Rejected`].
@@ -260,9 +259,9 @@ impl Jwt {
                     known.tokens.retain(|_, shown| now_ms < shown.until_ms);
                 }
                 if known.tokens.len() >= KNOWN_MAX {
-                    known.tokens.pop_first(); // it is verified once more
+                    known.tokens.pop_first(); // the evicted token is verified again on its next use
                 }
-                // Not among those of other keys, if they were changed meanwhile.
+                // Do not cache the result if the keys changed during verification.
                 if known.by.as_ref().is_some_and(|by| Arc::ptr_eq(by, &keys)) {
                     known.tokens.insert(hash, shown.clone());
                 }
@@ -283,7 +282,7 @@ impl Jwt {
         rule.set_issuer(&[&self.issuer.name]);
         rule.set_audience(&[&self.issuer.audience]);
         rule.set_required_spec_claims(&["exp", "iss", "aud"]);
-        rule.validate_exp = false; // by the cluster's clock, and each time
+        rule.validate_exp = false; // checked on every use, against the cluster's clock
         let key = match &header.kid {
             Some(id) => keys.find(id),
             None => keys.keys.first().filter(|_| keys.keys.len() == 1),

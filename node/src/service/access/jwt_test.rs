@@ -11,10 +11,10 @@ fn base64(bytes: &[u8]) -> String {
     base64::engine::general_purpose::URL_SAFE_NO_PAD.encode(bytes)
 }
 
-/// A key with the entry that tells it to others.
+/// A signing key and its public JWK.
 fn key(id: &str) -> (EncodingKey, Value) {
     let pair = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).expect("a key");
-    let point = pair.der_bytes()[1..].to_vec(); // behind the byte that says that it is not compressed
+    let point = pair.der_bytes()[1..].to_vec(); // skip the byte that marks the point as uncompressed
     let (x, y) = point.split_at(32);
     let told = json!({ "kty": "EC", "crv": "P-256", "alg": "ES256", "kid": id, "x": base64(x), "y": base64(y) });
     (EncodingKey::from_ec_der(&pair.serialize_der()), told)
@@ -145,7 +145,7 @@ async fn jwt_needs_a_valid_signature_issuer_audience_and_time() {
     ] {
         assert_eq!(user(&token, NOW_MS), None, "{what}");
     }
-    // Other keys: what was known by the old ones holds no more.
+    // Replacing the keys invalidates the tokens that the old ones verified.
     std::fs::write(&dir, json!({ "keys": [other] }).to_string()).expect("written");
     tokio::time::advance(std::time::Duration::from_secs(2)).await;
     assert_eq!(user(&good, NOW_MS), None);

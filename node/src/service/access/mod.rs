@@ -26,68 +26,66 @@ use crate::random::Random;
 use jwt::Jwt;
 use passwords::Passwords;
 
-/// Who asks.
+/// The identity behind a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Principal {
     /// The node itself.
     Node,
-    /// Nobody in particular: there are no users.
+    /// An anonymous caller, while there are no users.
     Anyone,
-    /// A user, who has shown who it is.
+    /// An authenticated user.
     User(Arc<Identified>),
 }
 
-/// A user as it was when it showed who it is.
+/// A snapshot of a user at the time of authentication.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identified {
     /// Id and revision.
     pub caller: Caller,
     /// Its name.
     pub name: String,
-    /// How it has shown who it is.
+    /// How it authenticated.
     pub by: Proof,
-    /// When that is over, in milliseconds since 1970; 0: never.
+    /// When the authentication expires, in milliseconds since 1970; 0: never.
     pub until_ms: u64,
     /// What it may do.
     pub grants: Vec<Grant>,
 }
 
-/// How somebody has shown who it is.
+/// How a user authenticated.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Proof {
     /// With the password.
     Password,
     /// With a token of this name.
     Token(String),
-    /// With a certificate of the connection.
+    /// With the connection's client certificate.
     Certificate,
 }
 
-/// By what somebody can show who it is, besides what the state knows.
+/// What authentication needs in addition to the replicated state.
 pub struct Proofs {
-    /// Looks at passwords.
+    /// Hashes and verifies passwords.
     pub passwords: Passwords,
-    /// Hash of a token: as long as there are no users, whoever shows it may do everything, and nobody else
-    /// anything; `None`: everybody.
+    /// The hash of the bootstrap token. While there are no users, this token grants full access and all other requests are rejected. With `None`, everyone has full access until then.
     pub first_token: Option<[u8; 32]>,
-    /// Looks at tokens that another service signs.
+    /// Verifies JWTs from an external issuer.
     pub jwt: Option<Jwt>,
     /// The source of secrets and session names.
     pub random: Arc<dyn Random>,
 }
 
-/// Why a request was not admitted: it does not say who asks, or not in a way that holds.
+/// Why authentication failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unauthenticated {
     /// There are users, and no credentials came with the request.
     Missing,
-    /// There is no such user, or the password or token is not right, was revoked, or is over. Which of these
-    /// is nobody's business who does not know.
+    /// The user does not exist, or the password or token is wrong, revoked or expired. The cause is deliberately not revealed.
     Wrong,
 }
 
 impl Principal {
-    /// A stored user, authenticated until a time; 0: without an end.
+    /// A stored user, authenticated until `until_ms`; 0: no expiry.
     pub(super) fn user(info: read::UserInfo, by: Proof, until_ms: u64) -> Self {
         let read::UserInfo {
             id,
@@ -105,7 +103,7 @@ impl Principal {
         }))
     }
 
-    /// What commands are held against.
+    /// The user id and revision that a command is checked against when it is applied.
     pub fn caller(&self) -> Option<Caller> {
         match self {
             Self::Node => None,
@@ -114,7 +112,7 @@ impl Principal {
         }
     }
 
-    /// The name of the user, and of the token that it has shown, for the record of what it does.
+    /// The user name and token name, for the audit log.
     pub(super) fn by(&self) -> Actor {
         let Self::User(user) = self else {
             return Actor::default();
@@ -130,7 +128,7 @@ impl Principal {
         }
     }
 
-    /// Whether a state knows the user as it was. Fails like the store.
+    /// Whether the user is unchanged in `state` since authentication.
     pub(super) fn is_current(&self, state: &impl Read) -> Result<bool, StoreError> {
         match self.caller() {
             Some(Caller { user, revision }) => Ok(read::revision_of(state, user)? == revision),

@@ -15,36 +15,36 @@ use tokio::sync::Semaphore;
 use super::credentials::Secret;
 use crate::service::blocking;
 
-/// Memory of one look, in KiB.
+/// Memory used by one hash, in KiB.
 const MEMORY_KIB: u32 = 19 * 1024;
 const PASSES: u32 = 2;
 /// Maximum concurrent password verifications.
 const LOOKS_MAX: usize = 1;
-/// So many wait for that; more are refused.
+/// The maximum number of pending hashes and verifications; more are rejected.
 const WAITING_MAX: usize = 64;
-/// So many that were right are remembered.
+/// The maximum number of cached passwords.
 const KNOWN_MAX: usize = 1024;
 
-/// A user, and the hash of a password with a key of this process.
+/// A user id, and a hash of the password under a key that is private to this process.
 type KnownPassword = (u64, [u8; 32]);
 
-/// Looks at passwords.
+/// Hashes and verifies passwords.
 pub struct Passwords {
     runner: Arc<dyn DiskRunner>,
     draw: Box<dyn Fn() -> [u8; 16] + Send + Sync>,
     looks: Semaphore,
     waiting: Semaphore,
-    /// The last result for each password that has been right, with the hash that it was verified against.
+    /// For each password that was once correct: its last result, and the hash that it was verified against.
     known: Mutex<BTreeMap<KnownPassword, (Option<String>, bool)>>,
     key: [u8; 16],
 }
 
-/// Too many wait.
+/// Too many password operations are pending.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Busy;
 
 impl Passwords {
-    /// The work is done by `runner`, on a thread of its own; `draw` gives random bytes.
+    /// `runner` runs each hash on its own thread; `draw` returns random bytes.
     pub fn new(
         runner: Arc<dyn DiskRunner>,
         draw: impl Fn() -> [u8; 16] + Send + Sync + 'static,
@@ -63,11 +63,10 @@ impl Passwords {
         }
     }
 
-    /// Whether it is the password of the user whose hash this is; none: there is no such user,
-    /// and it takes as long to say so.
+    /// Whether `password` matches `hash`. `None` means that the user does not exist, which takes just as long to report.
     ///
     /// # Errors
-    /// Too many wait.
+    /// Too many password operations are pending.
     pub async fn is_right(
         &self,
         caller: Caller,
@@ -99,7 +98,7 @@ impl Passwords {
         }
         let _waits = waiting.try_acquire().map_err(|_| Busy)?;
         let _look = looks.acquire().await.map_err(|_| Busy)?;
-        // When a user changes, all its connections ask at once.
+        // When a user changes, all its connections authenticate again at once.
         if let Some(is_right) = cached() {
             return Ok(is_right);
         }
@@ -117,10 +116,10 @@ impl Passwords {
             return Ok(false);
         };
         let mut known = known.lock();
-        // Caching any other wrong password would show by the timing which users exist.
+        // Caching any other wrong password would reveal through timing which users exist.
         if is_right || known.contains_key(&of) {
             if known.len() >= KNOWN_MAX {
-                known.pop_first(); // the user that was made first; it pays once more
+                known.pop_first(); // evicts the oldest user, whose next login is hashed again
             }
             known.insert(of, (verified, is_right));
         }
@@ -130,7 +129,7 @@ impl Passwords {
     /// The hash of a new password.
     ///
     /// # Errors
-    /// Too many wait.
+    /// Too many password operations are pending.
     pub async fn hash(&self, password: Secret) -> Result<String, Busy> {
         let _waits = self.waiting.try_acquire().map_err(|_| Busy)?;
         let _look = self.looks.acquire().await.map_err(|_| Busy)?;
@@ -143,7 +142,7 @@ impl Passwords {
         .ok_or(Busy)
     }
 
-    /// The threads that it uses.
+    /// The runner that provides the hashing threads.
     pub(in crate::service) fn runner(&self) -> &dyn DiskRunner {
         &*self.runner
     }

@@ -10,37 +10,37 @@ use quorate_terms::routing::{AMQP_POLICIES_KEY, AMQP_REPLY_TO};
 
 use super::{Identified, Principal};
 
-/// What an operation needs.
+/// The permission that an operation requires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Need<'a> {
-    /// To be admitted.
+    /// Authentication only.
     Nothing,
-    /// A permission.
+    /// A specific permission on a resource.
     To(Permission, Subject<'a>),
     /// Any permission for a queue.
     Any(&'a str),
-    /// Any permission for anything of the namespace.
+    /// Any permission in the namespace.
     Something,
-    /// To be an administrator of the cluster.
+    /// The caller must be a cluster administrator.
     Admin,
-    /// That, or to be this user, with the password.
+    /// The caller must be a cluster administrator, or this user authenticated by password.
     Self_(&'a str),
 }
 
-/// A user may not do something.
+/// A user lacks a permission.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Denied {
-    /// Who.
+    /// The user's name.
     pub user: String,
     /// The missing permission, as users write it.
     pub permission: &'static str,
-    /// For what: `queue`, `subject`, `key`, `namespace` or `cluster`.
+    /// The kind of resource: `queue`, `subject`, `key`, `namespace` or `cluster`.
     pub resource: &'static str,
-    /// Its name; nothing for the cluster.
+    /// The resource's name; empty for the cluster.
     pub name: String,
 }
 
-/// Permissions as users write them.
+/// The user-facing name of a permission.
 pub fn name_of(permission: Permission) -> &'static str {
     match permission {
         Permission::Unspecified => "any",
@@ -54,10 +54,10 @@ pub fn name_of(permission: Permission) -> &'static str {
 }
 
 impl Principal {
-    /// Whether somebody may do something in a namespace.
+    /// Checks that the principal has a permission in a namespace.
     ///
     /// # Errors
-    /// The permission that is missing. It is the same whether what it is for exists or not.
+    /// The missing permission. The error is the same whether or not the resource exists.
     pub fn permit(&self, namespace: &str, need: Need<'_>) -> Result<(), Denied> {
         let Self::User(user) = self else {
             return Ok(());
@@ -96,7 +96,7 @@ impl Principal {
         self.permit(namespace, Need::To(permission, subject))
     }
 
-    /// Whether somebody may propose a command.
+    /// Checks that the principal may propose a command.
     ///
     /// # Errors
     /// As [`Self::permit`].
@@ -171,7 +171,7 @@ impl Principal {
         }
     }
 
-    /// Messages for a queue, or for those that their subjects lead to.
+    /// Checks a publish to a queue, or one that is routed by subject or through exchanges.
     fn permit_publish(
         &self,
         namespace: &str,
@@ -185,7 +185,7 @@ impl Principal {
         let mut from = 0;
         for length in lengths {
             let end = from + *length as usize;
-            // What cannot be read has no subject, and is refused for that.
+            // A message that cannot be decoded has no subject, so it is rejected.
             let encoded = messages
                 .get(from..end)
                 .map(|_| messages.slice(from..end))

@@ -8,7 +8,7 @@ use crate::service::error::CommandError;
 use crate::service::{Context, FIRST, Service};
 
 impl Service {
-    /// A user's verifiers, as far as this node knows them.
+    /// A user's SCRAM verifiers, from this node's local state.
     pub fn scram_verifiers(&self, user: &str) -> Vec<Scram> {
         let catalogue = self.0.directory.catalogue();
         let found = match self.served(FIRST).filter(|_| catalogue.revision == 0) {
@@ -21,7 +21,7 @@ impl Service {
         found.map(|user| user.scram).unwrap_or_default()
     }
 
-    /// Replaces or removes a user's verifier for a hash of so many bits.
+    /// Replaces or removes a user's verifier for the hash function with `bits` bits.
     ///
     /// # Errors
     /// See [`CommandError`].

@@ -8,7 +8,7 @@ use quorate_terms::routing::AMQP_PROPERTIES_HEADER;
 
 use super::{Need, Principal, Subject};
 
-/// The property's place among the fourteen.
+/// The index of `user-id` among the 14 AMQP properties.
 const USER_ID: usize = 11;
 
 /// A [`Message`] that borrows its headers and skips the rest.

@@ -4,11 +4,10 @@ use std::collections::BTreeMap;
 
 use quorate_machine::effect::Lease;
 
-/// Leases that an answer to a settle said were revoked, until the news say so too. The news that they were
-/// assigned may still be under way: who gets the answer must not be handed them afterwards.
+/// Leases that a settle response reported as revoked, kept until the revocation notification arrives. Their assignment notification may still be in flight, and must not cause a delivery after that response.
 #[derive(Default)]
 pub(super) struct Gone {
-    /// How many there are, by the first token: no two have the same.
+    /// Each lease's message count, keyed by its first token, which is unique.
     counts: BTreeMap<u64, u32>,
 }
 

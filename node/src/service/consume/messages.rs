@@ -8,17 +8,16 @@ use quorate_machine::reply::Settled;
 use crate::service::settle::Range;
 use crate::shards::proposal::Urgency;
 
-/// What a consumer asks for.
+/// A consumer's request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Request {
     /// Settles leases.
     Settle {
-        /// Chosen by the client, and repeated in the answer.
+        /// Chosen by the client, and echoed in the response.
         id: u64,
-        /// The leases; none: only the time is asked for.
+        /// The leases to settle; if empty, the request only asks for the time.
         ranges: Vec<Range>,
-        /// [`Urgency::AtOnce`] if anybody waits for the answer. So it is in an order, where other messages
-        /// may wait for these.
+        /// [`Urgency::AtOnce`] if the client waits for the response. An ordered subscription always uses that, because other messages may be waiting for these.
         urgency: Urgency,
     },
     /// Replaces the credit.
@@ -32,7 +31,7 @@ pub enum Request {
 pub struct Delivery {
     /// Its position.
     pub position: u64,
-    /// Names the lease.
+    /// The lease token.
     pub token: u64,
     /// Counted from 1.
     pub attempt: u32,
@@ -46,32 +45,32 @@ pub struct Delivery {
     pub message: Bytes,
 }
 
-/// What a consumer is told.
+/// An event sent to a consumer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
     /// The session is open.
     Attached {
-        /// Whether it was there already.
+        /// Whether the session already existed.
         resumed: bool,
         /// Settings of the subscription.
         settings: command::Settings,
-        /// The time here when it was asked for, in milliseconds.
+        /// The replicated time at which the attach was requested, in milliseconds.
         now_ms: u64,
     },
     /// Messages that the consumer holds now.
     Deliveries {
         /// The messages.
         deliveries: Vec<Delivery>,
-        /// The time here, in milliseconds.
+        /// The replicated time, in milliseconds.
         now_ms: u64,
     },
-    /// The answer to a settle.
+    /// The response to a settle.
     Settled {
-        /// The client's.
+        /// The client's request id.
         id: u64,
-        /// What came of it.
+        /// The result.
         settled: Settled,
-        /// The time here when the settle was read, in milliseconds.
+        /// The replicated time at which the settle was read, in milliseconds.
         now_ms: u64,
     },
     /// The credit in force.

@@ -21,7 +21,7 @@ pub struct LedgerPage {
     pub entries: Vec<KvEntry>,
     /// Whether others follow.
     pub has_more: bool,
-    /// How often the shard has lost data.
+    /// The number of recoveries and restores of the shard, each of which may have lost data.
     pub data_loss_epoch: u64,
 }
 
@@ -62,7 +62,7 @@ impl Service {
         })
     }
 
-    /// One key, likewise.
+    /// Reads one key from this node's applied state.
     ///
     /// # Errors
     /// See [`QueryError`].
@@ -87,7 +87,7 @@ impl Service {
     /// Writes keys. Returns the new version of the first.
     ///
     /// # Errors
-    /// See [`CommandError`]. Another version is `PreconditionFailed`.
+    /// See [`CommandError`]. A version mismatch is `PreconditionFailed`.
     pub async fn write_ledger(
         &self,
         context: &Context,
@@ -173,7 +173,7 @@ impl Service {
     /// for one term.
     ///
     /// # Errors
-    /// It does not lead it.
+    /// This node is not the leader.
     pub fn term(&self, context: &Context) -> Result<u64, Unavailable> {
         let shard = self.shard(context)?;
         let now = shard.leadership.borrow().clone();

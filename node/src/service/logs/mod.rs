@@ -29,7 +29,7 @@ pub use ledger::{LedgerPage, LedgerWrite};
 pub use peers::{Gateway, GatewayNode, GroupOffset, OpenTransaction};
 
 impl Service {
-    /// Admits a request to a namespace that any node answers, whether or not it has the namespace's shard.
+    /// Admits a namespace request that any node can serve, even one without a replica of the namespace's shard.
     ///
     /// # Errors
     /// See [`AdmitError`].
@@ -54,7 +54,7 @@ impl Service {
     /// Returns once this node has everything that the shard confirmed before the call.
     ///
     /// # Errors
-    /// It does not lead the shard.
+    /// This node does not lead the shard.
     pub async fn catch_up(&self, context: &Context) -> Result<(), QueryError> {
         self.query(context, [Need::Nothing], |_| Ok(()))
             .await
@@ -89,7 +89,7 @@ impl Service {
         })
     }
 
-    /// About when data was last lost in shard 0, in the context's shard, or in that of a partition.
+    /// The approximate time of the last data loss in shard 0, the context's shard or the partition's shard.
     ///
     /// # Errors
     /// See [`QueryError`].
@@ -108,7 +108,7 @@ impl Service {
         ))
     }
 
-    /// All queues that the caller may see, likewise.
+    /// All queues that the caller may see, from this node's applied state.
     ///
     /// # Errors
     /// See [`QueryError`].
@@ -134,7 +134,7 @@ impl Service {
         }
     }
 
-    /// Records of a queue, likewise.
+    /// Records of a queue, from this node's applied state.
     ///
     /// # Errors
     /// See [`QueryError`].
@@ -209,7 +209,7 @@ impl Service {
         })
     }
 
-    /// Signals the changes of a queue, unless too many callers of its namespace wait already.
+    /// Watches a queue for changes; `None` if the namespace already has too many watchers.
     pub fn watch_log(&self, context: &Context, log: &LogInfo) -> Option<Watch> {
         self.shard(context)
             .ok()?
@@ -255,7 +255,7 @@ impl Service {
         }
     }
 
-    /// Makes a response of a length, and again once the namespace's share of the send budget has room for it.
+    /// Builds a response with `make`, which also returns its size. If the namespace's share of the send budget is exhausted, waits for capacity and builds it again.
     pub async fn within_send_budget<T>(
         &self,
         owner: &str,
@@ -268,8 +268,7 @@ impl Service {
         made
     }
 
-    /// Takes a batch into the order of commands. The future has the result. The caller has to
-    /// [charge](Self::charge_publish) the rate limit.
+    /// Submits a batch, and returns a future for its result. The caller has to [charge](Self::charge_publish) the rate limit.
     ///
     /// # Errors
     /// Nothing was stored, unless the future's error is [`CommandError::Unknown`].
@@ -325,7 +324,7 @@ impl Service {
     /// Begins or resolves transactions in partitions of one shard.
     ///
     /// # Errors
-    /// The first failure. A transaction in a queue that is gone needs no resolution.
+    /// The first failure. A transaction in a deleted queue needs no resolution.
     pub async fn mark(&self, context: &Context, marks: Vec<Mark>) -> Result<(), CommandError> {
         let served = context.served()?;
         let mut pending = Vec::new();
@@ -407,7 +406,7 @@ impl Service {
         ))
     }
 
-    /// Replaces the settings of a log queue that has this revision.
+    /// Replaces a log queue's settings if its revision is still that of `log`.
     ///
     /// # Errors
     /// See [`CommandError`].
@@ -475,7 +474,7 @@ impl Service {
         }
     }
 
-    /// Deletes such a subscription, if it exists.
+    /// Deletes a share group's subscription, if it exists.
     ///
     /// # Errors
     /// See [`CommandError`].

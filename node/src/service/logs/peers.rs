@@ -48,13 +48,13 @@ pub trait Gateway: Send + Sync {
 pub struct OpenTransaction {
     /// Its transactional id.
     pub id: String,
-    /// As Kafka names it.
+    /// Its state, by Kafka's name for it.
     pub state: String,
     /// How long it has been open.
     pub age_ms: u64,
     /// The age at which it is aborted.
     pub timeout_ms: u64,
-    /// The topics that it holds up.
+    /// The topics that it blocks.
     pub topics: Vec<String>,
 }
 
@@ -71,7 +71,7 @@ pub struct GroupOffset {
     pub offset: i64,
     /// The offset of the partition's next record, unless its shard is unavailable.
     pub end: Option<u64>,
-    /// How many offsets the group is behind, likewise.
+    /// How many offsets the group is behind, unless the partition's shard is unavailable.
     pub lag: Option<u64>,
 }
 
@@ -85,7 +85,7 @@ pub struct GatewayNode {
 }
 
 impl Service {
-    /// From now on this gateway answers other nodes.
+    /// Registers the gateway that serves calls from other nodes.
     pub fn set_gateway(&self, gateway: Weak<dyn Gateway>) {
         *self.0.gateway.write() = Some(gateway);
     }
@@ -95,7 +95,7 @@ impl Service {
         self.0.streams.spawn(task);
     }
 
-    /// The answer of this node's gateway, if it has one.
+    /// Passes a call to this node's gateway, if it has one, and returns the response.
     pub async fn answer_gateway(&self, call: Bytes) -> Option<Bytes> {
         let gateway = self.0.gateway.read().as_ref()?.upgrade()?;
         self.0
@@ -120,7 +120,7 @@ impl Service {
         self.applied_offsets(context, group).await
     }
 
-    /// The same, as far as this node has applied the log.
+    /// Like [`Self::group_offsets`], but from this node's applied state.
     pub(in crate::service) async fn applied_offsets(
         &self,
         context: &Context,
@@ -202,7 +202,7 @@ impl Service {
     /// Calls the gateway of another node.
     ///
     /// # Errors
-    /// Why there was no answer. The call may have had its effect.
+    /// Why there was no response. The call may still have taken effect.
     pub async fn call_gateway(
         &self,
         peer_addr: &str,

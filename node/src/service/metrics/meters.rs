@@ -9,7 +9,7 @@ use quorate_terms::histogram::{Histogram, Meter};
 
 use crate::service::reason::Reason;
 
-/// Values of meters are microseconds, and are shown in seconds.
+/// Microseconds per second: meters record microseconds and are exported in seconds.
 pub(super) const US: f64 = 1e6;
 
 /// Counts what a node does for its clients.
@@ -49,25 +49,25 @@ impl Default for Meters {
 }
 
 impl Meters {
-    /// A batch got its receipt.
+    /// Records a confirmed batch.
     pub fn published(&self, messages: u32, took: Duration) {
         self.took
             .note(u64::try_from(took.as_micros()).unwrap_or(u64::MAX));
         self.messages.fetch_add(messages.into(), Ordering::Relaxed);
     }
 
-    /// So many messages were handed out for the first time, that long after they were published.
+    /// Records the first delivery of messages, `waited_ms` after they were published.
     pub fn handed_out(&self, messages: u64, waited_ms: u64) {
         self.waited
             .note_many(waited_ms.saturating_mul(1000), messages);
     }
 
-    /// A batch was refused.
+    /// Counts a rejected batch.
     pub fn refused(&self, reason: Reason) {
         *self.refused.lock().entry(reason).or_default() += 1;
     }
 
-    /// A call was refused, or a stream when it began.
+    /// Counts a rejected call or stream open.
     pub fn refused_call(&self, reason: &str) {
         let mut refused = self.refused_calls.lock();
         match refused.get_mut(reason) {
@@ -76,12 +76,12 @@ impl Meters {
         }
     }
 
-    /// Somebody showed credentials that do not hold.
+    /// Counts an authentication attempt with invalid credentials.
     pub fn failed_login(&self) {
         self.failed_logins.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Exchanges found no queue for so many messages.
+    /// Counts messages for which exchanges found no queue.
     pub fn add_unroutable(&self, messages: u64) {
         self.unroutable.fetch_add(messages, Ordering::Relaxed);
     }
@@ -100,7 +100,7 @@ impl Meters {
         self.scheduled.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// The latest scheduled backup was begun then, in milliseconds since 1970.
+    /// Records the start time of the latest scheduled backup, in milliseconds since 1970.
     pub fn set_backup(&self, time_ms: u64) {
         self.backup_ms.store(time_ms, Ordering::Relaxed);
     }
@@ -120,7 +120,7 @@ impl Meters {
         self.failed_backups.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// When the latest was begun, and how many have failed.
+    /// The start time of the latest scheduled backup, and the number of failed ones.
     pub(super) fn backups(&self) -> (u64, u64) {
         (
             self.backup_ms.load(Ordering::Relaxed),
@@ -153,7 +153,7 @@ impl Meters {
         self.refused_calls.lock().clone()
     }
 
-    /// From the arrival of a batch to its receipt, and from publishing a message to handing it out.
+    /// The publish latency (arrival to receipt) and the delivery latency (publish to first delivery).
     pub(super) fn spreads(&self) -> (Histogram, Histogram) {
         (self.took.spread(US), self.waited.spread(US))
     }

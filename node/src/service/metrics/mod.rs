@@ -18,11 +18,10 @@ pub use meters::Meters;
 pub use samples::{Gathered, Sample, Samples, Value};
 
 impl Service {
-    /// The node's figures, and, from the leader, those of the queues that whoever asks may see. `None` sees
-    /// no queue.
+    /// The node's metrics and, on the leader, those of the queues that the caller may see. With `None`, queue metrics are omitted.
     ///
     /// # Errors
-    /// The credentials do not hold.
+    /// The credentials are invalid.
     pub async fn metrics(
         &self,
         credentials: Option<&Credentials>,
@@ -33,10 +32,10 @@ impl Service {
             return Ok(samples);
         };
         match self.figures_of_queues(credentials, &mut samples).await {
-            // Whoever runs the node asks without credentials, and sees how the node is.
+            // Operators may scrape without credentials, and get the node metrics only.
             Ok(()) | Err(AdmitError::Unauthenticated(Unauthenticated::Missing)) => Ok(samples),
             Err(AdmitError::Unauthenticated(wrong)) => Err(wrong),
-            // That is when the figures of the node matter most.
+            // Node metrics matter most when something is wrong, so return them anyway.
             Err(e) => {
                 tracing::debug!("failed to collect queue metrics: {e:?}");
                 Ok(samples)

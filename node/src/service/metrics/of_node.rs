@@ -147,7 +147,7 @@ impl Service {
 fn of_replica(shard: &Shard, samples: &mut Samples) {
     let Ok(status) = shard.replica.status() else {
         return;
-    }; // it has stopped
+    }; // the replica has stopped
     let log = shard.replica.log();
     let report = status.report.unwrap_or_default();
     let (elections, leader_changes) = shard.replica.meters().leadership();

@@ -16,18 +16,18 @@ use crate::service::error::{AdmitError, QueryError};
 use crate::service::{Context, Service, Target};
 use crate::shards::Shard;
 
-/// Whoever asks again within this gets the same figures: asking often costs the leader no more.
+/// How long queue metrics are cached, so that frequent scrapes do not add load to the leader.
 const GOOD_FOR: Duration = Duration::from_secs(1);
 const LAG_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How a subscription stands.
+/// A subscription's statistics, with its labels and queue settings.
 struct Standing {
     labels: [String; 5],
     queue: QueueSettings,
     stat: Stat,
 }
 
-/// What is gathered of the namespaces, one after the other.
+/// The statistics accumulated over all namespaces.
 #[derive(Default)]
 struct Found {
     queues: u64,
@@ -151,7 +151,7 @@ impl Service {
         }
     }
 
-    /// Looks at the queues of a namespace.
+    /// Collects the statistics of a namespace's queues.
     async fn stand(&self, context: &Context, found: &mut Found) -> Result<(), QueryError> {
         let mut after = String::new();
         let most = self.0.gathered.subscriptions_max;
@@ -278,7 +278,7 @@ impl Found {
 fn stats(shard: &Shard, namespace: &str, queue: &str) -> Result<Vec<(String, Stat)>, ReadError> {
     let state = shard.replica.state().read();
     let subscriptions = read::subs(&state, namespace, queue)?.into_iter();
-    // Without the bound of a read: an alert on the age must also fire while no entry gets through.
+    // Not capped as in a read: an alert on message age must also fire while no entries commit.
     let unstamped_ms = shard.time.now_ms().saturating_sub(read::now_ms(&state)?);
     Ok(subscriptions
         .map(|sub| (sub.name, sub.stat.older_by(unstamped_ms)))

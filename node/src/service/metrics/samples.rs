@@ -8,32 +8,32 @@ use tokio::time::Instant;
 use super::table::{self, Metric};
 use crate::service::access::Principal;
 
-/// One figure.
+/// One sample of a metric.
 #[derive(Debug, Clone)]
 pub struct Sample {
-    /// Of what.
+    /// The metric.
     pub metric: &'static Metric,
     /// Values of the metric's labels, in their order.
     pub labels: Vec<String>,
-    /// The figure.
+    /// The value.
     pub value: Value,
 }
 
-/// What a figure is.
+/// The value of a sample.
 #[derive(Debug, Clone)]
 pub enum Value {
     /// A number.
     Number(f64),
-    /// How values are spread.
+    /// A distribution of values.
     Histogram(Histogram),
 }
 
-/// Figures as they are gathered.
+/// The samples collected for a scrape.
 #[derive(Debug, Default)]
 pub struct Samples(Vec<Sample>);
 
 impl Samples {
-    /// Adds a figure.
+    /// Adds a numeric sample.
     #[expect(
         clippy::cast_precision_loss,
         reason = "nobody sees the difference in a graph"
@@ -55,7 +55,7 @@ impl Samples {
         self.0.extend_from_slice(&others.0);
     }
 
-    /// All, those of a metric together.
+    /// All samples, grouped by metric.
     pub fn by_metric(mut self) -> Vec<Sample> {
         let place = |metric: &Metric| table::ALL.iter().position(|one| *one == metric);
         self.0.sort_by_key(|sample| place(sample.metric));
@@ -63,9 +63,9 @@ impl Samples {
     }
 }
 
-/// The figures of the queues.
+/// The cache of queue metrics, and the settings for collecting metrics.
 pub struct Gathered {
-    /// What somebody was given last, and when. Others wait while it is gathered.
+    /// The last result, with its time and caller. Concurrent scrapes wait on the lock during collection.
     pub(super) last: Mutex<Option<(Instant, Principal, Samples)>>,
     pub(super) subscriptions_max: usize,
     /// The labels of the version metric.
@@ -73,8 +73,7 @@ pub struct Gathered {
 }
 
 impl Gathered {
-    /// So many subscriptions have series of their own: the longest ones. Without a bound, whoever watches
-    /// many clusters would pay for every queue of each.
+    /// Only the `subscriptions_max` longest subscriptions get their own series. Without that limit, monitoring many clusters would cost series for every queue of each.
     pub fn new(subscriptions_max: usize) -> Self {
         Self {
             last: Mutex::default(),

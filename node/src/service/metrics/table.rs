@@ -65,7 +65,7 @@ macro_rules! metrics {
             pub const $id: Metric =
                 Metric { name: $name, kind: Kind::$kind, unit: $unit, labels: $labels, help: $help };
         )*
-        /// All of them.
+        /// Every metric.
         pub const ALL: &[&Metric] = &[$(&$id,)*];
     };
 }

@@ -21,7 +21,7 @@ pub enum Span {
 }
 
 impl Span {
-    /// The least length of a step, and the length of the history.
+    /// The minimum length of a step, and the length of the history.
     fn lengths_ms(self) -> (u64, u64) {
         match self {
             Self::Minutes => (1000, 10 * 60_000),
@@ -89,7 +89,7 @@ impl Counters {
         }
     }
 
-    /// The totals replaced by their growth. A subscription that was created again starts at 0.
+    /// Replaces the totals with their increase since `before`. A recreated subscription starts at 0.
     fn since(self, before: Self) -> Self {
         Self {
             totals: std::array::from_fn(|at| self.totals[at].saturating_sub(before.totals[at])),
@@ -162,7 +162,7 @@ pub(super) struct Step {
 impl Step {
     fn between(before: &Sample, now: &Sample) -> Self {
         let change = |(name, counters, _): &(Arc<Name>, Counters, _)| {
-            // A new subscription has seen nothing of what its queue got earlier.
+            // A new subscription must not count its queue's earlier publishes.
             let earlier = before
                 .find(name.key())
                 .map_or(*counters, |(_, earlier, _)| *earlier);

@@ -41,7 +41,7 @@ impl CurrentRates {
 }
 
 impl Service {
-    /// For queues that the caller has already been permitted to see.
+    /// The current rates. The caller must already be authorized for the queues that it looks up.
     pub fn current_rates(&self, context: &Context) -> CurrentRates {
         let sample = context
             .served()
@@ -105,7 +105,7 @@ async fn sample_forever(rates: &Shared, shard: &Shard) {
             });
             read_at = applied;
         }
-        // Before the leader knows the replicated time, a sample would have a wrong one.
+        // Until the leader knows the replicated time, a sample would get a wrong timestamp.
         if let Some(now_ms) = shard.time.known_ms() {
             rates.0.lock().add(now_ms, &counters);
         }

@@ -40,7 +40,7 @@ impl Service {
     }
 
     async fn watch_remote(&self, served: &Served, remote: &Remote) {
-        // One partition of each.
+        // One partition per shard.
         let mut shards = BTreeMap::new();
         for (namespace, partitions) in remote {
             shards.extend(

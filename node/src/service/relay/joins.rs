@@ -36,7 +36,7 @@ impl Service {
     ) -> Result<(), CommandError> {
         let served = context.served()?;
         let shard = &served.shard;
-        // The answers must not tell a stranger what exists.
+        // The responses must not reveal to an unauthorized caller what exists.
         context.permit_command(&all.outline(context.namespace()).into())?;
         for join in all
             .joins
@@ -51,7 +51,7 @@ impl Service {
             unassign_waiter(shard, context.namespace(), join);
         }
         if shard.replica.written_version() < JOINS {
-            // A data shard is about to follow shard 0. Otherwise proposing refuses the joins.
+            // A data shard is about to raise its version to that of shard 0. Otherwise the proposal rejects the joins.
             let is_raising =
                 shard.id() != FIRST && self.0.directory.catalogue().layout.version >= JOINS;
             return if is_raising {
@@ -60,7 +60,7 @@ impl Service {
                 Ok(())
             };
         }
-        // Only for the questions.
+        // These flags are set only for the probes, and cleared below.
         for put in all.put.iter().filter(|put| put.delete) {
             let keeps_open = Join::is_continued(&all.joins, &put.key);
             for join in all.joins.iter_mut().filter(|join| join.key == put.key) {
@@ -174,7 +174,7 @@ impl Service {
         shards
     }
 
-    /// Asks the shard of a partition.
+    /// Asks a partition's shard about a join.
     pub(super) async fn ask_about(
         &self,
         served: &Served,
@@ -227,7 +227,7 @@ impl Service {
     }
 }
 
-/// Clients keep a waiter without a key in its step's partition. If its queue has fewer, its id decides.
+/// Clients assign a waiter without a key to its step's partition. If its queue lacks that partition, clears the assignment so that the waiter's id decides.
 fn unassign_waiter(shard: &Shard, namespace: &str, join: &mut Join) {
     let (JoinKind::Wait, own @ Some(1..)) = (join.kind(), split(namespace).1) else {
         return;
@@ -245,7 +245,7 @@ fn unassign_waiter(shard: &Shard, namespace: &str, join: &mut Join) {
     }
 }
 
-/// The asked shard's side.
+/// Answers another shard's probe about a join.
 pub(super) async fn answer(
     served: &Served,
     command: &Relay,

@@ -35,9 +35,9 @@ use super::{Context, Service};
 use crate::shards::ShardId;
 pub use take::Purpose;
 
-/// How long a call waits for other partitions.
+/// How long a call waits for its messages to reach other partitions.
 pub(super) const CALL_WAIT: Duration = Duration::from_secs(2);
-/// How long a batch of a producer's stream waits. Ending the stream costs more.
+/// The same wait for a batch in a producer stream. It is longer because ending the stream costs more.
 pub(super) const STREAM_WAIT: Duration = Duration::from_secs(5);
 /// An outbox that has been blocked for this long gets a warning.
 const WARN_AFTER: Duration = Duration::from_secs(1);
@@ -46,7 +46,7 @@ const WARNINGS_MAX: usize = 16;
 /// What a shard's leader knows about its relays.
 #[derive(Default)]
 pub(super) struct Relays {
-    /// Since when and why a target has taken nothing, by outbox and target.
+    /// Since when and why a target has accepted nothing, by outbox and target.
     blocked: Mutex<BTreeMap<(Bytes, u32), (Instant, String)>>,
     /// Limits the relays in flight to each shard, so that a stalled one delays no other.
     turns: Mutex<BTreeMap<ShardId, Arc<Semaphore>>>,
@@ -56,7 +56,7 @@ pub(super) struct Relays {
     awaited: join_order::Awaited,
     /// The shards that failed to answer a question about a join.
     silent: silence::SilentShards,
-    /// Incoming relays pass it on their way into the log. A backup closes it.
+    /// Incoming relays hold a read lock while they are proposed. A backup takes the write lock to pause them.
     pub(super) gate: RwLock<()>,
 }
 
@@ -102,7 +102,7 @@ impl Served {
             .is_some())
     }
 
-    /// The messages in all outboxes, and for how long the oldest blocked one has made no progress.
+    /// The number of messages in all outboxes, and how long the oldest blocked outbox has made no progress.
     pub(super) fn transit_totals(&self) -> Result<(u64, Duration), ReadError> {
         let all = read::outboxes(&self.shard.state().read(), None)?;
         let blocked = self
@@ -142,7 +142,7 @@ impl Service {
         context: &Context,
         queue: &str,
     ) -> Result<(), CommandError> {
-        // The only refusal is that the namespace is gone.
+        // The only possible refusal is that the namespace was deleted.
         let last = read::defining(
             &self.shard(context)?.state().read(),
             context.namespace(),
@@ -176,7 +176,7 @@ impl Service {
         Ok(self.await_definitions(context, queue).await.map_err(busy)?)
     }
 
-    /// The messages for a queue that wait in the context's partition for another.
+    /// The number of a queue's messages that are in transit from the context's partition.
     ///
     /// # Errors
     /// See [`QueryError`].
@@ -193,8 +193,7 @@ impl Service {
             .sum())
     }
 
-    /// Warnings about the blocked outboxes of the context's partition that concern a queue. What its steps
-    /// and rules publish to other queues is not told apart, so a partitioned queue shows all.
+    /// Warnings about blocked outboxes of the context's partition that affect a queue. Messages that its steps and rules publish to other queues cannot be attributed to it, so a partitioned queue shows all outboxes.
     pub(super) fn transit_warnings(
         &self,
         context: &Context,

@@ -1,4 +1,4 @@
-//! Relays what its target may pass on to further partitions.
+//! Relays parcels that the target may forward to further partitions.
 //!
 //! A publish is confirmed when its parcel is trimmed, so the source keeps a taken parcel until all its
 //! messages have arrived. It meanwhile sends later parcels, which may be for other partitions.
@@ -16,9 +16,9 @@ use crate::service::Service;
 use crate::service::error::CommandError;
 use crate::service::served::Served;
 
-/// How long a target waits for what it passes on, before it answers that those parcels are pending.
+/// How long a target waits for forwarded parcels to arrive before it reports them as pending.
 const ONWARD_WAIT: Duration = Duration::from_millis(250);
-/// Between two questions about pending parcels. It grows to [`RETRY_MAX`] while nothing changes.
+/// The pause between polls for pending parcels. It grows to [`RETRY_MAX`] while nothing changes.
 const FOLLOW_PAUSE_MIN: Duration = Duration::from_millis(50);
 
 impl Served {
@@ -48,7 +48,7 @@ impl Served {
             if !is_moving || Instant::now() >= deadline {
                 return Ok(onward.into_iter().map(|one| one.parcel).collect());
             }
-            // An outbox becomes blocked without a change of the state.
+            // An outbox can become blocked without a state change.
             drop(timeout(RETRY_MIN, changes.changed()).await);
         }
     }

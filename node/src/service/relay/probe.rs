@@ -29,11 +29,11 @@ use crate::shards::Shard;
 
 pub(super) const TIMEOUT: Duration = Duration::from_millis(500);
 const GOOD_FOR: Duration = Duration::from_secs(10);
-/// For the questions about one name.
+/// The timeout for all probes about one name.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 const AT_ONCE: usize = 16;
 const REMEMBERED_MAX: usize = 1024;
-// The kinds of refusal in an answer's `next`. Any other says in `blocked` why the message is invalid.
+// Refusal codes in a response's `next`. With any other value, `blocked` says why the message is invalid.
 /// The queue does not exist.
 const NO_QUEUE: u64 = 1;
 /// The exchange in `blocked` does not exist.
@@ -44,19 +44,19 @@ const STOPPED: u64 = 3;
 const UNFIT_STEP: u64 = 4;
 const KEY_QUOTA: u64 = 5;
 const BYTE_QUOTA: u64 = 6;
-/// Too much waits for the queue. `pending` has the target partition, the messages and their bytes.
+/// The queue's relay backlog is full. `pending` holds the target partition, message count and byte count.
 const BACKLOG: u64 = 7;
-/// No refusal: the shard is relaying the removal or a step of the name.
+/// Not a refusal: the shard is relaying a step or the removal of the name.
 pub(super) const IN_TRANSIT: u64 = 8;
-/// No refusal: there is no record here, but one from before version 7 may be in any partition.
+/// Not a refusal: there is no record here, but one from before version 7 may be in any partition.
 pub(super) const MAY_BE_ELSEWHERE: u64 = 9;
-/// No refusal: a step could still complete the name.
+/// Not a refusal: a step could still complete the name.
 pub(super) const AWAITS_STEP: u64 = 10;
 
 /// The routes of a transaction's subjects and exchanges.
 pub(in crate::service) type Routes = (Vec<SubjectRoute>, Vec<ExchangeRoute>);
 
-/// When a namespace, a queue and the outline of a message were last found to be fine.
+/// When each combination of namespace, queue and message outline last passed a probe.
 #[derive(Default)]
 pub(super) struct Cache(Mutex<BTreeMap<(String, String, Bytes), Instant>>);
 
@@ -72,7 +72,7 @@ impl Service {
         let (_, Some(1..)) = split(context.namespace()) else {
             return Ok(Routes::default());
         };
-        // Other transactions come after a response that has waited for the arrival.
+        // Other transactions are already in order: they follow a response that waited for the arrival.
         if !all.settle.is_empty() && !all.publish.is_empty() {
             served.await_joins(context.namespace(), all).await?;
         }
@@ -104,7 +104,7 @@ impl Service {
         if outlines.is_empty() && all.publish.iter().all(|(queue, _)| queue != EXCHANGES) {
             return Ok(Routes::default());
         }
-        // The answer must not tell a stranger what exists.
+        // The response must not reveal to an unauthorized caller what exists.
         context.permit_command(&all.outline(context.namespace()).into())?;
         let each: Vec<_> = outlines
             .into_iter()
@@ -236,7 +236,7 @@ impl Service {
     }
 }
 
-/// An invalid message is empty here, and refused when its command is built.
+/// Decodes a message. An invalid one becomes empty here, and is rejected when its command is built.
 pub(super) fn decode(encoded: &Bytes) -> Message {
     let is_admitted = quorate_machine::admit(encoded, || u64::MAX).is_ok();
     is_admitted
@@ -245,7 +245,7 @@ pub(super) fn decode(encoded: &Bytes) -> Message {
         .unwrap_or_default()
 }
 
-/// What of a message decides whether it has a target.
+/// The fields of a message that decide whether it has a target.
 fn outline(queue: &str, encoded: &Bytes) -> Message {
     let whole = decode(encoded);
     if queue.is_empty() {
@@ -291,7 +291,7 @@ pub(super) async fn unless_committed(
     receipt?.map(drop).ok_or(error)
 }
 
-/// The refusal in the answer to a probe about this queue, if it has one.
+/// Extracts the refusal, if any, from the response to a probe about `queue`.
 pub(super) fn check(answer: &RelayResponse, queue: &str) -> Result<(), Refusal> {
     let text = answer.blocked.clone();
     Err(match answer.next {
@@ -323,7 +323,7 @@ pub(super) fn check(answer: &RelayResponse, queue: &str) -> Result<(), Refusal> 
     })
 }
 
-/// Partition 0's side.
+/// Answers a probe, in partition 0.
 pub(super) async fn answer(shard: &Shard, command: &Relay) -> Result<RelayResponse, CommandError> {
     let Parcel {
         lengths,
@@ -363,7 +363,7 @@ pub(super) async fn answer(shard: &Shard, command: &Relay) -> Result<RelayRespon
     respond(found)
 }
 
-/// Puts a refusal into an answer, for [`check`].
+/// Encodes a refusal in a response, for [`check`] to decode.
 pub(super) fn respond(
     found: Result<RelayResponse, ReadError>,
 ) -> Result<RelayResponse, CommandError> {

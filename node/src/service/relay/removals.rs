@@ -24,16 +24,16 @@ use crate::service::transactions::Transaction;
 use crate::service::{Context, Service};
 use crate::shards::ShardId;
 
-/// The kind of a question for steps and removals. The default asks only for removals.
+/// The `kind` of a probe that asks about both steps and removals. The default kind asks only about removals.
 const WITH_STEPS: JoinKind = JoinKind::Wait;
-/// The same for signals and removals.
+/// The `kind` of a probe that asks about signals and removals.
 const WITH_SIGNALS: JoinKind = JoinKind::Timeout;
 /// Well below [`probe::TIMEOUT`].
 const ARRIVAL_WAIT: Duration = Duration::from_millis(200);
 const ARRIVAL_POLL: Duration = Duration::from_millis(5);
 
 impl Transaction {
-    /// The ids that it cancels and the keys that it deletes, as far as they may belong to joins.
+    /// The ids that it cancels and the keys that it deletes, if they may belong to joins.
     pub(in crate::service) fn removed_names(&self) -> impl Iterator<Item = &String> {
         let deleted = self.put.iter().filter(|put| put.delete).map(|put| &put.key);
         let all = self.cancel.iter().map(|cancel| &cancel.id).chain(deleted);
@@ -64,7 +64,7 @@ impl Service {
         probe::unless_committed(&context.served()?.shard, all, error).await
     }
 
-    /// Before a name is removed, or its waiter rescheduled.
+    /// Checks that no step of a name is in transit, before the name is removed or its waiter is rescheduled.
     pub(in crate::service) async fn check_no_step(
         &self,
         context: &Context,
@@ -82,7 +82,7 @@ impl Service {
             .await
     }
 
-    /// Before a step. While partition 0 is down, it waits only for other partitions' removals and signals.
+    /// Checks that a step would not overtake a removal. While partition 0 is down, the step waits only for other partitions' removals and signals.
     pub(super) async fn check_no_removal(
         &self,
         served: &Served,
@@ -96,11 +96,11 @@ impl Service {
             question.home = split(namespace).1.unwrap_or(0);
         }
         if step.kind() == JoinKind::Signal {
-            // The first signal counts.
+            // The first signal wins.
             question.set_kind(if is_down { WITH_SIGNALS } else { WITH_STEPS });
         }
         match self.check_outboxes(served, namespace, &question).await {
-            // The outage is new, and the next attempt has to wait for less.
+            // The outage was only just detected, so retry: the next attempt has less to wait for.
             Err(CommandError::Refused(Refusal::StepsHeldUp { .. })) if !is_down => {
                 Err(Refusal::Postponed.into())
             }
@@ -137,7 +137,7 @@ impl Service {
     }
 }
 
-/// Decides by each shard's answer. An outage is backpressure, which costs a message no attempt.
+/// Decides from the shards' responses whether a request may proceed. An outage is reported as backpressure, so it does not use up a message's attempts.
 fn judge(
     question: &Join,
     first: ShardId,
@@ -170,7 +170,7 @@ fn judge(
     }
 }
 
-/// Its `home` is a partition whose outbox does not count, because that keeps the order itself.
+/// Builds a probe about a name. The outbox of its `home` partition is ignored, because that keeps the order itself.
 fn question(key: &str) -> Join {
     Join {
         key: key.into(),
@@ -185,7 +185,7 @@ pub(super) fn is_question(join: &Join) -> bool {
     join.removes && join.queue.is_empty() && join.kind() != JoinKind::Signal
 }
 
-/// The asked shard's side. It waits only for what it has now, since a busy name always has newer steps.
+/// Answers another shard's probe. It waits only for the steps that are already in the outboxes, since a busy name always has newer ones.
 pub(super) async fn answer(
     served: &Served,
     namespace: &str,

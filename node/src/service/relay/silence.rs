@@ -1,4 +1,4 @@
-//! Tells a shard that is down from one that is only changing its leader, when it does not answer.
+//! Distinguishes an unresponsive shard that is down from one that is only changing its leader.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use crate::shards::ShardId;
 
 /// A shard that is down is not asked for this long, so that its outage does not slow every step.
 const SKIPPED_FOR: Duration = Duration::from_secs(2);
-/// After this long, a shard counts as down although most of its nodes are up.
+/// After this long, a silent shard counts as down even if a majority of its nodes is up.
 const PASSING_MAX: Duration = Duration::from_secs(10);
 
 /// Why a shard has not answered.
@@ -21,7 +21,7 @@ pub(super) enum Silence {
     Down,
 }
 
-/// Questions in a row that a shard has not answered.
+/// A run of consecutive probes that a shard has not answered.
 struct Failures {
     first: Instant,
     last: Instant,

@@ -53,7 +53,7 @@ pub(super) fn permit(
     })
 }
 
-/// On whose behalf a schedule publishes, or why it cannot.
+/// The principal that a schedule publishes as, or why it cannot publish.
 pub(super) fn publisher(
     state: &impl Read,
     namespace: &str,

@@ -34,16 +34,15 @@ pub(super) use publish::keep;
 use row::{Row, check_message, write};
 use timetable::Timetable;
 
-/// Somebody else may change the schedule meanwhile, or it publishes, so often.
+/// The maximum number of attempts when the schedule changes or fires concurrently.
 const ATTEMPTS_MAX: u32 = 8;
 
-/// A message that is published again and again.
+/// A recurring publish of a message.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Schedule {
     /// Unique in its namespace.
     pub name: String,
-    /// Minute, hour, day of the month, month and day of the week, with the second before them if there are
-    /// six.
+    /// Minute, hour, day of month, month and day of week, optionally preceded by the second.
     pub cron: String,
     /// Such as `Europe/Berlin`; empty means UTC.
     pub time_zone: String,
@@ -51,11 +50,11 @@ pub struct Schedule {
     pub queue: String,
     /// The message, encoded.
     pub message: Bytes,
-    /// A time that could not be kept is left out, not made up for.
+    /// Skips missed occurrences instead of publishing them late.
     pub skip_missed: bool,
     /// When it publishes next, by replicated time in milliseconds; 0: never again.
     pub next_ms: u64,
-    /// The time for which it published last; 0: none yet.
+    /// The occurrence that it last published for; 0: none yet.
     pub last_ms: u64,
     /// Why it cannot publish; empty if no cause is known.
     pub problem: String,
@@ -63,14 +62,14 @@ pub struct Schedule {
     pub paused: bool,
 }
 
-/// Why schedules failed, by namespace and name, with the time that each could not keep.
+/// Why schedules failed, by namespace and name, with the due time that each missed.
 type Failures = BTreeMap<(String, String), (u64, String)>;
 
 /// What the API and the leader's task share.
 #[derive(Default)]
 pub(super) struct Shared {
     changed: Notify,
-    /// Of the task's last round.
+    /// The failures from the task's last round.
     failures: Mutex<Failures>,
     /// How many schedules are due and could not publish.
     pub(super) late: std::sync::atomic::AtomicUsize,
@@ -210,7 +209,7 @@ impl Service {
         }
     }
 
-    /// Deletes a schedule; one that is not there needs no deletion.
+    /// Deletes a schedule. Succeeds if it does not exist.
     ///
     /// # Errors
     /// See [`CommandError`].
@@ -235,7 +234,7 @@ impl Service {
         }
     }
 
-    /// The schedules by name of queues for which whoever asks has a permission, and whether there are more.
+    /// The schedules on whose queues the caller has a permission, sorted by name, and whether there are more.
     ///
     /// # Errors
     /// See [`QueryError`].
@@ -325,7 +324,7 @@ impl Service {
         })
     }
 
-    /// A schedule and its version, for whoever may publish to its queue, and to the one that it is to have.
+    /// Reads a schedule and its version. The caller must be allowed to publish to its current queue, and to `queue` if given.
     async fn schedule(
         &self,
         context: &Context,
@@ -352,7 +351,7 @@ impl Service {
         Ok((Some(row), version))
     }
 
-    /// Refused if the schedule is another by now.
+    /// Fails if the schedule has changed since it was read.
     async fn write_schedule(
         &self,
         context: &Context,

@@ -23,10 +23,9 @@ use crate::service::served::Served;
 use crate::service::{Context, Service};
 use crate::shards::{Shard, ShardId};
 
-/// A time that passed so long ago was missed.
+/// An occurrence older than this counts as missed.
 const MISSED_AFTER_MS: u64 = 60_000;
-/// What could not be published is tried again after this. Replicated time may run faster than a sleep, so
-/// none is longer.
+/// The delay before a failed publish is retried. It also caps every sleep, because replicated time may advance faster than the local timer.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// The causes of at most this many failures are kept for listings, and logged.
@@ -94,7 +93,7 @@ impl Service {
     }
 }
 
-/// Returns at this time by the shard's clock; never, if there is none.
+/// Sleeps until `at_ms` by the shard's clock; forever if it is `None`.
 async fn passed(shard: &Shard, at_ms: Option<u64>) {
     let Some(at_ms) = at_ms else {
         return std::future::pending().await;
@@ -107,7 +106,7 @@ async fn passed(shard: &Shard, at_ms: Option<u64>) {
     }
 }
 
-/// What came of looking at all schedules once.
+/// The result of one pass over all schedules.
 #[derive(Default)]
 struct Round {
     /// How many were due.
@@ -206,7 +205,7 @@ async fn publish(
         row,
     } = due;
     let now_ms = shard.time.now_ms();
-    // It was read when the schedule was put. A version with other rules may not know its time zone.
+    // It parsed when the schedule was stored, but another release may not know its time zone.
     let timetable = Timetable::parse(&row.cron, &row.time_zone).ok();
     let due_ms = occurrence(timetable.as_ref(), &row, now_ms);
     let next_ms = timetable
@@ -235,7 +234,7 @@ async fn publish(
         publisher = found.unwrap_or_else(|error| Err(error.to_string()));
     }
     if buggify("node/publish/late") {
-        tokio::time::sleep(2 * PAUSE).await; // the schedule may be another, and another node may lead
+        tokio::time::sleep(2 * PAUSE).await; // meanwhile the schedule or the leader may change
     }
     let why = match publisher {
         Err(why) => why,
@@ -248,7 +247,7 @@ async fn publish(
                     due_ms.inspect(|_| service.0.meters.scheduled());
                     return !buggify("node/publish/look_again");
                 }
-                // Somebody changed the schedule, or it was published and the answer was lost.
+                // The schedule changed, or the publish succeeded and its response was lost.
                 Err(
                     CommandError::Refused(Refusal::PreconditionFailed { .. })
                     | CommandError::Unknown,
@@ -290,9 +289,9 @@ fn occurrence(timetable: Option<&Timetable>, row: &Row, now_ms: u64) -> Option<u
         .last()
 }
 
-/// The message says where it comes from.
+/// Adds headers with the schedule's name and due time.
 fn with_headers(message: &Bytes, name: &str, due_ms: u64) -> Bytes {
-    let mut message = Message::decode(message.clone()).unwrap_or_default(); // it was looked at before
+    let mut message = Message::decode(message.clone()).unwrap_or_default(); // validated when the schedule was stored
     let header = |name: &str, value: String| Header {
         name: name.into(),
         value: value.into(),

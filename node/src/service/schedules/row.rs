@@ -8,10 +8,10 @@ use quorate_machine::reply::Refusal;
 
 use crate::service::transactions::Transaction;
 
-/// Longest message of a schedule, in bytes: it is a value of the KV, with room for the rest.
+/// The maximum size of a schedule's message. It has to fit in a KV value together with the other fields.
 const MESSAGE_BYTES_MAX: usize = 60 * 1024;
 
-/// The value of its key. The tags are frozen.
+/// The KV value that stores a schedule. The tags are frozen.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct Row {
     #[prost(string, tag = "1")]
@@ -31,12 +31,12 @@ pub(super) struct Row {
     /// Id of the user who set it; 0 without users, and before version 2.
     #[prost(uint64, tag = "8")]
     pub(super) owner: u64,
-    /// `next_ms` is 0 then, so that older nodes do not publish either.
+    /// While paused, `next_ms` is 0, so that older nodes do not publish either.
     #[prost(bool, tag = "9")]
     pub(super) paused: bool,
 }
 
-/// Writes or deletes the schedule's key, if it is as it was.
+/// Builds a transaction that writes or deletes the schedule's key if it still has `version`.
 pub(super) fn write(key: &str, version: u64, row: Option<&Row>) -> Transaction {
     let value: Bytes = row
         .map(|row| row.encode_to_vec().into())
@@ -60,7 +60,7 @@ pub(super) fn write(key: &str, version: u64, row: Option<&Row>) -> Transaction {
     }
 }
 
-/// Whether a schedule can have this message.
+/// Checks that a message is valid for a schedule.
 pub(super) fn check_message(message: &Bytes) -> Result<(), Refusal> {
     Refusal::unless_at_most("message", message.len(), MESSAGE_BYTES_MAX, "bytes")?;
     quorate_machine::admit(message, || u64::MAX)?;

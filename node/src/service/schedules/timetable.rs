@@ -13,14 +13,14 @@ use quorate_machine::reply::Refusal;
 /// Longest expression, in bytes.
 const CRON_BYTES_MAX: usize = 200;
 
-/// See the module.
+/// A parsed cron expression with its time zone.
 pub(super) struct Timetable {
     cron: Cron,
     zone: TimeZone,
 }
 
 impl Timetable {
-    /// Refused if there is no such time zone, or the expression cannot be read.
+    /// Fails if the time zone is unknown or the expression is invalid.
     pub(super) fn parse(cron: &str, zone: &str) -> Result<Self, Refusal> {
         let invalid = |field, problem: String| Refusal::Invalid {
             field,
@@ -44,7 +44,7 @@ impl Timetable {
         Ok(Self { cron, zone })
     }
 
-    /// The first time behind this one, in milliseconds since 1970; `None`: there is none.
+    /// The first occurrence after `ms`, in milliseconds since 1970; `None` if there is none.
     pub(super) fn after(&self, ms: u64) -> Option<u64> {
         let from = Timestamp::from_millisecond(i64::try_from(ms).ok()?).ok()?;
         let from = ZonedDateTime::new(from, self.zone.clone());

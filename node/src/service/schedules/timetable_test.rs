@@ -2,7 +2,7 @@ use jiff::civil::date;
 
 use super::*;
 
-/// The next times of an expression by the clocks of Berlin, behind this one.
+/// The next `count` occurrences after `from`, in Berlin's time zone.
 fn next(cron: &str, from: jiff::civil::DateTime, count: usize) -> Vec<String> {
     let timetable = Timetable::parse(cron, "Europe/Berlin").expect("lawful");
     let mut at = u64::try_from(
