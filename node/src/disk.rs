@@ -83,7 +83,11 @@ fn map_size(config: &Config) -> MapSize {
 }
 
 /// A replica's open files.
-pub(crate) type Files = (Log, ShardLog, State);
+pub(crate) struct Files {
+    pub(crate) log: Log,
+    pub(crate) shard_log: ShardLog,
+    pub(crate) state: State,
+}
 
 /// Opens a replica's log and state.
 pub(crate) async fn open(
@@ -94,11 +98,17 @@ pub(crate) async fn open(
 ) -> Result<Files, Error> {
     let log = Log::open(dir, log_options(config, parts, shard), &parts.disk)?;
     let options = state_options(config, parts, shard);
-    match log
-        .shard(shard)
-        .and_then(|of_shard| Ok((State::open(dir, &of_shard, options, &parts.disk)?, of_shard)))
-    {
-        Ok((state, of_shard)) => Ok((log, of_shard, state)),
+    match log.shard(shard).and_then(|shard_log| {
+        Ok((
+            State::open(dir, &shard_log, options, &parts.disk)?,
+            shard_log,
+        ))
+    }) {
+        Ok((state, shard_log)) => Ok(Files {
+            log,
+            shard_log,
+            state,
+        }),
         Err(e) => {
             log.close().await; // nobody may have the directory when its data is set aside
             Err(e)

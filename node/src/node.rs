@@ -353,9 +353,11 @@ async fn listen_and_serve(
     adopt: mpsc::Sender<AdoptRequest>,
     join: mpsc::Sender<Join>,
 ) -> Result<(Started, Budget), StartError> {
-    let clients = bind(&*ports.clients, &config.client_addr, "clients").await?;
-    let peers = bind(&*ports.peers, &config.peer_addr, "peers").await?;
-    let health = bind(&*ports.http, &config.http_addr, "HTTP").await?;
+    let listeners = Listeners {
+        clients: bind(&*ports.clients, &config.client_addr, "clients").await?,
+        peers: bind(&*ports.peers, &config.peer_addr, "peers").await?,
+        http: bind(&*ports.http, &config.http_addr, "HTTP").await?,
+    };
     let amqp = OptionFuture::from(
         config
             .amqp_addr
@@ -369,36 +371,12 @@ async fn listen_and_serve(
         .iter()
         .map(|addr| bind(&*ports.clients, addr, "Kafka"));
     let kafka = futures::future::try_join_all(kafka).await?;
-    let peer_port = peers
-        .local_addr()
-        .map_err(|e| listen_error(&config.peer_addr, "peers", e))?
-        .port();
-    let port = clients
-        .local_addr()
-        .map_err(|e| listen_error(&config.client_addr, "clients", e))?
-        .port();
-    let place = Place {
-        peer_addr: config.advertised_peer_addr(peer_port).unwrap_or_default(),
-        client_addr: config.advertised_client_addr(port),
-    };
+    let place = advertised_place(config, &listeners)?;
     let draining = CancellationToken::new();
     let stop = CancellationToken::new();
     let admission = Admission::new(&config.admission());
-    let random = parts.random.clone();
-    let jwt = config.jwt.clone().map(Jwt::new).transpose();
-    let refused = |e: quorate_tls::Error| Invalid {
-        key: "jwt-keys",
-        problem: e.to_string(),
-    };
-    let jwt = jwt.map_err(refused)?;
-    let to_fetch = jwt.as_ref().and_then(Jwt::to_fetch);
-    let passwords = Passwords::new(parts.disk.clone(), move || random.id());
-    let proofs = Proofs {
-        passwords,
-        first_token: config.first_token,
-        jwt,
-        random: parts.random.clone(),
-    };
+    let proofs = build_proofs(config, parts)?;
+    let to_fetch = proofs.jwt.as_ref().and_then(Jwt::to_fetch);
     let node = LocalNode {
         name: config.name.clone(),
         incarnation,
@@ -423,17 +401,11 @@ async fn listen_and_serve(
         parts.traces.clone(),
         draining.clone(),
     );
-    let listeners = Listeners {
-        clients,
-        peers,
-        http: health,
-    };
     let (mut servers, node, budget) =
         servers::start(config, parts, ports, listeners, &service, &peer_api, &stop).await?;
-    if let Some(to_fetch) = to_fetch {
-        servers.push(keep_jwt_keys(parts, to_fetch, stop.clone())?);
+    if let Some((url, fetched)) = to_fetch {
+        servers.push(keep_jwt_keys(parts, url, fetched, stop.clone())?);
     }
-    let servers = Mutex::new(servers);
     let kafka = kafka.into_iter().enumerate().map(|(nth, listener)| {
         let port = listener.local_addr().map_or(0, |addr| addr.port());
         let advertised = config.kafka.advertised(nth, port, &place.client_addr);
@@ -452,7 +424,7 @@ async fn listen_and_serve(
         Started {
             gateways,
             stop,
-            servers,
+            servers: Mutex::new(servers),
             place,
             service,
             peer_api,
@@ -462,9 +434,45 @@ async fn listen_and_serve(
     ))
 }
 
+/// The addresses that this node advertises, given the ports that it has bound.
+fn advertised_place(config: &Config, listeners: &Listeners) -> Result<Place, StartError> {
+    let peer_port = listeners
+        .peers
+        .local_addr()
+        .map_err(|e| listen_error(&config.peer_addr, "peers", e))?
+        .port();
+    let client_port = listeners
+        .clients
+        .local_addr()
+        .map_err(|e| listen_error(&config.client_addr, "clients", e))?
+        .port();
+    Ok(Place {
+        peer_addr: config.advertised_peer_addr(peer_port).unwrap_or_default(),
+        client_addr: config.advertised_client_addr(client_port),
+    })
+}
+
+/// Sets up the verifiers of passwords, the first token and JWTs.
+fn build_proofs(config: &Config, parts: &Components) -> Result<Proofs, Invalid> {
+    let random = parts.random.clone();
+    let jwt = config.jwt.clone().map(Jwt::new).transpose();
+    let refused = |e: quorate_tls::Error| Invalid {
+        key: "jwt-keys",
+        problem: e.to_string(),
+    };
+    let jwt = jwt.map_err(refused)?;
+    Ok(Proofs {
+        passwords: Passwords::new(parts.disk.clone(), move || random.id()),
+        first_token: config.first_token,
+        jwt,
+        random: parts.random.clone(),
+    })
+}
+
 fn keep_jwt_keys(
     parts: &Components,
-    (url, fetched): (String, Arc<Fetched>),
+    url: String,
+    fetched: Arc<Fetched>,
     stop: CancellationToken,
 ) -> Result<JoinHandle<()>, Invalid> {
     let problem = "cannot be a URL in this program; use a file".into();

@@ -10,8 +10,7 @@ use quorate_raft::service::PeerApi;
 use quorate_raft::{Gate, Place, Replica};
 use quorate_storage::DataDir;
 use quorate_storage::identity::Identity;
-use quorate_storage::log::{Log, ShardLog};
-use quorate_storage::state::State;
+use quorate_storage::log::Log;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -58,9 +57,14 @@ impl Base {
     pub(crate) async fn start(
         &self,
         me: Me,
-        (log, shard_log, state): (Log, ShardLog, State),
+        files: disk::Files,
         members: Members,
     ) -> Result<Running, StartError> {
+        let disk::Files {
+            log,
+            shard_log,
+            state,
+        } = files;
         let config = &self.config;
         let parts = &self.parts;
         let stop = self.stop.child_token();

@@ -251,6 +251,7 @@ mod tests {
     };
 
     /// A refusal of each kind, and of each kind of facts.
+    #[allow(clippy::too_many_lines)] // a table of cases
     fn refusals() -> Vec<Refusal> {
         let name = || "n".to_owned();
         let invalid = |problem| Refusal::Invalid {

@@ -359,130 +359,96 @@ fn consumer_out(consumer: ConsumerInfo) -> v1::ConsumerStat {
 }
 
 fn obstacle_out(obstacle: Obstacle) -> v1::Obstacle {
-    use v1::ObstacleKind as Kind;
-    let of = |kind: Kind, count| v1::Obstacle {
+    let (kind, count) = obstacle_kind_and_count(&obstacle);
+    let mut out = v1::Obstacle {
         kind: kind.into(),
         count,
         ..v1::Obstacle::default()
     };
     match obstacle {
-        Obstacle::Paused { since_ms } => v1::Obstacle {
-            since_ms,
-            ..of(Kind::Paused, 0)
-        },
-        Obstacle::NoConsumer { since_ms } => v1::Obstacle {
-            since_ms,
-            ..of(Kind::NoConsumer, 0)
-        },
-        Obstacle::Away { consumer, messages } => v1::Obstacle {
-            consumer,
-            ..of(Kind::Away, messages)
-        },
-        Obstacle::Active { consumer, messages } => v1::Obstacle {
-            consumer,
-            ..of(Kind::Active, messages)
-        },
-        Obstacle::NoCredit { consumers } => of(Kind::NoCredit, consumers.into()),
+        Obstacle::Paused { since_ms } | Obstacle::NoConsumer { since_ms } => {
+            out.since_ms = since_ms;
+        }
+        Obstacle::Away { consumer, .. } | Obstacle::Active { consumer, .. } => {
+            out.consumer = consumer;
+        }
         Obstacle::RateLimit {
             header,
             tenant,
             until_ms,
-            messages,
-        } => v1::Obstacle {
-            header,
-            key: tenant,
-            until_ms,
-            ..of(Kind::RateLimit, messages)
-        },
+            ..
+        } => (out.header, out.key, out.until_ms) = (header, tenant, until_ms),
         Obstacle::ConcurrencyLimit {
             header,
             tenant,
             limit,
-            messages,
-        } => v1::Obstacle {
-            header,
-            key: tenant,
-            limit,
-            ..of(Kind::ConcurrencyLimit, messages)
-        },
+            ..
+        } => (out.header, out.key, out.limit) = (header, tenant, limit),
         Obstacle::FanIn {
             name,
-            done,
-            of: children,
+            of,
             missing,
             until_ms,
-        } => v1::Obstacle {
-            name,
-            of: children,
-            missing,
-            until_ms,
-            ..of(Kind::FanIn, done.into())
-        },
-        Obstacle::StepRejected {
-            name,
-            reason,
-            steps,
-        } => v1::Obstacle {
-            name,
-            reason,
-            ..of(Kind::StepRejected, steps)
-        },
-        Obstacle::Empty => of(Kind::Empty, 0),
-        Obstacle::Looking { positions } => of(Kind::Looking, positions),
-        Obstacle::Delayed { messages } => of(Kind::Delayed, messages),
-        Obstacle::Alone { position, messages } => v1::Obstacle {
-            position,
-            ..of(Kind::Alone, messages)
-        },
+            ..
+        } => (out.name, out.of, out.missing, out.until_ms) = (name, of, missing, until_ms),
+        Obstacle::StepRejected { name, reason, .. } => (out.name, out.reason) = (name, reason),
+        Obstacle::Alone { position, .. } => out.position = position,
         Obstacle::Retrying {
             position,
             key,
             until_ms,
-            behind,
-        } => v1::Obstacle {
-            position,
-            key,
-            until_ms,
-            ..of(Kind::Retrying, behind)
-        },
-        Obstacle::Blocked {
-            position,
-            key,
-            behind,
-        } => v1::Obstacle {
-            position,
-            key,
-            ..of(Kind::Blocked, behind)
-        },
-        Obstacle::KeyParked { key, messages } => v1::Obstacle {
-            key,
-            ..of(Kind::KeyParked, messages)
-        },
+            ..
+        } => (out.position, out.key, out.until_ms) = (position, key, until_ms),
+        Obstacle::Blocked { position, key, .. } => (out.position, out.key) = (position, key),
+        Obstacle::KeyParked { key, .. } => out.key = key,
         Obstacle::Held {
             key,
             position,
             consumer,
             until_ms,
-            behind,
-        } => v1::Obstacle {
-            key,
-            position,
-            consumer,
-            until_ms,
-            ..of(Kind::Held, behind)
-        },
-        Obstacle::Failed { messages } => of(Kind::Failed, messages),
-        Obstacle::Parked { messages } => of(Kind::Parked, messages),
+            ..
+        } => {
+            (out.key, out.position) = (key, position);
+            (out.consumer, out.until_ms) = (consumer, until_ms);
+        }
         Obstacle::Leased {
-            messages,
             consumer,
             position,
             until_ms,
-        } => v1::Obstacle {
-            consumer,
-            position,
-            until_ms,
-            ..of(Kind::Leased, messages)
-        },
+            ..
+        } => (out.consumer, out.position, out.until_ms) = (consumer, position, until_ms),
+        Obstacle::NoCredit { .. }
+        | Obstacle::Empty
+        | Obstacle::Looking { .. }
+        | Obstacle::Delayed { .. }
+        | Obstacle::Failed { .. }
+        | Obstacle::Parked { .. } => {}
+    }
+    out
+}
+
+fn obstacle_kind_and_count(obstacle: &Obstacle) -> (v1::ObstacleKind, u64) {
+    use v1::ObstacleKind as Kind;
+    match *obstacle {
+        Obstacle::Paused { .. } => (Kind::Paused, 0),
+        Obstacle::NoConsumer { .. } => (Kind::NoConsumer, 0),
+        Obstacle::Away { messages, .. } => (Kind::Away, messages),
+        Obstacle::Active { messages, .. } => (Kind::Active, messages),
+        Obstacle::NoCredit { consumers } => (Kind::NoCredit, consumers.into()),
+        Obstacle::RateLimit { messages, .. } => (Kind::RateLimit, messages),
+        Obstacle::ConcurrencyLimit { messages, .. } => (Kind::ConcurrencyLimit, messages),
+        Obstacle::FanIn { done, .. } => (Kind::FanIn, done.into()),
+        Obstacle::StepRejected { steps, .. } => (Kind::StepRejected, steps),
+        Obstacle::Empty => (Kind::Empty, 0),
+        Obstacle::Looking { positions } => (Kind::Looking, positions),
+        Obstacle::Delayed { messages } => (Kind::Delayed, messages),
+        Obstacle::Alone { messages, .. } => (Kind::Alone, messages),
+        Obstacle::Retrying { behind, .. } => (Kind::Retrying, behind),
+        Obstacle::Blocked { behind, .. } => (Kind::Blocked, behind),
+        Obstacle::KeyParked { messages, .. } => (Kind::KeyParked, messages),
+        Obstacle::Held { behind, .. } => (Kind::Held, behind),
+        Obstacle::Failed { messages } => (Kind::Failed, messages),
+        Obstacle::Parked { messages } => (Kind::Parked, messages),
+        Obstacle::Leased { messages, .. } => (Kind::Leased, messages),
     }
 }
