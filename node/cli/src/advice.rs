@@ -12,17 +12,17 @@ use super::partition::namespace_text;
 use super::terminal::quoted;
 
 /// Settings that cannot be changed after a queue or subscription is created.
-const FIXED: [&str; 2] = ["order", "retain.latest_per_key"];
+const IMMUTABLE_SETTINGS: [&str; 2] = ["order", "retain.latest_per_key"];
 
 /// The parsed command line.
-pub(super) struct Typed<'a> {
+pub(super) struct Invocation<'a> {
     /// The subcommand's path, such as `["queue", "create"]`.
     subcommand: Vec<&'a str>,
     /// The innermost subcommand's arguments.
     pub(super) given: &'a ArgMatches,
 }
 
-impl<'a> Typed<'a> {
+impl<'a> Invocation<'a> {
     pub(super) fn new(matches: &'a ArgMatches) -> Self {
         let mut subcommand = Vec::new();
         let mut given = matches;
@@ -43,7 +43,7 @@ impl<'a> Typed<'a> {
     }
 
     /// The option or argument behind an API field: `--lease` for `lease_ms`, `NAME` for `name`.
-    fn word_for(&self, field: &str) -> Option<String> {
+    fn option_for(&self, field: &str) -> Option<String> {
         let command = help::command();
         let subcommand = self
             .subcommand
@@ -68,7 +68,7 @@ impl<'a> Typed<'a> {
 }
 
 /// Rewrites the failure's hint in terms of commands and options.
-pub(super) fn adapted(mut failure: Failure, typed: &Typed<'_>) -> Failure {
+pub(super) fn adapt_hint(mut failure: Failure, typed: &Invocation<'_>) -> Failure {
     let hidden = failure
         .details
         .get("namespace")
@@ -95,8 +95,8 @@ pub(super) fn adapted(mut failure: Failure, typed: &Typed<'_>) -> Failure {
         }
         Some("INVALID") => failure.details.get("field").and_then(|field| {
             let help = format!("see `quorate {} --help` for valid values", typed.subcommand.join(" "));
-            let range = range(field, &failure.details).unwrap_or_default();
-            Some(format!("correct {}{range}; {help}", typed.word_for(field)?))
+            let range = range_text(field, &failure.details).unwrap_or_default();
+            Some(format!("correct {}{range}; {help}", typed.option_for(field)?))
         }),
         Some("PARTITION_REQUIRED") if typed.given.try_contains_id("partition").is_ok() => {
             let last = failure.details.get("partitions").and_then(|count| count.parse::<u32>().ok()?.checked_sub(1));
@@ -133,11 +133,13 @@ pub(super) fn adapted(mut failure: Failure, typed: &Typed<'_>) -> Failure {
 /// Whether an update can change all the settings that differ.
 fn can_change(details: &Details) -> bool {
     let differ = details.get(differs::SETTINGS).unwrap_or_default();
-    !differ.split(' ').any(|name| FIXED.contains(&name))
+    !differ
+        .split(' ')
+        .any(|name| IMMUTABLE_SETTINGS.contains(&name))
 }
 
 /// Formats a duration's valid range in command-line units. The server reports it in milliseconds.
-fn range(field: &str, details: &Details) -> Option<String> {
+fn range_text(field: &str, details: &Details) -> Option<String> {
     const UNITS: [(u64, &str); 5] = [
         (86_400_000, "d"),
         (3_600_000, "h"),
@@ -167,13 +169,13 @@ mod tests {
             .into_iter()
             .collect();
         assert_eq!(
-            range("lease_ms", &details).as_deref(),
+            range_text("lease_ms", &details).as_deref(),
             Some(" (100ms to 12h)")
         );
-        assert_eq!(range("credit", &details), None);
+        assert_eq!(range_text("credit", &details), None);
         let details: Details = [("limit", "315360000000")].into_iter().collect();
         assert_eq!(
-            range("ttl_ms", &details).as_deref(),
+            range_text("ttl_ms", &details).as_deref(),
             Some(" (at most 3650d)")
         );
     }
@@ -213,7 +215,7 @@ mod tests {
                 .try_get_matches_from(line.split(' '))
                 .unwrap();
             assert_eq!(
-                Typed::new(&matches).word_for(field).as_deref(),
+                Invocation::new(&matches).option_for(field).as_deref(),
                 word,
                 "{line}"
             );

@@ -11,7 +11,7 @@ use super::Failure;
 use super::options::Options;
 use super::output::{Format, print_json, print_line, print_table, warn};
 use super::table::{lines, table};
-use super::units::many;
+use super::units::pluralize;
 
 const FILE_BYTES_MAX: u64 = 256 << 20;
 
@@ -93,7 +93,7 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
                 Format::Json => print_json(&json!({ "name": name, "changed": changed })),
                 Format::Table => print_line(&format!(
                     "there is no policy {name} now; {}",
-                    many(changed, "change")
+                    pluralize(changed, "change")
                 )),
             }
         }
@@ -167,7 +167,7 @@ async fn import(args: Import) -> Result<(), Failure> {
                 (queues, "queue"),
                 (bindings, "binding"),
             ]
-            .map(|(count, what)| many(count as u64, what));
+            .map(|(count, what)| pluralize(count as u64, what));
             let policies = match definitions.policy_count() {
                 0 => String::new(),
                 1 => ", with 1 policy".into(),

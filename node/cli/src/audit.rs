@@ -12,7 +12,7 @@ use super::Failure;
 use super::options::Options;
 use super::outage::Needs;
 use super::output::{Format, print_json, print_table};
-use super::partition::{labelled, namespace_text};
+use super::partition::{namespace_text, with_partition};
 use super::table::table;
 use super::units::{ms, past, rfc3339};
 
@@ -85,7 +85,7 @@ fn print(acts: Vec<(u32, Act)>, format: Format) -> Result<(), Failure> {
                 done,
             } = act;
             let (namespace, partition) = split(namespace);
-            print_json(&labelled(
+            print_json(&with_partition(
                 partition,
                 json!({
                     "shard": shard,

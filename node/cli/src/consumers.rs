@@ -6,9 +6,9 @@ use serde_json::{Value, json};
 use super::Failure;
 use super::frame::Frame;
 use super::output::Format;
-use super::partition::{ask_each, labelled};
+use super::partition::{ask_each, with_partition};
 use super::table::{Cell, table, verdict};
-use super::units::{age, bytes_for_people, ms};
+use super::units::{age, human_size, ms};
 use super::watch::Watched;
 
 #[derive(clap::Args)]
@@ -26,16 +26,16 @@ pub(super) struct Args {
 
 pub(super) async fn run(Args { of }: Args) -> Result<(), Failure> {
     let client = of.connect().await?;
-    let look = async |frame: &mut Frame| {
+    let render = async |frame: &mut Frame| {
         let parts = of.parts(&client).await?;
         let ask = async |client: &Client| client.subscriptions(&of.queue).consumers(&of.sub).await;
         let mut out = table(&["NAME", "CONNECTED", "LEASED", "CREDIT", "BYTES", "SESSION"])
             .partitioned(&parts)
-            .sparing(&["SESSION", "BYTES"]);
+            .optional_columns(&["SESSION", "BYTES"]);
         for (part, consumers) in parts.iter().zip(ask_each(&parts, ask).await) {
             for consumer in &consumers? {
                 match frame.format {
-                    Format::Json => frame.json(&labelled(part.number, to_json(consumer)))?,
+                    Format::Json => frame.json(&with_partition(part.number, to_json(consumer)))?,
                     Format::Table => out.add_row_in(part, row(consumer)),
                 }
             }
@@ -46,7 +46,7 @@ pub(super) async fn run(Args { of }: Args) -> Result<(), Failure> {
             frame.table(&out)
         }
     };
-    of.show(look).await
+    of.show(render).await
 }
 
 fn row(consumer: &ConsumerStat) -> [Cell; 6] {
@@ -63,7 +63,7 @@ fn row(consumer: &ConsumerStat) -> [Cell; 6] {
         ),
         consumer.leased.to_string().into(),
         consumer.credit.to_string().into(),
-        bytes_for_people(consumer.leased_bytes).into(),
+        human_size(consumer.leased_bytes).into(),
         age(consumer.session_timeout).into(),
     ]
 }

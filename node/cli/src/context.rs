@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde_json::json;
 
 use super::Failure;
-use super::context_file::{Context, Contexts, directory, path_text, unknown};
+use super::context_file::{Context, Contexts, directory, path_text, unknown_context};
 use super::options::Options;
 use super::outage::Needs;
 use super::output::{Format, print_json, print_line, print_table};
@@ -91,13 +91,15 @@ pub(super) fn run(subcommand: Cmd) -> Result<(), Failure> {
         }
         Cmd::Use(Named { name, options }) => {
             if !all.context.contains_key(&name) {
-                return Err(unknown(&name));
+                return Err(unknown_context(&name));
             }
             all.current = Some(name.clone());
             (name, "is now the current context", options.output)
         }
         Cmd::Remove(Named { name, options }) => {
-            all.context.remove(&name).ok_or_else(|| unknown(&name))?;
+            all.context
+                .remove(&name)
+                .ok_or_else(|| unknown_context(&name))?;
             all.current = all.current.filter(|current| *current != name);
             (name, "was removed", options.output)
         }
@@ -155,7 +157,9 @@ pub(super) async fn login(args: Login) -> Result<(), Failure> {
     let name = format!("login-{}", &token.as_str()[4..12]);
     let path = dir.join(format!("{name}.token"));
     let adding = users.add_token(&me.name, &name, &token, Some(ttl));
-    To::file(&path).keep(&token, adding, options.output).await?;
+    To::file(&path)
+        .save_and_register(&token, adding, options.output)
+        .await?;
     let mut all = Contexts::read()?;
     let current = options
         .named_context()

@@ -45,7 +45,9 @@ impl Context {
         let Some(wanted) = name.map(str::to_owned).or(all.current) else {
             return Ok(Self::default());
         };
-        all.context.remove(&wanted).ok_or_else(|| unknown(&wanted))
+        all.context
+            .remove(&wanted)
+            .ok_or_else(|| unknown_context(&wanted))
     }
 }
 
@@ -100,7 +102,7 @@ pub(super) fn directory() -> Option<PathBuf> {
         .map(|dir| dir.join("quorate"))
 }
 
-pub(super) fn unknown(name: &str) -> Failure {
+pub(super) fn unknown_context(name: &str) -> Failure {
     Failure::usage(
         format!("context {name:?} does not exist"),
         "see `quorate context list`",

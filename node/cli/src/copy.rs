@@ -12,7 +12,7 @@ use super::options::Options;
 use super::output::{Format, print_json, print_line};
 use super::partition::OfQueue;
 use super::stop::Stop;
-use super::units::many;
+use super::units::pluralize;
 
 #[derive(clap::Args)]
 #[command(after_help = "\
@@ -67,7 +67,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let progress_key = progress_key(&args)?;
     let parts = tokio::select! {
         biased;
-        () = stop.asked() => return Err(Failure::new("interrupted", "run the command again")),
+        () = stop.requested() => return Err(Failure::new("interrupted", "run the command again")),
         parts = args.part.each(&client, &args.queue, args.excerpt.ends_at_position()) => parts?,
     };
     if client
@@ -104,20 +104,17 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
             eprintln!("note: cancelled and expired messages are copied too, and TTLs restart");
             is_noted = true;
         }
-        takes.takes(stored)
+        takes.matches_key(stored)
     });
-    copying = copying.take_while(move |stored| !ends.is_over_at(stored));
-    let ended = match copying.run_until(stop.asked()).await {
+    copying = copying.take_while(move |stored| !ends.is_past_end(stored));
+    let ended = match copying.run_until(stop.requested()).await {
         Ok(true) => Ok(()),
         Ok(false) => Err(Failure::new("interrupted", "")),
         Err(error) => Err(failure(error)),
     };
-    let mut gaps = copying
-        .missed()
-        .iter()
-        .filter_map(|gap| excerpt.part_of(gap));
+    let mut gaps = copying.missed().iter().filter_map(|gap| excerpt.clip(gap));
     if let [only] = &parts[..] {
-        gaps.for_each(|gap| crate::read::note(only.number, &gap));
+        gaps.for_each(|gap| crate::read::note_missing(only.number, &gap));
     } else if gaps.next().is_some() {
         eprintln!("note: some messages are no longer stored; `quorate read` lists their positions");
     }
@@ -139,7 +136,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         let what = format!(
             "{}; {} copied{after}",
             failure.what,
-            many(copied.messages, "message")
+            pluralize(copied.messages, "message")
         );
         let action = match failure.action.as_str() {
             "" => "run the command again".to_owned(),
@@ -191,7 +188,7 @@ fn report(copied: Copied, output: Format) -> Result<(), Failure> {
             "position": copied.position,
         }));
     }
-    let mut line = format!("{} copied", many(copied.messages, "message"));
+    let mut line = format!("{} copied", pluralize(copied.messages, "message"));
     if copied.duplicates > 0 {
         line.push_str(&format!(
             ", {} skipped as duplicates by id",

@@ -75,13 +75,13 @@ impl Bundle {
         let (reports, (replicas, versions)) =
             join(reports, join(cluster.status(), cluster.version())).await;
         let mut bundle = Self::default();
-        if let Some(replicas) = bundle.unless_missing("status", replicas)? {
+        if let Some(replicas) = bundle.record_if_error("status", replicas)? {
             let lines = replicas
                 .iter()
                 .map(|replica| format!("{}\n", status::to_json(replica)));
             bundle.files.push(("status.jsonl".into(), lines.collect()));
         }
-        if let Some(seen) = bundle.unless_missing("versions", versions)? {
+        if let Some(seen) = bundle.record_if_error("versions", versions)? {
             let lines = seen
                 .members
                 .iter()
@@ -96,7 +96,7 @@ impl Bundle {
                 settings,
                 log,
                 metrics,
-            }) = bundle.unless_missing(name, report)?
+            }) = bundle.record_if_error(name, report)?
             {
                 let texts = [
                     ("program.txt", program + "\n"),
@@ -113,7 +113,7 @@ impl Bundle {
     }
 
     /// Records an error in the bundle. Only a permission error fails the whole command.
-    fn unless_missing<T>(
+    fn record_if_error<T>(
         &mut self,
         what: &str,
         answer: Result<T, Error>,

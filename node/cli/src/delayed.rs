@@ -9,7 +9,7 @@ use super::Failure;
 use super::clock::now_ms;
 use super::options::Options;
 use super::output::{Format, print_json, print_line};
-use super::partition::{OfQueue, Part, labelled, suffix};
+use super::partition::{OfQueue, Part, suffix, with_partition};
 use super::units::{duration, time};
 
 #[derive(clap::Subcommand)]
@@ -102,7 +102,7 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
                 .queues()
                 .cancel(&args.queue, args.message.which())
                 .await?;
-            done(
+            print_result(
                 &args.queue,
                 &part,
                 &args.message,
@@ -123,7 +123,7 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
                 .queues()
                 .reschedule(&args.queue, args.message.which(), at)
                 .await?;
-            done(
+            print_result(
                 &args.queue,
                 &part,
                 &args.message,
@@ -134,7 +134,7 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
     }
 }
 
-fn done(
+fn print_result(
     queue: &str,
     part: &Part,
     message: &Named,
@@ -149,7 +149,7 @@ fn done(
                 Which::Id(id) => object["id"] = id.into(),
             }
             object[what] = true.into();
-            print_json(&labelled(part.number, object))
+            print_json(&with_partition(part.number, object))
         }
         Format::Table => match message.which() {
             Which::At(position) => print_line(&format!(

@@ -10,13 +10,13 @@ use super::Failure;
 pub(super) const SETTINGS: &str = "settings";
 
 /// Adds to a failure how the existing settings differ from the requested ones.
-pub(super) fn told(mut failure: Failure, asked: Value, there: Value) -> Failure {
-    let asked = flat(asked);
-    let there = flat(there);
-    let names: BTreeSet<&String> = asked.keys().chain(there.keys()).collect();
+pub(super) fn add_differences(mut failure: Failure, requested: Value, existing: Value) -> Failure {
+    let requested = flatten_settings(requested);
+    let existing = flatten_settings(existing);
+    let names: BTreeSet<&String> = requested.keys().chain(existing.keys()).collect();
     let names: Vec<&str> = names
         .into_iter()
-        .filter(|name| asked.get(*name) != there.get(*name))
+        .filter(|name| requested.get(*name) != existing.get(*name))
         .map(String::as_str)
         .collect();
     if names.is_empty() {
@@ -30,17 +30,17 @@ pub(super) fn told(mut failure: Failure, asked: Value, there: Value) -> Failure 
     let each = names.iter().map(|name| {
         format!(
             "it has {name}={} (you asked for {})",
-            value(&there, name),
-            value(&asked, name)
+            value(&existing, name),
+            value(&requested, name)
         )
     });
     // Drop the server's list, which has only the names.
-    if let (Some((said, _)), Some(reason)) =
+    if let (Some((prefix, _)), Some(reason)) =
         (failure.what.split_once(" settings ("), &failure.reason)
     {
-        failure.what = format!("{said} settings ({reason})");
+        failure.what = format!("{prefix} settings ({reason})");
     }
-    failure.ask(&each.collect::<Vec<_>>().join("; "));
+    failure.append(&each.collect::<Vec<_>>().join("; "));
     let facts = failure
         .details
         .iter()
@@ -52,7 +52,7 @@ pub(super) fn told(mut failure: Failure, asked: Value, there: Value) -> Failure 
 }
 
 /// Flattens nested settings into dotted names, such as `retain.count`.
-fn flat(settings: Value) -> Map<String, Value> {
+fn flatten_settings(settings: Value) -> Map<String, Value> {
     let mut found = Map::new();
     for (name, value) in settings.as_object().into_iter().flatten() {
         match value {
@@ -77,15 +77,15 @@ mod tests {
     #[test]
     fn queue_exists_error_lists_every_setting_that_differs_from_the_request() {
         let refused = || {
-            Failure::new("the queue \"q\" exists with other settings", "").because(
+            Failure::new("the queue \"q\" exists with other settings", "").with_reason(
                 "QUEUE_EXISTS",
                 "queue",
                 "q",
             )
         };
-        let asked = json!({"order": "total", "lease_ms": 5, "retain": {"count": 1, "bytes": 0}, "same": [1]});
-        let there = json!({"order": "none", "lease_ms": 5, "retain": {"count": 0, "bytes": 0}, "same": [1], "filter": "a"});
-        let failure = told(refused(), asked.clone(), there);
+        let requested = json!({"order": "total", "lease_ms": 5, "retain": {"count": 1, "bytes": 0}, "same": [1]});
+        let existing = json!({"order": "none", "lease_ms": 5, "retain": {"count": 0, "bytes": 0}, "same": [1], "filter": "a"});
+        let failure = add_differences(refused(), requested.clone(), existing);
         assert_eq!(
             failure.what,
             "the queue \"q\" exists with other settings; it has filter=a (you asked for unset); \
@@ -96,6 +96,9 @@ mod tests {
             Some("filter order retain.count")
         );
         assert_eq!(failure.details.get("queue"), Some("q"));
-        assert_eq!(told(refused(), asked.clone(), asked), refused());
+        assert_eq!(
+            add_differences(refused(), requested.clone(), requested),
+            refused()
+        );
     }
 }

@@ -28,7 +28,7 @@ impl Excerpt {
     }
 
     /// Whether this message is past the end of the range. Positions and times only increase, so later messages are too.
-    pub(super) fn is_over_at(&self, stored: &StoredMessage) -> bool {
+    pub(super) fn is_past_end(&self, stored: &StoredMessage) -> bool {
         match self.to {
             None => false,
             Some(Last::Position(last)) => stored.position > last,
@@ -44,14 +44,14 @@ impl Excerpt {
     }
 
     /// Whether the message matches `--key`, if that was given.
-    pub(super) fn takes(&self, stored: &StoredMessage) -> bool {
+    pub(super) fn matches_key(&self, stored: &StoredMessage) -> bool {
         self.key
             .as_ref()
             .is_none_or(|key| stored.meta.key == key.as_bytes())
     }
 
     /// Clips a range of missing positions to `--to`. A time limit cannot be applied, because their times are unknown.
-    pub(super) fn part_of(&self, range: &Range<u64>) -> Option<Range<u64>> {
+    pub(super) fn clip(&self, range: &Range<u64>) -> Option<Range<u64>> {
         let end = match self.to {
             Some(Last::Position(last)) => range.end.min(last.saturating_add(1)),
             _ => range.end,
@@ -85,16 +85,16 @@ mod tests {
             key: None,
         };
         let third = to(Last::Position(3));
-        assert!(!third.is_over_at(&stored(3)) && third.is_over_at(&stored(4)));
+        assert!(!third.is_past_end(&stored(3)) && third.is_past_end(&stored(4)));
         assert!(!third.ends_with(&stored(2)) && third.ends_with(&stored(3)));
         assert_eq!(
-            (third.part_of(&(2..9)), third.part_of(&(4..9))),
+            (third.clip(&(2..9)), third.clip(&(4..9))),
             (Some(2..4), None)
         );
         let timed = to(Last::Time(UNIX_EPOCH + Duration::from_millis(3000)));
         assert!(
-            !timed.is_over_at(&stored(3))
-                && timed.is_over_at(&stored(4))
+            !timed.is_past_end(&stored(3))
+                && timed.is_past_end(&stored(4))
                 && !timed.ends_with(&stored(3))
         );
         let of = |key: &str| Excerpt {
@@ -103,8 +103,10 @@ mod tests {
             key: Some(key.into()),
         };
         assert!(
-            of("k").takes(&stored(1)) && !of("").takes(&stored(1)) && !of("kk").takes(&stored(1))
+            of("k").matches_key(&stored(1))
+                && !of("").matches_key(&stored(1))
+                && !of("kk").matches_key(&stored(1))
         );
-        assert_eq!(of("k").part_of(&(2..9)), Some(2..9));
+        assert_eq!(of("k").clip(&(2..9)), Some(2..9));
     }
 }

@@ -7,8 +7,8 @@ use super::Failure;
 use super::frame::Frame;
 use super::json::{printable, put_bytes};
 use super::output::Format;
-use super::partition::{Part, ask_each, labelled, list_text};
-use super::units::{many, rfc3339};
+use super::partition::{Part, ask_each, list_text, with_partition};
+use super::units::{pluralize, rfc3339};
 use super::watch::Watched;
 
 #[derive(clap::Args)]
@@ -26,7 +26,7 @@ pub(super) struct Args {
 
 pub(super) async fn run(Args { of }: Args) -> Result<(), Failure> {
     let client = of.connect().await?;
-    let look = async |frame: &mut Frame| {
+    let render = async |frame: &mut Frame| {
         let parts = of.parts(&client).await?;
         let ask = async |client: &Client| {
             let obstacles = client.subscriptions(&of.queue).explain(&of.sub).await?;
@@ -52,7 +52,7 @@ pub(super) async fn run(Args { of }: Args) -> Result<(), Failure> {
                     lines.iter_mut().find(|(known, _)| *known == line),
                 ) {
                     (Format::Json, Some(object), _) => {
-                        frame.json(&labelled(part.number, object))?
+                        frame.json(&with_partition(part.number, object))?
                     }
                     (Format::Json, None, _) => {}
                     (_, _, Some((_, partitions))) if partitions.last() != part.number.as_ref() => {
@@ -69,7 +69,7 @@ pub(super) async fn run(Args { of }: Args) -> Result<(), Failure> {
                 _ => frame.line(&format!("{}: {line}", list_text(partitions))),
             })
     };
-    of.show(look).await?;
+    of.show(render).await?;
     crate::queue::check::warn_about(&client, &of.queue).await;
     Ok(())
 }
@@ -82,7 +82,7 @@ fn findings(
     has_others: bool,
 ) -> Result<Vec<(String, Option<Value>)>, Failure> {
     let (obstacles, in_transit) = match answer {
-        Err(failure) if has_others && failure.may_pass() => {
+        Err(failure) if has_others && failure.is_transient() => {
             let line = "unavailable; `quorate shard list` shows the state of the shards";
             return Ok(vec![(line.into(), Some(json!({ "kind": "unavailable" })))]);
         }
@@ -90,7 +90,7 @@ fn findings(
     };
     let mut found: Vec<_> = obstacles
         .iter()
-        .map(|one| (text(one, part, of), Some(to_json(one))))
+        .map(|one| (obstacle_text(one, part, of), Some(to_json(one))))
         .collect();
     if found.is_empty() {
         found.push(("messages are being delivered".into(), None));
@@ -98,7 +98,7 @@ fn findings(
     if in_transit > 0 {
         let line = format!(
             "in transit to other partitions: {}",
-            many(in_transit, "message")
+            pluralize(in_transit, "message")
         );
         found.push((
             line,
@@ -109,7 +109,7 @@ fn findings(
 }
 
 /// Describes an obstacle and, where there is one, its remedy.
-fn text(obstacle: &Obstacle, part: &Part, Watched { queue, sub, .. }: &Watched) -> String {
+fn obstacle_text(obstacle: &Obstacle, part: &Part, Watched { queue, sub, .. }: &Watched) -> String {
     let queue = crate::terminal::quoted(queue);
     let of_sub = if sub == "default" {
         String::new()
@@ -120,19 +120,21 @@ fn text(obstacle: &Obstacle, part: &Part, Watched { queue, sub, .. }: &Watched) 
         Obstacle::Paused { since_ms } => {
             format!(
                 "the subscription is paused{}: `quorate sub resume {queue} {sub}`",
-                since(*since_ms)
+                since_text(*since_ms)
             )
         }
-        Obstacle::NoConsumer { since_ms } => format!("no consumer is attached{}", since(*since_ms)),
+        Obstacle::NoConsumer { since_ms } => {
+            format!("no consumer is attached{}", since_text(*since_ms))
+        }
         Obstacle::Away { consumer, messages } => format!(
             "{} is disconnected; it holds {}, to be redelivered when its session expires",
             consumer_text(consumer),
-            many(*messages, "message")
+            pluralize(*messages, "message")
         ),
         Obstacle::Active { consumer, messages } => format!(
             "{} is the single active consumer; it holds {} and receives no more until it settles some",
             consumer_text(consumer),
-            many(*messages, "message")
+            pluralize(*messages, "message")
         ),
         Obstacle::NoCredit { consumers } => {
             format!(
@@ -144,23 +146,25 @@ fn text(obstacle: &Obstacle, part: &Part, Watched { queue, sub, .. }: &Watched) 
             "the queue is empty: this subscription has no unacknowledged messages".into()
         }
         Obstacle::Looking { positions } => {
-            let positions = many(*positions, "position");
+            let positions = pluralize(*positions, "position");
             let why = "the subscription is new or was moved, or a Kafka transaction is open";
             format!("not scanned yet: {positions}, because {why}")
         }
-        Obstacle::Delayed { messages } => format!("not due yet: {}", many(*messages, "message")),
+        Obstacle::Delayed { messages } => {
+            format!("not due yet: {}", pluralize(*messages, "message"))
+        }
         Obstacle::Alone { position, .. } => {
             format!(
                 "consumers died while holding message {position}, so it waits for an idle consumer"
             )
         }
         Obstacle::Failed { messages } => {
-            format!("waiting for a retry: {}", many(*messages, "message"))
+            format!("waiting for a retry: {}", pluralize(*messages, "message"))
         }
         Obstacle::Parked { messages } => {
             format!(
                 "parked: {}; `quorate parked list {queue}{of_sub}` shows why",
-                many(*messages, "message")
+                pluralize(*messages, "message")
             )
         }
         Obstacle::Leased {
@@ -170,7 +174,7 @@ fn text(obstacle: &Obstacle, part: &Part, Watched { queue, sub, .. }: &Watched) 
             until_ms,
         } => format!(
             "in flight: {}; {} holds message {position} until {}",
-            many(*messages, "message"),
+            pluralize(*messages, "message"),
             consumer_text(consumer),
             rfc3339(*until_ms)
         ),
@@ -230,7 +234,7 @@ fn ordering_text(obstacle: &Obstacle, queue: &str, of_sub: &str) -> String {
                 "{consumer} holds message {position}{key} until {until}; waiting behind it: {behind}"
             )
         }
-        other => of_limit_or_join(other),
+        other => limit_or_fan_in_text(other),
     }
 }
 
@@ -242,7 +246,7 @@ fn consumer_text(name: &str) -> String {
     }
 }
 
-fn of_fan_in(name: &str, done: u32, of: u32, missing: &[u32], until_ms: u64) -> String {
+fn fan_in_text(name: &str, done: u32, of: u32, missing: &[u32], until_ms: u64) -> String {
     let listed: Vec<String> = missing.iter().map(u32::to_string).collect();
     let more = if listed.len() < of.saturating_sub(done) as usize {
         ", ..."
@@ -268,7 +272,7 @@ fn of_fan_in(name: &str, done: u32, of: u32, missing: &[u32], until_ms: u64) -> 
     )
 }
 
-fn of_limit_or_join(obstacle: &Obstacle) -> String {
+fn limit_or_fan_in_text(obstacle: &Obstacle) -> String {
     match obstacle {
         Obstacle::FanIn {
             name,
@@ -276,10 +280,10 @@ fn of_limit_or_join(obstacle: &Obstacle) -> String {
             of,
             missing,
             until_ms,
-        } => of_fan_in(name, *done, *of, missing, *until_ms),
+        } => fan_in_text(name, *done, *of, missing, *until_ms),
         Obstacle::StepRejected { reason, steps, .. } => format!(
             "{} of fan-ins or events from other partitions had no effect; the last: {}",
-            many(*steps, "step"),
+            pluralize(*steps, "step"),
             printable(reason.as_bytes(), 512)
         ),
         Obstacle::RateLimit {
@@ -289,7 +293,7 @@ fn of_limit_or_join(obstacle: &Obstacle) -> String {
             messages,
         } => format!(
             "the rate limit{} is reached until {}; waiting: {messages}",
-            of_tenant(header, tenant),
+            tenant_text(header, tenant),
             rfc3339(*until_ms)
         ),
         Obstacle::ConcurrencyLimit {
@@ -300,14 +304,14 @@ fn of_limit_or_join(obstacle: &Obstacle) -> String {
         } => {
             format!(
                 "the concurrency limit of {limit}{} is reached; waiting: {messages}",
-                of_tenant(header, tenant)
+                tenant_text(header, tenant)
             )
         }
         _ => "blocked for a reason that this version of quorate does not recognize".into(),
     }
 }
 
-fn of_tenant(header: &str, tenant: &[u8]) -> String {
+fn tenant_text(header: &str, tenant: &[u8]) -> String {
     match (printable(header.as_bytes(), 128), tenant) {
         (header, _) if header.is_empty() => header,
         (header, []) => format!(" for messages without the header {header}"),
@@ -315,7 +319,7 @@ fn of_tenant(header: &str, tenant: &[u8]) -> String {
     }
 }
 
-fn since(ms: u64) -> String {
+fn since_text(ms: u64) -> String {
     if ms == 0 {
         String::new()
     } else {

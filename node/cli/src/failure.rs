@@ -22,7 +22,7 @@ pub struct Failure {
     /// The cluster's error details by name, if it gave any.
     pub details: Details,
     /// "Did you mean" suggestions for an unknown name.
-    pub meant: Vec<String>,
+    pub suggestions: Vec<String>,
     /// Whether the same command may succeed later without a change.
     pub retry: bool,
     /// A node answered, but a request ran out of time. A shard may be down.
@@ -42,7 +42,7 @@ impl Failure {
             action,
             reason: None,
             details,
-            meant: Vec::new(),
+            suggestions: Vec::new(),
             retry: false,
             has_waited: false,
             code: 1,
@@ -58,7 +58,7 @@ impl Failure {
     }
 
     /// A timeout, with exit code 3.
-    pub fn time(what: impl Into<String>, action: impl Into<String>) -> Self {
+    pub fn timeout(what: impl Into<String>, action: impl Into<String>) -> Self {
         Self {
             code: 3,
             ..Self::new(what, action)
@@ -74,7 +74,7 @@ impl Failure {
 
     /// Adds a stable reason code and one detail.
     #[must_use]
-    pub(super) fn because(mut self, reason: &str, detail: &str, value: &str) -> Self {
+    pub(super) fn with_reason(mut self, reason: &str, detail: &str, value: &str) -> Self {
         self.details = [(detail, value)].into_iter().collect();
         self.what = format!("{} ({reason})", self.what);
         self.reason = Some(reason.to_owned());
@@ -82,17 +82,17 @@ impl Failure {
     }
 
     /// Appends text to the message, before the trailing reason code.
-    pub(super) fn ask(&mut self, question: &str) {
+    pub(super) fn append(&mut self, question: &str) {
         let reason = self
             .reason
             .as_ref()
             .map_or_else(String::new, |reason| format!(" ({reason})"));
-        let said = self.what.strip_suffix(&reason).unwrap_or(&self.what);
-        self.what = format!("{said}; {question}{reason}");
+        let message = self.what.strip_suffix(&reason).unwrap_or(&self.what);
+        self.what = format!("{message}; {question}{reason}");
     }
 
     /// Whether the failure is transient: a lost leader, a timeout, or an error that the cluster marks as retryable.
-    pub(super) fn may_pass(&self) -> bool {
+    pub(super) fn is_transient(&self) -> bool {
         self.retry || matches!(self.code, 3 | 4)
     }
 
@@ -101,20 +101,20 @@ impl Failure {
         // A failed write to standard error cannot be reported anywhere.
         let _ = std::io::stderr()
             .lock()
-            .write_all(self.told(format).as_bytes());
+            .write_all(self.render(format).as_bytes());
         ExitCode::from(self.code)
     }
 
     /// Formats the failure for standard error.
-    pub(super) fn told(&self, format: Format) -> String {
+    pub(super) fn render(&self, format: Format) -> String {
         match format {
             Format::Json => format!("{}\n", json_line(&self.to_json())),
-            Format::Table => self.for_people(errors_are_coloured()),
+            Format::Table => self.to_text(errors_are_coloured()),
         }
     }
 
     /// Formats the message and, on a second line, any suggested action.
-    pub(super) fn for_people(&self, coloured: bool) -> String {
+    pub(super) fn to_text(&self, coloured: bool) -> String {
         let (on, off) = if coloured {
             ("\x1b[1;31m", "\x1b[0m")
         } else {
@@ -136,8 +136,8 @@ impl Failure {
             "retry": self.retry,
             "exit": self.code,
         });
-        if !self.meant.is_empty() {
-            object["did_you_mean"] = self.meant.clone().into();
+        if !self.suggestions.is_empty() {
+            object["did_you_mean"] = self.suggestions.clone().into();
         }
         object
     }
@@ -170,10 +170,10 @@ impl From<Error> for Failure {
         Self {
             what,
             has_waited,
-            action: action(&error),
+            action: suggested_action(&error),
             reason: error.reason().map(ToString::to_string),
             details: error.details().cloned().unwrap_or_default(),
-            meant: Vec::new(),
+            suggestions: Vec::new(),
             retry: error.retryable(),
             code,
         }
@@ -193,7 +193,7 @@ fn is_from_node(EndpointAnswer { answer, .. }: &EndpointAnswer) -> bool {
 }
 
 /// The suggested action. Replaces the client's where the CLI can be more specific.
-fn action(error: &Error) -> String {
+fn suggested_action(error: &Error) -> String {
     match error {
         Error::Config(_) => "correct that option; see --help for valid values".into(),
         Error::NoLeader { answers, .. } if answers.iter().any(is_from_node) => {
@@ -263,7 +263,7 @@ mod tests {
         );
         assert_eq!(Failure::from(refused.clone()).action, "create it");
         let told: Value =
-            serde_json::from_str(&Failure::from(refused.clone()).told(Format::Json)).unwrap();
+            serde_json::from_str(&Failure::from(refused.clone()).render(Format::Json)).unwrap();
         let error = "there is no queue \"q\" (UNKNOWN_QUEUE)";
         let reason = "UNKNOWN_QUEUE";
         let told_as = json!({"error": error, "reason": reason, "action": "create it", "retry": false, "exit": 1, "details": {"queue": "q"}});

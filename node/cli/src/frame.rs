@@ -10,14 +10,14 @@ use super::table::Table;
 use super::terminal::{columns, masked};
 
 /// Buffer size at which a streaming frame is written out.
-const PORTION_BYTES: usize = 64 * 1024;
+const CHUNK_BYTES: usize = 64 * 1024;
 
 /// Buffers a command's output, to write it in one piece.
 pub(super) struct Frame {
     pub(super) format: Format,
-    shown: Vec<u8>,
+    buffer: Vec<u8>,
     /// Whether output is written in chunks as it accumulates, so that a long list uses little memory.
-    flows: bool,
+    is_streaming: bool,
 }
 
 impl Frame {
@@ -25,15 +25,15 @@ impl Frame {
     pub(super) fn once(format: Format) -> Self {
         Self {
             format,
-            shown: Vec::new(),
-            flows: true,
+            buffer: Vec::new(),
+            is_streaming: true,
         }
     }
 
     /// A frame for one refresh of a watch, buffered in full.
     pub(super) fn whole(format: Format) -> Self {
         Self {
-            flows: false,
+            is_streaming: false,
             ..Self::once(format)
         }
     }
@@ -45,9 +45,9 @@ impl Frame {
 
     /// Appends raw bytes and a newline.
     pub(super) fn bytes(&mut self, bytes: &[u8]) -> Result<(), Failure> {
-        self.shown.extend_from_slice(bytes);
-        self.shown.push(b'\n');
-        if self.flows && self.shown.len() >= PORTION_BYTES {
+        self.buffer.extend_from_slice(bytes);
+        self.buffer.push(b'\n');
+        if self.is_streaming && self.buffer.len() >= CHUNK_BYTES {
             self.write()
         } else {
             Ok(())
@@ -65,15 +65,15 @@ impl Frame {
     }
 
     /// The buffered output that has not been written yet.
-    pub(super) fn shown(&self) -> &[u8] {
-        &self.shown
+    pub(super) fn buffer(&self) -> &[u8] {
+        &self.buffer
     }
 
     /// Writes the buffer. A broken pipe is not an error: the reader has all it wanted.
     pub(super) fn write(&mut self) -> Result<(), Failure> {
         let mut stdout = std::io::stdout().lock();
-        let written = stdout.write_all(&self.shown).and_then(|()| stdout.flush());
-        self.shown.clear();
+        let written = stdout.write_all(&self.buffer).and_then(|()| stdout.flush());
+        self.buffer.clear();
         match written {
             Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => Err(unwritable(&error)),
             _ => Ok(()),

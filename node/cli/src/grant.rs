@@ -106,7 +106,7 @@ async fn remove(client: &Client, user: &str, grant: Grant) -> Result<&'static st
         if !had {
             warn(&format!(
                 "{user} had no grant {}",
-                shown(&Grant {
+                describe(&Grant {
                     permissions: vec![*permission],
                     ..grant.clone()
                 })
@@ -123,7 +123,7 @@ async fn remove(client: &Client, user: &str, grant: Grant) -> Result<&'static st
             warn(&format!(
                 "{user} still has {permission} on {} through the grant {}",
                 grant.pattern,
-                shown(other)
+                describe(other)
             ));
         }
     }
@@ -155,7 +155,7 @@ fn overlaps(one: &Grant, other: &Grant, permission: Permission) -> bool {
 }
 
 /// Formats a grant, such as `publish,consume queue order* in shop`.
-pub(super) fn shown(grant: &Grant) -> String {
+pub(super) fn describe(grant: &Grant) -> String {
     let permissions: Vec<String> = grant.permissions.iter().map(ToString::to_string).collect();
     let Grant {
         namespace,

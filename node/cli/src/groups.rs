@@ -29,7 +29,7 @@ pub(super) struct Args {
 
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let client = args.watch.connect(&args.options).await?;
-    let look = async |frame: &mut Frame| {
+    let render = async |frame: &mut Frame| {
         let (offsets, more) = client.queues().kafka_offsets(args.group.as_deref()).await?;
         let mut out = table(&["GROUP", "TOPIC", "PARTITION", "OFFSET", "END", "LAG"]);
         let known =
@@ -61,5 +61,5 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
             frame.table(&out)
         }
     };
-    args.watch.show(&args.options, look).await
+    args.watch.show(&args.options, render).await
 }

@@ -55,11 +55,11 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     };
     let (problems, action) = match args.check {
         Check::Parked => (
-            parked(&client).await?,
+            parked_problems(&client).await?,
             "see `quorate parked list`, then redrive or discard the messages",
         ),
         check => (
-            of_replicas(check, &client.cluster().status().await?),
+            replica_problems(check, &client.cluster().status().await?),
             "see `quorate cluster status`",
         ),
     };
@@ -77,7 +77,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
 }
 
 /// Returns a short description of each problem that the check finds in the replicas.
-fn of_replicas(check: Check, replicas: &[ReplicaStatus]) -> Vec<String> {
+fn replica_problems(check: Check, replicas: &[ReplicaStatus]) -> Vec<String> {
     let quorum = Quorum::of(replicas);
     let unless = |holds: bool| {
         if holds {
@@ -86,22 +86,22 @@ fn of_replicas(check: Check, replicas: &[ReplicaStatus]) -> Vec<String> {
             vec![quorum.to_string()]
         }
     };
-    let there = replicas
+    let reachable = replicas
         .iter()
         .filter(|replica| replica.role != Role::Unreachable);
     match check {
-        Check::Ready => unless(quorum.goes_on()),
-        Check::Quorum => unless(quorum.may_fail().is_some()),
-        Check::QuorumCritical => unless(quorum.may_fail().is_some_and(|more| more > 0)),
+        Check::Ready => unless(quorum.is_available()),
+        Check::Quorum => unless(quorum.failure_tolerance().is_some()),
+        Check::QuorumCritical => unless(quorum.failure_tolerance().is_some_and(|more| more > 0)),
         Check::Disk => {
-            let unwell = there.filter(|replica| replica.disk != DiskState::Ok);
-            unwell
+            let unhealthy = reachable.filter(|replica| replica.disk != DiskState::Ok);
+            unhealthy
                 .map(|replica| format!("the disk of {} is {:?}", replica.name, replica.disk))
                 .collect()
         }
         Check::Clock => {
             let of = |one: &ReplicaStatus| (one.clock_ahead_ms, one.name.clone());
-            match (there.clone().map(of).min(), there.map(of).max()) {
+            match (reachable.clone().map(of).min(), reachable.map(of).max()) {
                 (Some((least, behind)), Some((most, ahead)))
                     if most.abs_diff(least) > CLOCK_DIFFERENCE_MS_MAX =>
                 {
@@ -126,7 +126,7 @@ fn of_replicas(check: Check, replicas: &[ReplicaStatus]) -> Vec<String> {
                     .unwrap_or(0)
                     .saturating_sub(one.applied)
             };
-            let lagging = there.filter(|one| behind(one) > LAG_ENTRIES_MAX);
+            let lagging = reachable.filter(|one| behind(one) > LAG_ENTRIES_MAX);
             lagging
                 .map(|one| format!("{} lags by {} entries", one.name, behind(one)))
                 .collect()
@@ -136,7 +136,7 @@ fn of_replicas(check: Check, replicas: &[ReplicaStatus]) -> Vec<String> {
 }
 
 /// The subscriptions that have parked messages.
-async fn parked(client: &Client) -> Result<Vec<String>, Failure> {
+async fn parked_problems(client: &Client) -> Result<Vec<String>, Failure> {
     let mut problems = Vec::new();
     for queue in client.queues().list().await? {
         for subscription in client.subscriptions(&queue.name).list().await? {

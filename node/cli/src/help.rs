@@ -64,9 +64,9 @@ pub(super) fn command() -> Command {
     let command = Cli::command().styles(STYLES);
     let template = format!(
         "{{about}}\n\n{{usage-heading}} {{usage}}\n\n{}{{options}}{{after-help}}",
-        verbs(&command)
+        subcommand_list(&command)
     );
-    let command = laid_out(command).help_template(template);
+    let command = style_examples(command).help_template(template);
     command.color(if plain {
         ColorChoice::Never
     } else {
@@ -75,7 +75,7 @@ pub(super) fn command() -> Command {
 }
 
 /// The grouped list of subcommands with their summaries, followed by the options heading.
-fn verbs(command: &Command) -> StyledStr {
+fn subcommand_list(command: &Command) -> StyledStr {
     use std::fmt::Write as _;
     let header = STYLES.get_header();
     let literal = STYLES.get_literal();
@@ -106,14 +106,14 @@ fn verbs(command: &Command) -> StyledStr {
 }
 
 /// Styles the examples heading like the other headings, in all subcommands.
-fn laid_out(command: Command) -> Command {
+fn style_examples(command: Command) -> Command {
     let header = STYLES.get_header();
     let text = command.get_after_help().map(ToString::to_string);
     let command = match text.as_deref().and_then(|text| text.strip_prefix(EXAMPLES)) {
         Some(examples) => command.after_help(format!("{header}Examples:{header:#}\n{examples}")),
         None => command,
     };
-    command.mut_subcommands(laid_out)
+    command.mut_subcommands(style_examples)
 }
 
 #[cfg(test)]

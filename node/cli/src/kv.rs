@@ -10,7 +10,7 @@ use super::frame::Frame;
 use super::json::{printable, put_bytes};
 use super::options::Options;
 use super::output::{Format, print_bytes_line, print_json, print_line};
-use super::partition::{OfNamespace, Part, labelled};
+use super::partition::{OfNamespace, Part, with_partition};
 use super::table::{Table, table};
 use super::units::{duration, lifetime, rfc3339};
 use super::watch::Watch;
@@ -151,7 +151,7 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
         Cmd::Get(args) => get(args).await,
         Cmd::List(args) => {
             let client = args.watch.connect(&args.options).await?;
-            let look = async |frame: &mut Frame| {
+            let render = async |frame: &mut Frame| {
                 let parts = args.part.each(&client).await?;
                 let mut out = table(&["KEY", "VERSION", "EXPIRES", "VALUE"]).partitioned(&parts);
                 for part in &parts {
@@ -163,7 +163,7 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
                     frame.table(&out)
                 }
             };
-            args.watch.show(&args.options, look).await
+            args.watch.show(&args.options, render).await
         }
         Cmd::Put(args) => {
             let transaction = args
@@ -206,9 +206,10 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
             }
             match options.output {
                 Format::Json => print_json(&json!({ "prefix": key, "deleted": deleted })),
-                Format::Table => {
-                    print_line(&format!("deleted {}", super::units::many(deleted, "key")))
-                }
+                Format::Table => print_line(&format!(
+                    "deleted {}",
+                    super::units::pluralize(deleted, "key")
+                )),
             }
         }
         Cmd::Delete(args) => {
@@ -232,7 +233,7 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
             let found = kv.wait(&args.key, args.since, args.at_most).await?;
             if found.as_ref().map_or(0, |found| found.version) == args.since {
                 let what = format!("timed out waiting for the key {:?} to change", args.key);
-                return Err(Failure::time(what, "allow more time with --for"));
+                return Err(Failure::timeout(what, "allow more time with --for"));
             }
             match (found, args.options.output) {
                 (Some(found), format) => print(&found, format),
@@ -268,8 +269,8 @@ async fn get(args: Get) -> Result<(), Failure> {
         .bind(args.watch.connect(&args.options).await?)
         .await
         .kv();
-    let look = async |frame: &mut Frame| match (kv.get(&args.key).await?, frame.format) {
-        (Some(found), Format::Json) => frame.json(&object(&found)),
+    let render = async |frame: &mut Frame| match (kv.get(&args.key).await?, frame.format) {
+        (Some(found), Format::Json) => frame.json(&to_json(&found)),
         (Some(found), Format::Table) => frame.bytes(&found.value),
         // A watch keeps waiting for a missing key.
         (None, Format::Json) if args.watch.is_on() => {
@@ -287,7 +288,7 @@ async fn get(args: Get) -> Result<(), Failure> {
             ))
         }
     };
-    args.watch.show(&args.options, look).await
+    args.watch.show(&args.options, render).await
 }
 
 async fn list(
@@ -306,7 +307,7 @@ async fn list(
         for entry in &entries {
             after.clone_from(&entry.key);
             if frame.format == Format::Json {
-                frame.json(&labelled(part.number, object(entry)))?;
+                frame.json(&with_partition(part.number, to_json(entry)))?;
                 continue;
             }
             // The table hides the internal keys of schedules, unless the prefix asks for them.
@@ -332,12 +333,12 @@ async fn list(
 
 fn print(entry: &KvEntry, format: Format) -> Result<(), Failure> {
     match format {
-        Format::Json => print_json(&object(entry)),
+        Format::Json => print_json(&to_json(entry)),
         Format::Table => print_bytes_line(&entry.value),
     }
 }
 
-fn object(entry: &KvEntry) -> Value {
+fn to_json(entry: &KvEntry) -> Value {
     let mut object = Map::new();
     object.insert("key".into(), entry.key.clone().into());
     object.insert("version".into(), entry.version.into());

@@ -88,7 +88,7 @@ use std::process::ExitCode;
 use clap::parser::ValueSource;
 use clap::{FromArgMatches as _, Parser, Subcommand};
 
-use advice::Typed;
+use advice::Invocation;
 use failure::Failure;
 use options::Options;
 use output::Format;
@@ -390,7 +390,7 @@ fn main() -> ExitCode {
         }
     };
     let mut cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
-    let typed = Typed::new(&matches);
+    let typed = Invocation::new(&matches);
     let options = Options::of(typed.given);
     let format = typed
         .given
@@ -415,12 +415,12 @@ fn main() -> ExitCode {
     let outcome = runtime.block_on(async {
         let (failure, options) = match (run(cli.subcommand).await, &options) {
             (Err(failure), Some(options)) => (
-                suggest::meant(failure, options, typed.queue()).await,
+                suggest::add_suggestions(failure, options, typed.queue()).await,
                 options,
             ),
             (outcome, _) => return outcome,
         };
-        Err(outage::explained(advice::adapted(failure, &typed), options).await)
+        Err(outage::explain_failure(advice::adapt_hint(failure, &typed), options).await)
     });
     // A read of standard input cannot be interrupted; the process does not wait for it.
     runtime.shutdown_background();

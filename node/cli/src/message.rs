@@ -9,7 +9,7 @@ use super::Failure;
 use super::json::{printable, put_bytes};
 use super::options::Options;
 use super::output::{Format, print_json, print_line};
-use super::partition::{OfQueue, Part, ask_each, labelled, suffix};
+use super::partition::{OfQueue, Part, ask_each, suffix, with_partition};
 use super::units::{duration, rfc3339};
 
 #[derive(clap::Subcommand)]
@@ -85,11 +85,11 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
             let action =
                 "check the id; finished messages are known only for the time of --keep-status";
             let status = found.ok_or_else(|| {
-                unknown(format!("no status is known for the id {id:?}"), action, &id)
+                unknown_message(format!("no status is known for the id {id:?}"), action, &id)
             })?;
             let partition = partition_of(&status, &parts, [&queue, &sub, &id]).await;
             match options.output {
-                Format::Json => print_json(&labelled(partition, to_json(&status)))?,
+                Format::Json => print_json(&with_partition(partition, to_json(&status)))?,
                 Format::Table => lines(&status, partition)
                     .iter()
                     .try_for_each(|line| print_line(line))?,
@@ -100,7 +100,7 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
                 (_, MessageState::Done | MessageState::Parked) => {
                     Err(Failure::new("the message was not acknowledged", ""))
                 }
-                _ => Err(Failure::time(
+                _ => Err(Failure::timeout(
                     "the message is not finished yet",
                     "wait longer, or run `quorate explain`",
                 )),
@@ -121,7 +121,7 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
                 .await?
             {
                 let action = "check the id; `quorate message status` shows whether it has finished";
-                return Err(unknown(
+                return Err(unknown_message(
                     format!("no unfinished message has the id {id:?}"),
                     action,
                     &id,
@@ -158,11 +158,11 @@ async fn partition_of(
         .number
 }
 
-fn unknown(what: String, action: &str, id: &str) -> Failure {
-    Failure::new(what, action).because("UNKNOWN_MESSAGE", "id", id)
+fn unknown_message(what: String, action: &str, id: &str) -> Failure {
+    Failure::new(what, action).with_reason("UNKNOWN_MESSAGE", "id", id)
 }
 
-fn word(variant: impl std::fmt::Debug) -> String {
+fn variant_name(variant: impl std::fmt::Debug) -> String {
     format!("{variant:?}").to_lowercase()
 }
 
@@ -174,11 +174,11 @@ fn to_json(status: &MessageStatus) -> Value {
     let mut object = Map::new();
     for (name, value) in [
         ("position", status.position.into()),
-        ("state", word(status.state).into()),
+        ("state", variant_name(status.state).into()),
         ("attempt", status.attempt.into()),
         ("published_at", rfc3339(status.published_at_ms).into()),
         ("due_at", status.due_at_ms.map(rfc3339).into()),
-        ("outcome", status.outcome.map(word).into()),
+        ("outcome", status.outcome.map(variant_name).into()),
         ("finished_at", status.finished_at_ms.map(rfc3339).into()),
         ("failures", failures.collect::<Value>()),
         ("consumer", status.consumer.clone().into()),
@@ -193,7 +193,9 @@ fn to_json(status: &MessageStatus) -> Value {
 
 fn lines(status: &MessageStatus, partition: Option<u32>) -> Vec<String> {
     let text = |bytes: &[u8]| printable(bytes, usize::MAX);
-    let state = status.outcome.map_or_else(|| word(status.state), word);
+    let state = status
+        .outcome
+        .map_or_else(|| variant_name(status.state), variant_name);
     let facts = [
         ("state", state),
         (

@@ -11,7 +11,7 @@ use super::outage::Needs;
 use super::output::{Format, print_json, print_line, print_table, warn};
 use super::partition::{self, FIRST_DATA_SHARD, check_namespace};
 use super::table::table;
-use super::units::{bytes_for_people, size};
+use super::units::{human_size, size};
 
 #[derive(clap::Subcommand)]
 pub(super) enum Cmd {
@@ -136,7 +136,7 @@ impl Put {
     }
 
     /// Overrides the quotas in `now` with the options that were given.
-    fn over(&self, now: Quotas) -> Quotas {
+    fn quotas_over(&self, now: Quotas) -> Quotas {
         Quotas {
             queues: self.max_queues.unwrap_or(now.queues),
             subscriptions: self.max_subscriptions.unwrap_or(now.subscriptions),
@@ -163,7 +163,7 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
         } => {
             let namespaces = args.options.connect_to(Needs::Shard(0)).await?.namespaces();
             let shard = namespaces
-                .create_partitioned(&args.name, args.over(Quotas::default()), 1)
+                .create_partitioned(&args.name, args.quotas_over(Quotas::default()), 1)
                 .await?;
             args.set_key_quotas(&namespaces).await?;
             if shard == 1 {
@@ -192,10 +192,10 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
         } => {
             let namespaces = args.options.connect_to(Needs::Shard(0)).await?.namespaces();
             namespaces
-                .create(&args.name, args.over(Quotas::default()))
+                .create(&args.name, args.quotas_over(Quotas::default()))
                 .await?;
             args.set_key_quotas(&namespaces).await?;
-            done(&args.name, "created", args.options.output)
+            print_result(&args.name, "created", args.options.output)
         }
         Cmd::List { options } => show(
             &options
@@ -222,7 +222,7 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
                 .namespaces()
                 .delete(&named.name)
                 .await?;
-            done(&named.name, "deleted", named.options.output)
+            print_result(&named.name, "deleted", named.options.output)
         }
     }
 }
@@ -245,14 +245,14 @@ async fn update(args: &Put, partitions: Option<u32>) -> Result<(), Failure> {
     }
     check_spread(args, &partition_shards, partitions)?;
     namespaces
-        .update(&args.name, args.over(now.quotas), Some(now.revision))
+        .update(&args.name, args.quotas_over(now.quotas), Some(now.revision))
         .await?;
     args.set_key_quotas(&namespaces).await?;
     if let Some(partitions) = partitions {
         let add = namespaces.add_partitions(&args.name, partitions, args.shards.unwrap_or(0));
-        partition::adding(&client, add).await?;
+        partition::warn_on_first_data_shard(&client, add).await?;
     }
-    done(&args.name, "updated", args.options.output)
+    print_result(&args.name, "updated", args.options.output)
 }
 
 /// Refuses a request to spread partitions that are all in one shard already.
@@ -304,18 +304,18 @@ fn show(namespaces: &[NamespaceDetails], format: Format) -> Result<(), Failure> 
         .extend((has_partitions || namespaces.iter().any(|one| one.shard != 0)).then_some("SHARD"));
     columns.extend(has_partitions.then_some("PARTITIONS"));
     let mut out = table(&columns);
-    let of = |has: u64, most: u64| {
-        if most == 0 {
+    let of = |has: u64, limit: u64| {
+        if limit == 0 {
             has.to_string()
         } else {
-            format!("{has} of {most}")
+            format!("{has} of {limit}")
         }
     };
-    let at_most = |most: u64| {
-        if most == 0 {
+    let at_most = |limit: u64| {
+        if limit == 0 {
             String::new()
         } else {
-            format!("at most {most}")
+            format!("at most {limit}")
         }
     };
     for NamespaceDetails {
@@ -354,12 +354,8 @@ fn show(namespaces: &[NamespaceDetails], format: Format) -> Result<(), Failure> 
             of(one.consumers, consumers) + if consumers == 0 { "" } else { each },
             of(one.keys, keys.keys_max) + if keys.keys_max == 0 { "" } else { each },
             match bytes {
-                0 => bytes_for_people(one.bytes),
-                most => format!(
-                    "{} of {}{each}",
-                    bytes_for_people(one.bytes),
-                    bytes_for_people(most)
-                ),
+                0 => human_size(one.bytes),
+                limit => format!("{} of {}{each}", human_size(one.bytes), human_size(limit)),
             },
             at_most(messages_per_second),
             at_most(connections),
@@ -424,7 +420,7 @@ fn to_json(details: &NamespaceDetails) -> Value {
     object
 }
 
-fn done(name: &str, what: &str, format: Format) -> Result<(), Failure> {
+fn print_result(name: &str, what: &str, format: Format) -> Result<(), Failure> {
     match format {
         Format::Json => print_json(&json!({ "name": name })),
         Format::Table => print_line(&format!("{what} {name}")),

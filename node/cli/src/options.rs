@@ -90,7 +90,7 @@ impl Options {
         let client = self.client()?;
         match IS_TIMEOUT_GIVEN.load(Ordering::Relaxed) {
             true => Ok(client),
-            false => Box::pin(outage::impatient(client, needs)).await,
+            false => Box::pin(outage::fail_fast(client, needs)).await,
         }
     }
 
@@ -153,7 +153,7 @@ impl Options {
                 let failure = Failure::from(error.clone());
                 match error {
                     Error::Config(problem) => Failure {
-                        action: self.corrected(&problem).into(),
+                        action: self.hint_for_invalid(&problem).into(),
                         ..failure
                     },
                     _ => failure,
@@ -176,13 +176,15 @@ impl Options {
 
     /// The context named by `--context` or `QUORATE_CONTEXT`.
     pub(super) fn named_context(&self) -> Option<String> {
-        self.context.clone().or_else(|| variable("QUORATE_CONTEXT"))
+        self.context
+            .clone()
+            .or_else(|| env_variable("QUORATE_CONTEXT"))
     }
 
     /// Overrides `context` with the options and environment variables that are set.
     pub(super) fn connection_over(&self, context: Context) -> Context {
         let file = |given: &Option<String>, name, kept: Option<String>| {
-            let given = given.clone().or_else(|| variable(name));
+            let given = given.clone().or_else(|| env_variable(name));
             given.map(|path| path_text(Path::new(&path))).or(kept)
         };
         let endpoint = (!self.endpoint.is_empty()).then(|| self.endpoint.join(","));
@@ -192,7 +194,7 @@ impl Options {
             .map(|path| path.display().to_string());
         Context {
             endpoint: endpoint
-                .or_else(|| variable("QUORATE_ENDPOINT"))
+                .or_else(|| env_variable("QUORATE_ENDPOINT"))
                 .or(context.endpoint),
             ca_cert: file(&self.ca_cert, "QUORATE_CA_CERT", context.ca_cert),
             client_cert: file(
@@ -205,13 +207,13 @@ impl Options {
             namespace: self
                 .namespace
                 .clone()
-                .or_else(|| variable("QUORATE_NAMESPACE"))
+                .or_else(|| env_variable("QUORATE_NAMESPACE"))
                 .or(context.namespace),
         }
     }
 
     /// The hint for options that the client builder rejected.
-    fn corrected(&self, problem: &str) -> &'static str {
+    fn hint_for_invalid(&self, problem: &str) -> &'static str {
         if self.timeout.is_zero() {
             "use --timeout 1ms or more"
         } else if problem.contains("endpoint") {
@@ -222,6 +224,6 @@ impl Options {
     }
 }
 
-fn variable(name: &str) -> Option<String> {
+fn env_variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }

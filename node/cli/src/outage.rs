@@ -20,7 +20,7 @@ const LOCATE_TIMEOUT: Duration = Duration::from_secs(3);
 const NAMED_MAX: usize = 3;
 
 /// The cluster layout, saved if it shows that a shard this command needs has no quorum.
-static FOUND: OnceLock<Layout> = OnceLock::new();
+static OUTAGE_LAYOUT: OnceLock<Layout> = OnceLock::new();
 
 /// The shards that a command requires.
 #[derive(Clone, Copy)]
@@ -37,7 +37,8 @@ impl Needs {
     fn includes(self, shard: &ShardInfo, layout: &Layout, namespace: &str) -> bool {
         match self {
             Self::Namespace => {
-                shard.id == shard_of(layout, namespace, 0) || !held(shard, namespace).is_empty()
+                shard.id == shard_of(layout, namespace, 0)
+                    || !held_partitions(shard, namespace).is_empty()
             }
             Self::Partition(number) => shard.id == shard_of(layout, namespace, number),
             Self::Shard(id) => shard.id == id,
@@ -47,7 +48,7 @@ impl Needs {
 }
 
 /// Shortens the client's timeout if a required shard has no quorum.
-pub(super) async fn impatient(client: Client, needs: Needs) -> Result<Client, Failure> {
+pub(super) async fn fail_fast(client: Client, needs: Needs) -> Result<Client, Failure> {
     let namespace = client.namespace();
     // Asking every node for its replicas is too costly for each command.
     let located = match needs {
@@ -80,13 +81,13 @@ pub(super) async fn impatient(client: Client, needs: Needs) -> Result<Client, Fa
     {
         return Ok(client);
     }
-    FOUND.get_or_init(|| layout);
+    OUTAGE_LAYOUT.get_or_init(|| layout);
     Ok(client.with_timeout(OUTAGE_TIMEOUT))
 }
 
 /// A failure if the client's partition is known to be down, so that the caller can skip the request.
-pub(super) fn of_partition(client: &Client) -> Option<Failure> {
-    let layout = FOUND.get()?;
+pub(super) fn partition_failure(client: &Client) -> Option<Failure> {
+    let layout = OUTAGE_LAYOUT.get()?;
     let name = client.namespace();
     let id = shard_of(layout, &name, client.bound_partition()?);
     let shard = layout
@@ -97,8 +98,8 @@ pub(super) fn of_partition(client: &Client) -> Option<Failure> {
 }
 
 /// A failure that names a shard known to be down, for commands that need all shards.
-pub(super) fn of_any_shard(client: &Client) -> Option<Failure> {
-    let layout = FOUND.get()?;
+pub(super) fn any_shard_failure(client: &Client) -> Option<Failure> {
+    let layout = OUTAGE_LAYOUT.get()?;
     let shard = layout
         .shards
         .iter()
@@ -116,13 +117,15 @@ fn unavailable(shard: &ShardInfo, layout: &Layout, namespace: &str) -> Failure {
 }
 
 /// Warns about the namespace's shards that are known to be down.
-pub(super) fn warn_if_found(client: &Client) {
-    let Some(layout) = FOUND.get() else { return };
+pub(super) fn warn_if_down(client: &Client) {
+    let Some(layout) = OUTAGE_LAYOUT.get() else {
+        return;
+    };
     let name = client.namespace();
     let down = layout
         .shards
         .iter()
-        .filter(|it| it.tolerance < 0 && !held(it, &name).is_empty());
+        .filter(|it| it.tolerance < 0 && !held_partitions(it, &name).is_empty());
     for shard in down.take(NAMED_MAX) {
         warn(&format!(
             "{}; {}",
@@ -133,7 +136,7 @@ pub(super) fn warn_if_found(client: &Client) {
 }
 
 /// Adds the unavailable shards to a timeout error, if the cluster has data shards.
-pub(super) async fn explained(mut failure: Failure, options: &Options) -> Failure {
+pub(super) async fn explain_failure(mut failure: Failure, options: &Options) -> Failure {
     let Some(client) = options.client().ok().filter(|_| failure.has_waited) else {
         return failure;
     };
@@ -212,7 +215,7 @@ pub(super) fn unreachable<'a>(shard: &'a ShardInfo, layout: &Layout) -> Vec<&'a 
 
 fn describe(shard: &ShardInfo, layout: &Layout, namespace: &str) -> String {
     let name = split(namespace).0;
-    let holds = match &held(shard, namespace)[..] {
+    let holds = match &held_partitions(shard, namespace)[..] {
         [] => String::new(),
         [0] => format!(", which holds the namespace {name},"),
         partitions => format!(", which holds {} of {name},", list_text(partitions)),
@@ -243,7 +246,7 @@ fn advice(shard: &ShardInfo, layout: &Layout) -> String {
 }
 
 /// The partitions of a namespace that a data shard holds.
-fn held(shard: &ShardInfo, namespace: &str) -> Vec<u32> {
+fn held_partitions(shard: &ShardInfo, namespace: &str) -> Vec<u32> {
     let own = shard
         .namespaces
         .iter()

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::Failure;
 use super::table::Table;
-use super::terminal::{columns, controls, errors_are_coloured, masked};
+use super::terminal::{columns, errors_are_coloured, is_control_char, masked};
 
 /// The format of a command's output.
 #[derive(clap::ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,11 +35,11 @@ pub(super) fn warn(what: &str) {
 /// Formats one line of JSON. Terminal control characters are escaped, which does not change the values.
 pub(super) fn json_line(value: &Value) -> String {
     let text = value.to_string();
-    if !text.contains(controls) {
+    if !text.contains(is_control_char) {
         return text;
     }
     let escaped = |c: char| {
-        if controls(c) {
+        if is_control_char(c) {
             format!("\\u{:04x}", u32::from(c))
         } else {
             c.into()

@@ -10,10 +10,10 @@ use super::Failure;
 use super::frame::Frame;
 use super::options::Options;
 use super::output::{Format, print_json, print_line};
-use super::partition::{OfQueue, Part, ask_each, labelled, suffix};
+use super::partition::{OfQueue, Part, ask_each, suffix, with_partition};
 use super::peek;
 use super::publish::input::{Form, Input};
-use super::units::many;
+use super::units::pluralize;
 use super::watch::Watch;
 
 #[derive(clap::Subcommand)]
@@ -236,19 +236,19 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
         Cmd::List(args) => {
             let selector = args.which.selector()?;
             let client = args.watch.connect(&args.options).await?;
-            let look = async |frame: &mut Frame| {
+            let render = async |frame: &mut Frame| {
                 let parts = args.which.parts(args.part, &client, &args.queue).await?;
                 peek::parked(&parts, &args.queue, &args.sub, &selector, args.count, frame).await
             };
-            args.watch.show(&args.options, look).await
+            args.watch.show(&args.options, render).await
         }
         Cmd::Redrive(args) => unpark(args, true).await,
         Cmd::Discard(args) => unpark(args, false).await,
-        Cmd::Move(args) => move_them(args).await,
+        Cmd::Move(args) => move_messages(args).await,
     }
 }
 
-async fn move_them(args: Move) -> Result<(), Failure> {
+async fn move_messages(args: Move) -> Result<(), Failure> {
     let selector = args.which.selector()?;
     let client = args.options.connect().await?;
     let one = match args.which.conditions[..] {
@@ -272,7 +272,7 @@ async fn move_them(args: Move) -> Result<(), Failure> {
     let parts = args.which.parts(args.part, &client, &args.queue).await?;
     if args.dry_run {
         let found = peek::count_parked(&parts, &args.queue, &args.sub, &selector, true).await?;
-        return would_be("moved", found, args.options.output);
+        return print_dry_run("moved", found, args.options.output);
     }
     let client = if let [only] = &parts[..] {
         &only.client
@@ -294,7 +294,7 @@ async fn move_them(args: Move) -> Result<(), Failure> {
         moving = moving.corrected(position, body);
     }
     let done = moving.run().await;
-    let moved = many(moving.moved(), "message");
+    let moved = pluralize(moving.moved(), "message");
     match (done, one) {
         (Err(error), _) if moving.moved() == 0 => Err(error.into()),
         (Err(error), _) => {
@@ -317,10 +317,10 @@ async fn move_them(args: Move) -> Result<(), Failure> {
     }
 }
 
-fn would_be(past: &str, found: u64, output: Format) -> Result<(), Failure> {
+fn print_dry_run(past: &str, found: u64, output: Format) -> Result<(), Failure> {
     match output {
         Format::Json => print_json(&json!({ "would_be": past, "messages": found })),
-        Format::Table => print_line(&format!("{} would be {past}", many(found, "message"))),
+        Format::Table => print_line(&format!("{} would be {past}", pluralize(found, "message"))),
     }
 }
 
@@ -333,7 +333,7 @@ async fn unpark(args: Unpark, redrive: bool) -> Result<(), Failure> {
         .await?;
     if args.dry_run {
         let found = peek::count_parked(&parts, &args.queue, &args.sub, &selector, false).await?;
-        return would_be(past, found, args.options.output);
+        return print_dry_run(past, found, args.options.output);
     }
     let rate = args
         .rate
@@ -376,12 +376,12 @@ async fn unpark(args: Unpark, redrive: bool) -> Result<(), Failure> {
             jobs.len()
         ),
     };
-    let done = format!("{} {past}{rest}", many(messages, "message"));
+    let done = format!("{} {past}{rest}", pluralize(messages, "message"));
     match (failed, args.options.output, jobs.first()) {
         (Some(failure), _, None) if messages == 0 => Err(failure),
         (Some(failure), ..) => Err(failure.about(&format!("{done}, but not everywhere"))),
         (None, Format::Json, None) => print_json(&json!({ "messages": messages })),
-        (None, Format::Json, Some((number, job))) => print_json(&labelled(
+        (None, Format::Json, Some((number, job))) => print_json(&with_partition(
             *number,
             json!({ "messages": messages, "job": job }),
         )),

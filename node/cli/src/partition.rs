@@ -71,7 +71,7 @@ pub(super) fn suffix(partition: Option<u32>) -> String {
 }
 
 /// Adds the key `partition` to an object, if there is a partition.
-pub(super) fn labelled(partition: Option<u32>, mut object: Value) -> Value {
+pub(super) fn with_partition(partition: Option<u32>, mut object: Value) -> Value {
     if let Some(partition) = partition {
         object["partition"] = partition.into();
     }
@@ -120,7 +120,7 @@ impl Part {
     pub(super) fn failed(&self, error: Error) -> Failure {
         let failure = Failure::from(error);
         match self.number {
-            Some(number) if failure.may_pass() => Failure {
+            Some(number) if failure.is_transient() => Failure {
                 action: "`quorate shard list` shows the state of its shard; try again when that has a leader"
                     .into(),
                 ..failure.about(&format!("partition {number}"))
@@ -137,7 +137,7 @@ pub(super) async fn ask_each<T>(
 ) -> Vec<Result<T, Failure>> {
     let ask = &ask;
     let calls = parts.iter().map(|part| async move {
-        match super::outage::of_partition(&part.client).zip(part.number) {
+        match super::outage::partition_failure(&part.client).zip(part.number) {
             Some((failure, number)) => Err(failure.about(&format!("partition {number}"))),
             None => ask(&part.client).await.map_err(|why| part.failed(why)),
         }
@@ -172,7 +172,7 @@ pub(super) async fn warn_if_missing(
     let is_missing = async |client: &Client| {
         let answer = tokio::time::timeout(LOOKUP_MAX, client.queues().partitions(queue)).await;
         Ok(answer.map_or(true, |answer| {
-            answer.is_err_and(|error| Failure::from(error).may_pass())
+            answer.is_err_and(|error| Failure::from(error).is_transient())
         }))
     };
     let answers = parts.iter().zip(ask_each(&parts, is_missing).await);
@@ -215,7 +215,7 @@ impl OfQueue {
             Err(failure) if failure.reason.as_deref() == Some("PERMISSION_DENIED") => {
                 return Ok(part);
             }
-            Err(failure) if failure.may_pass() => return Err(failure),
+            Err(failure) if failure.is_transient() => return Err(failure),
             _ => {}
         }
         match client.queues().partitions(queue).await? {
@@ -247,7 +247,8 @@ impl OfQueue {
             let count = parts.len().to_string();
             let what =
                 format!("queue {queue:?} has {count} partitions, each with its own positions");
-            let mut failure = Failure::new(what, "").because("PARTITION_REQUIRED", "queue", queue);
+            let mut failure =
+                Failure::new(what, "").with_reason("PARTITION_REQUIRED", "queue", queue);
             failure.details = [("queue", queue), ("partitions", &count)]
                 .into_iter()
                 .collect();
@@ -298,7 +299,10 @@ impl OfNamespace {
 }
 
 /// Runs a change that may add partitions, and warns if it creates the cluster's first data shard.
-pub(super) async fn adding<T>(client: &Client, change: impl Future<Output = T>) -> T {
+pub(super) async fn warn_on_first_data_shard<T>(
+    client: &Client,
+    change: impl Future<Output = T>,
+) -> T {
     let layout = client.cluster().layout().await;
     let had_none = layout.is_ok_and(|layout| layout.shards.iter().all(|shard| shard.id == 0));
     let outcome = Box::pin(change).await;

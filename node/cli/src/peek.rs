@@ -9,7 +9,7 @@ use super::frame::Frame;
 use super::json::{message, printable};
 use super::options::Options;
 use super::output::{Format, note_more, print_json, print_table};
-use super::partition::{OfQueue, Part, labelled};
+use super::partition::{OfQueue, Part, with_partition};
 use super::table::table;
 use super::units::rfc3339;
 
@@ -75,10 +75,10 @@ pub(super) async fn parked(
 ) -> Result<(), Failure> {
     let mut out = table(&["POSITION", "ATTEMPT", "PUBLISHED", "KEY", "BODY", "REASON"])
         .partitioned(parts)
-        .sparing(&["PUBLISHED", "ATTEMPT", "KEY"]);
+        .optional_columns(&["PUBLISHED", "ATTEMPT", "KEY"]);
     let listed = each_parked(parts, queue, sub, which, count, |part, peeked| {
         if frame.format == Format::Json {
-            return frame.json(&labelled(part.number, to_json(peeked)));
+            return frame.json(&with_partition(part.number, to_json(peeked)));
         }
         let [position, _, _, attempt, published, key, body] = row(peeked);
         let reason = match peeked.failures.last() {
@@ -162,14 +162,14 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         "BODY",
     ])
     .partitioned(&parts)
-    .sparing(&["PUBLISHED", "CONSUMER", "KEY"]);
+    .optional_columns(&["PUBLISHED", "CONSUMER", "KEY"]);
     let mut has_more = false;
     for part in &parts {
         let mut what = Peek {
             subscription: args.sub.clone(),
             from_position: args.from,
             count: 0,
-            state: args.state.map(State::asked_for),
+            state: args.state.map(State::to_message_state),
         };
         while !has_more {
             // Request one extra message to detect whether there are more.
@@ -188,7 +188,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
             left -= page.messages.len() as u64;
             for peeked in &page.messages {
                 match args.options.output {
-                    Format::Json => print_json(&labelled(part.number, to_json(peeked)))?,
+                    Format::Json => print_json(&with_partition(part.number, to_json(peeked)))?,
                     Format::Table => out.add_row_in(part, row(peeked)),
                 }
             }
@@ -264,7 +264,7 @@ fn to_json(peeked: &PeekedMessage) -> Value {
 }
 
 impl State {
-    fn asked_for(self) -> MessageState {
+    fn to_message_state(self) -> MessageState {
         match self {
             State::Ready => MessageState::Ready,
             State::Leased => MessageState::Leased,

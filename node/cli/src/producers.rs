@@ -7,7 +7,7 @@ use super::Failure;
 use super::frame::Frame;
 use super::options::Options;
 use super::output::Format;
-use super::partition::{OfNamespace, ask_each, labelled};
+use super::partition::{OfNamespace, ask_each, with_partition};
 use super::table::table;
 use super::units::{age, ms, rfc3339};
 use super::watch::Watch;
@@ -31,14 +31,14 @@ pub(super) struct Args {
 
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let client = args.watch.connect(&args.options).await?;
-    let look = async |frame: &mut Frame| {
+    let render = async |frame: &mut Frame| {
         let parts = args.part.each(&client).await?;
         let ask = async |client: &Client| client.queues().producers().await;
         let mut out = table(&["NAME", "EPOCH", "LAST", "ACKED", "USED", "TTL"]).partitioned(&parts);
         for (part, sessions) in parts.iter().zip(ask_each(&parts, ask).await) {
             for session in &sessions? {
                 match frame.format {
-                    Format::Json => frame.json(&labelled(part.number, to_json(session)))?,
+                    Format::Json => frame.json(&with_partition(part.number, to_json(session)))?,
                     Format::Table => out.add_row_in(part, row(session)),
                 }
             }
@@ -49,7 +49,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
             frame.table(&out)
         }
     };
-    args.watch.show(&args.options, look).await
+    args.watch.show(&args.options, render).await
 }
 
 fn row(session: &ProducerSession) -> [String; 6] {

@@ -13,7 +13,7 @@ use super::excerpt::Excerpt;
 use super::json::{message, printable};
 use super::options::Options;
 use super::output::{Format, print_bytes_line, print_json, print_line, warn};
-use super::partition::{OfQueue, Part, labelled, position_text, suffix};
+use super::partition::{OfQueue, Part, position_text, suffix, with_partition};
 use super::stop::Stop;
 use super::units::{Last, start};
 
@@ -82,7 +82,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     }
     tokio::select! {
         biased;
-        () = stop.asked() => Ok(()),
+        () = stop.requested() => Ok(()),
         ended = read_all(&args, start) => ended,
     }
 }
@@ -100,7 +100,7 @@ async fn read_all(args: &Args, start: Start) -> Result<(), Failure> {
             break vec![Part::new(&client, None)];
         }
         match args.part.each(&client, &args.queue, has_position).await {
-            Err(failure) if args.follow && failure.may_pass() => {
+            Err(failure) if args.follow && failure.is_transient() => {
                 warn(&format!("{}; retrying", failure.what))
             }
             parts => break parts?,
@@ -132,9 +132,9 @@ async fn read(args: &Args, part: &Part, start: Start, left: &mut u64) -> Result<
         let partition = part.number.or_else(|| reader.partition());
         let note_gap = |gap: &Range<u64>| {
             args.excerpt
-                .part_of(gap)
+                .clip(gap)
                 .iter()
-                .for_each(|gap| note(partition, gap))
+                .for_each(|gap| note_missing(partition, gap))
         };
         match next {
             None => {
@@ -143,10 +143,10 @@ async fn read(args: &Args, part: &Part, start: Start, left: &mut u64) -> Result<
             }
             Some(Ok(stored)) => {
                 stored.missing.iter().for_each(note_gap);
-                if args.excerpt.is_over_at(&stored) {
+                if args.excerpt.is_past_end(&stored) {
                     break;
                 }
-                if args.excerpt.takes(&stored)
+                if args.excerpt.matches_key(&stored)
                     && args.id.as_ref().is_none_or(|id| stored.meta.id == *id)
                 {
                     show(args, partition, &stored)?;
@@ -167,7 +167,7 @@ async fn read(args: &Args, part: &Part, start: Start, left: &mut u64) -> Result<
     Ok(())
 }
 
-pub(super) fn note(partition: Option<u32>, missing: &Range<u64>) {
+pub(super) fn note_missing(partition: Option<u32>, missing: &Range<u64>) {
     let first = missing.start;
     let last = missing.end - 1;
     let place = suffix(partition);
@@ -182,7 +182,7 @@ fn show(args: &Args, partition: Option<u32>, stored: &StoredMessage) -> Result<(
         return print_bytes_line(&stored.body);
     }
     if args.options.output == Format::Json {
-        return print_json(&labelled(partition, to_json(stored)));
+        return print_json(&with_partition(partition, to_json(stored)));
     }
     let key = printable(&stored.meta.key, usize::MAX);
     let position = position_text(partition, stored.position);

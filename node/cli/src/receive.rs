@@ -16,18 +16,18 @@ use super::json::{message, printable};
 use super::options::Options;
 use super::outage::Needs;
 use super::output::{Format, unwritable, warn};
-use super::partition::{OfQueue, labelled, position_text, warn_if_missing};
+use super::partition::{OfQueue, position_text, warn_if_missing, with_partition};
 use super::stop::Stop;
 use super::units::{duration, size};
 
 /// Output size up to which available messages are written, flushed and acknowledged as one batch. This much fits in a pipe with a slow reader.
-const PORTION_BYTES: usize = 64 * 1024;
+const BATCH_BYTES: usize = 64 * 1024;
 
 /// How often a partitioned queue is checked for partitions that are down.
 const PARTITION_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
 /// How many times per lease duration to check whether leases need extending.
-const LOOKS_IN_A_LEASE: u32 = 8;
+const CHECKS_PER_LEASE: u32 = 8;
 
 #[derive(clap::Args)]
 #[command(after_help = "\
@@ -133,7 +133,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     };
     let consumer = tokio::select! {
         biased;
-        () = stop.asked() => return Ok(()),
+        () = stop.requested() => return Ok(()),
         attached = attaching => attached?,
     };
     let mut run = Run {
@@ -184,7 +184,7 @@ struct Run<'a> {
 
 impl Run<'_> {
     async fn receive(&mut self, stop: &mut Stop) -> Result<End, Failure> {
-        let mut portion = Vec::new();
+        let mut batch = Vec::new();
         let mut out = Vec::new();
         while self.args.count.is_none_or(|count| self.received < count) {
             let wait = if self.args.follow {
@@ -196,8 +196,8 @@ impl Run<'_> {
             let held = [&self.held[..]];
             let first = tokio::select! {
                 biased;
-                () = stop.asked() => return Ok(End::Done),
-                never = keep(lease, &held, None) => match never {},
+                () = stop.requested() => return Ok(End::Done),
+                never = extend_leases(lease, &held, None) => match never {},
                 next = tokio::time::timeout(wait, self.consumer.next()) => match next {
                     Ok(Some(next)) => next,
                     Ok(None) => return Err(Failure::new("the consumer's session has ended", "")),
@@ -205,22 +205,22 @@ impl Run<'_> {
                 },
             };
             match first {
-                Ok(delivery) => self.gather(delivery, &mut portion, &mut out),
+                Ok(delivery) => self.collect_batch(delivery, &mut batch, &mut out),
                 Err(error) if self.args.follow && error.retryable() => {
                     warn(&format!("{error}; retrying"));
                     continue;
                 }
                 Err(error) => return Err(Error::from(error).into()),
             }
-            let held = [&self.held[..], &portion];
+            let held = [&self.held[..], &batch];
             let written = tokio::select! {
                 biased;
-                () = stop.asked() => return Ok(End::Done), // what was not written in full is not acknowledged
-                never = keep(lease, &held, Some(&self.consumer)) => match never {},
+                () = stop.requested() => return Ok(End::Done), // what was not written in full is not acknowledged
+                never = extend_leases(lease, &held, Some(&self.consumer)) => match never {},
                 written = write(&mut self.stdout, &out) => written,
             };
             match written {
-                Ok(()) => self.settle(&mut portion).await,
+                Ok(()) => self.settle(&mut batch).await,
                 Err(error) if error.kind() == ErrorKind::BrokenPipe => return Ok(End::Done),
                 Err(error) => return Err(unwritable(&error)),
             }
@@ -229,20 +229,20 @@ impl Run<'_> {
     }
 
     /// Collects and formats the available deliveries, up to one batch.
-    fn gather(
+    fn collect_batch(
         &mut self,
         first: Delivery<Bytes>,
-        portion: &mut Vec<Delivery<Bytes>>,
+        batch: &mut Vec<Delivery<Bytes>>,
         out: &mut Vec<u8>,
     ) {
         out.clear();
         let mut next = Some(first);
         while let Some(delivery) = next.take() {
             self.format(&delivery, out);
-            portion.push(delivery);
+            batch.push(delivery);
             self.received += 1;
             let more = self.args.count.is_none_or(|count| self.received < count);
-            if more && out.len() < PORTION_BYTES {
+            if more && out.len() < BATCH_BYTES {
                 // An error queued behind the deliveries is returned by the next call to `next`.
                 next = self.consumer.try_next().and_then(Result::ok);
             }
@@ -250,9 +250,9 @@ impl Run<'_> {
     }
 
     /// Settles the deliveries that were written and flushed, with the requested outcome.
-    async fn settle(&mut self, portion: &mut Vec<Delivery<Bytes>>) {
+    async fn settle(&mut self, batch: &mut Vec<Delivery<Bytes>>) {
         if self.args.no_ack {
-            self.held.append(portion);
+            self.held.append(batch);
             return;
         }
         // Lower the credit first, or settling would free credit for messages beyond `--count`.
@@ -262,7 +262,7 @@ impl Run<'_> {
                 self.consumer.set_credit(left);
             }
         }
-        for delivery in portion.drain(..) {
+        for delivery in batch.drain(..) {
             if let Some(answer) = &self.args.reply {
                 let position = delivery.position;
                 let token = delivery.token;
@@ -273,7 +273,7 @@ impl Run<'_> {
                     .commit()
                     .await;
                 if let Err(error) = answered {
-                    self.complain(&[FailedSettle {
+                    self.report_failed_settles(&[FailedSettle {
                         position,
                         token,
                         error,
@@ -284,7 +284,7 @@ impl Run<'_> {
             delivery.settle_later(self.outcome());
         }
         let failures = self.consumer.failures();
-        self.complain(&failures);
+        self.report_failed_settles(&failures);
     }
 
     fn outcome(&self) -> Outcome {
@@ -300,7 +300,7 @@ impl Run<'_> {
         }
     }
 
-    fn complain(&mut self, failures: &[FailedSettle]) {
+    fn report_failed_settles(&mut self, failures: &[FailedSettle]) {
         // A failed settle does not name its partition.
         let place = if self.consumer.partitions() > 0 {
             " of one partition"
@@ -334,7 +334,7 @@ impl Run<'_> {
     async fn end(mut self, ended: Result<End, Failure>) -> Result<(), Failure> {
         let connected = self.consumer.is_connected();
         match self.consumer.settled().await {
-            Ok(failures) => self.complain(&failures),
+            Ok(failures) => self.report_failed_settles(&failures),
             Err(Error::Closed(_)) => {} // the error that closed the consumer is reported below
             Err(error) => return Err(error.into()),
         }
@@ -363,7 +363,7 @@ impl Run<'_> {
                     "try again",
                 )
             }),
-            (End::Waited, Some(count)) => Err(Failure::time(
+            (End::Waited, Some(count)) => Err(Failure::timeout(
                 format!(
                     "timed out after receiving {} of {count} messages",
                     self.received
@@ -379,13 +379,13 @@ impl Run<'_> {
 }
 
 /// Keeps extending the leases of the `held` deliveries, and of those buffered in `waiting`, until dropped.
-async fn keep(
+async fn extend_leases(
     lease: Duration,
     held: &[&[Delivery<Bytes>]],
     waiting: Option<&Consumer<Bytes, Raw>>,
 ) -> Infallible {
     loop {
-        tokio::time::sleep(lease / LOOKS_IN_A_LEASE).await;
+        tokio::time::sleep(lease / CHECKS_PER_LEASE).await;
         if let Some(consumer) = waiting {
             consumer.extend_untaken();
         }
@@ -415,5 +415,5 @@ fn to_json(delivery: &Delivery<Bytes>) -> Value {
     let mut object = message(*position, *published_at_ms, meta, value);
     object.insert("attempt".into(), delivery.attempt.into());
     object.insert("token".into(), delivery.token.into());
-    labelled(delivery.partition(), Value::Object(object))
+    with_partition(delivery.partition(), Value::Object(object))
 }

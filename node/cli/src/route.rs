@@ -10,7 +10,7 @@ use serde_json::json;
 use super::Failure;
 use super::options::Options;
 use super::output::{Format, print_json, print_line};
-use super::partition::{count_of, labelled, suffix};
+use super::partition::{count_of, suffix, with_partition};
 use super::units::{duration, header};
 
 #[derive(clap::Args)]
@@ -80,7 +80,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
                 Format::Json => {
                     let object =
                         json!({ "queue": queue, "position": position, "duplicate": duplicate });
-                    print_json(&labelled(partition, object))
+                    print_json(&with_partition(partition, object))
                 }
                 Format::Table if position == 0 => print_line(&format!("stored{place} of {queue}")),
                 Format::Table => {

@@ -103,14 +103,14 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
         Cmd::Create(args) => create(args).await,
         Cmd::List(args) => {
             let schedules = args.watch.connect(&args.options).await?.schedules();
-            let look = async |frame: &mut Frame| {
+            let render = async |frame: &mut Frame| {
                 list(
                     &schedules.list().await?,
                     &schedules.problems().await?,
                     frame,
                 )
             };
-            args.watch.show(&args.options, look).await
+            args.watch.show(&args.options, render).await
         }
         Cmd::Delete(args) => {
             args.options
@@ -151,12 +151,12 @@ async fn create(args: Create) -> Result<(), Failure> {
         .iter()
         .for_each(|problem| warn(&format!("{} cannot publish: {problem}", put.name)));
     match args.options.output {
-        Format::Json => print_json(&object(&put, problem.as_ref())),
+        Format::Json => print_json(&to_json(&put, problem.as_ref())),
         Format::Table => print_line(&format!(
             "{} publishes to {} next at {}",
             put.name,
             put.queue,
-            at(put.next)
+            time_text(put.next)
         )),
     }
 }
@@ -169,7 +169,7 @@ fn list(
     if frame.format == Format::Json {
         return schedules
             .iter()
-            .try_for_each(|schedule| frame.json(&object(schedule, problems.get(&schedule.name))));
+            .try_for_each(|schedule| frame.json(&to_json(schedule, problems.get(&schedule.name))));
     }
     let mut out = table(&["NAME", "QUEUE", "CRON", "TIME ZONE", "NEXT", "LAST", "BODY"]);
     for schedule in schedules {
@@ -178,8 +178,8 @@ fn list(
             schedule.queue.clone(),
             schedule.cron.expression.clone(),
             schedule.cron.time_zone.clone(),
-            at(schedule.next),
-            at(schedule.last),
+            time_text(schedule.next),
+            time_text(schedule.last),
             printable(&schedule.message.value, BODY_CHARS),
         ]);
     }
@@ -189,7 +189,7 @@ fn list(
         .try_for_each(|(name, problem)| frame.line(&format!("{name} cannot publish: {problem}")))
 }
 
-fn at(time: Option<SystemTime>) -> String {
+fn time_text(time: Option<SystemTime>) -> String {
     let ms = time
         .and_then(|time| time.duration_since(UNIX_EPOCH).ok())
         .map(|since| since.as_millis());
@@ -199,7 +199,7 @@ fn at(time: Option<SystemTime>) -> String {
     )
 }
 
-fn object(schedule: &Schedule, problem: Option<&String>) -> Value {
+fn to_json(schedule: &Schedule, problem: Option<&String>) -> Value {
     let Schedule {
         name,
         cron,
@@ -214,8 +214,8 @@ fn object(schedule: &Schedule, problem: Option<&String>) -> Value {
     object.insert("cron".into(), cron.expression.as_str().into());
     object.insert("time_zone".into(), cron.time_zone.as_str().into());
     object.insert("skip_missed".into(), cron.skip_missed.into());
-    object.insert("next_at".into(), next.map(|_| at(*next)).into());
-    object.insert("last_at".into(), last.map(|_| at(*last)).into());
+    object.insert("next_at".into(), next.map(|_| time_text(*next)).into());
+    object.insert("last_at".into(), last.map(|_| time_text(*last)).into());
     put_bytes(&mut object, "key", &message.meta.key);
     put_bytes(&mut object, "body", &message.value);
     object.extend(problem.map(|problem| ("problem".into(), problem.as_str().into())));

@@ -29,10 +29,10 @@ impl To {
     }
 
     /// Saves a token and registers it with the cluster. The token is kept if the outcome is unknown.
-    pub(super) async fn keep(
+    pub(super) async fn save_and_register(
         &self,
         token: &Token,
-        hand_in: impl Future<Output = Result<(), Error>>,
+        register: impl Future<Output = Result<(), Error>>,
         format: Format,
     ) -> Result<(), Failure> {
         if let Some(path) = &self.to {
@@ -51,12 +51,12 @@ impl To {
                 )
             })?;
         }
-        let done = hand_in.await;
-        let is_lost = matches!(&done, Err(error) if !matches!(error, Error::Unknown { .. }));
+        let done = register.await;
+        let is_rejected = matches!(&done, Err(error) if !matches!(error, Error::Unknown { .. }));
         match (&self.to, format) {
             // The token was never valid, so a file that cannot be removed is harmless.
-            (Some(path), _) if is_lost => drop(std::fs::remove_file(path)),
-            (None, _) if is_lost => {}
+            (Some(path), _) if is_rejected => drop(std::fs::remove_file(path)),
+            (None, _) if is_rejected => {}
             (Some(path), Format::Json) => print_json(&json!({ "token_file": path }))?,
             (Some(path), Format::Table) => {
                 print_line(&format!("wrote the token to {}", path.display()))?
@@ -67,7 +67,7 @@ impl To {
         let action = "keep this token: it may be valid. Try it with `quorate whoami --token-file FILE` before \
                       you repeat the command";
         done.map_err(|error| {
-            if is_lost {
+            if is_rejected {
                 error.into()
             } else {
                 Failure {

@@ -15,7 +15,7 @@ use crate::outage::Needs;
 use crate::output::{Format, print_json, print_line, warn};
 use crate::partition::list_text;
 use crate::table::{table, verdict};
-use crate::units::bytes_for_people;
+use crate::units::human_size;
 use crate::watch::Watch;
 
 /// How often to poll the layout while waiting for moves.
@@ -194,7 +194,7 @@ pub(crate) async fn wait(
     cluster: &Cluster,
     is_done: impl Fn(&Layout) -> bool,
 ) -> Result<Layout, Failure> {
-    let mut told = Vec::new();
+    let mut warned = Vec::new();
     loop {
         let layout = cluster.layout().await?;
         if is_done(&layout) {
@@ -221,9 +221,9 @@ pub(crate) async fn wait(
                 .split(" MiB")
                 .map(|part| part.trim_end_matches(char::is_numeric))
                 .collect::<String>();
-            if !told.contains(&gist) {
+            if !warned.contains(&gist) {
                 warn(&line);
-                told.push(gist);
+                warned.push(gist);
             }
         }
         tokio::time::sleep(POLL).await;
@@ -242,7 +242,7 @@ pub(crate) fn blocked(layout: &Layout) -> impl Iterator<Item = String> {
 }
 
 /// Describes a move. Adding a replica has no source, and removing one has no target.
-pub(crate) fn route(from: Option<&str>, to: Option<&str>) -> String {
+pub(crate) fn move_text(from: Option<&str>, to: Option<&str>) -> String {
     match (from, to) {
         (Some(from), Some(to)) => format!("{from} to {to}"),
         (None, Some(to)) => format!("adding {to}"),
@@ -267,9 +267,9 @@ fn print(layout: &Layout, frame: &mut Frame) -> Result<(), Failure> {
         "STATE SIZE",
         "NAMESPACES",
     ])
-    .sparing(&["STATE SIZE"]);
+    .optional_columns(&["STATE SIZE"]);
     for shard in &layout.shards {
-        let moving = route(shard.from.as_deref(), shard.to.as_deref());
+        let moving = move_text(shard.from.as_deref(), shard.to.as_deref());
         let state = match (state(shard), shard.lag_entries) {
             ("moving", 0) => format!("moving: {moving}"),
             ("moving", lag) => format!("moving: {moving}, {lag} entries behind"),
@@ -288,7 +288,7 @@ fn print(layout: &Layout, frame: &mut Frame) -> Result<(), Failure> {
             shard.leader.clone().unwrap_or_default().into(),
             shard.nodes.join(", ").into(),
             shard.tolerance.max(0).to_string().into(),
-            bytes_for_people(shard.state_bytes).into(),
+            human_size(shard.state_bytes).into(),
             if shard.id == 0 {
                 "all others".to_owned()
             } else {

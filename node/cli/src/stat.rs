@@ -7,9 +7,9 @@ use tokio::time::Instant;
 use super::Failure;
 use super::frame::Frame;
 use super::output::Format;
-use super::partition::{Part, ask_each, labelled};
+use super::partition::{Part, ask_each, with_partition};
 use super::table::table;
-use super::units::{age, bytes_for_people, ms};
+use super::units::{age, human_size, ms};
 use super::watch::Watched;
 
 const COLUMNS: [&str; 11] = [
@@ -49,7 +49,7 @@ pub(super) struct Args {
 pub(super) async fn run(Args { of }: Args) -> Result<(), Failure> {
     let client = of.connect().await?;
     let mut before: Option<Sample> = None;
-    let look = async |frame: &mut Frame| {
+    let render = async |frame: &mut Frame| {
         let figures = Figures::of(of.parts(&client).await?, &of.queue, &of.sub).await?;
         if frame.format == Format::Json {
             return frame.json(&figures.to_json());
@@ -60,10 +60,10 @@ pub(super) async fn run(Args { of }: Args) -> Result<(), Failure> {
         };
         let rate = before
             .replace(now)
-            .and_then(|before| published(before, now));
+            .and_then(|before| publish_rate(before, now));
         figures.print(frame, of.watch.is_on().then(|| rate.unwrap_or_default()))
     };
-    of.show(look).await?;
+    of.show(render).await?;
     crate::queue::check::warn_about(&client, &of.queue).await;
     Ok(())
 }
@@ -109,7 +109,7 @@ impl Figures {
 
     pub(super) fn to_json(&self) -> Value {
         let one = |(part, one): (&Part, &StatDetails)| {
-            let mut object = labelled(part.number, to_json(&one.stat));
+            let mut object = with_partition(part.number, to_json(&one.stat));
             object["stored_bytes"] = one.stored_bytes.into();
             if part.number.is_some() {
                 object["in_transit"] = one.in_transit.into();
@@ -136,13 +136,13 @@ impl Figures {
         let is_partitioned = self.parts.iter().any(|part| part.number.is_some());
         let mut names = COLUMNS.to_vec();
         let is_compressed = self.stored_bytes() < self.total().bytes;
-        let stored = |bytes| is_compressed.then(|| bytes_for_people(bytes)).into_iter();
+        let stored = |bytes| is_compressed.then(|| human_size(bytes)).into_iter();
         names.extend(is_compressed.then_some("STORED"));
         names.extend(is_partitioned.then_some("IN TRANSIT"));
         names.extend(published.is_some().then_some("PUBLISHED/S"));
         let mut out = table(&names)
             .partitioned(&self.parts)
-            .sparing(&["FIRST", "LAST", "STORED", "BYTES", "DELAYED", "RETRYING"]);
+            .optional_columns(&["FIRST", "LAST", "STORED", "BYTES", "DELAYED", "RETRYING"]);
         let has_total = self.parts.len() > 1 && !self.is_partial;
         for (
             part,
@@ -183,14 +183,14 @@ struct Sample {
 }
 
 /// Messages published per second between two samples, using the fact that positions have no gaps. `None` if the position went back because the queue was recreated.
-fn published(before: Sample, now: Sample) -> Option<String> {
+fn publish_rate(before: Sample, now: Sample) -> Option<String> {
     let seconds = now.at.saturating_duration_since(before.at).as_secs_f64();
     let messages = now.last_position.checked_sub(before.last_position)?;
     (seconds > 0.0).then(|| format!("{:.1}", messages as f64 / seconds))
 }
 
 /// The cells that lists show: length, ready, leased, parked, oldest and consumers.
-pub(super) fn short(stat: Option<QueueStat>) -> [String; 6] {
+pub(super) fn summary_cells(stat: Option<QueueStat>) -> [String; 6] {
     let Some(stat) = stat else {
         return ["-"; 6].map(str::to_owned);
     };
@@ -226,7 +226,7 @@ fn row(stat: &QueueStat, has_positions: bool) -> [String; 11] {
         stat.delayed.to_string(),
         stat.retrying.to_string(),
         stat.parked.to_string(),
-        bytes_for_people(stat.bytes),
+        human_size(stat.bytes),
         position(stat.first_position),
         position(stat.last_position),
         age(stat.oldest_age),
@@ -262,7 +262,7 @@ mod tests {
             at: first + Duration::from_millis(ms),
             last_position,
         };
-        let rate = |ms, last| published(sample(0, 10), sample(ms, last));
+        let rate = |ms, last| publish_rate(sample(0, 10), sample(ms, last));
         assert_eq!(rate(500, 35), Some("50.0".into()));
         assert_eq!(rate(500, 10), Some("0.0".into()));
         assert_eq!(rate(500, 9), None, "another queue of that name");

@@ -37,7 +37,7 @@ impl Stop {
     }
 
     /// Waits for one of the signals. Cancel safe.
-    pub(super) async fn asked(&mut self) {
+    pub(super) async fn requested(&mut self) {
         let hangup = async {
             match &mut self.hangup {
                 Some(hangup) => hangup.recv().await,

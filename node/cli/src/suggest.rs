@@ -8,7 +8,7 @@ use super::partition::LOOKUP_MAX;
 use super::queue::restored;
 
 /// Timeout for listing names. It is short because the command has already failed and the user is waiting.
-const LOOK_MAX: Duration = Duration::from_millis(500);
+const LIST_TIMEOUT: Duration = Duration::from_millis(500);
 /// Maximum number of suggestions.
 const NAMES_MAX: usize = 3;
 
@@ -21,8 +21,12 @@ struct Unknown<'a> {
 }
 
 /// Adds similar names to an unknown-name error, or else the command that lists all names. Keeps the exit code.
-pub(super) async fn meant(mut failure: Failure, options: &Options, queue: Option<&str>) -> Failure {
-    let Some(unknown) = unknown(&failure, queue) else {
+pub(super) async fn add_suggestions(
+    mut failure: Failure,
+    options: &Options,
+    queue: Option<&str>,
+) -> Failure {
+    let Some(unknown) = unknown_name(&failure, queue) else {
         return failure;
     };
     let concerned = if unknown.kind == "queue" {
@@ -32,12 +36,12 @@ pub(super) async fn meant(mut failure: Failure, options: &Options, queue: Option
     };
     if let Some(name) = concerned.filter(|_| unknown.kind != "member")
         && let Ok(client) = options.client_within(LOOKUP_MAX)
-        && let Some(partial) = restored::explained(&failure, &client, name).await
+        && let Some(partial) = restored::explain_failure(&failure, &client, name).await
     {
         return partial;
     }
-    let listed = tokio::time::timeout(LOOK_MAX, names(&unknown, options, queue)).await;
-    let near = near(unknown.name, &listed.unwrap_or_default());
+    let listed = tokio::time::timeout(LIST_TIMEOUT, list_names(&unknown, options, queue)).await;
+    let near = similar_names(unknown.name, &listed.unwrap_or_default());
     if near.is_empty() {
         failure.action = match failure.action.as_str() {
             action if action.is_empty() || action.contains(&unknown.list) => {
@@ -48,14 +52,14 @@ pub(super) async fn meant(mut failure: Failure, options: &Options, queue: Option
     } else {
         let quoted: Vec<String> = near.iter().map(|name| format!("{name:?}")).collect();
         failure.action = format!("correct the name; `{}` lists all names", unknown.list);
-        failure.ask(&format!("did you mean {}?", quoted.join(" or ")));
-        failure.meant = near;
+        failure.append(&format!("did you mean {}?", quoted.join(" or ")));
+        failure.suggestions = near;
     }
     failure
 }
 
 /// Extracts the unknown name from a failure.
-fn unknown<'a>(failure: &'a Failure, queue: Option<&str>) -> Option<Unknown<'a>> {
+fn unknown_name<'a>(failure: &'a Failure, queue: Option<&str>) -> Option<Unknown<'a>> {
     let (kind, list) = match failure.reason.as_deref()? {
         "UNKNOWN_QUEUE" => ("queue", "quorate queue list".to_owned()),
         "UNKNOWN_SUBSCRIPTION" => (
@@ -73,8 +77,8 @@ fn unknown<'a>(failure: &'a Failure, queue: Option<&str>) -> Option<Unknown<'a>>
 }
 
 /// Lists the existing names. Returns none on error, so that the original failure is still reported.
-async fn names(unknown: &Unknown<'_>, options: &Options, queue: Option<&str>) -> Vec<String> {
-    let Ok(client) = options.client_within(LOOK_MAX) else {
+async fn list_names(unknown: &Unknown<'_>, options: &Options, queue: Option<&str>) -> Vec<String> {
+    let Ok(client) = options.client_within(LIST_TIMEOUT) else {
         return Vec::new();
     };
     match (unknown.kind, queue) {
@@ -98,7 +102,7 @@ async fn names(unknown: &Unknown<'_>, options: &Options, queue: Option<&str>) ->
 }
 
 /// Similar names, closest first: those within one edit per three characters, or that start with `name`.
-fn near(name: &str, names: &[String]) -> Vec<String> {
+fn similar_names(name: &str, names: &[String]) -> Vec<String> {
     let asked = name.to_lowercase();
     let length = asked.chars().count();
     let mut found: Vec<(usize, &String)> = names
@@ -106,10 +110,10 @@ fn near(name: &str, names: &[String]) -> Vec<String> {
         .filter_map(|candidate| {
             let other = candidate.to_lowercase();
             let distance = strsim::damerau_levenshtein(&asked, &other);
-            let likes =
+            let is_similar =
                 distance <= (length / 3).max(1) && distance < length.min(other.chars().count());
             let begins = length >= 3 && other.starts_with(&asked);
-            (likes || begins).then_some((distance, candidate))
+            (is_similar || begins).then_some((distance, candidate))
         })
         .collect();
     found.sort();
@@ -135,31 +139,37 @@ mod tests {
             "Orders",
         ]
         .map(str::to_owned);
-        assert_eq!(near("ordres", &names), ["Orders", "orders"]);
-        assert_eq!(near("orders-3", &names), ["orders-2", "Orders", "orders"]);
-        assert_eq!(near("pay", &names), ["payments"]);
+        assert_eq!(similar_names("ordres", &names), ["Orders", "orders"]);
+        assert_eq!(
+            similar_names("orders-3", &names),
+            ["orders-2", "Orders", "orders"]
+        );
+        assert_eq!(similar_names("pay", &names), ["payments"]);
         for far in ["nowhere", "x", "", "paying"] {
-            assert!(near(far, &names).is_empty(), "{far}");
+            assert!(similar_names(far, &names).is_empty(), "{far}");
         }
     }
 
     #[test]
     fn did_you_mean_hint_takes_the_misspelled_name_from_the_error_details() {
         let mut failure =
-            Failure::new("whatever it says", "").because("UNKNOWN_QUEUE", "queue", "ordres");
+            Failure::new("whatever it says", "").with_reason("UNKNOWN_QUEUE", "queue", "ordres");
         assert_eq!(
-            unknown(&failure, None).map(|unknown| unknown.name),
+            unknown_name(&failure, None).map(|unknown| unknown.name),
             Some("ordres")
         );
-        failure.ask("did you mean \"orders\"?");
+        failure.append("did you mean \"orders\"?");
         assert_eq!(
             failure.what,
             "whatever it says; did you mean \"orders\"? (UNKNOWN_QUEUE)"
         );
         failure.details = Default::default();
-        assert!(unknown(&failure, None).is_none(), "it does not say which");
         assert!(
-            unknown(&Failure::new("there is no queue \"ordres\"", ""), None).is_none(),
+            unknown_name(&failure, None).is_none(),
+            "it does not say which"
+        );
+        assert!(
+            unknown_name(&Failure::new("there is no queue \"ordres\"", ""), None).is_none(),
             "no reason"
         );
     }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use comfy_table::{Attribute, Color, ContentArrangement, presets};
 
 use super::partition::Part;
-use super::terminal::{coloured, controls};
+use super::terminal::{coloured, is_control_char};
 
 /// Whether `--wide` was given. It can be global because a process runs one command.
 static WIDE: AtomicBool = AtomicBool::new(false);
@@ -19,7 +19,7 @@ pub(super) fn keep_columns() {
 pub(super) struct Table {
     names: Vec<&'static str>,
     /// Columns to drop if the terminal is too narrow, least important first.
-    spare: &'static [&'static str],
+    optional: &'static [&'static str],
     rows: Vec<Vec<Cell>>,
 }
 
@@ -35,7 +35,7 @@ pub(super) struct Cell {
 pub(super) fn table(names: &[&'static str]) -> Table {
     Table {
         names: names.to_vec(),
-        spare: &[],
+        optional: &[],
         rows: Vec::new(),
     }
 }
@@ -63,7 +63,7 @@ impl From<&str> for Cell {
     fn from(text: &str) -> Self {
         // The text is untrusted: it may come from a message or a session name.
         Self {
-            text: text.replace(controls, "·"),
+            text: text.replace(is_control_char, "·"),
             good: None,
         }
     }
@@ -77,8 +77,8 @@ impl From<String> for Cell {
 
 impl Table {
     /// Sets the columns to drop if the terminal is too narrow, least important first.
-    pub(super) fn sparing(self, spare: &'static [&'static str]) -> Self {
-        Self { spare, ..self }
+    pub(super) fn optional_columns(self, optional: &'static [&'static str]) -> Self {
+        Self { optional, ..self }
     }
 
     /// Puts a column for the partition first, if the rows have one.
@@ -104,18 +104,18 @@ impl Table {
     }
 
     /// Renders the table, dropping optional columns to fit the given line width.
-    pub(super) fn text(&self, room: usize) -> String {
-        let room = if WIDE.load(Ordering::Relaxed) {
+    pub(super) fn text(&self, max_width: usize) -> String {
+        let max_width = if WIDE.load(Ordering::Relaxed) {
             usize::MAX
         } else {
-            room
+            max_width
         };
         let mut shown: Vec<usize> = (0..self.names.len()).collect();
-        for spare in self.spare {
-            if shown.iter().map(|at| self.width(*at)).sum::<usize>() <= room {
+        for optional in self.optional {
+            if shown.iter().map(|at| self.width(*at)).sum::<usize>() <= max_width {
                 break;
             }
-            shown.retain(|at| self.names[*at] != *spare);
+            shown.retain(|at| self.names[*at] != *optional);
         }
         let colours = coloured();
         let mut table = comfy_table::Table::new();
@@ -167,7 +167,7 @@ mod tests {
 
     #[test]
     fn least_important_columns_are_dropped_first() {
-        let mut some = table(&["NAME", "ID", "STATE"]).sparing(&["ID", "STATE"]);
+        let mut some = table(&["NAME", "ID", "STATE"]).optional_columns(&["ID", "STATE"]);
         some.add_row(["orders", "12345678", "ready"]);
         assert_eq!(
             some.text(25),

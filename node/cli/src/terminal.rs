@@ -20,16 +20,16 @@ pub(super) fn is_plain() -> bool {
 }
 
 /// Whether a character is a control character or changes the text direction.
-pub(super) fn controls(c: char) -> bool {
+pub(super) fn is_control_char(c: char) -> bool {
     c.is_control()
         || matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 /// Masks control characters except newline and tab, so that untrusted text cannot control the terminal.
 pub(super) fn masked(text: &str) -> Cow<'_, str> {
-    let controls = |c: char| controls(c) && !matches!(c, '\n' | '\t');
-    if text.contains(controls) {
-        text.replace(controls, "·").into()
+    let is_masked = |c: char| is_control_char(c) && !matches!(c, '\n' | '\t');
+    if text.contains(is_masked) {
+        text.replace(is_masked, "·").into()
     } else {
         text.into()
     }

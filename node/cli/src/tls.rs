@@ -131,10 +131,10 @@ fn issue(args: &IssueArgs) -> Result<(), Failure> {
 pub(super) fn make_authority(dir: &Path, cluster: &str, days: u32) -> Result<(), Failure> {
     check_name(cluster)?;
     fs::create_dir_all(dir).map_err(|e| unwritable(dir, &e))?;
-    let key = KeyPair::generate().map_err(unmade)?;
-    let certificate = authority(cluster, days)?
+    let key = KeyPair::generate().map_err(certificate_error)?;
+    let certificate = authority_params(cluster, days)?
         .self_signed(&key)
-        .map_err(unmade)?;
+        .map_err(certificate_error)?;
     write(dir, CA, &key, &certificate.pem())
 }
 
@@ -156,8 +156,8 @@ pub(super) fn sign(
     })?;
     let pem = quorate_tls::text_file(&ca.with_extension("key"))
         .map_err(|e| no_authority(&e.to_string()))?;
-    let ca_key = KeyPair::from_pem(&pem).map_err(unmade)?;
-    let issuer = Issuer::new(authority(cluster, 1)?, ca_key);
+    let ca_key = KeyPair::from_pem(&pem).map_err(certificate_error)?;
+    let issuer = Issuer::new(authority_params(cluster, 1)?, ca_key);
 
     let params = CertificateParams::new(hosts.unwrap_or_default());
     let mut params = params.map_err(|e| Failure::usage(format!("--host: {e}"), ""))?;
@@ -176,21 +176,21 @@ pub(super) fn sign(
     for name in named {
         params.subject_alt_names.push(uri(&of(cluster, name))?);
     }
-    last(&mut params, days)?;
-    let key = KeyPair::generate().map_err(unmade)?;
-    let certificate = params.signed_by(&key, &issuer).map_err(unmade)?;
+    set_validity(&mut params, days)?;
+    let key = KeyPair::generate().map_err(certificate_error)?;
+    let certificate = params.signed_by(&key, &issuer).map_err(certificate_error)?;
     write(dir, name, &key, &certificate.pem())?;
     Ok(cluster.to_owned())
 }
 
 /// The CA certificate's parameters. Signing rebuilds them to identify the issuer, so only the dates may vary between calls.
-fn authority(cluster: &str, days: u32) -> Result<CertificateParams, Failure> {
-    let mut params = CertificateParams::new(Vec::new()).map_err(unmade)?;
+fn authority_params(cluster: &str, days: u32) -> Result<CertificateParams, Failure> {
+    let mut params = CertificateParams::new(Vec::new()).map_err(certificate_error)?;
     params.distinguished_name = common_name(&format!("authority of {cluster}"));
     params.subject_alt_names = vec![uri(&names::of_cluster(cluster))?];
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    last(&mut params, days)?;
+    set_validity(&mut params, days)?;
     Ok(params)
 }
 
@@ -201,11 +201,11 @@ fn common_name(name: &str) -> DistinguishedName {
 }
 
 fn uri(name: &str) -> Result<SanType, Failure> {
-    Ok(SanType::URI(name.try_into().map_err(unmade)?))
+    Ok(SanType::URI(name.try_into().map_err(certificate_error)?))
 }
 
 /// Makes a certificate valid from yesterday until `days` from now.
-fn last(params: &mut CertificateParams, days: u32) -> Result<(), Failure> {
+fn set_validity(params: &mut CertificateParams, days: u32) -> Result<(), Failure> {
     let now = UNIX_EPOCH + Duration::from_millis(now_ms());
     let date = |time| {
         let text = humantime::format_rfc3339_seconds(time).to_string();
@@ -274,6 +274,6 @@ fn unwritable(path: &Path, e: &io::Error) -> Failure {
     Failure::new(format!("failed to write {}: {e}", path.display()), action)
 }
 
-fn unmade(e: rcgen::Error) -> Failure {
+fn certificate_error(e: rcgen::Error) -> Failure {
     Failure::new(format!("failed to create the certificate: {e}"), "")
 }

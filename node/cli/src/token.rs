@@ -62,8 +62,10 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
         Cmd::Create(args) => {
             let users = args.options.connect_to(Needs::Shard(0)).await?.users();
             let token = users.new_token(&args.user);
-            let hand_in = users.add_token(&args.user, &args.name, &token, args.ttl);
-            args.to.keep(&token, hand_in, args.options.output).await
+            let register = users.add_token(&args.user, &args.name, &token, args.ttl);
+            args.to
+                .save_and_register(&token, register, args.options.output)
+                .await
         }
         Cmd::Revoke(args) => {
             args.options

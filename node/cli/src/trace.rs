@@ -6,7 +6,7 @@ use serde_json::json;
 use super::Failure;
 use super::options::Options;
 use super::output::{Format, print_json, print_line, print_table};
-use super::partition::{OfQueue, labelled};
+use super::partition::{OfQueue, with_partition};
 use super::table::table;
 use super::units::rfc3339;
 
@@ -52,7 +52,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
                 user,
                 reason,
             } = one;
-            print_json(&labelled(
+            print_json(&with_partition(
                 part.number,
                 json!({
                     "at": rfc3339(*time_ms),

@@ -11,7 +11,7 @@ use serde_json::json;
 use super::Failure;
 use super::options::Options;
 use super::output::{Format, print_json, print_line};
-use super::partition::{self, OfNamespace, count_of, labelled, suffix};
+use super::partition::{self, OfNamespace, count_of, suffix, with_partition};
 use super::units::duration;
 
 #[derive(clap::Args)]
@@ -94,7 +94,7 @@ impl FromStr for Lease {
         };
         let token = number()?;
         let position = number()?;
-        let (queue, subscription) = place(parts.next().ok_or_else(wrong)?);
+        let (queue, subscription) = queue_and_subscription(parts.next().ok_or_else(wrong)?);
         let (subscription, partition) = split(&subscription);
         Ok(Self {
             queue,
@@ -107,7 +107,7 @@ impl FromStr for Lease {
 }
 
 /// Splits `QUEUE[/SUBSCRIPTION]`. An empty subscription means `default`.
-fn place(text: &str) -> (String, String) {
+fn queue_and_subscription(text: &str) -> (String, String) {
     let (queue, subscription) = text.rsplit_once('/').unwrap_or((text, ""));
     (queue.to_owned(), subscription.to_owned())
 }
@@ -165,7 +165,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         transaction = transaction.require_tail(queue, *position);
     }
     for (at, length) in &args.require_below {
-        let (queue, subscription) = place(at);
+        let (queue, subscription) = queue_and_subscription(at);
         transaction = transaction.require_length_below(&queue, &subscription, *length);
     }
     for Lease {
@@ -182,7 +182,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         transaction = transaction.cancel(queue, id.as_str());
     }
     for (at, position) in &args.take_parked {
-        let (queue, subscription) = place(at);
+        let (queue, subscription) = queue_and_subscription(at);
         transaction = transaction.take_parked(&queue, &subscription, *position);
     }
     for (queue, body) in args.publish {
@@ -216,7 +216,7 @@ async fn report(client: &Client, committed: &Committed, output: Format) -> Resul
     let versions = &committed.versions;
     let mut positions: Vec<u64> = positions.collect();
     if output == Format::Json {
-        return print_json(&labelled(
+        return print_json(&with_partition(
             partition,
             json!({ "positions": positions, "versions": versions }),
         ));

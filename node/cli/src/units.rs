@@ -178,7 +178,7 @@ pub(super) fn rate(text: &str) -> Result<u64, String> {
 }
 
 /// Formats a size, such as `1536` as `1.5 KiB`.
-pub(super) fn bytes_for_people(bytes: u64) -> String {
+pub(super) fn human_size(bytes: u64) -> String {
     const UNITS: [&str; 5] = ["KiB", "MiB", "GiB", "TiB", "PiB"];
     if bytes < 1024 {
         return format!("{bytes} B");
@@ -204,7 +204,7 @@ pub(super) fn rfc3339(ms: u64) -> String {
 }
 
 /// Formats a count with its noun: `1 message`, `2 messages`.
-pub(super) fn many(n: u64, one: &str) -> String {
+pub(super) fn pluralize(n: u64, one: &str) -> String {
     if n == 1 {
         format!("1 {one}")
     } else {
@@ -326,9 +326,9 @@ mod tests {
 
     #[test]
     fn formats_human_readable_sizes_and_times() {
-        assert_eq!(bytes_for_people(1023), "1023 B");
-        assert_eq!(bytes_for_people(1536), "1.5 KiB");
-        assert_eq!(bytes_for_people(1 << 30), "1.0 GiB");
+        assert_eq!(human_size(1023), "1023 B");
+        assert_eq!(human_size(1536), "1.5 KiB");
+        assert_eq!(human_size(1 << 30), "1.0 GiB");
         assert_eq!(rfc3339(1_700_000_000_123), "2023-11-14T22:13:20.123Z");
         assert_eq!(rfc3339(u64::MAX), format!("{} ms since 1970", u64::MAX));
         assert_eq!(age(Duration::from_millis(90_500)), "1m 30s");

@@ -175,7 +175,7 @@ async fn create(args: Create) -> Result<(), Failure> {
         grants,
     };
     args.to
-        .keep(&token, users.create(&args.name, user), format)
+        .save_and_register(&token, users.create(&args.name, user), format)
         .await
 }
 
@@ -198,7 +198,7 @@ async fn list(options: &Options) -> Result<(), Failure> {
                 0 => name.clone(),
                 ms => format!("{name} until {}", rfc3339(*ms)),
             });
-        let may = user.grants.iter().map(grant::shown);
+        let may = user.grants.iter().map(grant::describe);
         out.add_row([
             user.name.as_str().into(),
             if user.has_password { "yes" } else { "no" }.into(),

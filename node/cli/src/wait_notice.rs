@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::output::warn;
 
 /// Delay before the warning, since a node may be about to start listening.
-const SILENT: Duration = Duration::from_secs(1);
+const WARN_AFTER: Duration = Duration::from_secs(1);
 
 /// Plain TCP that warns, once, if no connection was made for a while.
 pub(super) struct WaitNotice {
@@ -38,7 +38,7 @@ impl Connector for WaitNotice {
     fn connect(&self, host: &str, port: u16) -> BoxFuture<'static, io::Result<BoxedIo>> {
         let connecting = TcpConnector.connect(host, port);
         let is_known = Arc::clone(&self.is_known);
-        let silent_until = self.since + SILENT;
+        let silent_until = self.since + WARN_AFTER;
         let to = format!("{host}:{port}");
         let timeout = humantime::format_duration(self.timeout);
         Box::pin(async move {

@@ -18,9 +18,9 @@ use super::terminal::coloured;
 use super::units::{duration, rfc3339};
 
 /// Timeout of a refresh's requests, unless the interval is longer. It allows for an election, yet shows an outage promptly.
-const LOOK_MAX: Duration = Duration::from_secs(3);
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often to check whether standard output is still being read.
-const READER_LOOK: Duration = Duration::from_secs(1);
+const READER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The terminal's height if it reports none.
 const ROWS: usize = 24;
 
@@ -57,7 +57,7 @@ impl Watch {
     /// A client whose timeout suits the refresh interval.
     pub(super) fn client(self, options: &Options) -> Result<Client, Failure> {
         match self.watch {
-            Some(interval) => options.client_within(interval.max(LOOK_MAX)),
+            Some(interval) => options.client_within(interval.max(REFRESH_TIMEOUT)),
             None => options.client(),
         }
     }
@@ -71,15 +71,15 @@ impl Watch {
         }
     }
 
-    /// Prints the output of `look`, once or at each interval. A watch ends on Ctrl-C, when its output is closed, or on a permanent error. It survives the loss of the leader.
+    /// Prints the output of `render`, once or at each interval. A watch ends on Ctrl-C, when its output is closed, or on a permanent error. It survives the loss of the leader.
     pub(super) async fn show(
         self,
         options: &Options,
-        mut look: impl AsyncFnMut(&mut Frame) -> Result<(), Failure>,
+        mut render: impl AsyncFnMut(&mut Frame) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         let Some(interval) = self.watch else {
             let mut frame = Frame::once(options.output);
-            look(&mut frame).await?;
+            render(&mut frame).await?;
             return frame.write();
         };
         let mut stop = Stop::listen()?;
@@ -87,14 +87,14 @@ impl Watch {
         loop {
             let next = Instant::now() + interval;
             let mut frame = Frame::whole(options.output);
-            let looked = tokio::select! {
+            let rendered = tokio::select! {
                 biased;
-                () = stop.asked() => return Ok(()),
-                looked = look(&mut frame) => looked,
+                () = stop.requested() => return Ok(()),
+                rendered = render(&mut frame) => rendered,
             };
-            let failed = match looked {
-                Err(failure) if !failure.may_pass() => return Err(failure),
-                looked => looked.err(),
+            let failed = match rendered {
+                Err(failure) if !failure.is_transient() => return Err(failure),
+                rendered => rendered.err(),
             };
             if !screen.show(&frame, failed.as_ref())? {
                 return Ok(());
@@ -102,8 +102,8 @@ impl Watch {
             while Instant::now() < next {
                 tokio::select! {
                     biased;
-                    () = stop.asked() => return Ok(()),
-                    () = tokio::time::sleep_until(next.min(Instant::now() + READER_LOOK)) => {}
+                    () = stop.requested() => return Ok(()),
+                    () = tokio::time::sleep_until(next.min(Instant::now() + READER_CHECK_INTERVAL)) => {}
                 }
                 if reader_is_gone() {
                     return Ok(());
@@ -143,9 +143,9 @@ impl Watched {
     /// As [`Watch::show`].
     pub(super) async fn show(
         &self,
-        look: impl AsyncFnMut(&mut Frame) -> Result<(), Failure>,
+        render: impl AsyncFnMut(&mut Frame) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
-        self.watch.show(&self.options, look).await
+        self.watch.show(&self.options, render).await
     }
 }
 
@@ -179,7 +179,7 @@ impl Screen {
         let mut text = Vec::new();
         match self.format {
             Format::Json => {
-                text.extend_from_slice(frame.shown());
+                text.extend_from_slice(frame.buffer());
                 if let Some(failure) = failed {
                     failure.report(self.format);
                 }
@@ -189,14 +189,14 @@ impl Screen {
                 text.extend_from_slice(head.as_bytes());
                 match failed {
                     Some(failure) => {
-                        text.extend_from_slice(failure.for_people(self.redraws).as_bytes())
+                        text.extend_from_slice(failure.to_text(self.redraws).as_bytes())
                     }
-                    None => text.extend_from_slice(frame.shown()),
+                    None => text.extend_from_slice(frame.buffer()),
                 }
             }
         }
         if self.redraws {
-            text = redrawn(&text, rows(), self.frames == 0);
+            text = as_redraw(&text, rows(), self.frames == 0);
         } else if self.format == Format::Table {
             text.push(b'\n');
         }
@@ -211,16 +211,16 @@ impl Screen {
 }
 
 /// Adds the escape codes that draw a frame over the previous one. Clearing only what the new text does not overwrite avoids flicker. The text is clipped to the terminal.
-fn redrawn(text: &[u8], rows: usize, first: bool) -> Vec<u8> {
+fn as_redraw(text: &[u8], rows: usize, first: bool) -> Vec<u8> {
     let lines: Vec<&[u8]> = text
         .strip_suffix(b"\n")
         .unwrap_or(text)
         .split(|byte| *byte == b'\n')
         .collect();
     // The last row is where the cursor rests.
-    let room = rows.saturating_sub(1).max(1);
-    let shown = if lines.len() > room {
-        room - 1
+    let max_lines = rows.saturating_sub(1).max(1);
+    let shown = if lines.len() > max_lines {
+        max_lines - 1
     } else {
         lines.len()
     };
@@ -279,12 +279,12 @@ mod tests {
 
     #[test]
     fn redraw_clips_to_the_screen_and_clears_old_output() {
-        let text = String::from_utf8(redrawn(b"a\nb\nc\n", 24, true)).unwrap();
+        let text = String::from_utf8(as_redraw(b"a\nb\nc\n", 24, true)).unwrap();
         assert_eq!(
             text,
             "\x1b[2J\x1b[H\x1b[?7la\x1b[K\nb\x1b[K\nc\x1b[K\n\x1b[J\x1b[?7h"
         );
-        let text = String::from_utf8(redrawn(b"a\nb\nc\n", 3, false)).unwrap();
+        let text = String::from_utf8(as_redraw(b"a\nb\nc\n", 3, false)).unwrap();
         assert_eq!(
             text,
             "\x1b[H\x1b[?7la\x1b[K\n… 2 more lines\x1b[K\n\x1b[J\x1b[?7h"

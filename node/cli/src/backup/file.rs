@@ -36,7 +36,7 @@ impl NewFile {
         let made = tempfile::Builder::new()
             .prefix(&name)
             .suffix(PARTIAL)
-            .tempfile_in(above(path))?;
+            .tempfile_in(parent_dir(path))?;
         let (file, partial) = made.into_parts();
         Ok(Self {
             file: file.into(),
@@ -60,7 +60,7 @@ impl NewFile {
     pub(super) async fn finish(mut self) -> io::Result<()> {
         self.sync().await?;
         self.partial.persist(&self.path)?;
-        File::open(above(&self.path)).await?.sync_all().await
+        File::open(parent_dir(&self.path)).await?.sync_all().await
     }
 
     async fn sync(&mut self) -> io::Result<()> {
@@ -70,7 +70,7 @@ impl NewFile {
     }
 }
 
-fn above(path: &Path) -> &Path {
+fn parent_dir(path: &Path) -> &Path {
     path.parent()
         .filter(|dir| !dir.as_os_str().is_empty())
         .unwrap_or_else(|| Path::new("."))

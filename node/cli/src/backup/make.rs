@@ -51,7 +51,8 @@ pub(crate) async fn run(
     let client = options.connect_to(Needs::All).await?;
     let backup = client.cluster().backup(Some(rate)).await?;
     let bytes = stream::try_unfold(backup, |mut backup| async {
-        let failed = |error: Error| outage::of_any_shard(&client).unwrap_or_else(|| error.into());
+        let failed =
+            |error: Error| outage::any_shard_failure(&client).unwrap_or_else(|| error.into());
         Ok(backup
             .next()
             .await
@@ -61,7 +62,7 @@ pub(crate) async fn run(
     let mut stop = Stop::listen()?;
     let summary = tokio::select! {
         biased;
-        () = stop.asked() => return Err(Failure::new("the backup was interrupted", "run the backup again")),
+        () = stop.requested() => return Err(Failure::new("the backup was interrupted", "run the backup again")),
         summary = path.write(bytes.boxed()) => summary?,
     };
     let line = report::line(&summary, options.output);

@@ -115,7 +115,7 @@ impl Place {
         let copied = copied.await;
         match &copied {
             Ok(_) => sink.finish().await.map_err(unwritable)?,
-            Err(_) => sink.give_up().await,
+            Err(_) => sink.abort().await,
         }
         copied
     }
@@ -225,7 +225,7 @@ impl Sink {
         }
     }
 
-    async fn give_up(self) {
+    async fn abort(self) {
         if let Self::S3(upload) = self {
             let _ = upload.abort().await; // the original error is the one to report
         }

@@ -5,7 +5,7 @@ use quorate_storage::backup::Summary;
 use serde_json::json;
 
 use crate::output::{Format, json_line};
-use crate::units::{bytes_for_people, rfc3339};
+use crate::units::{human_size, rfc3339};
 
 pub(super) fn line(
     Summary {
@@ -23,13 +23,13 @@ pub(super) fn line(
         Format::Table if *shards > 1 => {
             format!(
                 "the backup is valid: {} of cluster {cluster_id}, {shards} shards, made at {time}",
-                bytes_for_people(*bytes)
+                human_size(*bytes)
             )
         }
         Format::Table => {
             format!(
                 "the backup is valid: {} of cluster {cluster_id}, up to entry {index} at {time}",
-                bytes_for_people(*bytes)
+                human_size(*bytes)
             )
         }
         Format::Json => json_line(&json!({

@@ -12,7 +12,7 @@ use serde_json::json;
 
 use super::place::Place;
 use crate::output::{Format, print_json, print_line};
-use crate::units::{bytes_for_people, ms, rfc3339, time};
+use crate::units::{human_size, ms, rfc3339, time};
 use crate::{Failure, stopped};
 
 #[derive(clap::Args)]
@@ -128,7 +128,7 @@ pub(super) fn print(
 }
 
 pub(super) fn failed(error: &StartError) -> Failure {
-    const ROOM: &str = "free up space on the disk of --data-dir, and restore again";
+    const FREE_SPACE_HINT: &str = "free up space on the disk of --data-dir, and restore again";
     match error {
         StartError::Config(_) => Failure::usage(error.to_string(), ""),
         StartError::Storage(Error::Identity { path, what }) if what.contains("already") => {
@@ -142,13 +142,13 @@ pub(super) fn failed(error: &StartError) -> Failure {
             free_bytes,
             ..
         }) => {
-            let [needed, free] = [*needed_bytes, *free_bytes].map(bytes_for_people);
+            let [needed, free] = [*needed_bytes, *free_bytes].map(human_size);
             Failure::new(
                 format!("the backup needs about {needed} of disk space, but only {free} is free"),
-                ROOM,
+                FREE_SPACE_HINT,
             )
         }
-        StartError::Storage(Error::Closed) => Failure::new("the disk is full", ROOM),
+        StartError::Storage(Error::Closed) => Failure::new("the disk is full", FREE_SPACE_HINT),
         StartError::Storage(Error::BadBackup { .. }) => {
             Failure::new(error.to_string(), "use another backup")
         }

@@ -65,7 +65,7 @@ impl Cluster {
     }
 
     /// Sets how many deliveries a consumer takes at once.
-    pub(super) fn taking(self, batch: u32) -> Self {
+    pub(super) fn with_batch(self, batch: u32) -> Self {
         Self {
             batch,
             credit: self.credit.max(2 * batch),

@@ -196,10 +196,10 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
     let mut stop = Stop::listen()?;
     let outcome = tokio::select! {
         biased;
-        () = stop.asked() => Err(Failure::new("interrupted", "")),
+        () = stop.requested() => Err(Failure::new("interrupted", "")),
         outcome = measure(&client, &args, &names, work) => outcome,
     };
-    let cleaned = clean(&client, &args, &names, work).await;
+    let cleaned = clean_up(&client, &args, &names, work).await;
     let report = outcome?;
     report.print(args.options.output)?;
     cleaned?;
@@ -241,7 +241,7 @@ async fn measure(
             settings,
         );
         if args.partitions() > 0 {
-            partition::adding(client, create).await?
+            partition::warn_on_first_data_shard(client, create).await?
         } else {
             create.await?
         };
@@ -249,13 +249,13 @@ async fn measure(
     }
     match work {
         Work::Receive(messages) => drain(args, names, messages).await,
-        Work::Transact(shape) => steps(client, args, names, shape).await,
-        Work::Publish | Work::Pipeline => flow(client, args, names, work).await,
+        Work::Transact(shape) => run_transactions(client, args, names, shape).await,
+        Work::Publish | Work::Pipeline => run_timed(client, args, names, work).await,
     }
 }
 
 /// Runs the publish or pipeline workload for a fixed time.
-async fn flow(
+async fn run_timed(
     client: &Client,
     args: &Args,
     names: &[String],
@@ -270,14 +270,14 @@ async fn flow(
     let confirmed = outcome.findings.confirmed;
     let mut report = Report::new(work, args.size, args.seconds as f64, outcome);
     if work == Work::Publish {
-        report.verified = stored(client, names).await? >= confirmed
-            && (report.errors > 0 || stored(client, names).await? == confirmed);
+        report.verified = count_stored(client, names).await? >= confirmed
+            && (report.errors > 0 || count_stored(client, names).await? == confirmed);
     }
     Ok(report)
 }
 
 /// Runs the workload whose consumers commit a transaction per message.
-async fn steps(
+async fn run_transactions(
     client: &Client,
     args: &Args,
     names: &[String],
@@ -288,7 +288,7 @@ async fn steps(
     };
     let from = Instant::now() + args.warmup;
     let workflow = Workflow::new(
-        Cluster::new(args, names)?.taking(shape.depth),
+        Cluster::new(args, names)?.with_batch(shape.depth),
         args.consumers,
         shape,
         next,
@@ -308,7 +308,7 @@ async fn steps(
         outcome,
     );
     report.commit = commit;
-    let published = stored(client, std::slice::from_ref(next)).await?;
+    let published = count_stored(client, std::slice::from_ref(next)).await?;
     report.verified &= published >= steps && (report.errors > 0 || published == steps);
     Ok(report)
 }
@@ -328,7 +328,7 @@ async fn drain(args: &Args, names: &[String], messages: u64) -> Result<Report, F
 }
 
 /// Counts the messages in the queues with linearizable reads.
-async fn stored(client: &Client, names: &[String]) -> Result<u64, Failure> {
+async fn count_stored(client: &Client, names: &[String]) -> Result<u64, Failure> {
     let mut length = 0;
     for name in names {
         length += client.queues().stat(name, "").await?.length;
@@ -337,9 +337,14 @@ async fn stored(client: &Client, names: &[String]) -> Result<u64, Failure> {
 }
 
 /// Deletes the workers' KV keys and the queues, including those whose creation had an unknown outcome.
-async fn clean(client: &Client, args: &Args, names: &[String], work: Work) -> Result<(), Failure> {
+async fn clean_up(
+    client: &Client,
+    args: &Args,
+    names: &[String],
+    work: Work,
+) -> Result<(), Failure> {
     let queues = client.queues();
-    let mut trouble = Ok(());
+    let mut result = Ok(());
     if let (Work::Transact(_), Some(next), 1..) = (work, names.last(), args.partitions()) {
         let parts: Vec<Part> = (0..args.partitions())
             .map(|number| Part::new(client, Some(number)))
@@ -350,7 +355,7 @@ async fn clean(client: &Client, args: &Args, names: &[String], work: Work) -> Re
             .into_iter()
             .find_map(Result::err)
         {
-            trouble = Err(failure.about(&format!("failed to delete the keys under {next}/")));
+            result = Err(failure.about(&format!("failed to delete the keys under {next}/")));
         }
     } else if let (Work::Transact(shape), Some(next)) = (work, names.last()) {
         let keys: Vec<String> = (0..shape.keys(args.consumers))
@@ -363,7 +368,7 @@ async fn clean(client: &Client, args: &Args, names: &[String], work: Work) -> Re
                 .commit()
                 .await
             {
-                trouble =
+                result =
                     Err(Failure::from(error)
                         .about(&format!("failed to delete the keys under {next}/")));
                 break;
@@ -373,13 +378,12 @@ async fn clean(client: &Client, args: &Args, names: &[String], work: Work) -> Re
     for name in names {
         match queues.delete(name).await {
             Err(error) if error.reason() != Some(&quorate_client::Reason::UnknownQueue) => {
-                trouble =
-                    Err(Failure::from(error).about(&format!("failed to delete queue {name}")));
+                result = Err(Failure::from(error).about(&format!("failed to delete queue {name}")));
             }
             _ => {}
         }
     }
-    trouble
+    result
 }
 
 fn body_size(text: &str) -> Result<usize, String> {

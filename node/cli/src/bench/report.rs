@@ -54,7 +54,7 @@ impl Report {
     pub(super) fn print(&self, format: Format) -> Result<(), Failure> {
         match format {
             Format::Json => print_json(&self.to_json()),
-            Format::Table => self.print_for_people(),
+            Format::Table => self.print_text(),
         }
     }
 
@@ -113,7 +113,7 @@ impl Report {
         object
     }
 
-    fn print_for_people(&self) -> Result<(), Failure> {
+    fn print_text(&self) -> Result<(), Failure> {
         let (messages, megabytes) = self.rates();
         let mut out = table(&["WORK", "MESSAGES", "MSGS/S", "MB/S", "ERRORS", "VERIFIED"]);
         let cells = [

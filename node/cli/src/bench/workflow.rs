@@ -46,13 +46,13 @@ impl Shape {
 /// A cluster whose consumers commit one transaction per message.
 pub(super) struct Workflow {
     cluster: Cluster,
-    steps: Steps,
+    steps: WorkerSettings,
     tallies: mpsc::Receiver<Tally>,
 }
 
 /// The settings that all workers share.
 #[derive(Clone)]
-struct Steps {
+struct WorkerSettings {
     /// The queue for follow-up messages.
     next: String,
     shape: Shape,
@@ -74,7 +74,7 @@ impl Workflow {
         let (done, tallies) = mpsc::channel(workers as usize);
         Self {
             cluster,
-            steps: Steps {
+            steps: WorkerSettings {
                 next: next.to_owned(),
                 shape,
                 workers,
@@ -110,7 +110,7 @@ impl Broker for Workflow {
     }
 
     async fn consumer(&self, index: usize) -> Result<Worker, Error> {
-        let Steps {
+        let WorkerSettings {
             next,
             shape,
             workers,
@@ -144,7 +144,7 @@ pub(super) struct Worker {
     turn: usize,
     /// Key versions, indexed by partition and key. An unwritten key has version 0, or no entry.
     versions: Vec<Vec<u64>>,
-    steps: Steps,
+    steps: WorkerSettings,
     tally: Tally,
 }
 

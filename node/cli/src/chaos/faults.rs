@@ -145,7 +145,7 @@ impl Faults {
             fault
         };
         let struck = (stage.nodes.leader(), stage.sessions());
-        if let Some(text) = strike(&stage, fault.kind, struck.0) {
+        if let Some(text) = inject(&stage, fault.kind, struck.0) {
             self.timeline.lock().add(Event::Fault, text, messages);
         }
         self.progress.lock().struck = Some(struck);
@@ -343,7 +343,7 @@ impl Faults {
 }
 
 /// Injects the part of a fault that must happen before its command continues. Returns the text for the timeline.
-fn strike(stage: &Stage, kind: Kind, leader: Option<usize>) -> Option<String> {
+fn inject(stage: &Stage, kind: Kind, leader: Option<usize>) -> Option<String> {
     Some(match kind {
         Kind::KillBeforeAck | Kind::KillAfterAck => {
             stage.signal_workers(Signal::KILL);

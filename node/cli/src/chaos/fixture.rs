@@ -58,7 +58,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
         .map_err(not_started)?;
     let outcome = tokio::select! {
         biased;
-        () = stop.asked() => Ok(()),
+        () = stop.requested() => Ok(()),
         outcome = serve(&nodes) => outcome,
     };
     nodes.stop().await;

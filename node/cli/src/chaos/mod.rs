@@ -23,7 +23,7 @@ use crate::Failure;
 use crate::output::{Format, note, print_json, print_line, warn};
 use crate::stop::Stop;
 use crate::terminal::quoted;
-use crate::units::{duration, many};
+use crate::units::{duration, pluralize};
 use plan::{Kind, Plan};
 use report::Report;
 use trial::Trial;
@@ -150,7 +150,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     process::adopt_orphans().map_err(fixture::not_started)?;
     let mut stop = Stop::with_hangup()?;
     tokio::spawn(async move {
-        stop.asked().await;
+        stop.requested().await;
         tokio::time::sleep(EXIT_TIMEOUT).await;
         std::process::exit(130);
     });
@@ -203,8 +203,8 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
         }
         Format::Table => print_line(&format!(
             "{} passed, with {}",
-            many(runs, "run"),
-            many(injected, "fault")
+            pluralize(runs, "run"),
+            pluralize(injected, "fault")
         )),
     }
 }
@@ -241,7 +241,7 @@ impl Search {
         let all = failed.injected.0.clone();
         let alone = std::iter::once(Vec::new()).chain(all.iter().map(|fault| vec![*fault]));
         for few in alone.filter(|few| few.len() < all.len()) {
-            if self.replace(failed, &Plan(few)).await? {
+            if self.try_smaller_plan(failed, &Plan(few)).await? {
                 return Ok(());
             }
         }
@@ -255,13 +255,13 @@ impl Search {
                     .filter(|other| other != fault),
             );
             if (2..failed.injected.0.len()).contains(&others.len()) {
-                self.replace(failed, &Plan(others)).await?;
+                self.try_smaller_plan(failed, &Plan(others)).await?;
             }
         }
         Ok(())
     }
 
-    async fn replace(&mut self, failed: &mut Trial, plan: &Plan) -> Result<bool, Failure> {
+    async fn try_smaller_plan(&mut self, failed: &mut Trial, plan: &Plan) -> Result<bool, Failure> {
         let trial = self.attempt("reducing", plan).await?;
         let is_same = trial.status == failed.status;
         if is_same {
@@ -271,7 +271,7 @@ impl Search {
     }
 
     /// Returns whether the plan fails every time, trying other durations for its last fault if necessary.
-    async fn steady(&mut self, failed: &mut Trial) -> Result<bool, Failure> {
+    async fn confirm_reproducible(&mut self, failed: &mut Trial) -> Result<bool, Failure> {
         let faults = failed.injected.0.clone();
         let Some((last, earlier)) = faults.split_last() else {
             return Ok(true);
@@ -300,7 +300,7 @@ impl Search {
         if seed.is_some() && !self.args.no_reduce {
             let reducing = async {
                 self.reduce(&mut trial).await?;
-                self.steady(&mut trial).await
+                self.confirm_reproducible(&mut trial).await
             };
             // An interruption still reports what is known.
             is_reliable = reducing

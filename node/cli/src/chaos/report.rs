@@ -12,7 +12,7 @@ use super::timeline::{Content, Event, Kind, Place, Reason};
 use super::trial::Trial;
 use crate::json::printable;
 use crate::terminal::masked;
-use crate::units::many;
+use crate::units::pluralize;
 
 const TEXT_EVENTS_MAX: usize = 60;
 const TEXT_OUTPUT_LINES_MAX: usize = 25;
@@ -53,7 +53,7 @@ impl<'a> Report<'a> {
         );
         match self.trial.injected.0.len() {
             0 => format!("the check {how} without any fault"),
-            count => format!("the check {how} under {}", many(count as u64, "fault")),
+            count => format!("the check {how} under {}", pluralize(count as u64, "fault")),
         }
     }
 

@@ -14,7 +14,7 @@ pub(super) fn choose<'a>(
     affected: &BTreeMap<&'a Place, Reason>,
     output: &str,
 ) -> Vec<&'a Place> {
-    let said: BTreeSet<&str> = words(output).collect();
+    let output_words: BTreeSet<&str> = words(output).collect();
     let mentioned = |place: &Place| -> BTreeSet<&str> {
         let Some(Content { id, key, body, .. }) = timeline.contents.get(place) else {
             return BTreeSet::new();
@@ -22,7 +22,7 @@ pub(super) fn choose<'a>(
         [id, key, body]
             .into_iter()
             .flat_map(|text| words(text))
-            .filter(|word| said.contains(word))
+            .filter(|word| output_words.contains(word))
             .collect()
     };
     // A word that few messages have, such as an order number, says more than a field name.

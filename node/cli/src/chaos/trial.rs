@@ -85,7 +85,7 @@ pub(super) async fn run(args: &Args, plan: &Plan, stop: &mut Stop) -> Result<Tri
     let mut exited = Vec::new();
     let status = tokio::select! {
         biased;
-        () = stop.asked() => Err(Failure { code: 130, ..Failure::new("interrupted", "") }),
+        () = stop.requested() => Err(Failure { code: 130, ..Failure::new("interrupted", "") }),
         error = run.faults.finish(&run.stage) => Err(Failure::new(format!("failed to end a fault: {error}"), "")),
         status = run.supervise(&mut exited) => status,
     };

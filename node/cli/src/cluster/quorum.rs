@@ -29,17 +29,20 @@ impl Quorum {
                 .collect();
             Self {
                 shard: is_sharded.then_some(id),
-                ..Self::of_one(&own)
+                ..Self::of_single_shard(&own)
             }
         };
-        let weakest = ids
-            .into_iter()
-            .map(of_shard)
-            .min_by_key(|it| (it.may_fail().is_some(), it.goes_on(), it.may_fail()));
-        weakest.unwrap_or_else(|| Self::of_one(&[]))
+        let weakest = ids.into_iter().map(of_shard).min_by_key(|it| {
+            (
+                it.failure_tolerance().is_some(),
+                it.is_available(),
+                it.failure_tolerance(),
+            )
+        });
+        weakest.unwrap_or_else(|| Self::of_single_shard(&[]))
     }
 
-    fn of_one(replicas: &[ReplicaStatus]) -> Self {
+    fn of_single_shard(replicas: &[ReplicaStatus]) -> Self {
         let voters: BTreeMap<u64, &ReplicaStatus> = replicas
             .iter()
             .filter(|replica| replica.voter)
@@ -58,13 +61,13 @@ impl Quorum {
     }
 
     /// How many more voters may fail; `None` if the quorum is already lost.
-    pub(crate) fn may_fail(&self) -> Option<usize> {
+    pub(crate) fn failure_tolerance(&self) -> Option<usize> {
         (self.voters - self.away.len()).checked_sub(self.voters / 2 + 1)
     }
 
     /// Whether a leader has a majority.
-    pub(crate) fn goes_on(&self) -> bool {
-        self.may_fail().is_some() && self.leader.is_some()
+    pub(crate) fn is_available(&self) -> bool {
+        self.failure_tolerance().is_some() && self.leader.is_some()
     }
 }
 
@@ -79,7 +82,7 @@ impl fmt::Display for Quorum {
         if let Some(id) = self.shard {
             write!(f, "shard {id}: ")?;
         }
-        match (self.may_fail(), &self.leader) {
+        match (self.failure_tolerance(), &self.leader) {
             (None, _) => write!(
                 f,
                 "NO quorum: {voters}; nothing can be published or acknowledged"
@@ -102,7 +105,7 @@ impl fmt::Display for Quorum {
 mod tests {
     use super::*;
 
-    fn seen(roles: &[Role]) -> Quorum {
+    fn quorum_of(roles: &[Role]) -> Quorum {
         let replica = |(id, role): (u64, &Role)| ReplicaStatus {
             name: format!("n{id}"),
             id,
@@ -148,10 +151,11 @@ mod tests {
             ),
         ];
         for (roles, line) in cases {
-            assert_eq!(seen(roles).to_string(), line);
+            assert_eq!(quorum_of(roles).to_string(), line);
         }
         assert!(
-            !seen(&[Follower, Unreachable, Unreachable]).goes_on() && seen(&[Leader]).goes_on()
+            !quorum_of(&[Follower, Unreachable, Unreachable]).is_available()
+                && quorum_of(&[Leader]).is_available()
         );
     }
 }

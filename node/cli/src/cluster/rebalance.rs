@@ -7,7 +7,7 @@ use crate::Failure;
 use crate::options::Options;
 use crate::outage::Needs;
 use crate::output::{Format, print_json, print_line};
-use crate::shard::{blocked, route, wait};
+use crate::shard::{blocked, move_text, wait};
 
 #[derive(clap::Args)]
 #[command(after_help = "\
@@ -97,7 +97,7 @@ fn print(layout: &Layout, format: Format) -> Result<(), Failure> {
         print_line(&format!(
             "shard {}: moving a replica, {}",
             shard.id,
-            route(shard.from.as_deref(), shard.to.as_deref())
+            move_text(shard.from.as_deref(), shard.to.as_deref())
         ))?;
     }
     for PlannedMove {
@@ -115,7 +115,7 @@ fn print(layout: &Layout, format: Format) -> Result<(), Failure> {
         };
         print_line(&format!(
             "shard {shard}: planned to move {what}, {}",
-            route(from.as_deref(), to.as_deref())
+            move_text(from.as_deref(), to.as_deref())
         ))?;
     }
     blocked(layout).try_for_each(|line| print_line(&line))?;

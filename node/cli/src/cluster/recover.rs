@@ -56,8 +56,8 @@ shards: do not empty their directories.
 pub(crate) async fn run(subcommand: Cmd) -> Result<(), Failure> {
     match subcommand {
         Cmd::Plan { shard, options } => {
-            let (cluster, layout) = reach(shard, &options).await?;
-            plan(&cluster.survivors().await?, shard, &layout, options.output)
+            let (cluster, layout) = connect_to_shard(shard, &options).await?;
+            print_plan(&cluster.survivors().await?, shard, &layout, options.output)
         }
         Cmd::Apply {
             name,
@@ -76,7 +76,7 @@ pub(crate) async fn run(subcommand: Cmd) -> Result<(), Failure> {
 }
 
 async fn apply(name: &str, shard: u32, options: &Options) -> Result<(), Failure> {
-    let (cluster, layout) = reach(shard, options).await?;
+    let (cluster, layout) = connect_to_shard(shard, options).await?;
     if shard == 0
         || layout
             .shards
@@ -107,7 +107,7 @@ async fn apply(name: &str, shard: u32, options: &Options) -> Result<(), Failure>
 }
 
 /// Tries twice, because a node restarts when it is recovered for shard 0.
-async fn reach(id: u32, options: &Options) -> Result<(Cluster, Layout), Failure> {
+async fn connect_to_shard(id: u32, options: &Options) -> Result<(Cluster, Layout), Failure> {
     if id != 0 {
         if let Ok(found) = find_replicas(id, options).await {
             return Ok(found);
@@ -251,7 +251,7 @@ fn consequences(survivors: &[Survivor], chosen: &str, id: u32, layout: &Layout) 
     lines
 }
 
-fn plan(
+fn print_plan(
     survivors: &[Survivor],
     shard: u32,
     layout: &Layout,
@@ -315,12 +315,12 @@ fn plan(
     for one in survivors {
         let figure =
             |value: Option<u64>| value.map_or_else(|| "-".to_owned(), |value| value.to_string());
-        let there = one.last.is_some();
+        let is_reachable = one.last.is_some();
         out.add_row(vec![
             one.name.clone().into(),
             one.id.to_string().into(),
             (if one.voter { "yes" } else { "no" }).into(),
-            verdict(if there { "yes" } else { "no" }, there),
+            verdict(if is_reachable { "yes" } else { "no" }, is_reachable),
             figure(one.last.map(|last| last.0)).into(),
             figure(one.last.map(|last| last.1)).into(),
         ]);

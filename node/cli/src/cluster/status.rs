@@ -9,7 +9,7 @@ use crate::frame::Frame;
 use crate::options::Options;
 use crate::output::Format;
 use crate::table::{Cell, table, verdict};
-use crate::units::{bytes_for_people, ms};
+use crate::units::{human_size, ms};
 use crate::watch::Watch;
 
 /// Exit code when a shard has no quorum, for scripts.
@@ -25,7 +25,7 @@ pub(crate) async fn run(
     let cluster = watch.client(options)?.cluster();
     let mut is_lost = false;
     let mut lost_shard = None;
-    let look = async |frame: &mut Frame| {
+    let render = async |frame: &mut Frame| {
         let mut replicas = cluster.status().await?;
         replicas.retain(|replica| shard.is_none_or(|id| id == replica.shard));
         if let (Some(id), []) = (shard, &replicas[..]) {
@@ -35,11 +35,11 @@ pub(crate) async fn run(
             ));
         }
         let weakest = Quorum::of(&replicas);
-        is_lost = weakest.may_fail().is_none();
+        is_lost = weakest.failure_tolerance().is_none();
         lost_shard = weakest.shard;
         print(&replicas, frame)
     };
-    watch.show(options, look).await?;
+    watch.show(options, render).await?;
     if watch.is_on() || !is_lost {
         return Ok(());
     }
@@ -62,8 +62,8 @@ fn print(replicas: &[ReplicaStatus], frame: &mut Frame) -> Result<(), Failure> {
             .try_for_each(|replica| frame.json(&to_json(replica)));
     }
     frame.line(&Quorum::of(replicas).to_string())?;
-    warnings(replicas, frame)?;
-    const SPARE: &[&str] = &[
+    print_warnings(replicas, frame)?;
+    const OPTIONAL_COLUMNS: &[&str] = &[
         "SHARD",
         "RESERVE",
         "FLUSHED",
@@ -92,7 +92,7 @@ fn print(replicas: &[ReplicaStatus], frame: &mut Frame) -> Result<(), Failure> {
         "RESERVE",
         "DISK",
     ])
-    .sparing(SPARE);
+    .optional_columns(OPTIONAL_COLUMNS);
     // Lag is measured against the shard's highest commit index.
     let ahead = |shard| {
         let of_shard = replicas.iter().filter(|replica| replica.shard == shard);
@@ -124,13 +124,13 @@ fn print(replicas: &[ReplicaStatus], frame: &mut Frame) -> Result<(), Failure> {
                 lag,
             ];
             row.extend(figures.map(|figure| figure.to_string().into()));
-            row.push(agrees(replica, replicas));
+            row.push(digest_verdict(replica, replicas));
             row.push(replica.client_addr.clone().into());
             row.extend(
                 [replica.disk_free_bytes, replica.reserve_bytes]
-                    .map(|bytes| bytes_for_people(bytes).into()),
+                    .map(|bytes| human_size(bytes).into()),
             );
-            row.push(verdict(&disk(replica), replica.disk == DiskState::Ok));
+            row.push(verdict(&disk_text(replica), replica.disk == DiskState::Ok));
         }
         out.add_row(row);
     }
@@ -138,7 +138,7 @@ fn print(replicas: &[ReplicaStatus], frame: &mut Frame) -> Result<(), Failure> {
 }
 
 /// Warns about conditions that are too rare to have a column.
-fn warnings(replicas: &[ReplicaStatus], frame: &mut Frame) -> Result<(), Failure> {
+fn print_warnings(replicas: &[ReplicaStatus], frame: &mut Frame) -> Result<(), Failure> {
     match replicas.iter().map(|replica| replica.data_loss_epoch).max() {
         None | Some(0) => {}
         Some(times) => frame.line(&format!(
@@ -166,7 +166,7 @@ fn warnings(replicas: &[ReplicaStatus], frame: &mut Frame) -> Result<(), Failure
 }
 
 /// Compares a replica's state digest with the others taken at the same log index.
-fn agrees(replica: &ReplicaStatus, replicas: &[ReplicaStatus]) -> Cell {
+fn digest_verdict(replica: &ReplicaStatus, replicas: &[ReplicaStatus]) -> Cell {
     let is_comparable = |one: &&ReplicaStatus| {
         (one.shard, one.digest_index) == (replica.shard, replica.digest_index)
             && one.id != replica.id
@@ -187,7 +187,7 @@ fn digest(replica: &ReplicaStatus) -> String {
 }
 
 /// The disk's state, plus the duration if it is stalled.
-fn disk(replica: &ReplicaStatus) -> String {
+fn disk_text(replica: &ReplicaStatus) -> String {
     match (replica.disk, disk_name(replica.disk)) {
         (DiskState::Stalled, name) => format!("{name} {}s", replica.log_stalled.as_secs()),
         (_, name) => name.to_owned(),
@@ -208,30 +208,30 @@ fn disk_name(disk: DiskState) -> &'static str {
 /// Values that an unreachable replica could not report are null.
 pub(crate) fn to_json(replica: &ReplicaStatus) -> Value {
     let known = replica.role != Role::Unreachable;
-    let told = |value: Value| if known { value } else { Value::Null };
+    let if_known = |value: Value| if known { value } else { Value::Null };
     json!({
         "name": replica.name,
         "id": replica.id,
         "shard": replica.shard,
         "role": stable_role(replica.role),
-        "term": told(replica.term.into()),
-        "last": told(replica.last.into()),
-        "committed": told(replica.committed.into()),
-        "applied": told(replica.applied.into()),
-        "flushed": told(replica.flushed.into()),
-        "digest": told(digest(replica).into()),
+        "term": if_known(replica.term.into()),
+        "last": if_known(replica.last.into()),
+        "committed": if_known(replica.committed.into()),
+        "applied": if_known(replica.applied.into()),
+        "flushed": if_known(replica.flushed.into()),
+        "digest": if_known(digest(replica).into()),
         "client_addr": replica.client_addr,
-        "disk_free": told(replica.disk_free_bytes.into()),
-        "room": told(replica.room_bytes.into()),
-        "reserve": told(replica.reserve_bytes.into()),
-        "disk": told(disk_name(replica.disk).into()),
-        "log_stalled_ms": told(ms(replica.log_stalled).into()),
+        "disk_free": if_known(replica.disk_free_bytes.into()),
+        "room": if_known(replica.room_bytes.into()),
+        "reserve": if_known(replica.reserve_bytes.into()),
+        "disk": if_known(disk_name(replica.disk).into()),
+        "log_stalled_ms": if_known(ms(replica.log_stalled).into()),
         "voter": replica.voter,
-        "drained": told(replica.drained.into()),
-        "clock_ahead_ms": told(replica.clock_ahead_ms.into()),
-        "data_loss_epoch": told(replica.data_loss_epoch.into()),
-        "state_bytes": told(replica.state_bytes.into()),
-        "state_free_bytes": told(replica.state_free_bytes.into()),
+        "drained": if_known(replica.drained.into()),
+        "clock_ahead_ms": if_known(replica.clock_ahead_ms.into()),
+        "data_loss_epoch": if_known(replica.data_loss_epoch.into()),
+        "state_bytes": if_known(replica.state_bytes.into()),
+        "state_free_bytes": if_known(replica.state_free_bytes.into()),
     })
 }
 

@@ -6,7 +6,7 @@ use serde_json::json;
 use crate::Failure;
 use crate::options::Options;
 use crate::output::{Format, print_json, print_line};
-use crate::units::{bytes_for_people, rate};
+use crate::units::{human_size, rate};
 
 #[derive(clap::Args)]
 #[command(after_help = "\
@@ -55,7 +55,7 @@ pub(super) async fn compact(
     }: Compact,
 ) -> Result<(), Failure> {
     let cluster = options.client()?.cluster();
-    for (name, shard) in replicas(&cluster, name, shard).await? {
+    for (name, shard) in select_replicas(&cluster, name, shard).await? {
         let bytes = cluster.shard(shard).compact(&name).await?;
         match options.output {
             Format::Json => {
@@ -63,8 +63,8 @@ pub(super) async fn compact(
             }
             Format::Table => print_line(&format!(
                 "{name} released {}{}",
-                bytes_for_people(bytes),
-                of(shard)
+                human_size(bytes),
+                shard_suffix(shard)
             )),
         }?;
     }
@@ -80,7 +80,7 @@ pub(super) async fn scrub(
     }: Scrub,
 ) -> Result<(), Failure> {
     let cluster = options.client()?.cluster();
-    for (name, shard) in replicas(&cluster, name, shard).await? {
+    for (name, shard) in select_replicas(&cluster, name, shard).await? {
         let bytes = cluster.shard(shard).scrub(&name, Some(rate)).await?;
         match options.output {
             Format::Json => {
@@ -88,15 +88,15 @@ pub(super) async fn scrub(
             }
             Format::Table => print_line(&format!(
                 "{name} found no corruption in {}{}",
-                bytes_for_people(bytes),
-                of(shard)
+                human_size(bytes),
+                shard_suffix(shard)
             )),
         }?;
     }
     Ok(())
 }
 
-fn of(shard: u32) -> String {
+fn shard_suffix(shard: u32) -> String {
     if shard == 0 {
         String::new()
     } else {
@@ -105,7 +105,7 @@ fn of(shard: u32) -> String {
 }
 
 /// The named node's replicas, or all replicas. The latter requires all to be reachable, because maintenance takes a replica out of service and may stop it.
-async fn replicas(
+async fn select_replicas(
     cluster: &Cluster,
     name: Option<String>,
     shard: Option<u32>,

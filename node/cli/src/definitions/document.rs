@@ -9,7 +9,7 @@ use quorate_terms::routing::{AMQP_EXCLUSIVE_LABEL, AMQP_REPLY_TO};
 use super::queue::Queue;
 use super::subscription::{Limits, Subscription};
 use super::topology::{Binding, Exchange};
-use super::values::{Permission, Resource, Size, given, section};
+use super::values::{Permission, Resource, Size, non_default, section};
 use crate::Failure;
 
 /// Every namespace has these exchanges.
@@ -84,7 +84,7 @@ impl Document {
                 } = client.namespaces().details(&found.name).await?;
                 let idempotency_keys = keys.idempotency_keys_max;
                 let keys = keys.keys_max;
-                let quotas = given(Quotas {
+                let quotas = non_default(Quotas {
                     keys,
                     idempotency_keys,
                     ..found.quotas.into()
@@ -116,7 +116,7 @@ impl Document {
 }
 
 /// Returns `None` if the item was deleted concurrently, or an older server lacks the request.
-fn found<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
+fn if_exists<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
     match result {
         Err(error)
             if matches!(
@@ -143,7 +143,7 @@ impl Namespace {
             ..
         } in client.queues().list_details().await?
         {
-            let options = found(topology.queue(&info.name).await)?
+            let options = if_exists(topology.queue(&info.name).await)?
                 .map(|it| it.options)
                 .unwrap_or_default();
             if options.labels.contains_key(AMQP_EXCLUSIVE_LABEL)
@@ -151,12 +151,13 @@ impl Namespace {
             {
                 continue;
             }
-            let Some(subscriptions) = found(client.subscriptions(&info.name).list().await)? else {
+            let Some(subscriptions) = if_exists(client.subscriptions(&info.name).list().await)?
+            else {
                 continue;
             };
-            let partitions = given(partitions);
-            let options = given(options.into());
-            let compression = given(compression.try_into()?);
+            let partitions = non_default(partitions);
+            let options = non_default(options.into());
+            let compression = non_default(compression.try_into()?);
             let mut queue = Queue {
                 kafka_topic: is_topic,
                 partitions,
@@ -165,7 +166,7 @@ impl Namespace {
                 ..Queue::of(info.settings)?
             };
             let mut limits =
-                found(client.subscriptions(&info.name).options().await)?.unwrap_or_default();
+                if_exists(client.subscriptions(&info.name).options().await)?.unwrap_or_default();
             for sub in subscriptions {
                 let limits = Limits::of(limits.remove(&sub.name).unwrap_or_default());
                 queue.subscriptions.insert(
@@ -178,8 +179,8 @@ impl Namespace {
             }
             self.queues.insert(info.name, queue);
         }
-        for exchange in found(topology.exchanges().await)?.unwrap_or_default() {
-            let bindings = found(topology.bindings_from(&exchange.name).await)?
+        for exchange in if_exists(topology.exchanges().await)?.unwrap_or_default() {
+            let bindings = if_exists(topology.bindings_from(&exchange.name).await)?
                 .into_iter()
                 .flatten();
             let bindings =
@@ -198,7 +199,7 @@ impl Namespace {
 }
 
 impl From<quorate_client::Quotas> for Quotas {
-    fn from(told: quorate_client::Quotas) -> Self {
+    fn from(reported: quorate_client::Quotas) -> Self {
         let quorate_client::Quotas {
             queues,
             subscriptions,
@@ -206,7 +207,7 @@ impl From<quorate_client::Quotas> for Quotas {
             bytes,
             messages_per_second,
             connections,
-        } = told;
+        } = reported;
         Self {
             queues,
             subscriptions,
@@ -242,16 +243,16 @@ impl From<Quotas> for quorate_client::Quotas {
 }
 
 impl Grant {
-    fn of(told: quorate_client::Grant) -> Result<Self, Failure> {
-        let permissions = told
+    fn of(reported: quorate_client::Grant) -> Result<Self, Failure> {
+        let permissions = reported
             .permissions
             .into_iter()
             .map(TryInto::try_into)
             .collect::<Result<_, _>>()?;
         Ok(Self {
-            namespace: told.namespace,
-            resource: told.resource.try_into()?,
-            pattern: told.pattern,
+            namespace: reported.namespace,
+            resource: reported.resource.try_into()?,
+            pattern: reported.pattern,
             permissions,
         })
     }
@@ -261,7 +262,7 @@ impl User {
     /// Splits the grants into one per permission, so that their grouping does not affect comparisons.
     pub(super) fn permissions(&self) -> Vec<quorate_client::Grant> {
         let single = |grant: &Grant, permission: Permission| quorate_client::Grant {
-            namespace: given(grant.namespace.clone()).unwrap_or_else(|| "default".into()),
+            namespace: non_default(grant.namespace.clone()).unwrap_or_else(|| "default".into()),
             resource: grant.resource.into(),
             pattern: grant.pattern.clone(),
             permissions: vec![permission.into()],

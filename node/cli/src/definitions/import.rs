@@ -13,8 +13,8 @@ use crate::Failure;
 use crate::options::Options;
 use crate::outage::Needs;
 use crate::output::{Format, print_json, print_line, warn};
-use crate::partition::adding;
-use crate::units::many;
+use crate::partition::warn_on_first_data_shard;
+use crate::units::pluralize;
 
 #[derive(clap::Args)]
 #[command(after_help = "\
@@ -50,15 +50,15 @@ pub(crate) async fn run(
     if wanted == Document::default() {
         warn(&format!("{file} defines no namespaces and no users"));
     }
-    let there = Document::fetch(&client, Some(&wanted)).await?;
-    let steps = plan(&there, &wanted)?;
-    for name in unlisted(&there, &wanted) {
+    let existing = Document::fetch(&client, Some(&wanted)).await?;
+    let steps = plan(&existing, &wanted)?;
+    for name in unlisted(&existing, &wanted) {
         warn(&format!(
             "the subscription {name} is not in the file; it keeps accumulating messages until you remove \
              it with `quorate sub delete`"
         ));
     }
-    let count = many(steps.len() as u64, "change");
+    let count = pluralize(steps.len() as u64, "change");
     let mut quotas = Vec::new();
     let adds_partitions = steps.iter().any(|step| {
         use Action::{AddPartitions, CreateNamespace, CreatePartitionedQueue};
@@ -69,7 +69,7 @@ pub(crate) async fn run(
     });
     let applying = apply(&client, steps, &mut quotas, dry_run, options.output);
     let applied = if adds_partitions {
-        adding(&client, applying).await
+        warn_on_first_data_shard(&client, applying).await
     } else {
         applying.await
     };
@@ -101,7 +101,7 @@ async fn apply(
         changes,
     } in steps
     {
-        let (subcommand, kind) = words(&action);
+        let (subcommand, kind) = verb_and_kind(&action);
         let name = path.join("/");
         let title = format!("{subcommand} {kind} {name}");
         if !dry_run {
@@ -114,7 +114,7 @@ async fn apply(
                 quotas.queues = 0;
                 quotas.subscriptions = 0;
             }
-            carry_out(client, &path, action)
+            apply_action(client, &path, action)
                 .await
                 .map_err(|failure| failure.about(&title))?;
             later.extend(whole);
@@ -151,7 +151,7 @@ fn read(file: &str) -> Result<Document, Failure> {
         };
         Failure::usage(format!("failed to read {file}: {why}"), action)
     })?;
-    serde_saphyr::from_str_with_options(&text, limits(text.len())).map_err(|why| {
+    serde_saphyr::from_str_with_options(&text, parser_limits(text.len())).map_err(|why| {
         let why = why.render_with_formatter(&serde_saphyr::UserMessageFormatter);
         Failure::usage(
             format!("{file}: {why}"),
@@ -162,7 +162,7 @@ fn read(file: &str) -> Result<Document, Failure> {
 
 /// The parser's limits. Its defaults refuse ordinary files, so these grow with the file: they stop only
 /// aliases that expand a small file beyond what a namespace's queues could need.
-fn limits(bytes: usize) -> serde_saphyr::Options {
+fn parser_limits(bytes: usize) -> serde_saphyr::Options {
     const EVENTS_PER_QUEUE: usize = 200;
     let events = 4 * bytes + EVENTS_PER_QUEUE * QUEUES_MAX as usize;
     serde_saphyr::options! {
@@ -181,7 +181,7 @@ fn limits(bytes: usize) -> serde_saphyr::Options {
     }
 }
 
-fn words(action: &Action) -> (&'static str, &'static str) {
+fn verb_and_kind(action: &Action) -> (&'static str, &'static str) {
     match action {
         Action::CreateNamespace(..) => ("create", "namespace"),
         Action::UpdateNamespace(_) | Action::SetKeyQuotas(..) | Action::AddPartitions(_) => {
@@ -204,7 +204,7 @@ fn words(action: &Action) -> (&'static str, &'static str) {
 }
 
 /// Applies one action. The file specifies all settings of each item, so updates skip the revision check.
-async fn carry_out(client: &Client, path: &[String], action: Action) -> Result<(), Failure> {
+async fn apply_action(client: &Client, path: &[String], action: Action) -> Result<(), Failure> {
     let name = &path[path.len() - 1];
     let queues = || client.in_namespace(&path[0]).queues();
     let subscriptions = || client.in_namespace(&path[0]).subscriptions(&path[1]);

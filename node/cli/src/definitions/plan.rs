@@ -63,8 +63,8 @@ pub(super) enum Action {
 }
 
 /// Plans the steps in dependency order: queues before the rules that forward to them, and revocations last.
-pub(super) fn plan(there: &Document, wanted: &Document) -> Result<Vec<Step>, Failure> {
-    if there.users.is_empty() && !wanted.users.is_empty() {
+pub(super) fn plan(existing: &Document, wanted: &Document) -> Result<Vec<Step>, Failure> {
+    if existing.users.is_empty() && !wanted.users.is_empty() {
         return Err(Failure::new(
             "the cluster has no users yet, and imported users have no passwords or tokens, so nobody could \
              log in",
@@ -73,14 +73,14 @@ pub(super) fn plan(there: &Document, wanted: &Document) -> Result<Vec<Step>, Fai
     }
     let mut plan = Plan::default();
     for (name, namespace) in &wanted.namespaces {
-        plan.namespace(name, there.namespaces.get(name), namespace)?;
+        plan.namespace(name, existing.namespaces.get(name), namespace)?;
     }
     for (name, user) in &wanted.users {
-        plan.user(name, there.users.get(name), user);
+        plan.user(name, existing.users.get(name), user);
     }
     plan.0
         .iter()
-        .try_for_each(|step| check_targets(step, there, wanted))?;
+        .try_for_each(|step| check_targets(step, existing, wanted))?;
     plan.0.sort_by_key(|step| match step.action {
         Action::CreateNamespace(..)
         | Action::UpdateNamespace(_)
@@ -99,7 +99,7 @@ pub(super) fn plan(there: &Document, wanted: &Document) -> Result<Vec<Step>, Fai
 }
 
 /// Fails before any change if a forward rule names a queue that will not exist.
-fn check_targets(step: &Step, there: &Document, wanted: &Document) -> Result<(), Failure> {
+fn check_targets(step: &Step, existing: &Document, wanted: &Document) -> Result<(), Failure> {
     let (Action::CreateSubscription(new) | Action::UpdateSubscription(new)) = &step.action else {
         return Ok(());
     };
@@ -117,7 +117,7 @@ fn check_targets(step: &Step, there: &Document, wanted: &Document) -> Result<(),
     match [exhausted, parked, expired, dropped]
         .into_iter()
         .flatten()
-        .find(|to| !has(there, to) && !has(wanted, to))
+        .find(|to| !has(existing, to) && !has(wanted, to))
     {
         Some(to) => Err(Failure::new(
             format!(
@@ -130,21 +130,22 @@ fn check_targets(step: &Step, there: &Document, wanted: &Document) -> Result<(),
     }
 }
 
-fn check_range(field: &str, value: Option<u32>, most: u32) -> Result<(), Failure> {
-    if value.is_none_or(|value| (1..=most).contains(&value)) {
+fn check_range(field: &str, value: Option<u32>, limit: u32) -> Result<(), Failure> {
+    if value.is_none_or(|value| (1..=limit).contains(&value)) {
         return Ok(());
     }
     Err(Failure::new(
-        format!("{field} must be 1 to {most}"),
+        format!("{field} must be 1 to {limit}"),
         format!("correct or remove `{field}`"),
     ))
 }
 
-fn check_spread(there: Option<&Namespace>, wanted: &Namespace) -> Result<(), Failure> {
+fn check_spread(existing: Option<&Namespace>, wanted: &Namespace) -> Result<(), Failure> {
     check_range("partitions", wanted.partitions, PARTITIONS_MAX)?;
     check_range("shards", wanted.shards, SHARDS_MAX)?;
     let is_in_shard_0 = |of: &Namespace| of.partitions.is_none() || of.starts_in_shard_0;
-    if wanted.partitions == Some(1) && !is_in_shard_0(wanted) && there.is_some_and(is_in_shard_0) {
+    if wanted.partitions == Some(1) && !is_in_shard_0(wanted) && existing.is_some_and(is_in_shard_0)
+    {
         let what = "a namespace can only be put in a data shard when it is created";
         return Err(Failure::new(what, "correct or remove `partitions`"));
     }
@@ -152,10 +153,10 @@ fn check_spread(there: Option<&Namespace>, wanted: &Namespace) -> Result<(), Fai
 }
 
 /// Rejects a change of the partition count. Remapping keys needs a drained queue and the user's explicit consent.
-fn check_count(there: Option<&Queue>, wanted: &Queue) -> Result<(), Failure> {
+fn check_count(existing: Option<&Queue>, wanted: &Queue) -> Result<(), Failure> {
     check_range("partitions", wanted.partitions, PARTITIONS_MAX)?;
     match (
-        there.map(|there| there.partitions.unwrap_or(1)),
+        existing.map(|existing| existing.partitions.unwrap_or(1)),
         wanted.partitions,
     ) {
         (Some(has), Some(count)) if has != count => Err(Failure::new(
@@ -167,7 +168,7 @@ fn check_count(there: Option<&Queue>, wanted: &Queue) -> Result<(), Failure> {
 }
 
 /// Existing subscriptions that the file omits while listing others for their queue. They remain, and keep retaining messages.
-pub(super) fn unlisted(there: &Document, wanted: &Document) -> Vec<String> {
+pub(super) fn unlisted(existing: &Document, wanted: &Document) -> Vec<String> {
     let mut found = Vec::new();
     for (space, namespace) in &wanted.namespaces {
         for (name, queue) in namespace
@@ -175,7 +176,7 @@ pub(super) fn unlisted(there: &Document, wanted: &Document) -> Vec<String> {
             .iter()
             .filter(|(_, queue)| !queue.subscriptions.is_empty())
         {
-            let Some(old) = there
+            let Some(old) = existing
                 .namespaces
                 .get(space)
                 .and_then(|old| old.queues.get(name))
@@ -207,17 +208,17 @@ impl Plan {
     fn namespace(
         &mut self,
         name: &str,
-        there: Option<&Namespace>,
+        existing: Option<&Namespace>,
         wanted: &Namespace,
     ) -> Result<(), Failure> {
-        let old = there
-            .and_then(|there| there.quotas.clone())
+        let old = existing
+            .and_then(|existing| existing.quotas.clone())
             .unwrap_or_default();
         let new = wanted.quotas.as_ref().unwrap_or(&old);
         check_namespace(name)?;
-        check_spread(there, wanted)
+        check_spread(existing, wanted)
             .map_err(|failure| failure.about(&format!("namespace {name}")))?;
-        let action = |quotas| match there {
+        let action = |quotas| match existing {
             Some(_) => Action::UpdateNamespace(quotas),
             None => Action::CreateNamespace(
                 quotas,
@@ -230,7 +231,7 @@ impl Plan {
             idempotency_keys: old.idempotency_keys,
             ..new.clone()
         };
-        if there.is_none() || old != between {
+        if existing.is_none() || old != between {
             self.add(&[name], action(new.clone().into()), changes(&old, &between));
         }
         if keys(&old) != keys(new) {
@@ -241,7 +242,9 @@ impl Plan {
             );
         }
         // The number is a minimum, because creating a queue adds partitions too.
-        let has = there.and_then(|there| there.partitions).unwrap_or(1);
+        let has = existing
+            .and_then(|existing| existing.partitions)
+            .unwrap_or(1);
         let shards = wanted.shards.unwrap_or(0);
         if let Some(partitions) = wanted.partitions.filter(|count| *count > has) {
             let changes = vec![
@@ -255,18 +258,18 @@ impl Plan {
             );
         }
         for (queue, wanted) in &wanted.queues {
-            let there = there.and_then(|there| there.queues.get(queue));
-            let planned = self.queue([name, queue], there, wanted, shards);
+            let existing = existing.and_then(|existing| existing.queues.get(queue));
+            let planned = self.queue([name, queue], existing, wanted, shards);
             planned.map_err(|failure| failure.about(&format!("queue {name}/{queue}")))?;
         }
-        self.topology(name, &there.cloned().unwrap_or_default(), wanted)
+        self.topology(name, &existing.cloned().unwrap_or_default(), wanted)
     }
 
     /// Plans exchanges, bindings and policies. Those missing from the file are kept.
     fn topology(
         &mut self,
         space: &str,
-        there: &Namespace,
+        existing: &Namespace,
         wanted: &Namespace,
     ) -> Result<(), Failure> {
         for (name, wanted) in &wanted.exchanges {
@@ -276,7 +279,7 @@ impl Plan {
             let fixed = |of: &topology::Exchange| {
                 (of.r#type.clone(), of.auto_delete, of.internal, of.delays)
             };
-            match there.exchanges.get(name) {
+            match existing.exchanges.get(name) {
                 None => self.add(
                     &[space, name],
                     Action::CreateExchange(exchange),
@@ -297,7 +300,8 @@ impl Plan {
                 Some(_) => {}
             }
         }
-        let mut known: BTreeSet<Binding> = there.bindings.iter().cloned().map(Into::into).collect();
+        let mut known: BTreeSet<Binding> =
+            existing.bindings.iter().cloned().map(Into::into).collect();
         for new in wanted
             .bindings
             .iter()
@@ -314,7 +318,7 @@ impl Plan {
             .policies
             .iter()
             .map(Policy::for_storage)
-            .filter(|new| !there.policies.contains(new));
+            .filter(|new| !existing.policies.contains(new));
         let policies: Vec<_> = policies.collect();
         if !policies.is_empty() {
             let names = policies
@@ -327,11 +331,16 @@ impl Plan {
     }
 
     /// Plans a queue's options. They are unchanged if the file has no `options`.
-    fn options(&mut self, path: [&str; 2], there: &Queue, wanted: &Queue) -> Result<(), Failure> {
+    fn options(
+        &mut self,
+        path: [&str; 2],
+        existing: &Queue,
+        wanted: &Queue,
+    ) -> Result<(), Failure> {
         let Some(options) = wanted.options.clone().map(QueueOptions::from) else {
             return Ok(());
         };
-        let old = there.options.clone().unwrap_or_default();
+        let old = existing.options.clone().unwrap_or_default();
         let new = Options::from(options.clone());
         if old.single_active != new.single_active {
             return Err(Failure::new(
@@ -345,9 +354,9 @@ impl Plan {
         Ok(())
     }
 
-    fn compression(&mut self, path: [&str; 2], there: Option<&Queue>, wanted: &Queue) {
-        let old = there
-            .and_then(|there| there.compression)
+    fn compression(&mut self, path: [&str; 2], existing: Option<&Queue>, wanted: &Queue) {
+        let old = existing
+            .and_then(|existing| existing.compression)
             .unwrap_or_default();
         let new = wanted.compression.unwrap_or_default();
         if new != old {
@@ -366,23 +375,23 @@ impl Plan {
     fn queue(
         &mut self,
         path: [&str; 2],
-        there: Option<&Queue>,
+        existing: Option<&Queue>,
         wanted: &Queue,
         shards: u32,
     ) -> Result<(), Failure> {
-        check_count(there, wanted)?;
-        wanted.check_kind(there)?;
-        if there.map_or(wanted.partitions, |there| there.partitions) > Some(1) {
+        check_count(existing, wanted)?;
+        wanted.check_kind(existing)?;
+        if existing.map_or(wanted.partitions, |existing| existing.partitions) > Some(1) {
             wanted.check_partitioned()?;
         }
         let mut new = Queue::of(wanted.settings())?;
         // A topic's retention follows its Kafka settings.
-        if let Some(there) = there.filter(|there| there.kafka_topic) {
-            new.retain = Queue::of(there.settings())?.retain;
+        if let Some(existing) = existing.filter(|existing| existing.kafka_topic) {
+            new.retain = Queue::of(existing.settings())?.retain;
         }
-        let subscriptions = if let Some(there) = there {
-            self.options(path, there, wanted)?;
-            let old = Queue::of(there.settings())?;
+        let subscriptions = if let Some(existing) = existing {
+            self.options(path, existing, wanted)?;
+            let old = Queue::of(existing.settings())?;
             if old != new {
                 self.add(
                     &path,
@@ -390,7 +399,7 @@ impl Plan {
                     changes(&old, &new),
                 );
             }
-            there.subscriptions.clone()
+            existing.subscriptions.clone()
         } else {
             let first = wanted
                 .subscriptions
@@ -438,8 +447,8 @@ impl Plan {
             }
             [(DEFAULT.to_owned(), first)].into()
         };
-        self.compression(path, there, wanted);
-        let mut has_spare = there.is_none() && !wanted.subscriptions.contains_key(DEFAULT);
+        self.compression(path, existing, wanted);
+        let mut has_spare = existing.is_none() && !wanted.subscriptions.contains_key(DEFAULT);
         for (name, wanted) in &wanted.subscriptions {
             self.subscription([path[0], path[1], name], subscriptions.get(name), wanted)?;
             // As early as possible: the queue may be at its limit of subscriptions.
@@ -457,7 +466,7 @@ impl Plan {
     fn subscription(
         &mut self,
         path: [&str; 3],
-        there: Option<&Subscription>,
+        existing: Option<&Subscription>,
         wanted: &Subscription,
     ) -> Result<(), Failure> {
         let new = Subscription::of(wanted.settings()?)?;
@@ -466,10 +475,10 @@ impl Plan {
             Failure::new(error.to_string().replace('_', "-"), "correct the limits")
         })?;
         let limits = (
-            there.map(|old| old.limits.clone()).unwrap_or_default(),
+            existing.map(|old| old.limits.clone()).unwrap_or_default(),
             Limits::of(wanted.limits.options()),
         );
-        match &there.map(|old| Subscription {
+        match &existing.map(|old| Subscription {
             limits: Limits::default(),
             ..old.clone()
         }) {
@@ -505,24 +514,24 @@ impl Plan {
         Ok(())
     }
 
-    fn user(&mut self, name: &str, there: Option<&User>, wanted: &User) {
-        if there.is_none() {
+    fn user(&mut self, name: &str, existing: Option<&User>, wanted: &User) {
+        if existing.is_none() {
             self.add(&[name], Action::CreateUser, Vec::new());
         }
-        let old = there.map(User::permissions).unwrap_or_default();
+        let old = existing.map(User::permissions).unwrap_or_default();
         let new = wanted.permissions();
         for more in new.iter().filter(|one| !old.contains(one)) {
             self.add(
                 &[name],
                 Action::Grant(more.clone()),
-                vec![format!("+ {}", grant::shown(more))],
+                vec![format!("+ {}", grant::describe(more))],
             );
         }
         for less in old.iter().filter(|one| !new.contains(one)) {
             self.add(
                 &[name],
                 Action::Revoke(less.clone()),
-                vec![format!("- {}", grant::shown(less))],
+                vec![format!("- {}", grant::describe(less))],
             );
         }
     }

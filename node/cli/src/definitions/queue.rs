@@ -6,7 +6,7 @@ use quorate_client::{DeliveryOrder, QueueOptions, QueueSettings};
 
 use super::subscription::Subscription;
 use super::topology::Options;
-use super::values::{Compression, OnFull, Size, Span, given, section};
+use super::values::{Compression, OnFull, Size, Span, non_default, section};
 use crate::Failure;
 
 section! {
@@ -65,8 +65,8 @@ impl Queue {
     }
 
     /// Rejects a Kafka topic that does not exist yet. An ordinary queue in its place would lack the topic's settings and reject its transactions.
-    pub(super) fn check_kind(&self, there: Option<&Self>) -> Result<(), Failure> {
-        if !self.kafka_topic || there.is_some_and(|there| there.kafka_topic) {
+    pub(super) fn check_kind(&self, existing: Option<&Self>) -> Result<(), Failure> {
+        if !self.kafka_topic || existing.is_some_and(|existing| existing.kafka_topic) {
             return Ok(());
         }
         Err(Failure::new(
@@ -109,20 +109,20 @@ impl Queue {
 
     pub(super) fn settings(&self) -> QueueSettings {
         QueueSettings {
-            ttl: self.ttl.and_then(|span| given(span.0)),
+            ttl: self.ttl.and_then(|span| non_default(span.0)),
             priorities: self.priorities,
-            max_length: given(self.max_length),
-            max_bytes: given(self.max_bytes.0),
-            on_full: given(self.on_full).map(Into::into),
+            max_length: non_default(self.max_length),
+            max_bytes: non_default(self.max_bytes.0),
+            on_full: non_default(self.on_full).map(Into::into),
             retain: quorate_client::Retain {
                 until_done: self.retain.until_done,
                 age: self.retain.r#for.map(|span| span.0),
-                bytes: given(self.retain.size.0),
-                count: given(self.retain.count),
+                bytes: non_default(self.retain.size.0),
+                count: non_default(self.retain.count),
                 latest_per_key: self.retain.latest_per_key,
             },
             routes: self.routes.iter().cloned().collect(),
-            trace_bytes: given(self.trace.0),
+            trace_bytes: non_default(self.trace.0),
         }
     }
 }

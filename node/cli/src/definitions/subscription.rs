@@ -6,8 +6,8 @@ use quorate_client::{Filter, SubscriptionOptions, SubscriptionSettings};
 use quorate_terms::limits::burst_default;
 use serde_json::Value;
 
-use super::values::{DeliveryOrder, OnExhausted, OnFull, Span, given, section};
-use crate::sub::settings::filled;
+use super::values::{DeliveryOrder, OnExhausted, OnFull, Span, non_default, section};
+use crate::sub::settings::with_defaults;
 use crate::{Failure, json};
 
 section! {
@@ -53,9 +53,10 @@ impl Limits {
             limit_per,
             ..
         } = options;
-        let rate_period = given(rate_period).filter(|period| *period != Duration::from_secs(1));
+        let rate_period =
+            non_default(rate_period).filter(|period| *period != Duration::from_secs(1));
         Self {
-            keep_status: given(keep_status).map(Span),
+            keep_status: non_default(keep_status).map(Span),
             rate,
             rate_period: rate_period.map(Span),
             burst: if burst == burst_default(rate, rate_period.map_or(1000, crate::units::ms)) {
@@ -94,7 +95,7 @@ impl Subscription {
         fn unless<T: PartialEq>(value: Option<T>, default: Option<T>) -> Option<T> {
             if value == default { None } else { value }
         }
-        let default = filled(SubscriptionSettings::default());
+        let default = with_defaults(SubscriptionSettings::default());
         let Filter { subject, headers } = settings.filter.unwrap_or_default();
         let quorate_client::Forward {
             exhausted,
@@ -116,7 +117,7 @@ impl Subscription {
             max_lag: settings.max_lag.unwrap_or(0),
             on_lag: settings.on_lag.unwrap_or_default().try_into()?,
             filter: subject,
-            filter_headers: given(headers)
+            filter_headers: non_default(headers)
                 .map(|all| json::headers(all.iter().map(|(name, value)| (&name[..], &value[..])))),
             forward: Forward {
                 exhausted,
@@ -148,14 +149,14 @@ impl Subscription {
             lease: self.lease.map(|span| span.0),
             backoff: self.backoff.map(|(first, last)| (first.0, last.0)),
             jitter_percent: self.jitter,
-            max_attempts: given(self.max_attempts),
-            on_exhausted: given(self.on_exhausted).map(Into::into),
+            max_attempts: non_default(self.max_attempts),
+            on_exhausted: non_default(self.on_exhausted).map(Into::into),
             max_deaths: self.max_deaths,
             per_key_inflight: self.per_key_inflight,
             auto_ack: self.auto_ack,
-            max_lag: given(self.max_lag),
-            on_lag: given(self.on_lag).map(Into::into),
-            filter: given(Filter {
+            max_lag: non_default(self.max_lag),
+            on_lag: non_default(self.on_lag).map(Into::into),
+            filter: non_default(Filter {
                 subject: self.filter.clone(),
                 headers,
             }),

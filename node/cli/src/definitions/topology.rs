@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use quorate_client::{DeadLetter, ExchangeKind, QueueOptions, ReadyLimit};
 
-use super::values::{Span, given, section};
+use super::values::{Span, non_default, section};
 use crate::Failure;
 
 type Labels = BTreeMap<String, String>;
@@ -74,7 +74,7 @@ impl Exchange {
     }
 
     pub(super) fn named(&self, name: &str) -> Result<quorate_client::Exchange, Failure> {
-        let kind = given(self.r#type.as_str()).map_or(Ok(ExchangeKind::Direct), str::parse);
+        let kind = non_default(self.r#type.as_str()).map_or(Ok(ExchangeKind::Direct), str::parse);
         let mut new = quorate_client::Exchange::new(
             name,
             kind.map_err(|why| Failure::usage(why, "correct it"))?,
@@ -82,7 +82,7 @@ impl Exchange {
         new.auto_delete = self.auto_delete;
         new.internal = self.internal;
         new.delays = self.delays;
-        new.alternate = given(self.alternate.clone());
+        new.alternate = non_default(self.alternate.clone());
         new.labels = self.labels.clone();
         Ok(new)
     }
@@ -157,10 +157,10 @@ impl From<Options> for QueueOptions {
         new.ready_limit = written
             .ready_limit
             .then_some(limit)
-            .or_else(|| given(limit));
+            .or_else(|| non_default(limit));
         new.labels = written.labels;
         new.auto_delete = written.auto_delete;
-        new.expires = written.expires.and_then(|it| given(it.0));
+        new.expires = written.expires.and_then(|it| non_default(it.0));
         new.single_active = written.single_active;
         new.max_priority = written.max_priority;
         new.normal_priority = written.normal_priority;

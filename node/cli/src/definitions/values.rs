@@ -22,7 +22,7 @@ impl TryFrom<String> for Span {
 
 impl From<Span> for String {
     fn from(Span(duration): Span) -> Self {
-        exact(
+        format_exact(
             units::ms(duration),
             &[
                 (86_400_000, "d"),
@@ -53,7 +53,7 @@ impl TryFrom<Value> for Size {
 
 impl From<Size> for String {
     fn from(Size(bytes): Size) -> Self {
-        exact(
+        format_exact(
             bytes,
             &[
                 (1 << 30, "GiB"),
@@ -66,7 +66,7 @@ impl From<Size> for String {
 }
 
 /// Formats a number in the largest unit that divides it exactly.
-fn exact(number: u64, units: &[(u64, &str)]) -> String {
+fn format_exact(number: u64, units: &[(u64, &str)]) -> String {
     let (factor, unit) = units
         .iter()
         .find(|(factor, _)| number.is_multiple_of(*factor))
@@ -97,8 +97,8 @@ macro_rules! word {
         impl TryFrom<quorate_client::$name> for $name {
             type Error = crate::Failure;
 
-            fn try_from(told: quorate_client::$name) -> Result<Self, crate::Failure> {
-                match told {
+            fn try_from(reported: quorate_client::$name) -> Result<Self, crate::Failure> {
+                match reported {
                     quorate_client::$name::$first => Ok(Self::$first),
                     $(quorate_client::$name::$other => Ok(Self::$other),)*
                     _ => Err(crate::Failure::new(
@@ -124,7 +124,7 @@ pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 }
 
 /// `None` for the default.
-pub(super) fn given<T: Default + PartialEq>(value: T) -> Option<T> {
+pub(super) fn non_default<T: Default + PartialEq>(value: T) -> Option<T> {
     (!is_default(&value)).then_some(value)
 }
 

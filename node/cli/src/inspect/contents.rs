@@ -11,8 +11,8 @@ use quorate_terms::partitions::split;
 use serde_json::{Map, Value};
 
 use crate::output::{print_json, warn};
-use crate::partition::labelled;
-use crate::units::{many, rfc3339};
+use crate::partition::with_partition;
+use crate::units::{pluralize, rfc3339};
 use crate::{Failure, json};
 
 /// Give up after this many consecutive unreadable positions, which is far more than one damaged batch.
@@ -30,7 +30,7 @@ pub(super) fn messages(
     {
         warn(&format!(
             "{sub} has not scanned the last {} yet; omit --sub to include them",
-            many(unseen, "message")
+            pluralize(unseen, "message")
         ));
     }
     let page = |from: u64, count: u32| -> Result<(Vec<Stored>, Option<u64>), ReadError> {
@@ -94,7 +94,7 @@ fn print(
         ..
     }: Stored,
 ) -> Result<(), Failure> {
-    print_json(&labelled(
+    print_json(&with_partition(
         partition,
         Value::Object(fields(position, published_at_ms, message)?),
     ))

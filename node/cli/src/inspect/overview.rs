@@ -11,9 +11,9 @@ use serde_json::json;
 
 use crate::Failure;
 use crate::output::{Format, print_json, print_line, print_table};
-use crate::partition::{labelled, namespace_text};
+use crate::partition::{namespace_text, with_partition};
 use crate::table::table;
-use crate::units::{bytes_for_people, rfc3339};
+use crate::units::{human_size, rfc3339};
 
 pub(super) fn print(node: &Stopped, output: Format) -> Result<(), Failure> {
     let rows = node.state.read();
@@ -44,7 +44,7 @@ pub(super) fn print(node: &Stopped, output: Format) -> Result<(), Failure> {
                 "parked": stat.parked,
                 "bytes": stat.bytes,
             });
-            labelled(partition, object)
+            with_partition(partition, object)
         };
         return print_json(&json!({
             "name": name,
@@ -78,7 +78,7 @@ pub(super) fn print(node: &Stopped, output: Format) -> Result<(), Failure> {
         let figures = [
             stat.length.to_string(),
             stat.parked.to_string(),
-            bytes_for_people(stat.bytes),
+            human_size(stat.bytes),
         ];
         out.add_row(
             [namespace_text(&namespace), queue, name]

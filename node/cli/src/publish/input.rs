@@ -133,12 +133,12 @@ impl Input {
             };
             let taken = end.unwrap_or(chunk.len());
             // Reject an oversized message here instead of sending it.
-            let most = if self.form == Form::Jsonl {
+            let limit = if self.form == Form::Jsonl {
                 OBJECT_BYTES_MAX
             } else {
                 BODY_BYTES_MAX
             };
-            if self.partial.len() + taken > most {
+            if self.partial.len() + taken > limit {
                 let place = if whole {
                     self.name.clone()
                 } else {

@@ -123,7 +123,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         .open()
         .await?;
     let started = Instant::now();
-    let bar = progress(!is_one);
+    let bar = progress_bar(!is_one);
     let mut run = Run {
         args: &args,
         pending: VecDeque::new(),
@@ -131,7 +131,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         bar,
     };
     let ended = run.send_all(&producer, input, &mut stop).await;
-    run.take_rest().await;
+    run.await_remaining().await;
     run.bar.finish_and_clear();
     run.report.seconds = started.elapsed().as_secs_f64();
     if let Err(error) = producer.close().await
@@ -181,8 +181,8 @@ impl Run<'_> {
         loop {
             let line = tokio::select! {
                 biased;
-                () = stop.asked() => return Err(Failure::new("interrupted", "")),
-                failed = self.receipts() => match failed {
+                () = stop.requested() => return Err(Failure::new("interrupted", "")),
+                failed = self.collect_receipts() => match failed {
                     true => return Ok(()),
                     false => continue,
                 },
@@ -196,7 +196,7 @@ impl Run<'_> {
             }
             tokio::select! {
                 biased;
-                () = stop.asked() => return Err(Failure::new("interrupted", "")),
+                () = stop.requested() => return Err(Failure::new("interrupted", "")),
                 sent = producer.send(message) => match sent {
                     Ok(pending) => {
                         // Lines enter at partition 0, and the number of partitions may rise meanwhile.
@@ -214,7 +214,7 @@ impl Run<'_> {
     }
 
     /// Waits for the oldest receipt, then records all that are ready. Returns whether any line has failed. Waits forever if none is pending. Cancel safe.
-    async fn receipts(&mut self) -> bool {
+    async fn collect_receipts(&mut self) -> bool {
         let Some((number, pending)) = self.pending.front_mut() else {
             return std::future::pending().await;
         };
@@ -222,25 +222,25 @@ impl Run<'_> {
         let first = poll_fn(|cx| Pin::new(&mut *pending).poll_unpin(cx)).await;
         self.report.stored_in(pending.partition());
         self.pending.pop_front();
-        self.take(number, first);
+        self.record_result(number, first);
         while let Some((number, pending)) = self.pending.front_mut() {
             let Some(result) = pending.now_or_never() else {
                 break;
             };
             let number = *number;
             self.pending.pop_front();
-            self.take(number, result);
+            self.record_result(number, result);
         }
         self.report.failed.is_some()
     }
 
-    async fn take_rest(&mut self) {
+    async fn await_remaining(&mut self) {
         while !self.pending.is_empty() {
-            self.receipts().await;
+            self.collect_receipts().await;
         }
     }
 
-    fn take(&mut self, number: u64, result: Result<quorate_client::Receipt, Error>) {
+    fn record_result(&mut self, number: u64, result: Result<quorate_client::Receipt, Error>) {
         match result {
             Ok(receipt) => self.report.stored(number, receipt),
             Err(error) => self.report.sent_and_failed(number, error),
@@ -312,7 +312,7 @@ fn field(value: &serde_json::Value, pointer: &str, line: u64) -> Result<String, 
     }
 }
 
-fn progress(lines: bool) -> ProgressBar {
+fn progress_bar(lines: bool) -> ProgressBar {
     // A progress bar redraws constantly, which is noise in a log or a screen reader.
     if !lines || is_plain() {
         return ProgressBar::hidden();

@@ -11,7 +11,7 @@ use crate::json::{bytes, read_headers};
 use crate::units::{duration, lifetime, time};
 
 /// Output fields that describe a stored message's position or state. They are ignored when publishing.
-const OF_ITS_PLACE: [&str; 13] = [
+const IGNORED_FIELDS: [&str; 13] = [
     "partition",
     "position",
     "published_at",
@@ -56,7 +56,7 @@ pub(super) fn message(line: &[u8], given: Meta) -> Result<Message<Bytes>, String
         };
         let span = || duration(text()?).map_err(|problem| format!("{name:?}: {problem}"));
         match name.as_str() {
-            name if OF_ITS_PLACE.contains(&name) => {}
+            name if IGNORED_FIELDS.contains(&name) => {}
             // Null counts as omitted: a message without a key is printed with a null key.
             "key" | "id" | "subject" | "headers" | "delay" | "at" | "ttl" | "priority"
                 if value.is_null() => {}

@@ -5,7 +5,7 @@ use serde_json::json;
 
 use crate::Failure;
 use crate::output::{Format, print_json, print_line};
-use crate::partition::{labelled, suffix};
+use crate::partition::{suffix, with_partition};
 
 /// Where the messages went.
 #[derive(Clone, Copy, Default, PartialEq)]
@@ -140,7 +140,7 @@ impl Report {
                 "last_position": last,
                 "seconds": (self.seconds * 1000.0).round() / 1000.0,
             });
-            return print_json(&labelled(partition, object));
+            return print_json(&with_partition(partition, object));
         }
         let positions = match self.published {
             _ if !has_positions => String::new(),

@@ -25,8 +25,8 @@ pub(super) async fn warnings(client: &Client, name: &str) -> Result<Vec<String>,
     let parts = Part::all(client, partitions);
     let ask = async |client: &Client| match timeout(LOOKUP_MAX, client.queues().check(name)).await {
         Ok(Ok(check)) => Ok(check.warnings),
-        Ok(Err(error)) if restored::is_lacking(&error) => {
-            Ok(vec![restored::lacking(name, partitions)])
+        Ok(Err(error)) if restored::is_unknown_queue(&error) => {
+            Ok(vec![restored::missing_queue_text(name, partitions)])
         }
         _ => Ok(vec![
             "no answer; `quorate shard list` shows the state of the shards".to_owned(),

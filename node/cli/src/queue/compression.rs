@@ -41,11 +41,11 @@ pub(super) async fn on_create(
     queue: &str,
 ) -> Result<bool, Failure> {
     if let Some(given) = given {
-        let there = client.queues().details(queue).await?.compression;
-        if ![Compression::default(), given.into()].contains(&there) {
+        let existing = client.queues().details(queue).await?.compression;
+        if ![Compression::default(), given.into()].contains(&existing) {
             let what = format!(
                 "queue {queue:?} already exists with compression {}",
-                name(there)
+                name(existing)
             );
             return Err(Failure::new(
                 what,

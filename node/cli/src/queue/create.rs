@@ -132,7 +132,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
             default_subscription,
             settings,
         );
-        partition::adding(&client, create).await
+        partition::warn_on_first_data_shard(&client, create).await
     } else {
         queues.create(&args.name, new.clone()).await
     };
@@ -140,15 +140,15 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         Err(error) if error.reason() == Some(&Reason::QueueExists) => {
             let failure = Failure::from(error);
             return Err(match queues.details(&args.name).await {
-                Ok(there) => differs::told(
+                Ok(existing) => differs::add_differences(
                     failure,
-                    to_json(&meant(new, &there.queue), partitions),
+                    to_json(&requested_queue(new, &existing.queue), partitions),
                     to_json(
                         &QueueInfo {
                             stat: None,
-                            ..there.queue
+                            ..existing.queue
                         },
-                        there.partitions,
+                        existing.partitions,
                     ),
                 ),
                 Err(_) => failure,
@@ -225,7 +225,7 @@ fn report(
 }
 
 /// The queue that this request would have created, for comparison with the existing one.
-fn meant(new: NewQueue, there: &QueueInfo) -> QueueInfo {
+fn requested_queue(new: NewQueue, existing: &QueueInfo) -> QueueInfo {
     let NewQueue {
         mut settings,
         default_subscription,
@@ -237,8 +237,8 @@ fn meant(new: NewQueue, there: &QueueInfo) -> QueueInfo {
     settings.retain.until_done |= !has_bounds;
     QueueInfo {
         settings,
-        default_subscription: Some(settings::filled(default_subscription)),
+        default_subscription: Some(settings::with_defaults(default_subscription)),
         stat: None,
-        ..there.clone()
+        ..existing.clone()
     }
 }

@@ -24,7 +24,7 @@ use super::stat::{self, Figures};
 use super::sub::settings;
 use super::table::table;
 use super::terminal::masked;
-use super::units::{bytes_for_people, many, ms, rfc3339};
+use super::units::{human_size, ms, pluralize, rfc3339};
 use super::watch::Watch;
 
 #[derive(clap::Subcommand)]
@@ -107,7 +107,7 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
             };
             watch.show(&options, draw).await?;
             restored::warn_if_lacking(&listed);
-            outage::warn_if_found(&client);
+            outage::warn_if_down(&client);
             restored::warn_if_forgotten(&client, None).await;
             Ok(())
         }
@@ -143,7 +143,7 @@ fn list(queues: &[QueueDetails], frame: &mut Frame) -> Result<(), Failure> {
     ];
     let has_partitions = queues.iter().any(|one| one.partitions > 0);
     names.extend(has_partitions.then_some("PARTITIONS"));
-    let mut out = table(&names).sparing(&["CREATED", "ORDER", "READY"]);
+    let mut out = table(&names).optional_columns(&["CREATED", "ORDER", "READY"]);
     for QueueDetails {
         queue,
         partitions,
@@ -166,7 +166,7 @@ fn list(queues: &[QueueDetails], frame: &mut Frame) -> Result<(), Failure> {
             .map_or("-", |sub| settings::order_name(sub.order));
         let mut row = vec![queue.name.clone(), order.to_owned()];
         row.extend(if missing.is_empty() {
-            stat::short(queue.stat)
+            stat::summary_cells(queue.stat)
         } else {
             ["?"; 6].map(str::to_owned)
         });
@@ -227,7 +227,7 @@ async fn show(client: &Client, name: &str, frame: &mut Frame) -> Result<(), Fail
     }
     match figures {
         Some(figures) => frame.line("").and_then(|()| figures.print(frame, None))?,
-        None if partitions > 0 => frame.line(&many(partitions.into(), "partition"))?,
+        None if partitions > 0 => frame.line(&pluralize(partitions.into(), "partition"))?,
         None => {}
     }
     if !missing.is_empty() {
@@ -255,20 +255,20 @@ fn summary(queue: &QueueInfo, is_complete: bool, frame: &mut Frame) -> Result<()
         "CREATED",
         "MAX ATTEMPTS",
     ])
-    .sparing(&["CREATED", "BACKOFF", "LEASE"]);
+    .optional_columns(&["CREATED", "BACKOFF", "LEASE"]);
     out.add_row([
         queue.name.clone(),
         settings::order_name(settings.order).to_owned(),
         settings::lease(&settings),
         settings::backoff(&settings),
-        retain::for_people(queue.settings.retain),
+        retain::to_text(queue.settings.retain),
         known(stat.length.to_string()),
-        known(bytes_for_people(stat.bytes)),
+        known(human_size(stat.bytes)),
         known(stat.consumers.to_string()),
         rfc3339(queue.created_at_ms),
         settings
             .max_attempts
-            .map_or_else(|| "unlimited".into(), |most| most.to_string()),
+            .map_or_else(|| "unlimited".into(), |limit| limit.to_string()),
     ]);
     frame.table(&out)
 }
@@ -326,7 +326,7 @@ impl Destroy {
         eprint!(
             "{action} {} with {}{more}? [y/N] ",
             masked(&self.name),
-            many(length, "message")
+            pluralize(length, "message")
         );
         let mut answer = String::new();
         match std::io::stdin()

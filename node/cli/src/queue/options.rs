@@ -33,7 +33,7 @@ fn label(text: &str) -> Result<(String, String), &'static str> {
         .ok_or("expected NAME=VALUE")
 }
 
-fn other_options(name: &str) -> Failure {
+fn different_options_error(name: &str) -> Failure {
     Failure::new(
         format!("queue {name:?} already exists with different options"),
         "change them with `quorate import`, or choose another name",
@@ -75,11 +75,11 @@ impl OptionFlags {
             return Ok(());
         }
         match topology.queue(name).await?.options {
-            there if there == options => Ok(()),
-            there if there == QueueOptions::default() => {
+            existing if existing == options => Ok(()),
+            existing if existing == QueueOptions::default() => {
                 Ok(topology.replace_options(name, options).await?)
             }
-            _ => Err(other_options(name)),
+            _ => Err(different_options_error(name)),
         }
     }
 
@@ -100,7 +100,7 @@ impl OptionFlags {
             .declare_queue(name, new.clone(), options.clone())
             .await?;
         if topology.queue(name).await?.options != options {
-            return Err(other_options(name));
+            return Err(different_options_error(name));
         }
         crate::exchange::warn_if_missing(
             &topology,
@@ -120,7 +120,7 @@ impl Extras {
     pub(super) async fn of(client: &Client, name: &str) -> Self {
         let topology = client.topology();
         let found = tokio::try_join!(topology.queue(name), topology.bindings_to(name));
-        let limits = crate::sub::limits::shown(client, name, "default")
+        let limits = crate::sub::limits::fetch_as_json(client, name, "default")
             .await
             .unwrap_or_default();
         found

@@ -10,20 +10,20 @@ use crate::terminal::quoted;
 
 const CAUSE: &str = "Unless the queue is just being created or deleted, a shard was restored";
 
-pub(super) fn is_lacking(error: &Error) -> bool {
+pub(super) fn is_unknown_queue(error: &Error) -> bool {
     error.reason() == Some(&Reason::UnknownQueue)
 }
 
 /// The warning for a partition that lacks a queue, worded to follow the partition's name.
-pub(super) fn lacking(queue: &str, partitions: u32) -> String {
+pub(super) fn missing_queue_text(queue: &str, partitions: u32) -> String {
     format!(
         "lacks the queue {queue:?}. {CAUSE}: {}",
-        repair(queue, Some(partitions))
+        repair_hint(queue, Some(partitions))
     )
 }
 
 /// Suggests a repair command. `partitions` is the count according to partition 0, if that has the queue.
-fn repair(queue: &str, partitions: Option<u32>) -> String {
+fn repair_hint(queue: &str, partitions: Option<u32>) -> String {
     let queue = quoted(queue);
     match partitions {
         None => format!("run `quorate queue create {queue} --partitions 2`"),
@@ -43,7 +43,7 @@ pub(super) fn warn_if_lacking(queues: &[QueueDetails]) {
     {
         let without: Vec<u32> = unavailable
             .iter()
-            .filter(|it| is_lacking(&it.1))
+            .filter(|it| is_unknown_queue(&it.1))
             .map(|it| it.0)
             .collect();
         if !without.is_empty() {
@@ -51,7 +51,7 @@ pub(super) fn warn_if_lacking(queues: &[QueueDetails]) {
             warn(&format!(
                 "{each}{} {}",
                 list_text(&without),
-                lacking(&queue.name, *partitions)
+                missing_queue_text(&queue.name, *partitions)
             ));
         }
     }
@@ -65,7 +65,7 @@ pub(super) async fn warn_if_forgotten(client: &Client, only: Option<&str>) {
 }
 
 async fn forgotten(client: &Client, only: Option<&str>) -> Vec<(String, String)> {
-    let look = async {
+    let lookup = async {
         let shards = client
             .namespaces()
             .details(&client.namespace())
@@ -74,7 +74,7 @@ async fn forgotten(client: &Client, only: Option<&str>) -> Vec<(String, String)>
             .partition_shards;
         let is_witness = |(number, shard): &(u32, &u32)| {
             **shard != shards[0]
-                && crate::outage::of_partition(&client.partition(*number)).is_none()
+                && crate::outage::partition_failure(&client.partition(*number)).is_none()
         };
         let (number, _) = (0..).zip(&shards).find(is_witness)?;
         let theirs = client
@@ -107,7 +107,7 @@ async fn forgotten(client: &Client, only: Option<&str>) -> Vec<(String, String)>
                 continue;
             };
             let name = &other.queue.name;
-            let mut action = repair(name, own);
+            let mut action = repair_hint(name, own);
             // The repair adds a subscription, which would keep a topic's records for ever.
             if other.is_topic
                 && own.is_none()
@@ -120,7 +120,7 @@ async fn forgotten(client: &Client, only: Option<&str>) -> Vec<(String, String)>
         }
         Some(found)
     };
-    timeout(LOOKUP_MAX, look)
+    timeout(LOOKUP_MAX, lookup)
         .await
         .ok()
         .flatten()
@@ -128,7 +128,11 @@ async fn forgotten(client: &Client, only: Option<&str>) -> Vec<(String, String)>
 }
 
 /// A better failure for an unknown queue or subscription, if only some partitions lack it.
-pub(crate) async fn explained(failure: &Failure, client: &Client, queue: &str) -> Option<Failure> {
+pub(crate) async fn explain_failure(
+    failure: &Failure,
+    client: &Client,
+    queue: &str,
+) -> Option<Failure> {
     let first = client.partition(0);
     let (what, action) = match client.queues().partitions(queue).await {
         Ok(0) => return None,
@@ -145,7 +149,7 @@ pub(crate) async fn explained(failure: &Failure, client: &Client, queue: &str) -
             }
             (
                 format!("a partition lacks what partition 0 has: {}", failure.what),
-                repair(queue, Some(count)),
+                repair_hint(queue, Some(count)),
             )
         }
         Err(_) => forgotten(client, Some(queue)).await.pop()?,

@@ -6,7 +6,7 @@ use quorate_client::Retain;
 use serde_json::{Value, json};
 
 use crate::Failure;
-use crate::units::{bytes_for_people, duration, ms, size};
+use crate::units::{duration, human_size, ms, size};
 
 /// One `--retain` rule.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -73,7 +73,7 @@ pub(super) fn to_json(retain: Retain) -> Value {
 }
 
 /// Formats the rules in `--retain` syntax, with rounded sizes.
-pub(super) fn for_people(retain: Retain) -> String {
+pub(super) fn to_text(retain: Retain) -> String {
     let close = |text: String| text.replace(' ', "");
     let rules = [
         retain.until_done.then(|| "until-done".to_owned()),
@@ -82,7 +82,7 @@ pub(super) fn for_people(retain: Retain) -> String {
             .map(|age| format!("for:{}", close(humantime::format_duration(age).to_string()))),
         retain
             .bytes
-            .map(|bytes| format!("size:{}", close(bytes_for_people(bytes)))),
+            .map(|bytes| format!("size:{}", close(human_size(bytes)))),
         retain.count.map(|count| format!("count:{count}")),
         retain.latest_per_key.then(|| "latest-per-key".to_owned()),
     ];
@@ -108,7 +108,7 @@ mod tests {
         ])
         .expect("all go");
         assert_eq!(
-            for_people(retain),
+            to_text(retain),
             "until-done for:7days size:10.0GiB count:5 latest-per-key"
         );
         assert_eq!(

@@ -103,15 +103,15 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         settings.max_length = args
             .max_length
             .or(settings.max_length)
-            .filter(|most| *most != 0);
+            .filter(|limit| *limit != 0);
         settings.max_bytes = args
             .max_bytes
             .or(settings.max_bytes)
-            .filter(|most| *most != 0);
+            .filter(|limit| *limit != 0);
         settings.trace_bytes = args
             .trace
             .or(settings.trace_bytes)
-            .filter(|most| *most != 0);
+            .filter(|limit| *limit != 0);
         let limited = settings.max_length.is_some() || settings.max_bytes.is_some();
         settings.on_full = FullArg::changed(args.on_full, limited, settings.on_full);
         if !args.retain.is_empty() {
@@ -135,7 +135,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     if let Some(partitions) = args.partitions.filter(|count| *count > 1) {
         let queues = client.queues();
         let shards = args.shards.unwrap_or(0);
-        partition::adding(
+        partition::warn_on_first_data_shard(
             &client,
             queues.repartition(&args.name, partitions, shards, args.remap_keys),
         )

@@ -176,7 +176,7 @@ pub async fn run(args: Args) -> Result<(), Failure> {
     args.check_listen()?;
     args.check_data_dir()?;
     let log = Log {
-        levels: log::levels(LOG).map_err(wrong_log)?,
+        levels: log::levels(LOG).map_err(invalid_log_levels)?,
         is_json: false,
     };
     log::to_stderr(log);
@@ -209,7 +209,7 @@ pub async fn run(args: Args) -> Result<(), Failure> {
         futures::future::try_join_all(configs.into_iter().map(|c| Node::start(c, parts.clone())));
     let nodes = tokio::select! {
         biased;
-        () = stop.asked() => return Ok(()),
+        () = stop.requested() => return Ok(()),
         nodes = starting => nodes.map_err(|e| dev_not_started(&e))?,
     };
     let amqp = Amqp::start(&nodes[0], "dev", &quorate_amqp::Config::default());
@@ -223,7 +223,7 @@ pub async fn run(args: Args) -> Result<(), Failure> {
     let led = async { leadership.wait_for(|l| l.leader.is_some()).await.is_ok() };
     tokio::select! {
         biased;
-        () = stop.asked() => {}
+        () = stop.requested() => {}
         _ = led => {
             let scheme = if secured.is_some() { "https" } else { "http" };
             let endpoints: Vec<String> =
@@ -248,7 +248,7 @@ pub async fn run(args: Args) -> Result<(), Failure> {
             kafka.first().inspect(|first| note(&format!("Kafka at {}", first.addr())));
             build_info::warn_if_unoptimised();
             warn_if_old_format(&nodes, is_new);
-            stop.asked().await;
+            stop.requested().await;
         }
     }
     amqp.stop().await;
@@ -362,7 +362,7 @@ async fn ports(args: &Args, parts: &mut Components) -> Result<Vec<u16>, Failure>
     Ok(ports)
 }
 
-fn wrong_log(e: Invalid) -> Failure {
+fn invalid_log_levels(e: Invalid) -> Failure {
     Failure::usage(e.to_string(), "correct the RUST_LOG environment variable")
 }
 

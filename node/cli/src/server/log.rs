@@ -37,7 +37,7 @@ pub(super) fn levels(text: &str) -> Result<Targets, Invalid> {
         key: "log",
         problem: format!("{text:?}: {why}"),
     };
-    if let Some(text) = by_variable() {
+    if let Some(text) = env_levels() {
         return parse(&text).map_err(|e| wrong(&text, &format!("invalid RUST_LOG: {e}")));
     }
     // An invalid level would be parsed as a module name, which would silence everything else.
@@ -63,7 +63,7 @@ fn parse(levels: &str) -> Result<Targets, ParseError> {
 }
 
 /// The value of `RUST_LOG`, unless it is unset or empty.
-pub(super) fn by_variable() -> Option<String> {
+pub(super) fn env_levels() -> Option<String> {
     std::env::var("RUST_LOG")
         .ok()
         .filter(|levels| !levels.is_empty())

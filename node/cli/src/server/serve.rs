@@ -16,7 +16,7 @@ use super::amqp::Amqp;
 pub use super::flags::Args;
 use super::recent::Recent;
 use super::settings::{self, Settings};
-use super::stop::{NodeStop, end_in_time};
+use super::stop::{NodeStop, start_exit_deadline};
 use super::traces::Collector;
 use super::{log, systemd};
 use crate::Failure;
@@ -30,35 +30,37 @@ const UNREADABLE: u8 = 7;
 const DIFFERS: u8 = 9;
 
 /// How long a stopped node may take to release its data directory.
-const LETS_GO_WITHIN: Duration = Duration::from_secs(5);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Serves until SIGTERM or SIGINT.
 pub async fn run(mut args: Args) -> Result<(), Failure> {
     let print_config = args.print_config;
     let first = args.first.take();
     let gather = move || Settings::gather(args.flags(), args.config.as_deref());
-    let settings = first.unwrap_or_else(&gather).map_err(wrong)?;
+    let settings = first.unwrap_or_else(&gather).map_err(invalid_settings)?;
     if print_config {
         return print_line(settings.print().trim_end());
     }
-    let mut config = settings.config().map_err(wrong)?;
-    settings.threads().map_err(wrong)?;
-    let mut amqp = settings.amqp().map_err(|e| wrong(e.into()))?;
-    let kafka = settings.kafka().map_err(|e| wrong(e.into()))?;
-    let transport = settings.transport().map_err(|e| wrong(e.into()))?;
+    let mut config = settings.config().map_err(invalid_settings)?;
+    settings.threads().map_err(invalid_settings)?;
+    let mut amqp = settings.amqp().map_err(|e| invalid_settings(e.into()))?;
+    let kafka = settings.kafka().map_err(|e| invalid_settings(e.into()))?;
+    let transport = settings
+        .transport()
+        .map_err(|e| invalid_settings(e.into()))?;
     // openraft's first histogram computes 26 MB of tables. That takes as long as opening the log.
     let tables = async { drop(base2histogram::Histogram::<()>::new()) };
     drop(Threads.run("quorate-tables", Box::pin(tables)));
-    let backups = settings.backups().map_err(wrong)?;
-    let first_backup = settings.place("restore-from").map_err(wrong)?;
+    let backups = settings.backups().map_err(invalid_settings)?;
+    let first_backup = settings.place("restore-from").map_err(invalid_settings)?;
     let collector = settings
         .otlp_endpoint()
         .map(|endpoint| Collector::at(endpoint, &config.name));
     let collector = collector
         .transpose()
-        .map_err(|e| wrong(e.into()))?
+        .map_err(|e| invalid_settings(e.into()))?
         .map(Arc::new);
-    let levels = log::to_stderr(settings.log().map_err(wrong)?);
+    let levels = log::to_stderr(settings.log().map_err(invalid_settings)?);
     warn_of_dev_directory(&config);
     fit_descriptors(&mut config, 1);
     amqp.connections_max = amqp
@@ -66,7 +68,7 @@ pub async fn run(mut args: Args) -> Result<(), Failure> {
         .min(config.client_connections_max.div_ceil(2));
     let name = config.name.clone();
     let stop = NodeStop::listen(move || match gather().and_then(|settings| settings.log()) {
-        Ok(_) if log::by_variable().is_some() => {
+        Ok(_) if log::env_levels().is_some() => {
             tracing::info!("SIGHUP: log levels unchanged because RUST_LOG overrides them")
         }
         Ok(log) => {
@@ -98,8 +100,8 @@ pub async fn run(mut args: Args) -> Result<(), Failure> {
     let _watchdog = systemd::watchdog();
     let ended = loop {
         let ended = serve(&config, &parts, &amqp, &kafka, recent.clone(), &stop).await?;
-        if ended.as_ref().is_err_and(|why| rejoins(why, &config)) {
-            once_let_go(async || {
+        if ended.as_ref().is_err_and(|why| should_rejoin(why, &config)) {
+            retry_while_in_use(async || {
                 DataDir::open(&config.data_dir)
                     .map(drop)
                     .map_err(StartError::from)
@@ -110,7 +112,7 @@ pub async fn run(mut args: Args) -> Result<(), Failure> {
         let Err(Fatal::Recovers { .. }) = &ended else {
             break ended;
         };
-        once_let_go(|| quorate_node::offline::recover(&config, &parts)).await?;
+        retry_while_in_use(|| quorate_node::offline::recover(&config, &parts)).await?;
         tracing::warn!("{name} is now the only member, recovered from its own log");
     };
     if let Some(collector) = collector {
@@ -121,24 +123,24 @@ pub async fn run(mut args: Args) -> Result<(), Failure> {
     }
     match ended {
         Ok(()) => Ok(()),
-        Err(why) => give_up(&config, &why).await,
+        Err(why) => handle_fatal(&config, &why).await,
     }
 }
 
 /// Returns the failure for a fatal error. A removed node in a new pod first prepares its directory for rejoining.
-async fn give_up(config: &Config, why: &Fatal) -> Result<(), Failure> {
+async fn handle_fatal(config: &Config, why: &Fatal) -> Result<(), Failure> {
     let begin_anew = async || pod::begin_anew(config).map_err(StartError::from);
-    if matches!(why, Fatal::Removed { .. }) && once_let_go(begin_anew).await? {
+    if matches!(why, Fatal::Removed { .. }) && retry_while_in_use(begin_anew).await? {
         return Err(Failure::new(
             why.to_string(),
             "restart the node: in this pod it will join as a new member",
         ));
     }
-    Err(failed(config, why))
+    Err(fatal_failure(config, why))
 }
 
 /// Whether a recovery excluded this node, which should now restart as a new member.
-fn rejoins(why: &Fatal, config: &Config) -> bool {
+fn should_rejoin(why: &Fatal, config: &Config) -> bool {
     matches!(why, Fatal::Removed { .. }) && left_out::is_to_rejoin(&config.data_dir)
 }
 
@@ -163,7 +165,7 @@ async fn serve(
 ) -> Result<Result<(), Fatal>, Failure> {
     let node = tokio::select! {
         biased;
-        () = stop.asked() => return Ok(Ok(())),
+        () = stop.requested() => return Ok(Ok(())),
         started = Node::start(config.clone(), parts.clone()) => started.map_err(|e| not_started(&e))?,
     };
     node.service().runs_in(recent);
@@ -177,13 +179,13 @@ async fn serve(
     systemd::ready();
     let ended = tokio::select! {
         biased;
-        () = stop.asked() => Ok(()),
+        () = stop.requested() => Ok(()),
         why = node.ended() => Err(why),
     };
     // Set no exit deadline for a node that restarts in this process, which needs time to close its files.
-    if matches!(&ended, Err(why) if !matches!(why, Fatal::Recovers { .. }) && !rejoins(why, config))
+    if matches!(&ended, Err(why) if !matches!(why, Fatal::Recovers { .. }) && !should_rejoin(why, config))
     {
-        end_in_time();
+        start_exit_deadline();
     }
     tracing::info!("stopping");
     amqp.stop().await;
@@ -196,14 +198,16 @@ async fn serve(
 }
 
 /// Retries an operation on a stopped node's directory while that is still in use. An in-flight response may hold it briefly after shutdown.
-async fn once_let_go<T>(attempt: impl AsyncFn() -> Result<T, StartError>) -> Result<T, Failure> {
-    let until = Instant::now() + LETS_GO_WITHIN;
+async fn retry_while_in_use<T>(
+    attempt: impl AsyncFn() -> Result<T, StartError>,
+) -> Result<T, Failure> {
+    let until = Instant::now() + RELEASE_TIMEOUT;
     loop {
         match attempt().await {
             Err(StartError::Storage(quorate_storage::Error::InUse { .. }))
                 if Instant::now() < until =>
             {
-                tokio::time::sleep(LETS_GO_WITHIN / 100).await;
+                tokio::time::sleep(RELEASE_TIMEOUT / 100).await;
             }
             done => return done.map_err(|e| not_started(&e)),
         }
@@ -227,7 +231,7 @@ pub(super) fn fit_descriptors(config: &mut Config, nodes: u64) {
     }
 }
 
-fn wrong(e: settings::Error) -> Failure {
+fn invalid_settings(e: settings::Error) -> Failure {
     let action = match &e {
         settings::Error::File { .. } => {
             "correct the --config file; `quorate serve --help` lists the settings".into()
@@ -244,12 +248,12 @@ fn wrong(e: settings::Error) -> Failure {
 }
 
 /// Appended to hints that take a data directory out of service.
-const KEEP: &str = "Keep the old directory: it may hold the last copy of messages, unless `quorate cluster status` \
+const KEEP_DIRECTORY_HINT: &str = "Keep the old directory: it may hold the last copy of messages, unless `quorate cluster status` \
                     shows all voters of every shard and none was recovered or restored since. `quorate inspect` \
                     can extract them";
 
 /// The hint for a node that was removed.
-fn after_removal(config: &Config) -> String {
+fn removal_hint(config: &Config) -> String {
     if config.pod_uid.is_some() {
         return "to add it back, delete its pod, but not its volume: the new pod joins as a new member"
             .into();
@@ -263,17 +267,17 @@ fn after_removal(config: &Config) -> String {
     } else if shard_dirs::list(&config.data_dir).is_ok_and(|ids| ids.is_empty()) {
         rejoin.into()
     } else {
-        format!("{rejoin}. {KEEP}")
+        format!("{rejoin}. {KEEP_DIRECTORY_HINT}")
     }
 }
 
 /// Maps a fatal error to a failure, with its exit code and hint.
-fn failed(config: &Config, why: &Fatal) -> Failure {
+fn fatal_failure(config: &Config, why: &Fatal) -> Failure {
     let name = &config.name;
     if let Fatal::Removed { .. } = why {
         return Failure {
             code: REMOVED,
-            ..Failure::new(why.to_string(), after_removal(config))
+            ..Failure::new(why.to_string(), removal_hint(config))
         };
     }
     if let Fatal::Unreadable { .. } = why {
@@ -286,7 +290,7 @@ fn failed(config: &Config, why: &Fatal) -> Failure {
     }
     if let Fatal::Differs { .. } = why {
         let action = format!(
-            "check its memory and disk, then start it with another, empty data directory. {KEEP}"
+            "check its memory and disk, then start it with another, empty data directory. {KEEP_DIRECTORY_HINT}"
         );
         return Failure {
             code: DIFFERS,

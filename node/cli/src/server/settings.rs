@@ -441,13 +441,13 @@ fn read_file(path: &Path) -> Result<BTreeMap<String, String>, Error> {
         }
         match value {
             toml::Value::String(text) => Ok((key, text)),
-            toml::Value::Integer(number) if is_counted(&key) => Ok((key, number.to_string())),
+            toml::Value::Integer(number) if is_numeric(&key) => Ok((key, number.to_string())),
             toml::Value::Integer(0) if is_duration(&key) => Ok((key, "0".into())),
             toml::Value::Boolean(on) if is_switch(&key) => Ok((key, on.to_string())),
             other => {
                 let what = match key.as_str() {
                     key if is_switch(key) => "true or false",
-                    key if is_counted(key) => "a string or a number",
+                    key if is_numeric(key) => "a string or a number",
                     _ => "a string",
                 };
                 Err(failed(format!(
@@ -466,7 +466,7 @@ fn is_switch(key: &str) -> bool {
 }
 
 /// Whether a setting accepts a plain number: a count or a size in bytes.
-fn is_counted(key: &str) -> bool {
+fn is_numeric(key: &str) -> bool {
     default(key).is_some_and(|it| it.parse::<u64>().is_ok() || it.ends_with("iB"))
 }
 

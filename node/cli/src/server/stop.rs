@@ -13,38 +13,38 @@ use crate::Failure;
 use crate::stop::{Stop, listen};
 
 /// A stopping node exits within this time, gracefully or not.
-const STOP_WITHIN: Duration = Duration::from_secs(15);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(15);
 /// Exit code when graceful shutdown times out.
-const NOT_IN_ORDER: i32 = 6;
+const EXIT_SHUTDOWN_TIMEOUT: i32 = 6;
 
 /// A node's shutdown signal. A dedicated thread listens for it, because all runtime threads may be stuck in disk I/O.
 pub(super) struct NodeStop {
-    asked: CancellationToken,
+    requested: CancellationToken,
 }
 
 impl NodeStop {
     /// `reload` is called at each SIGHUP.
     pub(super) async fn listen(reload: impl Fn() + Send + Sync + 'static) -> Result<Self, Failure> {
-        let asked = CancellationToken::new();
+        let requested = CancellationToken::new();
         let (report, listening) = oneshot::channel();
         let stop = Self {
-            asked: asked.clone(),
+            requested: requested.clone(),
         };
-        let hear = async move {
+        let listener = async move {
             match Stop::listen().and_then(|stop| Ok((stop, listen(SignalKind::hangup())?))) {
                 Ok((stop, hangup)) => {
                     let _ = report.send(Ok(()));
-                    asked
+                    requested
                         .run_until_cancelled(until_stop(stop, hangup, reload))
                         .await;
-                    asked.cancel();
+                    requested.cancel();
                 }
                 Err(failure) => _ = report.send(Err(failure)),
             }
         };
         let thread = async move {
             match Builder::new_current_thread().enable_io().build() {
-                Ok(runtime) => runtime.block_on(hear),
+                Ok(runtime) => runtime.block_on(listener),
                 Err(error) => {
                     tracing::error!(%error, "failed to start the signal handling runtime")
                 }
@@ -59,14 +59,14 @@ impl NodeStop {
     }
 
     /// Waits for the shutdown signal. Cancel safe.
-    pub(super) async fn asked(&self) {
-        self.asked.cancelled().await;
+    pub(super) async fn requested(&self) {
+        self.requested.cancelled().await;
     }
 }
 
 impl Drop for NodeStop {
     fn drop(&mut self) {
-        self.asked.cancel();
+        self.requested.cancel();
     }
 }
 
@@ -79,22 +79,22 @@ async fn until_stop(mut stop: Stop, mut hangup: Signal, reload: impl Fn()) {
     };
     tokio::select! {
         biased;
-        () = stop.asked() => {}
+        () = stop.requested() => {}
         () = reloading => {}
     }
-    end_in_time();
+    start_exit_deadline();
 }
 
-/// Forces the process to exit after `STOP_WITHIN`, since a hung disk could block shutdown forever. The timer has its own thread, because all runtime threads may be waiting for that disk.
-pub(super) fn end_in_time() {
+/// Forces the process to exit after `SHUTDOWN_TIMEOUT`, since a hung disk could block shutdown forever. The timer has its own thread, because all runtime threads may be waiting for that disk.
+pub(super) fn start_exit_deadline() {
     let end = async {
-        Threads.pause(STOP_WITHIN).await;
+        Threads.pause(SHUTDOWN_TIMEOUT).await;
         eprintln!(
             "quorate: graceful shutdown timed out after {} s because the disk is unresponsive; exiting now. \
              Acknowledged data is on the disks of a majority of the nodes",
-            STOP_WITHIN.as_secs()
+            SHUTDOWN_TIMEOUT.as_secs()
         );
-        std::process::exit(NOT_IN_ORDER);
+        std::process::exit(EXIT_SHUTDOWN_TIMEOUT);
     };
     drop(Threads.run("quorate-stop", Box::pin(end)));
 }

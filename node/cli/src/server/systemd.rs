@@ -5,11 +5,11 @@ use tokio_util::task::AbortOnDropHandle;
 
 /// Reports that the node is a member and is serving. This needs no quorum, so nodes can be restarted one after the other.
 pub(super) fn ready() {
-    tell(NotifyState::Ready);
+    notify(NotifyState::Ready);
 }
 
 pub(super) fn stopping() {
-    tell(NotifyState::Stopping);
+    notify(NotifyState::Stopping);
 }
 
 /// Sends watchdog pings, if systemd expects them. Like `/livez`, they show that the runtime is responsive.
@@ -17,13 +17,13 @@ pub(super) fn watchdog() -> Option<AbortOnDropHandle<()>> {
     let interval = sd_notify::watchdog_enabled()? / 3;
     Some(AbortOnDropHandle::new(tokio::spawn(async move {
         loop {
-            tell(NotifyState::Watchdog);
+            notify(NotifyState::Watchdog);
             tokio::time::sleep(interval).await;
         }
     })))
 }
 
-fn tell(state: NotifyState<'_>) {
+fn notify(state: NotifyState<'_>) {
     if let Err(error) = sd_notify::notify(&[state]) {
         tracing::warn!(%error, "failed to notify systemd");
     }

@@ -2,7 +2,7 @@
 
 use quorate_client::{Reason, Start};
 
-use super::settings::{OrderArg, SubFlags, filled, to_json};
+use super::settings::{OrderArg, SubFlags, to_json, with_defaults};
 use crate::Failure;
 use crate::differs;
 use crate::options::Options;
@@ -51,12 +51,12 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         Err(error) if error.reason() == Some(&Reason::SubscriptionExists) => {
             let failure = Failure::from(error);
             let listed = subs.list().await.unwrap_or_default();
-            let there = listed.into_iter().find(|sub| sub.name == args.name);
-            return Err(match there {
-                Some(there) => differs::told(
+            let existing = listed.into_iter().find(|sub| sub.name == args.name);
+            return Err(match existing {
+                Some(existing) => differs::add_differences(
                     failure,
-                    to_json(&filled(settings)),
-                    to_json(&there.settings),
+                    to_json(&with_defaults(settings)),
+                    to_json(&existing.settings),
                 ),
                 None => failure,
             });

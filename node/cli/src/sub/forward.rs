@@ -28,7 +28,7 @@ pub(super) fn rule(text: &str) -> Result<Rule, String> {
 }
 
 /// Returns `rules` with the `named` rules applied.
-pub(super) fn changed(named: &[Rule], mut rules: Forward) -> Forward {
+pub(super) fn apply_rules(named: &[Rule], mut rules: Forward) -> Forward {
     for rule in named {
         for event in &rule.events {
             let all = [
@@ -46,7 +46,7 @@ pub(super) fn changed(named: &[Rule], mut rules: Forward) -> Forward {
 }
 
 /// The events that have a target, each with its queue.
-fn each(rules: &Forward) -> impl Iterator<Item = (&'static str, &str)> {
+fn targets(rules: &Forward) -> impl Iterator<Item = (&'static str, &str)> {
     let all = [
         &rules.exhausted,
         &rules.parked,
@@ -60,14 +60,14 @@ fn each(rules: &Forward) -> impl Iterator<Item = (&'static str, &str)> {
 }
 
 pub(super) fn to_json(rules: &Forward) -> Value {
-    each(rules)
+    targets(rules)
         .map(|(event, to)| (event.to_owned(), json!(to)))
         .collect::<serde_json::Map<_, _>>()
         .into()
 }
 
 pub(super) fn text(rules: &Forward) -> String {
-    each(rules)
+    targets(rules)
         .map(|(event, to)| format!("{event}={to}"))
         .collect::<Vec<_>>()
         .join(" ")
@@ -87,7 +87,7 @@ mod tests {
             dropped: to("kept"),
             ..Forward::default()
         };
-        let after = changed(&given, before);
+        let after = apply_rules(&given, before);
         let expected = Forward {
             exhausted: to("dead"),
             parked: None,

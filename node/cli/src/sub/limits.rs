@@ -60,7 +60,7 @@ impl LimitFlags {
     /// Whether they limit deliveries across all consumers.
     pub(crate) fn limit_deliveries(&self) -> bool {
         self.rate.is_some_and(|(rate, _)| rate > 0)
-            || self.max_concurrency.is_some_and(|most| most > 0)
+            || self.max_concurrency.is_some_and(|limit| limit > 0)
     }
 
     /// Like [`Self::check`], for a partitioned queue.
@@ -109,7 +109,7 @@ impl LimitFlags {
 }
 
 /// The options that are set, by their names in JSON.
-pub(crate) async fn shown(
+pub(crate) async fn fetch_as_json(
     client: &Client,
     queue: &str,
     name: &str,

@@ -121,7 +121,7 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
             options,
         } => {
             let client = watch.connect(&options).await?;
-            let look = async |frame: &mut Frame| {
+            let render = async |frame: &mut Frame| {
                 let sub = find(&client, &queue, &name).await?;
                 let figures = Figures::of(
                     crate::partition::all_of(&client, &queue).await?,
@@ -132,11 +132,11 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
                 show(
                     &sub,
                     &figures,
-                    limits::shown(&client, &queue, &sub.name).await?,
+                    limits::fetch_as_json(&client, &queue, &sub.name).await?,
                     frame,
                 )
             };
-            watch.show(&options, look).await?;
+            watch.show(&options, render).await?;
             crate::queue::check::warn_about(&client, &queue).await;
             Ok(())
         }
@@ -149,7 +149,7 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
                 .subscriptions(&named.queue)
                 .delete(&named.name)
                 .await?;
-            done(&named, "deleted")
+            print_result(&named, "deleted")
         }
         Cmd::Pause(named) => {
             named
@@ -159,7 +159,7 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
                 .subscriptions(&named.queue)
                 .pause(&named.name)
                 .await?;
-            done(&named, "paused")
+            print_result(&named, "paused")
         }
         Cmd::Resume(named) => {
             named
@@ -169,13 +169,13 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
                 .subscriptions(&named.queue)
                 .resume(&named.name)
                 .await?;
-            done(&named, "resumed")
+            print_result(&named, "resumed")
         }
         Cmd::Seek(args) => seek::run(args).await,
     }
 }
 
-fn done(named: &Named, what: &str) -> Result<(), Failure> {
+fn print_result(named: &Named, what: &str) -> Result<(), Failure> {
     match named.options.output {
         Format::Json => {
             let mut object = json!({ "queue": named.queue, "name": named.name });
@@ -202,7 +202,7 @@ fn list(subs: &[SubscriptionInfo], frame: &mut Frame) -> Result<(), Failure> {
         "CONSUMERS",
         "PAUSED",
     ];
-    let mut out = table(&names).sparing(&["READY", "ORDER", "FILTER"]);
+    let mut out = table(&names).optional_columns(&["READY", "ORDER", "FILTER"]);
     for sub in subs {
         let settings = &sub.settings;
         let about = [
@@ -217,7 +217,7 @@ fn list(subs: &[SubscriptionInfo], frame: &mut Frame) -> Result<(), Failure> {
         out.add_row(
             [
                 &about[..],
-                &stat::short(Some(sub.stat)),
+                &stat::summary_cells(Some(sub.stat)),
                 &[paused.to_owned()],
             ]
             .concat(),
@@ -299,7 +299,7 @@ pub(super) async fn find(
                 format!("subscription {name:?} does not exist"),
                 "create the subscription first",
             )
-            .because("UNKNOWN_SUBSCRIPTION", "subscription", name)
+            .with_reason("UNKNOWN_SUBSCRIPTION", "subscription", name)
         })
 }
 

@@ -6,7 +6,7 @@ use serde_json::json;
 use crate::Failure;
 use crate::options::Options;
 use crate::output::{Format, print_json, print_line};
-use crate::partition::{OfQueue, labelled, suffix};
+use crate::partition::{OfQueue, suffix, with_partition};
 use crate::units::start;
 
 #[derive(clap::Args)]
@@ -56,7 +56,7 @@ pub(super) async fn run(
             .await
             .map_err(|why| part.failed(why))?;
         match options.output {
-            Format::Json => print_json(&labelled(
+            Format::Json => print_json(&with_partition(
                 part.number,
                 json!({ "queue": queue, "name": name, "position": position }),
             )),

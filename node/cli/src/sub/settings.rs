@@ -152,15 +152,15 @@ impl SubFlags {
             lease: self.lease,
             backoff: self.backoff,
             jitter_percent: self.jitter,
-            max_attempts: self.max_attempts.filter(|most| *most != 0),
+            max_attempts: self.max_attempts.filter(|limit| *limit != 0),
             on_exhausted: self.on_exhausted.map(ExhaustedArg::setting),
             max_deaths: self.max_deaths,
             per_key_inflight: self.per_key_inflight,
             auto_ack: self.auto_ack.unwrap_or(false),
-            max_lag: self.max_lag.filter(|most| *most != 0),
+            max_lag: self.max_lag.filter(|limit| *limit != 0),
             on_lag: self.on_lag.map(FullArg::setting),
             filter: (filter != Filter::default()).then_some(filter),
-            forward: forward::changed(&self.forward, Forward::default()),
+            forward: forward::apply_rules(&self.forward, Forward::default()),
         })
     }
 
@@ -187,9 +187,9 @@ impl SubFlags {
         settings.lease = self.lease.or(settings.lease);
         settings.backoff = self.backoff.or(settings.backoff);
         settings.jitter_percent = self.jitter.or(settings.jitter_percent);
-        if let Some(most) = self.max_attempts {
-            settings.max_attempts = Some(most).filter(|most| *most != 0);
-            settings.on_exhausted = settings.on_exhausted.filter(|_| most != 0);
+        if let Some(limit) = self.max_attempts {
+            settings.max_attempts = Some(limit).filter(|limit| *limit != 0);
+            settings.on_exhausted = settings.on_exhausted.filter(|_| limit != 0);
         }
         settings.on_exhausted = self
             .on_exhausted
@@ -198,10 +198,14 @@ impl SubFlags {
         settings.max_deaths = self.max_deaths.or(settings.max_deaths);
         settings.per_key_inflight = self.per_key_inflight.or(settings.per_key_inflight);
         settings.auto_ack = self.auto_ack.unwrap_or(settings.auto_ack);
-        settings.max_lag = self.max_lag.or(settings.max_lag).filter(|most| *most != 0);
+        settings.max_lag = self
+            .max_lag
+            .or(settings.max_lag)
+            .filter(|limit| *limit != 0);
         settings.on_lag =
             FullArg::changed(self.on_lag, settings.max_lag.is_some(), settings.on_lag);
-        settings.forward = forward::changed(&self.forward, std::mem::take(&mut settings.forward));
+        settings.forward =
+            forward::apply_rules(&self.forward, std::mem::take(&mut settings.forward));
         if self.filter.is_some() || !self.filter_header.is_empty() {
             settings.filter = Some(self.filter()); // an empty filter turns filtering off
         }
@@ -209,7 +213,7 @@ impl SubFlags {
 }
 
 /// Fills in the defaults that the cluster would apply.
-pub(crate) fn filled(mut settings: SubscriptionSettings) -> SubscriptionSettings {
+pub(crate) fn with_defaults(mut settings: SubscriptionSettings) -> SubscriptionSettings {
     let ms = Duration::from_millis;
     settings.lease.get_or_insert_with(|| ms(LEASE_MS_DEFAULT));
     settings
