@@ -25,7 +25,7 @@ use crate::status::{Verdict, judge};
 /// # }
 /// ```
 pub struct Backup {
-    /// After an error the stream would just end, as that of a complete backup does.
+    /// Keeps the first error. Otherwise the stream would just end, and the backup would look complete.
     answers: Result<Streaming<v1::BackupResponse>, Error>,
     timeout: Duration,
 }

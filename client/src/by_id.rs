@@ -25,7 +25,7 @@ impl<T, C> Queue<T, C> {
     }
 
     /// Like [`Queue::status`], but waits until the message is finished or parked. After `at_most` it returns
-    /// the status as it is. An unknown id returns at once.
+    /// the current status. An unknown id returns at once.
     ///
     /// # Errors
     /// Same as [`Queue::status`]; reason `INVALID` if the subscription keeps no statuses.
@@ -69,7 +69,7 @@ impl<T, C> Queue<T, C> {
 }
 
 impl Client {
-    /// Reports how far the work on a message is, as JSON of at most 1 KiB, which its [`MessageStatus`] shows.
+    /// Reports progress on a message, as JSON of at most 1 KiB, which its [`MessageStatus`] shows.
     /// It also renews the lease. It is ignored if the message has no id, or no statuses are kept.
     ///
     /// # Errors

@@ -20,7 +20,7 @@ use crate::error::{Error, Reason};
 use crate::router::{ATTEMPT_FIRST, ATTEMPT_MAX, Failed};
 use crate::routes::{Router, Target};
 
-/// See the module. The type of a request says which method it is for.
+/// Makes unary calls in one namespace. The request type selects the gRPC method.
 #[derive(Clone)]
 pub(crate) struct Caller {
     pub(crate) router: Arc<Router>,
@@ -29,7 +29,7 @@ pub(crate) struct Caller {
 }
 
 impl Caller {
-    /// The namespace, as requests have it.
+    /// The namespace as sent in requests, including any partition suffix.
     pub(crate) fn namespace(&self) -> String {
         self.namespace.to_string()
     }
@@ -51,7 +51,7 @@ impl Caller {
             .map_or(&self.namespace, |(name, _)| name)
     }
 
-    /// The partition that its calls name, if any.
+    /// The partition that this caller is bound to, if any.
     pub(crate) fn bound(&self) -> Option<u32> {
         split(&self.namespace).1
     }
@@ -74,13 +74,12 @@ impl Caller {
         }
     }
 
-    /// When a call that begins now is over at the latest.
+    /// The deadline of a call that starts now.
     pub(crate) fn deadline(&self) -> Instant {
         Instant::now() + self.timeout
     }
 
-    /// Has the leader change something. If an attempt may have done so and has no answer, the outcome is
-    /// unknown.
+    /// Sends a write to the leader. If an unanswered attempt may have been applied, the error reports an unknown outcome.
     pub(crate) async fn change<Q: Unary>(&self, request: Q) -> Result<Q::Answer, Error> {
         let answer = self
             .at_leader(self.deadline(), Call::of(&request))
@@ -97,8 +96,7 @@ impl Caller {
         decode(answer.map_err(Failed::of_change)?).map_err(Error::unknown)
     }
 
-    /// [`Caller::change`] for a request that registers `credentials`. If the answer is lost, they are tried:
-    /// a repetition cannot tell, since creating the first user locks its creator out.
+    /// [`Caller::change`] for a request that registers `credentials`. If the response is lost, it checks whether they work. A retry cannot tell, because creating the first user locks out the unauthenticated creator.
     pub(crate) async fn register<Q: Unary>(
         &self,
         request: Q,
@@ -128,12 +126,12 @@ impl Caller {
         Err(error)
     }
 
-    /// Asks the leader something.
+    /// Sends a read to the leader.
     pub(crate) async fn read<Q: Unary>(&self, request: Q) -> Result<Q::Answer, Error> {
         self.read_by(self.deadline(), request).await
     }
 
-    /// Asks the leader something that has to be answered by a time of its own.
+    /// Sends a read to the leader, with an explicit deadline.
     pub(crate) async fn read_by<Q: Unary>(
         &self,
         deadline: Instant,
@@ -146,12 +144,12 @@ impl Caller {
         )
     }
 
-    /// Asks what any node may answer.
+    /// Sends a read that any node can serve.
     pub(crate) async fn read_anywhere<Q: Unary>(&self, request: Q) -> Result<Q::Answer, Error> {
         decode(self.at_any(None, Call::of(&request)).await?)
     }
 
-    /// Asks one node, and no other.
+    /// Sends a read to one specific node.
     pub(crate) async fn read_at<Q: Unary>(
         &self,
         node: Address,
@@ -177,7 +175,7 @@ impl Caller {
             .collect()
     }
 
-    // Boxed here and below: a call is compiled once, and does not make every future that awaits one long.
+    // Boxed here and below, so that the call is compiled once and does not enlarge every future that awaits it.
     fn at_leader(&self, deadline: Instant, call: Call) -> BoxFuture<'_, Result<Bytes, Failed>> {
         self.with_patience(deadline, ATTEMPT_FIRST, call)
     }

@@ -39,7 +39,7 @@ use crate::worker::Job;
 /// # use quorate_client::{Client, Error};
 /// # async fn example() -> Result<(), Error> {
 /// let client = Client::from_env()?;
-/// let orders = client.queue::<String>("orders"); // asks nobody
+/// let orders = client.queue::<String>("orders"); // makes no request
 /// println!("{} members", client.cluster().members().await?.members.len());
 /// # Ok(())
 /// # }
@@ -138,13 +138,11 @@ impl Client {
     #[must_use]
     pub fn in_namespace(&self, namespace: impl Into<String>) -> Self {
         let calls = self.core.calls.in_namespace(&namespace.into());
-        // Transactions have a session, and that is of a namespace.
+        // The transaction session belongs to one namespace, so it cannot be shared.
         Self::of(Core::new(calls, Arc::clone(&self.core.tracer)))
     }
 
-    /// Returns a client that is bound to one partition of the namespace. It consumes, reads and counts only
-    /// there, takes that partition's positions, and uses its KV store. What it publishes still goes where
-    /// its key, its id or [`Message::partition`](crate::Message::partition) says. Cheap.
+    /// Returns a client that is bound to one partition of the namespace. Consumers, reads, statistics, positions and the KV store all refer to that partition. Published messages are still routed by key, id or [`Message::partition`](crate::Message::partition). Cheap.
     ///
     /// ```no_run
     /// # use quorate_client::{Client, Error, Peek};
@@ -318,7 +316,7 @@ impl<T> Job<T> {
     ///
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> Result<(), quorate_client::Error> {
-    /// let client = Client::builder().build()?; // connects when it is asked for something
+    /// let client = Client::builder().build()?; // connects on first use
     /// assert_eq!(ship(Job::by_hand(&client, Delivery::by_hand(7))).await, Outcome::Ack);
     /// assert_eq!(ship(Job::by_hand(&client, Delivery::by_hand(0))).await, Outcome::park("no order"));
     /// # Ok(())

@@ -11,7 +11,7 @@ use crate::calls::Caller;
 use crate::connect::{Address, MESSAGE_BYTES_MAX};
 use crate::error::Error;
 
-/// A replica first waits a second for the members that do not answer.
+/// Allows for the second that a replica waits for unresponsive members.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Inspects and manages cluster members. Any node serves status requests; the leader handles membership
@@ -101,7 +101,7 @@ impl Cluster {
             .map(drop)
     }
 
-    /// Has the named node found a data shard again after the permanent loss of all its replicas. The shard
+    /// Recreates a data shard on the named node after the permanent loss of all its replicas. The shard
     /// starts from a backup that was restored on that node, or else empty.
     ///
     /// # Errors
@@ -156,7 +156,7 @@ impl Cluster {
             name: to.unwrap_or_default().to_owned(),
             instead_of: leader.map(|leader| leader.name).unwrap_or_default(),
         };
-        // If it names who is to go, it does nothing more when it is asked again.
+        // A request that names the outgoing leader is idempotent, so it is safe to retry.
         let done = match request.instead_of.is_empty() {
             true => self.calls.change(request).await?,
             false => self.calls.read(request).await?,
@@ -216,8 +216,7 @@ impl Cluster {
         Ok(seen.members.into_iter().map(Survivor::from_wire).collect())
     }
 
-    /// The survivors as the replica with the longest log sees them, and its address. A replica that lags may
-    /// not know the members that have the newest data.
+    /// Returns the address of the replica with the longest log, and its view of the survivors. A lagging replica may not know the members that have the newest data.
     async fn newest_view(&self) -> Result<(Option<Address>, v1::RecoverResponse), Error> {
         // This call retries and reports errors.
         let any = self

@@ -24,7 +24,7 @@ use crate::redirects::Redirects;
 /// A connection to one address.
 pub(crate) type Channel = InterceptedService<tonic::transport::Channel, Headers>;
 
-/// What every call carries.
+/// Adds credentials, redirect hints and the shard number to every call.
 #[derive(Clone)]
 pub(crate) struct Headers {
     pub(crate) credentials: Credentials,
@@ -50,7 +50,7 @@ const STREAM_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
 const CONNECTION_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Largest gRPC message in either direction: a batch of the largest size with room to spare.
+/// Largest gRPC message in either direction: the largest batch plus headroom.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// A byte stream to a server.
@@ -67,7 +67,7 @@ pub type BoxedIo = Box<dyn Io>;
 /// # use futures::future::BoxFuture;
 /// # use quorate_client::{BoxedIo, Client, Connector, Error, TcpConnector};
 /// # fn example() -> Result<(), Error> {
-/// /// Everything through a tunnel that ends here, whatever the members call themselves.
+/// /// Connects through a local tunnel, ignoring the addresses that members advertise.
 /// struct Tunnel;
 ///
 /// impl Connector for Tunnel {
@@ -116,7 +116,7 @@ impl Connector for TcpConnector {
     }
 }
 
-/// `host:port` of an endpoint, the form in which servers name each other.
+/// `host:port` of an endpoint, the form that servers advertise.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Address(Arc<str>);
 
@@ -184,7 +184,7 @@ pub(crate) fn channel(
     Ok(InterceptedService::new(channel, headers.clone()))
 }
 
-/// A [`Connector`] as tonic wants it.
+/// Adapts a [`Connector`] to tonic.
 struct Adapter(Arc<dyn Connector>);
 
 impl tower::Service<http::Uri> for Adapter {
@@ -197,7 +197,7 @@ impl tower::Service<http::Uri> for Adapter {
     }
 
     fn call(&mut self, uri: http::Uri) -> Self::Future {
-        // An IPv6 host stands in brackets in a URI, and without them everywhere else.
+        // A URI brackets an IPv6 host, but the connector expects it bare.
         let host = uri
             .host()
             .unwrap_or_default()

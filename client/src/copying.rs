@@ -23,16 +23,16 @@ use crate::reader::{Log, StoredMessage};
 use crate::select::Start;
 use crate::transaction::Transaction;
 
-/// Most messages in a transaction; a little less than there may be.
+/// Maximum messages per transaction; slightly below the server's limit.
 const BATCH_MESSAGES: usize = 1000;
-/// A transaction is full with so many bytes of bodies and headers. One message may have more.
+/// Maximum bytes of bodies and headers per transaction. A single message may exceed it.
 const BATCH_BYTES: usize = 1024 * 1024;
 /// At most this many ranges of missed positions are kept.
 const MISSED_MAX: usize = 1000;
-/// With a rate, so many transactions a second.
+/// Transactions per second when a rate limit is set.
 const BATCHES_A_SECOND: u32 = 10;
 
-/// Says whether a message is one of them.
+/// A predicate on stored messages.
 type Test = Box<dyn FnMut(&StoredMessage) -> bool + Send>;
 
 /// Builder that copies a queue's stored messages, acknowledged or not, to another queue exactly once. The
@@ -100,12 +100,12 @@ pub struct Copied {
     pub position_before: u64,
 }
 
-/// What the KV has of a copy.
+/// The checkpoint stored in the KV store.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 struct Progress {
-    /// The last message that was copied.
+    /// Position of the last message copied.
     position: u64,
-    /// When the other queue was created, in milliseconds since 1970: one that was made anew has no copies.
+    /// Creation time of the target queue, in Unix milliseconds. A recreated queue has no copies.
     queue_created_at_ms: u64,
     /// The same as `position` for the partitions from 1 on.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -249,7 +249,7 @@ impl Copying {
     ) -> Result<bool, Error> {
         let mut reader = run.reader(self, source);
         loop {
-            // A transaction is not interrupted: what became of it would not be known.
+            // Stop only between transactions, since an interrupted one would have an unknown outcome.
             let next = tokio::select! {
                 biased;
                 _ = &mut stop => return Ok(false),
@@ -265,7 +265,7 @@ impl Copying {
             let Some(stored) = next.filter(|stored| (self.goes_on)(stored)) else {
                 break;
             };
-            // A run before this one may have begun earlier.
+            // A previous run may have started at an earlier time.
             let is_new = self
                 .since
                 .is_none_or(|since| published_at(&stored) >= since);
@@ -277,21 +277,21 @@ impl Copying {
     }
 }
 
-/// One run.
+/// The state of one copy run.
 struct Run {
     /// Unbound, since the progress is in partition 0.
     core: Core,
     progress: Progress,
     /// The partition that is being copied.
     partition: u32,
-    /// Of the key with the progress.
+    /// Version of the progress key.
     version: u64,
-    /// Whether the other queue has them.
+    /// Whether the target queue supports priorities.
     has_priorities: bool,
     batch: Vec<StoredMessage>,
     batch_bytes: usize,
     batch_messages_max: usize,
-    /// When the next transaction may go, if there is a rate.
+    /// Earliest time of the next transaction under the rate limit.
     next_at: Instant,
 }
 
@@ -335,7 +335,7 @@ impl Run {
         })
     }
 
-    /// What is not copied yet, up to the end of now.
+    /// Reads from the checkpoint to the current end of the queue.
     fn reader(&mut self, copying: &Copying, source: Caller) -> Log {
         self.partition = source.bound().unwrap_or(0);
         self.batch = Vec::new();
@@ -359,7 +359,7 @@ impl Run {
         Ok(())
     }
 
-    /// Publishes the copies, and writes how far that is, in one step.
+    /// Publishes the batch and writes the checkpoint in one transaction.
     async fn publish(&mut self, copying: &mut Copying) -> Result<(), Error> {
         let Some(position) = self.batch.last().map(|stored| stored.position) else {
             return Ok(());
@@ -378,7 +378,7 @@ impl Run {
             transaction = transaction.push(&copying.to, Ok(body), &content_type, meta);
         }
         self.batch_bytes = 0;
-        // Boxed, or the futures of whoever copies were as large.
+        // Boxed to keep the futures of callers small.
         let done = Box::pin(transaction.put_json(key, &progress).commit()).await?;
         let known = done.receipts().filter(|receipt| receipt.duplicate).count() as u64;
         copying.copied.duplicates += known;
@@ -408,12 +408,12 @@ fn size(stored: &StoredMessage) -> usize {
     stored.body.len() + stored.meta.key.len() + headers
 }
 
-/// The message as it is published once more.
+/// Converts a stored message for republishing.
 fn again(stored: StoredMessage, has_priorities: bool) -> (Meta, Bytes) {
     let published_at = published_at(&stored);
     let StoredMessage { mut meta, body, .. } = stored;
     if let Some(delay) = meta.delay.take() {
-        // The clock began when the original was published.
+        // The delay counts from the original publish.
         meta.deliver_at = Some(published_at + delay);
     }
     if !has_priorities {

@@ -12,7 +12,7 @@ use crate::partitioned::Counts;
 use crate::session::Session;
 use crate::trace::Tracer;
 
-/// See the module. Cheap to clone.
+/// The state behind every handle of a client. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Core {
     pub(crate) calls: Caller,
@@ -20,12 +20,12 @@ pub(crate) struct Core {
     pub(crate) tracer: Arc<dyn Tracer>,
 }
 
-/// What a client shares with those that are bound to its partitions.
+/// Transaction sessions and partition counts, shared between a client and its partition-bound clients.
 #[derive(Default)]
 struct Shared {
-    /// Under which transactions are carried out once.
+    /// The session that deduplicates the transactions of an unbound client.
     unbound: Session,
-    /// The same for each partition, by its address.
+    /// The same for each partition, by namespace with partition suffix.
     bound: Mutex<BTreeMap<Arc<str>, Arc<Session>>>,
     counts: Counts,
 }
@@ -59,13 +59,13 @@ impl Core {
         &self.shared.counts
     }
 
-    /// Carries a transaction out once, in the session of this partition.
+    /// Commits a transaction at most once, in this partition's session.
     pub(crate) async fn transact(
         &self,
         request: &v1::TransactRequest,
     ) -> Result<v1::TransactResponse, Error> {
         let namespace = &self.calls.namespace;
-        // Also a partition that is out of range, which the server then reports.
+        // Includes an out-of-range partition, which the server then reports.
         let is_bound = namespace.contains('@');
         let bound = is_bound.then(|| {
             self.shared

@@ -15,10 +15,10 @@ use tonic::{Request, Status};
 
 use crate::error::Error;
 
-/// A token's file is read again when it was read so long ago, so that a new token needs no new client.
+/// How often the token file is reread, so that rotating a token needs no new client.
 const READ_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What goes with each call. Clones share it.
+/// The `authorization` header sent with each call. Clones share it.
 #[derive(Clone, Default)]
 pub(crate) struct Credentials(Option<Arc<Shared>>);
 
@@ -27,7 +27,7 @@ struct Shared {
     value: Mutex<(Instant, MetadataValue<Ascii>)>,
 }
 
-/// What a client is told to say.
+/// The credentials that the application configured.
 #[derive(Clone)]
 pub(crate) enum Given {
     Token(String),
@@ -78,7 +78,7 @@ impl Interceptor for Credentials {
                 && value.0.elapsed() >= READ_INTERVAL
             {
                 value.0 = Instant::now();
-                // While it is being replaced, the one before still holds.
+                // Keep the previous token while the file is being replaced.
                 if let Some(new) = read(file).ok().filter(|new| new != "Bearer ") {
                     value.1 = new;
                 }

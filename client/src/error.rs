@@ -212,7 +212,7 @@ impl Error {
         self.reason() == Some(&Reason::InTransit)
     }
 
-    /// As the cause of an outcome that is not known.
+    /// Wraps this error as the cause of an unknown outcome.
     pub(crate) fn unknown(self) -> Self {
         match self {
             Self::Unknown { .. } => self,
@@ -319,7 +319,7 @@ impl Details {
             .map(|(name, value)| (name.as_str(), value.as_str()))
     }
 
-    /// Takes a fact out.
+    /// Removes a key and returns its value.
     pub(crate) fn take(&mut self, name: &str) -> Option<String> {
         let (taken, rest): (Vec<_>, Vec<_>) = std::mem::take(&mut self.0)
             .into_iter()
@@ -401,7 +401,7 @@ fn unconfirmed(cause: &Error) -> String {
 
 fn seconds(duration: &Duration) -> String {
     let ms = duration.as_millis();
-    // From a second on, people read tenths.
+    // Round to tenths from one second up.
     let ms = if ms < 1000 { ms } else { (ms + 50) / 100 * 100 };
     if ms.is_multiple_of(1000) {
         format!("{} s", ms / 1000)

@@ -29,7 +29,7 @@ pub enum StepOutcome {
     Delivered,
     /// It is recorded, and waits for other children, for its signal or for its waiter.
     Kept,
-    /// The fan-in or the waiter had timed out, or the waiter was cancelled. Nobody gets it.
+    /// The fan-in or the waiter had timed out, or the waiter was cancelled. Nothing is published.
     Late,
     /// It repeats an earlier step, and has no effect.
     Duplicate,
@@ -158,7 +158,7 @@ impl Transaction {
         }
         // A message that was passed on may carry an earlier event.
         message.meta.headers.retain(|(name, _)| name != EVENT);
-        // Another id could belong to another message, which would swallow this one or be cancelled for it.
+        // A custom id could collide with another message, which would deduplicate this one or be cancelled in its place.
         let own_id = std::mem::replace(&mut message.meta.id, key.clone());
         let refuse = |what| {
             Err(Error::Config(format!(

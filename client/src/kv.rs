@@ -12,8 +12,7 @@ use tokio::time::Instant;
 use crate::calls::Caller;
 use crate::error::Error;
 
-/// Longest that one question waits at the server, less than a node that hangs is given; longer waits ask
-/// again.
+/// Maximum wait of one long poll, below the attempt timeout for a hung node. Longer waits poll again.
 pub(crate) const WAIT_MAX: Duration = Duration::from_millis(700);
 
 /// The namespace's key-value store, which holds small values written by [transactions](crate::Transaction).
@@ -146,8 +145,7 @@ impl Kv {
         ))
     }
 
-    /// Deletes the keys that start with `prefix`, and returns how many. It is not atomic: keys go in batches,
-    /// and one that is written meanwhile may stay or go. Schedules and AMQP policies stay.
+    /// Deletes the keys that start with `prefix`, and returns how many. It is not atomic: keys are deleted in batches, and one that is written meanwhile may or may not be. Schedules and AMQP policies are kept.
     ///
     /// # Errors
     /// Those of [`Kv::list`], and [`Error::Unknown`]. Some keys may be deleted then; repeat the call.

@@ -57,7 +57,7 @@
 //! The same code works on a [partitioned](Queues::create_partitioned) queue. Positions, lease tokens and KV
 //! keys then belong to one partition; see [`Client::partition`] and [`Job::local`].
 #![warn(missing_docs)]
-// These pages are for others: none of them points to what is private.
+// Public docs must not link to private items.
 #![deny(rustdoc::private_intra_doc_links)]
 
 mod answers;

@@ -17,7 +17,7 @@ const PARTITION: &str = "quorate-partition";
 /// # use quorate_client::{Error, Message};
 /// # async fn example() -> Result<(), Error> {
 /// let reminder = Message::new("pay invoice 7")
-///     .id("invoice-7") // published once while it is there
+///     .id("invoice-7") // deduplicated while it is unfinished
 ///     .key("customer-3")
 ///     .header("tenant", "acme")
 ///     .delay(Duration::from_secs(3600));
@@ -172,7 +172,7 @@ impl<T> Message<T> {
     }
 }
 
-/// Zero stands for nothing on the wire; the shortest time that was asked for is 1 ms.
+/// Zero means unset on the wire, so an explicit duration is at least 1 ms.
 fn millis(duration: Option<Duration>) -> u64 {
     duration.map_or(0, |duration| {
         u64::try_from(duration.as_millis())
@@ -208,15 +208,14 @@ impl From<Message<&str>> for Message<String> {
     }
 }
 
-/// Small messages are encoded one behind the other into pieces of memory of this size, in bytes.
+/// Size of the shared buffers into which small messages are encoded back to back.
 const CHUNK_BYTES: usize = 16 * 1024;
-/// A message that is longer gets memory of its own, in bytes.
+/// A larger message gets its own allocation.
 const SMALL_BYTES_MAX: usize = 4 * 1024;
 
-/// Messages as they travel, each encoded once however often it is sent. A small one costs no allocation of
-/// its own.
+/// Encodes each message once, however often it is sent. Small messages share an allocation.
 pub(crate) struct Encoder {
-    /// Its content type is the same for all.
+    /// Reused for every message; only the content type stays the same.
     message: v1::Message,
     chunk: BytesMut,
     is_new: bool,
@@ -251,7 +250,7 @@ impl Encoder {
         );
         message.body = body;
         message.delay_ms = millis(meta.delay);
-        // Before 1970 is long ago: at once.
+        // A time before 1970 means immediate delivery.
         let deliver_at = meta
             .deliver_at
             .map(|at| at.duration_since(UNIX_EPOCH).unwrap_or_default());
@@ -278,7 +277,7 @@ impl Encoder {
     }
 }
 
-/// Decodes a message and takes the body out of it.
+/// Decodes a message into its metadata, body and content type.
 pub(crate) fn decode(encoded: Bytes) -> Result<(Meta, Bytes, String), prost::DecodeError> {
     v1::Message::decode(encoded).map(from_wire)
 }
@@ -294,7 +293,7 @@ pub(crate) fn decode_outgoing(encoded: Bytes) -> Result<(Meta, Bytes, String), p
     Ok(decoded)
 }
 
-/// Takes body and content type out of a message.
+/// Splits a message into its metadata, body and content type.
 pub(crate) fn from_wire(message: v1::Message) -> (Meta, Bytes, String) {
     let headers = message
         .headers
@@ -309,7 +308,7 @@ pub(crate) fn from_wire(message: v1::Message) -> (Meta, Bytes, String) {
         delay: duration(message.delay_ms),
         deliver_at: duration(message.deliver_at_ms).map(|since| UNIX_EPOCH + since),
         ttl: duration(message.ttl_ms),
-        // The server takes nothing above 127.
+        // The server accepts nothing above 127.
         priority: u8::try_from(message.priority).unwrap_or(u8::MAX),
     };
     (meta, message.body, message.content_type)

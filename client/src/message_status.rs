@@ -15,7 +15,7 @@ use crate::error::Error;
 use crate::kv::WAIT_MAX;
 use crate::partitioned::{each, patiently};
 
-/// Where the latest message with an id stands in a subscription. A finished message has a status only for
+/// The status of the latest message with a given id, in one subscription. A finished message has a status only for
 /// [`SubscriptionOptions::keep_status`](crate::SubscriptionOptions::keep_status).
 ///
 /// ```no_run
@@ -49,13 +49,13 @@ pub struct MessageStatus {
     pub failures: Vec<MessageFailure>,
     /// The latest stack trace among them; may be empty.
     pub stack: String,
-    /// What a handler reported last; may be empty.
+    /// The last progress that a handler reported; may be empty.
     pub progress: Bytes,
     /// How it finished, in the state [`MessageState::Done`].
     pub outcome: Option<Finish>,
     /// When it finished.
     pub finished_at_ms: Option<u64>,
-    /// What came with the acknowledgement; may be empty.
+    /// The result sent with the acknowledgement; may be empty.
     pub result: Bytes,
 }
 
@@ -73,7 +73,7 @@ pub enum Finish {
     Discarded,
     /// A limit removed it.
     Dropped,
-    /// In a way that this client does not know.
+    /// A value unknown to this client version.
     Other,
 }
 
@@ -170,7 +170,7 @@ pub(crate) async fn read(
     ))
     .await?
     {
-        // A waiter moves to its own partition at its signal or timeout.
+        // A waiter's message moves to its own partition on a signal or timeout, so the first scan may miss it.
         None if id.starts_with(EVENT_PREFIX) => {
             Box::pin(read_any(
                 calls,
@@ -186,7 +186,7 @@ pub(crate) async fn read(
     }
 }
 
-/// A message's key may have put it in any partition.
+/// Searches all partitions, since the message's key may have routed it to any of them.
 async fn read_any(
     calls: &Caller,
     partitions: u32,

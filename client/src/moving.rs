@@ -11,9 +11,9 @@ use crate::queues::Queues;
 use crate::select::Selector;
 use crate::transaction::Transaction;
 
-/// Most messages in a transaction: what each takes in the state, and all of them in an entry, is bounded.
+/// Maximum messages per transaction, which bounds the state changes and the size of the log entry.
 const BATCH_MESSAGES: usize = 100;
-/// A transaction is full with so many bytes of bodies. One message may have more.
+/// Maximum body bytes per transaction. A single message may exceed it.
 const BATCH_BYTES: usize = 1024 * 1024;
 
 /// Builder that moves parked messages to another queue, such as a dead-letter queue for review. Each message
@@ -31,7 +31,7 @@ const BATCH_BYTES: usize = 1024 * 1024;
 /// let mut moving = client.move_parked("invoices", "review").which(of_zoe);
 /// moving.run().await?;
 /// println!("{} messages", moving.moved());
-/// // One that failed for its body gets another one, and goes to the end of its own queue.
+/// // Fix the body of a bad message, and append it to its own queue.
 /// client.move_parked("invoices", "invoices").corrected(7, r#"{"id": 7}"#).run().await
 /// # }
 /// ```
@@ -120,7 +120,7 @@ impl Moving {
         Ok(())
     }
 
-    /// Moves those of an unpartitioned queue, or of one partition.
+    /// Moves the parked messages of an unpartitioned queue, or of one partition.
     async fn run_in(&mut self, core: Core, has_priorities: bool) -> Result<(), Error> {
         let queues = Queues::new(core.calls.clone());
         let mut from = 0;
@@ -152,7 +152,7 @@ impl Moving {
         }
     }
 
-    /// Moves these, but for those that are not parked any more.
+    /// Moves a batch, skipping messages that are no longer parked.
     async fn commit(&mut self, core: &Core, mut batch: Vec<PeekedMessage>) -> Result<(), Error> {
         while !batch.is_empty() {
             let mut transaction = Transaction::new(core.clone());
@@ -167,7 +167,7 @@ impl Moving {
                         self.meta(message),
                     );
             }
-            // Boxed, or the futures of whoever moves were as large.
+            // Boxed to keep the futures of callers small.
             match Box::pin(transaction.commit()).await {
                 Ok(_) => {
                     self.moved += batch.len() as u64;
@@ -185,7 +185,7 @@ impl Moving {
         Ok(())
     }
 
-    /// As the copies of a forward rule have it.
+    /// Builds the metadata with the same origin headers that a forward rule adds.
     fn meta(&self, of: &PeekedMessage) -> Meta {
         let Meta {
             id,

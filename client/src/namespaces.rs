@@ -97,13 +97,13 @@ pub struct NamespaceDetails {
     pub partition_shards: Vec<u32>,
 }
 
-/// A place among the connections of a namespace, until it is dropped. See [`Namespaces::occupy`].
+/// A slot in a namespace's connection quota, held until dropped. See [`Namespaces::occupy`].
 pub struct Occupation {
     stream: tonic::Streaming<v1::Occupied>,
 }
 
 impl Occupation {
-    /// Returns when the place is lost, because the user or the leader has changed.
+    /// Resolves when the slot is lost, because the user or the leader has changed.
     pub async fn lost(mut self) {
         while let Ok(Some(_)) = self.stream.message().await {}
     }
@@ -397,7 +397,7 @@ impl Namespaces {
         Ok(found)
     }
 
-    /// The same with each namespace's shard. It succeeds even if a shard does not respond.
+    /// Like [`Namespaces::list`], with each namespace's shard. Succeeds even if a shard does not respond.
     ///
     /// # Errors
     /// [`Error::NoLeader`].
@@ -427,7 +427,7 @@ impl Namespaces {
         self.wire(name).await.map(namespace_in)
     }
 
-    /// The same with its shard and its keys.
+    /// Like [`Namespaces::show`], with the namespace's shard and key usage.
     ///
     /// # Errors
     /// Same as [`Namespaces::show`].

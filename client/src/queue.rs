@@ -89,7 +89,7 @@ impl<T, C> Queue<T, C> {
 }
 
 impl<T, C: Codec<T>> Queue<T, C> {
-    /// A message as it is published.
+    /// Encodes a message for publishing.
     pub(crate) fn encode(&self, message: Message<T>) -> Result<Bytes, Error> {
         let body = self.codec.encode(&message.value).map_err(Error::Encode)?;
         Ok(Encoder::new(self.codec.content_type()).encode(message.meta, body))

@@ -51,7 +51,7 @@ impl Random for SystemRandom {
     }
 }
 
-/// A name that nobody else has: 128 random bits in hexadecimal.
+/// A unique name: 128 random bits in hexadecimal.
 pub(crate) fn name(random: &dyn Random) -> String {
     format!("{:016x}{:016x}", random.next_u64(), random.next_u64())
 }

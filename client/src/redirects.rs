@@ -21,7 +21,7 @@ struct Unreachable {
 }
 
 impl Redirects {
-    /// Has calls for the leader at `address` forwarded. Returns whether that is new.
+    /// Asks followers to forward calls to the leader at `address`. Returns whether that is a change.
     pub(crate) fn set_unreachable(&self, address: &str) -> bool {
         let mut unreachable = self.0.lock();
         let is_new = unreachable

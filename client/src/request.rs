@@ -29,15 +29,15 @@ pub const REPLY_TO: &str = "quorate-reply-to";
 /// Name of the header that carries the partition in which the requester waits. Absent means 0.
 pub const REPLY_PARTITION: &str = "quorate-reply-partition";
 
-/// How long an answer is kept for who asked: longer than anybody who is still waiting looks away.
+/// TTL of a reply: longer than any gap between the polls of a waiting requester.
 const KEPT: Duration = Duration::from_secs(60);
 /// How long a partition may take to answer before further ones are asked.
 const PROBE_DELAY: Duration = Duration::from_millis(50);
 /// A TTL of 0 would mean none.
 const TTL_MIN: Duration = Duration::from_millis(1);
-/// Publishing gets this long even if less time is left.
+/// Minimum publish timeout, even if the request has less time left.
 const PUBLISH_MIN: Duration = Duration::from_secs(1);
-/// Once full partitions have refused this much of one request, no other is tried.
+/// A request is not retried on another partition once full ones have rejected this many of its bytes.
 const RESENT_BYTES_MAX: usize = 1 << 20;
 
 impl<T, C: Codec<T>> Queue<T, C> {
@@ -179,7 +179,7 @@ impl<T, C: Codec<T>> Queue<T, C> {
     }
 }
 
-/// The same client, whose calls give up at `end`, or after [`PUBLISH_MIN`] if that is later.
+/// Returns a client whose calls time out at `end`, or after [`PUBLISH_MIN`] if that is later.
 fn until(end: Instant, core: &Core) -> Core {
     let left = end.saturating_duration_since(Instant::now());
     let mut limited = core.clone();
@@ -193,7 +193,7 @@ async fn take_reachable(core: &Core, candidates: &mut Vec<u32>, key: &str) -> Re
     let probe = |(index, partition): (usize, u32)| {
         Box::pin(async move {
             if index > 0 {
-                // Each round asks twice as many.
+                // Each round probes twice as many partitions.
                 tokio::time::sleep(PROBE_DELAY * (index + 1).ilog2()).await;
             }
             Kv::new(core.calls.partition(partition))

@@ -25,7 +25,7 @@ use crate::router::{ATTEMPT_FIRST, Failed, Lane, Leader, Led, Link, ShardRouter}
 /// Partitions that share a router, and so a connection.
 const PARTITIONS_PER_LANE: u32 = 32;
 
-/// What calls are for.
+/// The destination of a router's calls.
 #[derive(Clone)]
 pub(crate) enum Target {
     Namespace(Arc<str>),
@@ -82,7 +82,7 @@ impl Router {
         self.shared.first.random()
     }
 
-    /// Makes a call at the leader, until it succeeds, fails for certain, or `deadline` passes.
+    /// Calls the leader until the call succeeds, fails permanently, or `deadline` passes.
     pub(crate) async fn call<T, F, Fut>(
         &self,
         deadline: Instant,
@@ -96,8 +96,7 @@ impl Router {
             .await
     }
 
-    /// [`Router::call`] for attempts that keep a stream open on their channel, or whose first needs another
-    /// `patience`.
+    /// [`Router::call`] for attempts that keep a stream open on their channel, or that need a custom first timeout, `patience`.
     pub(crate) async fn call_linked<T, F, Fut>(
         &self,
         deadline: Instant,
@@ -188,8 +187,7 @@ impl Router {
         self.current().no_leader(started)
     }
 
-    /// Only after a success, or a wrong password would be tried forever. New routers take their addresses
-    /// from the first, so that one learns too.
+    /// Starts the member refresh. Call it only after a success, or a wrong password would be retried forever. New routers copy their addresses from the first, so that one is refreshed too.
     fn keep_learning(&self) {
         self.shared.first.keep_learning();
         self.current().keep_learning();
@@ -228,7 +226,7 @@ impl Router {
         };
         let mut homes = self.shared.homes.lock();
         if homes.get(name).is_none_or(|(known, _)| *known != shard) {
-            // Counted, since a shard may have only every 64th partition.
+            // Assign lanes by count instead of by partition number, since a shard may have only every 64th partition.
             let neighbours = homes
                 .iter()
                 .filter(|(other, home)| home.0 == shard && other.contains('@'));

@@ -102,7 +102,7 @@ impl Filter {
 }
 
 impl Selector {
-    /// Positions mean something in one partition only.
+    /// Whether it has position bounds, which are valid in only one partition.
     pub(crate) fn has_positions(&self) -> bool {
         self.from_position != 0 || self.to_position != 0
     }

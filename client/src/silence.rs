@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// A leader that leaves what was asked unanswered for so long may be cut off: the other nodes are asked.
+/// A leader that does not respond for this long may be partitioned, so the other nodes are queried.
 pub(crate) const SILENCE: Duration = Duration::from_secs(1);
-/// They elect a new one some time after they noticed: they are asked again this often.
+/// How often to query them again, since an election takes some time.
 const ASK_AGAIN: Duration = Duration::from_millis(200);
-/// They are asked this often while they name a leader that answers nothing at all: its successor is near.
+/// How often to query them while they name a leader that does not respond at all, so an election is imminent.
 pub(crate) const ASK_DURING_ELECTION: Duration = Duration::from_millis(40);
 
-/// Watches one stream.
+/// Tracks how long the leader of one stream has been silent.
 pub(crate) struct Silence {
     doubt_at: Instant,
 }
@@ -23,12 +23,12 @@ impl Silence {
         }
     }
 
-    /// The leader said something, or was only now asked for something.
+    /// Restarts the timer, after a response or the first outstanding request.
     pub(crate) fn broken(&mut self) {
         self.doubt_at = Instant::now() + SILENCE;
     }
 
-    /// Whether the others are to be asked now.
+    /// Whether to query the other nodes now.
     pub(crate) fn doubts(&mut self) -> bool {
         let now = Instant::now();
         let due = now >= self.doubt_at;

@@ -6,10 +6,10 @@ use tonic_types::StatusExt as _;
 use crate::connect::Address;
 use crate::error::{Details, Error, Reason, Refusal, Unmet};
 
-/// What an unsuccessful answer means for the call.
+/// What an error response means for the call.
 #[derive(Debug)]
 pub(crate) enum Verdict {
-    /// It stands: trying again changes nothing.
+    /// The error is final; retrying changes nothing.
     Certain(Error),
     /// Another node leads.
     Elsewhere {
@@ -24,7 +24,7 @@ pub(crate) enum Verdict {
     },
 }
 
-/// Judges a status.
+/// Classifies a gRPC status.
 pub(crate) fn judge(status: &Status) -> Verdict {
     let Some(refusal) = refusal_of(status) else {
         return judge_bare(status);
@@ -60,7 +60,7 @@ fn refusal_of(status: &Status) -> Option<Refusal> {
     })
 }
 
-/// What a transaction needed, from the details of a status.
+/// Parses a transaction's failed precondition from the error details.
 fn unmet(details: &Details) -> Option<Unmet> {
     let nth = details.get("nth")?.parse().ok()?;
     let found = details.get("found")?;
@@ -79,7 +79,7 @@ fn unmet(details: &Details) -> Option<Unmet> {
     }
 }
 
-/// Judges a refusal that stands in a stream.
+/// Classifies a refusal received inside a stream.
 pub(crate) fn judge_refusal(refusal: Refusal) -> Verdict {
     let answer = || format!("returned {}: {refusal}", refusal.reason);
     match refusal.reason {
@@ -108,7 +108,7 @@ pub(crate) fn judge_refusal(refusal: Refusal) -> Verdict {
             applied: true,
             busy: false,
         },
-        // The node is well, and only waits for another partition.
+        // The node is healthy, and only waits for another partition.
         Reason::InTransit => Verdict::Again {
             answer: answer(),
             applied: true,
@@ -119,7 +119,7 @@ pub(crate) fn judge_refusal(refusal: Refusal) -> Verdict {
             applied: false,
             busy: false,
         },
-        // At the same node, after a pause: it may not have heard of the change yet.
+        // Retry at the same node after a pause: it may not have applied the change yet.
         Reason::AccessChanged => Verdict::Again {
             answer: answer(),
             applied: false,
@@ -134,7 +134,7 @@ pub(crate) fn judge_refusal(refusal: Refusal) -> Verdict {
     }
 }
 
-/// A refusal from a stream as the status of a call. [`judge`] looks at its reason, not at its code.
+/// Converts a refusal from a stream to a gRPC status. [`judge`] uses its reason, not its code.
 pub(crate) fn status_of(refusal: quorate_proto::v1::Refusal) -> Status {
     let quorate_proto::v1::Refusal {
         reason,
@@ -153,7 +153,7 @@ pub(crate) fn status_of(refusal: quorate_proto::v1::Refusal) -> Status {
     Status::with_error_details(Code::Unknown, message, details)
 }
 
-/// The refusal of a part of a request.
+/// Converts the refusal of one part of a request.
 pub(crate) fn refusal(refusal: Option<quorate_proto::v1::Refusal>) -> Refusal {
     let wire = refusal.unwrap_or_default();
     let details: Details = wire.details.into_iter().collect();
@@ -181,7 +181,7 @@ fn elsewhere(leader_addr: &str, leader_name: &str) -> Verdict {
     Verdict::Elsewhere { leader, answer }
 }
 
-/// A status without our details comes from the transport, or from something that is no Quorate server.
+/// Classifies a status without Quorate's details, which comes from the transport or from another kind of server.
 fn judge_bare(status: &Status) -> Verdict {
     if status.message().contains("grpc-status header missing") {
         let answer = format!(
@@ -209,7 +209,7 @@ fn judge_bare(status: &Status) -> Verdict {
                 busy: false,
             }
         }
-        // Either end closes a connection on which many streams were given up at once.
+        // Either end closes a connection on which many streams were reset at once.
         Code::ResourceExhausted if status.message().starts_with("h2 protocol error") => {
             Verdict::Again {
                 answer: format!("closed the connection: {}", root_cause(status)),
@@ -229,7 +229,7 @@ fn judge_bare(status: &Status) -> Verdict {
     }
 }
 
-/// The innermost error says most: "Connection refused" rather than "transport error".
+/// The innermost error is the most useful: "Connection refused" rather than "transport error".
 fn root_cause(status: &Status) -> String {
     let mut text = status.message().to_owned();
     let mut source = std::error::Error::source(status);

@@ -67,7 +67,7 @@ impl Tls {
         Ok(Some(if let Some(ca) = ca { tls.ca(ca) } else { tls }))
     }
 
-    /// Connections of `over`, encrypted.
+    /// Wraps a connector in TLS.
     pub(crate) fn over(self, over: Arc<dyn Connector>) -> Result<Arc<dyn Connector>, Error> {
         let shaking = quorate_tls::Connector::to_servers(self.ca, self.identity);
         let shaking = shaking.map_err(|e| Error::Config(e.to_string()))?;

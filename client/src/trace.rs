@@ -17,8 +17,7 @@ pub const TRACEPARENT: &str = "traceparent";
 /// Name of the W3C header with vendor-specific trace data.
 pub const TRACESTATE: &str = "tracestate";
 
-/// Longest `tracestate` that is passed on, in bytes; what is longer is left out, as the recommendation
-/// allows.
+/// Maximum `tracestate` to propagate, in bytes. A longer one is dropped, as the W3C recommendation allows.
 const STATE_BYTES_MAX: usize = 512;
 
 tokio::task_local! {
@@ -99,7 +98,7 @@ impl TraceContext {
         }
     }
 
-    /// A span of its own in the same trace.
+    /// Creates a child span in the same trace.
     pub(crate) fn child(&self, random: &dyn Random) -> Self {
         Self {
             span_id: random.next_u64().max(1),

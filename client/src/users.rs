@@ -121,7 +121,7 @@ impl Token {
         use fmt::Write as _;
         let mut token = String::from("qrt_");
         for byte in secret {
-            let _ = write!(token, "{byte:02x}"); // writing to a text cannot fail
+            let _ = write!(token, "{byte:02x}"); // writing to a `String` cannot fail
         }
         Self(format!("{token}_{user}"))
     }
@@ -183,7 +183,7 @@ pub enum Proof {
 /// let token = client.users().new_token("ada");
 /// let admin =
 ///     NewUser { token: Some(("laptop".into(), token)), grants: vec![Grant::admin()], ..NewUser::default() };
-/// client.users().create("ada", admin).await?; // from now on everybody has to say who asks
+/// client.users().create("ada", admin).await?; // from now on every call must authenticate
 /// # Ok(())
 /// # }
 /// ```
@@ -545,7 +545,7 @@ fn user_in(user: v1::User) -> User {
             v1::Resource::Subject => Resource::Subject,
             v1::Resource::Key => Resource::Key,
         },
-        // What this version does not know it cannot show.
+        // Skip permissions unknown to this client version.
         permissions: grant
             .permissions()
             .filter_map(|wire| {

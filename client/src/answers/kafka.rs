@@ -1,4 +1,4 @@
-//! What Kafka consumer groups have committed.
+//! Response types for Kafka consumer group offsets and transactions.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ pub struct KafkaOffset {
     pub offset: i64,
     /// The offset of the partition's next record; `None` while its shard is unavailable.
     pub end: Option<u64>,
-    /// How many offsets the group is behind; `None` likewise.
+    /// Consumer lag, in offsets; `None` while the shard is unavailable.
     pub lag: Option<u64>,
 }
 

@@ -40,7 +40,7 @@ pub struct QueueInfo {
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct QueueDetails {
-    /// Its settings, and its statistics summed over the partitions. It has none if one is unavailable.
+    /// Settings, and statistics summed over the partitions. Statistics are absent if any partition is unavailable.
     pub queue: QueueInfo,
     /// Number of its partitions; 0 if it is not partitioned.
     pub partitions: u32,
@@ -52,7 +52,7 @@ pub struct QueueDetails {
     pub compression: Compression,
 }
 
-/// A subscription's statistics with further figures. See [`crate::Queues::stat_details`].
+/// Extended statistics of a subscription. See [`crate::Queues::stat_details`].
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct StatDetails {
@@ -78,7 +78,7 @@ pub struct StatDetails {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct QueueCheck {
-    /// Forward rules and routes that do not work as they are set, described for people.
+    /// Human-readable warnings about forward rules and routes that do not work as configured.
     pub warnings: Vec<String>,
     /// Queues that forward to this one, if the user has a permission on them.
     pub forwarded_from: Vec<String>,
@@ -178,7 +178,7 @@ impl QueueInfo {
         }
     }
 
-    /// A queue that has to be in an answer.
+    /// Converts a queue that the response must contain.
     pub(crate) fn expected(wire: Option<v1::Queue>, applied_index: u64) -> Result<Self, Error> {
         wire.map(|queue| Self::from_wire(queue, applied_index))
             .ok_or_else(|| Error::Protocol("the response is missing the queue".into()))
@@ -198,7 +198,7 @@ impl QueueDetails {
         }
     }
 
-    /// Adds the figures of one partition.
+    /// Adds the statistics of one partition.
     pub(crate) fn add(&mut self, partition: u32, stat: Result<Option<QueueStat>, Error>) {
         match stat {
             Ok(Some(stat)) if self.unavailable.is_empty() => {
@@ -231,7 +231,7 @@ impl CreatedQueue {
 }
 
 impl QueueStat {
-    /// Adds the figures of another partition. A consumer has a session in each, so `consumers` is the larger
+    /// Adds the statistics of another partition. A consumer has a session in each, so `consumers` is the larger
     /// number, like `oldest_age`. The positions and `applied_index` belong to one partition, and become 0.
     #[must_use]
     pub fn plus(self, other: QueueStat) -> QueueStat {
@@ -259,7 +259,7 @@ impl QueueStat {
         }
     }
 
-    /// Figures in an answer that says for all of it what was looked at.
+    /// Sets the applied index, for responses that report it once for all their statistics.
     pub(crate) fn of(self, applied_index: u64) -> Self {
         Self {
             applied_index,

@@ -22,7 +22,7 @@ pub struct Layout {
     pub shards: Vec<ShardInfo>,
     /// Whether balancing is paused.
     pub paused: bool,
-    /// The moves that would follow those under way, in order.
+    /// Planned moves, in the order they would run after those in progress.
     pub planned: Vec<PlannedMove>,
 }
 
@@ -50,17 +50,17 @@ pub struct NodeInfo {
 pub struct ShardInfo {
     /// Shard id.
     pub id: u32,
-    /// False while it forms.
+    /// False while the shard is being formed.
     pub active: bool,
-    /// The nodes that are to hold a replica.
+    /// The nodes assigned a replica.
     pub nodes: Vec<String>,
-    /// The node that leads it, if a reachable one does.
+    /// The leader, if a reachable node leads the shard.
     pub leader: Option<String>,
     /// Its namespaces in which the user has a permission. Empty for shard 0.
     pub namespaces: Vec<String>,
     /// The node that loses its replica in the move under way.
     pub from: Option<String>,
-    /// The node that gains one.
+    /// The node that gains a replica in that move.
     pub to: Option<String>,
     /// Log entries that the new replica still lacks.
     pub lag_entries: u64,
@@ -68,9 +68,9 @@ pub struct ShardInfo {
     pub state_bytes: u64,
     /// How many more voters can fail; negative if the shard has no quorum.
     pub tolerance: i32,
-    /// Why a replica that has to move cannot.
+    /// Why a required replica move is blocked.
     pub blocked: Option<String>,
-    /// The reachable nodes that have a replica, also one that was replaced.
+    /// The reachable nodes that have a replica, including one that was replaced.
     pub replicas: Vec<String>,
 }
 
@@ -94,7 +94,7 @@ impl ShardInfo {
         self.from.is_some() || self.to.is_some()
     }
 
-    /// Whether the node holds a replica, or is to.
+    /// Whether the node holds a replica or is assigned one.
     pub fn uses(&self, node: &str) -> bool {
         self.nodes.iter().chain(&self.from).any(|name| name == node)
     }

@@ -274,12 +274,11 @@ pub enum Obstacle {
         /// When it times out, in Unix milliseconds; 0: never.
         until_ms: u64,
     },
-    /// Steps of fan-ins or events were committed while partition 0 could not check them, and did not fit
-    /// their records.
+    /// Fan-in or event steps were committed while partition 0 could not check them, and were later rejected because they conflict with their records.
     StepRejected {
-        /// The key of the last one's record.
+        /// The record key of the last rejected step.
         name: String,
-        /// Why that one did not fit.
+        /// Why that step was rejected.
         reason: String,
         /// How many of the last 16 rejections concern this queue.
         steps: u64,
@@ -316,7 +315,7 @@ impl CreatedSubscription {
     }
 }
 
-/// What is absent on the wire is as if every setting were.
+/// Missing settings mean that every setting is unset.
 fn told(settings: Option<v1::SubscriptionSettings>) -> SubscriptionSettings {
     settings.map_or_else(
         SubscriptionSettings::default,

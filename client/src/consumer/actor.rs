@@ -25,20 +25,20 @@ use crate::partitioned::lacks_definition;
 use crate::silence::{SILENCE, Silence};
 use crate::status::{Verdict, judge};
 
-/// Deadlines and silence are looked at this often.
+/// How often to check deadlines and leader silence.
 const TICK: Duration = Duration::from_millis(100);
-/// Commands taken over at once.
+/// Maximum commands read from the inbox at once.
 const COMMANDS_AT_ONCE: usize = 1024;
 
-/// The server's time is asked for no less often, however long a lease is.
+/// Maximum interval between clock syncs with the server, however long the lease is.
 const ASK_MAX: Duration = Duration::from_secs(10);
 
-/// How old the reckoning of the server's time may grow: see [`super::lease_clock`].
+/// Maximum age of the server time estimate; see [`super::lease_clock`].
 fn ask_interval(attached: &v1::Attached) -> Duration {
     Duration::from_millis(attached.lease_ms).clamp(TICK, ASK_MAX)
 }
 
-/// What the consumer's handle and its deliveries ask for.
+/// A request from the consumer handle or one of its deliveries.
 #[derive(Debug)]
 pub(super) enum Command {
     Settle(Item),
@@ -46,7 +46,7 @@ pub(super) enum Command {
     Discards(bool),
     /// The sender is dropped when the session is passive.
     Retire(oneshot::Sender<()>),
-    /// Answered when no settle is left that came before it.
+    /// Answered once all earlier settles have completed.
     Settled(oneshot::Sender<()>),
     Detach {
         reply: oneshot::Sender<Result<(), Error>>,
@@ -54,20 +54,20 @@ pub(super) enum Command {
     },
 }
 
-/// Why a stream was left.
+/// Why the actor stopped using a stream.
 enum End {
     Again {
         pause: bool,
     },
     Fatal(Error),
-    /// The session was ended as asked, or nobody is left who could ask.
+    /// The session was detached, or every handle was dropped.
     Over,
 }
 
 struct Detaching {
     reply: oneshot::Sender<Result<(), Error>>,
     deadline: Instant,
-    /// It was sent on some stream and may have been carried out.
+    /// The detach was sent on some stream and may have been applied.
     sent: bool,
 }
 
@@ -78,25 +78,25 @@ impl Detaching {
         } else {
             error.clone()
         };
-        let _ = self.reply.send(Err(error)); // who stopped waiting needs no answer
+        let _ = self.reply.send(Err(error)); // the caller may be gone
     }
 }
 
-/// See the module.
+/// The background task of one consumer session.
 pub(super) struct Actor {
     opener: Opener,
     inbox: mpsc::UnboundedReceiver<Command>,
     taken: Vec<Command>,
     shared: Arc<Shared>,
     timeout: Duration,
-    /// Whether a session that the cluster ends is started again.
+    /// Whether to attach again after the cluster ends the session.
     restarts: bool,
     limit: Option<Arc<dyn BufferLimit>>,
     todo: Todo,
     backoff: Backoff,
 }
 
-/// What is to be sent, and who waits for it.
+/// Requests to send, and the callers waiting for them.
 #[derive(Default)]
 struct Todo {
     settles: Settles,
@@ -104,7 +104,7 @@ struct Todo {
     retiring: Vec<oneshot::Sender<()>>,
     credit: Option<u32>,
     detaching: Option<Detaching>,
-    /// On this stream.
+    /// Whether the detach was sent on the current stream.
     detach_sent: bool,
 }
 
@@ -132,7 +132,7 @@ impl Actor {
     }
 
     /// Runs until the session is detached or fails; dropping the handle aborts it.
-    // No async function, so that the actor is compiled here, and not in every program with a session.
+    // Not `async`, so that the actor is compiled in this crate instead of in every dependent.
     pub(super) fn start(self, stream: Option<Stream>) -> JoinHandle<()> {
         tokio::spawn(self.run(stream))
     }
@@ -185,7 +185,7 @@ impl Actor {
             tokio::select! {
                 biased;
                 response = limit::read(&mut stream.responses, self.limit.as_deref(), is_awaited), if room => {
-                    // A slow link is no reason to leave a leader that answers.
+                    // A leader that responds is kept, however slow the link.
                     (heard, probe, watch) = (Instant::now(), Fuse::terminated(), Fuse::terminated());
                     silence.broken();
                     if let Err(end) = self.take(&stream, response) {
@@ -197,13 +197,13 @@ impl Actor {
                         return End::Over;
                     }
                     if !self.todo.settles.has_sent() {
-                        silence.broken(); // it counts from the first question
+                        silence.broken(); // silence is timed from the first request
                     }
                     self.todo.absorb(&mut self.taken, &mut self.opener.attach);
                 }
                 permit = stream.requests.reserve(), if send => {
                     let Ok(permit) = permit else {
-                        // The transport dropped its half; the other half says why.
+                        // The request half is closed; the response half has the reason.
                         let last = tokio::time::timeout(SILENCE, stream.responses.message()).await;
                         return self.ended(&stream, &last.unwrap_or(Ok(None)));
                     };
@@ -248,7 +248,7 @@ impl Actor {
             .fuse()
     }
 
-    /// Ends what has waited too long for the leader.
+    /// Fails the requests whose deadline has passed.
     fn expire(&mut self) -> Result<(), Error> {
         let late = || Error::OutOfTime {
             waited: self.timeout,
@@ -271,7 +271,7 @@ impl Actor {
         next
     }
 
-    /// Asks for the server's time if the last answer is older than that. Returns when to look again.
+    /// Requests the server time if the last sample is older than `interval`. Returns when to check again.
     fn sync(&mut self, interval: Duration) -> Instant {
         let since = self.shared.unsynced_for();
         if since >= interval {
@@ -294,7 +294,7 @@ impl Actor {
         };
         self.backoff.reset();
         match message {
-            // Nobody can take them any more, and the end of the session releases them.
+            // The consumer is detaching, so nobody can take these. Ending the session releases them.
             Some(Response::Deliveries(_))
                 if self.todo.detaching.is_some() && self.todo.settles.is_empty() => {}
             Some(Response::Deliveries(deliveries)) => self.shared.push(deliveries),
@@ -318,7 +318,7 @@ impl Actor {
                 let _ = detaching.reply.send(Ok(()));
                 End::Over
             }
-            // Ended by the server: a session of the same name begins anew.
+            // The server ended the session, so start a new one with the same name.
             None => End::Again { pause: true },
         }
     }
@@ -330,7 +330,7 @@ impl Actor {
     ) -> End {
         let router = &self.opener.router;
         match response {
-            // Without a `detached` before it, an end says nothing about a detach either.
+            // A stream that ends without `detached` does not confirm a detach.
             Ok(_) => {
                 router.lost(&stream.leader, None, "closed the stream".into());
                 End::Again { pause: true }
@@ -339,8 +339,7 @@ impl Actor {
                 Verdict::Certain(error) => match error.reason() {
                     Some(Reason::UnknownConsumer) if self.todo.detach_sent => self.detached(),
                     Some(Reason::UnknownConsumer) if !self.restarts => End::Fatal(error),
-                    // The session's name is random, so it was fenced by an attempt of our own that arrived
-                    // late; one that ended begins anew under its name, and its leases are lost.
+                    // The session name is random, so only a late attempt of our own can have fenced it. An ended session restarts under the same name, without its leases.
                     Some(
                         Reason::UnknownConsumer
                         | Reason::ConsumerFenced
@@ -361,7 +360,7 @@ impl Actor {
         }
     }
 
-    /// Attaches again, for as long as it takes.
+    /// Reattaches, retrying indefinitely.
     async fn attach_again(&mut self) -> Result<Stream, Error> {
         let started = Instant::now();
         let mut tick = tokio::time::interval(TICK);
@@ -387,7 +386,7 @@ impl Actor {
                             return Err(Error::Closed("consumer"));
                         }
                         self.todo.absorb(&mut self.taken, &mut self.opener.attach);
-                        self.todo.wake(); // whoever waits for nothing
+                        self.todo.wake(); // no settle may be outstanding
                     }
                 }
             };
@@ -402,7 +401,7 @@ impl Actor {
                     tokio::time::sleep(self.backoff.wait(self.opener.router.random())).await;
                 }
                 Err(error) => {
-                    // The queue was raised, and this session is in partition 0.
+                    // The queue was partitioned, and this session belongs to partition 0.
                     self.shared.signal.raise(error.partitions().ok_or(error)?);
                     self.opener.attach.namespace = bind(&self.opener.attach.namespace, 0);
                 }
@@ -410,7 +409,7 @@ impl Actor {
         }
     }
 
-    /// Answers everything that is left, and lets nothing more in.
+    /// Closes the inbox and fails all outstanding requests.
     async fn end(&mut self, error: &Error, told: bool) {
         close_and_take(&mut self.inbox, &mut self.taken).await;
         self.todo.absorb(&mut self.taken, &mut self.opener.attach);
@@ -429,7 +428,7 @@ impl Todo {
             match command {
                 Command::Settle(item) => self.settles.push(item),
                 Command::Credit(credit) => {
-                    attach.credit = credit; // also what the session has after the next attach
+                    attach.credit = credit; // also applies to the next attach
                     self.credit = Some(credit);
                 }
                 Command::Discards(discards) => attach.discards = discards,
@@ -441,7 +440,7 @@ impl Todo {
                 }
                 Command::Settled(waiter) => self.waiters.push(waiter),
                 Command::Detach { reply, deadline } => {
-                    // A session that has to be attached again for this leases nothing more.
+                    // If the session must reattach in order to detach, it leases nothing more.
                     attach.credit = 0;
                     self.detaching = Some(Detaching {
                         reply,
@@ -475,12 +474,12 @@ impl Todo {
             || self.wants_detach()
     }
 
-    /// The session ends when every settle has its answer.
+    /// The detach is sent only after every settle has been answered.
     fn wants_detach(&self) -> bool {
         self.detaching.is_some() && !self.detach_sent && self.settles.is_empty()
     }
 
-    /// Whether the application waits for an answer, which may be behind messages that it never takes.
+    /// Whether the application awaits a response, which may be queued behind deliveries that it never takes.
     fn is_awaited(&self) -> bool {
         !self.waiters.is_empty() || self.detaching.is_some()
     }
@@ -499,11 +498,11 @@ impl Todo {
             .is_some_and(|detaching| Instant::now() >= detaching.deadline)
     }
 
-    /// Wakes those who wait for the settles.
+    /// Wakes the callers waiting for settles, once none is outstanding.
     fn wake(&mut self) {
         if !self.waiters.is_empty() && self.settles.is_empty() {
             for waiter in self.waiters.drain(..) {
-                let _ = waiter.send(()); // who stopped waiting needs no answer
+                let _ = waiter.send(()); // the caller may be gone
             }
         }
     }

@@ -14,19 +14,19 @@ use super::resent::Resent;
 use crate::error::Error;
 use crate::partitioned::Load;
 
-/// A delivery that has arrived and was not taken.
+/// A prefetched delivery that the application has not taken yet.
 #[derive(Debug)]
 pub(super) struct Waiting {
     pub(super) delivery: v1::Delivery,
     pub(super) due: Due,
-    /// When its lease was last asked to be extended.
+    /// When a lease extension was last requested.
     pub(super) extending: Option<Instant>,
-    /// In order `key`; else empty.
+    /// The message key in `key` order; otherwise empty.
     pub(super) key: Bytes,
     pub(super) _held: Holding,
 }
 
-/// A lease in the application's hands.
+/// A lease that the application holds.
 #[derive(Debug)]
 pub(super) struct Lease {
     pub(super) hold: Hold,
@@ -37,35 +37,33 @@ pub(super) struct Lease {
     pub(super) is_committed: bool,
 }
 
-/// What the server has said about it.
+/// The state of a held lease, as reported by the server.
 #[derive(Debug)]
 pub(super) enum Hold {
     Kept,
-    /// With those who want to know when it is lost.
+    /// Still held, with watchers to notify when it is lost.
     Watched(Vec<oneshot::Sender<()>>),
-    /// The server took it back, or the session that had it is over.
+    /// The server revoked it, or its session ended.
     Lost,
 }
 
-/// A lease that is over by this process's clock, while the server has not said so.
+/// A lease that has expired by the local clock, but that the server has not revoked yet.
 #[derive(Debug)]
 struct Overdue {
     position: u64,
     key: Bytes,
-    /// By then the server has ended it, or it was settled behind our back, in a transaction.
+    /// By this time the server has expired the lease, unless a transaction settled it without the consumer's knowledge.
     late: Instant,
 }
 
-/// A message that goes back. If the answer is that it went, it says what went with it. If the lease was over
-/// before, that is told by the news, which may come later than the answer, and behind deliveries that are of
-/// no use any more.
+/// A message being returned to the server. A successful response lists the leases revoked with it. If the lease had already expired, a separate revocation reports them. That may arrive after the response, and behind stale deliveries.
 #[derive(Debug)]
 pub(super) struct Returned {
     pub(super) position: u64,
     pub(super) key: Bytes,
-    /// The news were here.
+    /// The revocation has arrived.
     pub(super) is_revoked: bool,
-    /// The lease was over, and so long the news are waited for.
+    /// Set if the settle was rejected as stale: the deadline for its revocation to arrive.
     pub(super) refused_until: Option<Instant>,
 }
 
@@ -80,50 +78,47 @@ impl Returned {
     }
 }
 
-/// See the module.
+/// The prefetch buffer and held leases of one session.
 #[derive(Debug, Default)]
 pub(super) struct State {
-    /// Arrived, not yet taken.
+    /// Prefetched deliveries.
     pub(super) ready: VecDeque<Waiting>,
     /// Tokens that the application holds, or that are being settled.
     pub(super) held: BTreeMap<u64, Lease>,
-    /// Tokens that came again on this stream while they were held.
+    /// Held tokens that were redelivered on this stream.
     pub(super) again: BTreeSet<u64>,
     pub(super) resent: Resent,
     pub(super) order: v1::Order,
-    /// Messages are acknowledged before they come: they stay, whatever becomes of the stream.
+    /// Messages are acknowledged before delivery, so the buffer survives the loss of a stream.
     pub(super) auto_ack: bool,
-    /// Orders `total` and `key`: what was given back, by token, until it is known what went with it. Nothing
-    /// behind it in its order is handed out meanwhile.
+    /// In `total` and `key` order: returned messages by token, until the leases revoked with them are known. Later messages in the same order are withheld meanwhile.
     pub(super) returned: BTreeMap<u64, Returned>,
-    /// The same of leases that the application has let run out: what is behind them is about to be taken
-    /// back.
+    /// Likewise for held leases that have expired: the leases behind them are about to be revoked.
     overdue: BTreeMap<u64, Overdue>,
-    /// Before this no held lease runs out.
+    /// No held lease expires before this time.
     look_at: Option<Instant>,
-    /// Keys (in order `total`, the empty one stands for all) whose next message waits until the work on the
-    /// one before it is over.
+    /// Keys whose next message waits until the previous one has been processed. In `total` order, the empty key stands for all.
     pub(super) busy: BTreeSet<Bytes>,
-    /// What the cluster's time was; known while a stream is there.
+    /// Estimate of the cluster time; `None` before the first attach.
     pub(super) lease_clock: Option<LeaseClock>,
-    /// Positions and tokens of what was dropped since its lease was over. The consumer gives them back.
+    /// Positions and tokens of buffered messages dropped for an expired lease. The consumer releases them.
     pub(super) dropped: Vec<(u64, u64)>,
-    /// How many messages were dropped so, with what was behind them.
+    /// Number of messages dropped that way, including those ordered behind them.
     pub(super) lost_count: u64,
     pub(super) failures: Vec<FailedSettle>,
     pub(super) settled_count: u64,
-    /// To be told once.
+    /// Reported to the application once.
     pub(super) error: Option<Error>,
     pub(super) ended: bool,
     pub(super) connected: bool,
     /// Held leases whose transactions wait for this partition.
     pub(super) stalled: usize,
-    /// The most leases that the application may hold while any is stalled.
+    /// Maximum leases that the application may hold while any is stalled.
     pub(super) held_max: usize,
 }
 
 impl State {
-    /// The next delivery whose lease is not over. What is over on the way to it is dropped.
+    /// Returns the next delivery with a live lease, dropping expired ones on the way.
     pub(super) fn pop(&mut self) -> Option<Waiting> {
         if self.ready.is_empty() {
             return None;
@@ -136,7 +131,7 @@ impl State {
         self.returned
             .retain(|_, returned| returned.refused_until.is_none_or(|until| now < until));
         loop {
-            // Of one key there may be something to wait for, and of the next not.
+            // In `key` order, a blocked key must not block the others.
             let looked_at = if self.order == v1::Order::Key {
                 self.ready.len()
             } else {
@@ -188,8 +183,7 @@ impl State {
         matches!(self.order, v1::Order::Total | v1::Order::Key)
     }
 
-    /// Whether something was given back, has run out, or is being worked on, that comes before it in its
-    /// order.
+    /// Whether an earlier message in the same order is being returned, has expired, or is being processed.
     fn is_held_up(&self, waiting: &Waiting) -> bool {
         let behind =
             |position: u64, of: &Bytes| position < waiting.delivery.position && *of == waiting.key;
@@ -205,8 +199,7 @@ impl State {
                     || self.busy.contains(&waiting.key))
     }
 
-    /// Somebody else may have it, or is about to: it goes, and in an order what was leased behind it, which
-    /// goes back with it.
+    /// Drops a message that another consumer may have by now. In an ordered subscription it also drops the messages behind it, which the server revokes with it.
     fn drop_over(&mut self, waiting: Waiting) {
         let v1::Delivery {
             position, token, ..
@@ -220,7 +213,7 @@ impl State {
         }
     }
 
-    /// Drops all that was not taken, to be given back.
+    /// Drops all prefetched messages, so that they can be released.
     pub(super) fn drop_untaken(&mut self) {
         let lost_count = self.lost_count;
         while let Some(waiting) = self.ready.pop_front() {
@@ -241,10 +234,10 @@ impl State {
         self.stalled > 0 && self.in_use(now).max(self.stalled) >= self.held_max
     }
 
-    /// What is stalled leaves the credit to the other partitions.
+    /// Stalled leases do not count, which leaves their credit to the other partitions.
     pub(super) fn load(&self, now: Instant) -> Load {
         let held = self.in_use(now).saturating_sub(self.stalled);
-        // What is acknowledged already cannot be released.
+        // Auto-acked messages cannot be released.
         let buffered = if self.auto_ack || self.is_saturated(now) {
             0
         } else {
@@ -264,12 +257,12 @@ impl State {
         self.lost_count += (before - self.ready.len()) as u64;
     }
 
-    /// A message without a key is a key of its own.
+    /// In `key` order, a message without a key is independent of all others.
     fn is_alone(&self, key: &Bytes) -> bool {
         self.order == v1::Order::Key && key.is_empty()
     }
 
-    /// In an order, what is behind a lease that the application has let run out is not handed out either.
+    /// In an ordered subscription, withholds the messages behind a held lease that has expired.
     fn look_at_held(&mut self, now: Instant) {
         self.overdue.retain(|_, lease| lease.late > now);
         if !self.is_ordered() || self.auto_ack || self.look_at.is_none_or(|at| now < at) {
@@ -305,8 +298,7 @@ impl State {
         self.look_at = Some(self.look_at.map_or(at, |before| before.min(at)));
     }
 
-    /// Whether something waits only for the server to say what this process knows already: then time alone
-    /// may free it.
+    /// Whether buffered messages wait only for the server to confirm an expiry. If so, a timeout alone may unblock them.
     pub(super) fn is_overdue(&self) -> bool {
         let is_news_due = self
             .returned
@@ -315,7 +307,7 @@ impl State {
         (!self.overdue.is_empty() || is_news_due) && !self.ready.is_empty()
     }
 
-    /// A held lease has another end.
+    /// Updates the deadline of a held lease.
     pub(super) fn renewed(&mut self, token: u64, due: Due) {
         if let Some(lease) = self.held.get_mut(&token) {
             lease.due = due;
@@ -324,13 +316,12 @@ impl State {
         }
     }
 
-    /// The server has said what became of it.
+    /// Records that the server has reported the lease's outcome.
     pub(super) fn resolved(&mut self, token: u64) {
         self.overdue.remove(&token);
     }
 
-    /// The application's leases with these tokens are lost, and what they hold up is not held up by them any
-    /// more.
+    /// Marks these leases as lost, and unblocks the messages behind them.
     pub(super) fn lose(&mut self, tokens: std::ops::Range<u64>) {
         self.overdue.retain(|token, _| !tokens.contains(token));
         for (_, returned) in self.returned.range_mut(tokens.clone()) {
@@ -339,12 +330,12 @@ impl State {
         self.returned
             .retain(|_, returned| !(returned.is_revoked && returned.refused_until.is_some()));
         for (_, lease) in self.held.range_mut(tokens) {
-            // Who watches is told by the sender's end.
+            // Dropping the senders notifies the watchers.
             lease.hold = Hold::Lost;
         }
     }
 
-    /// The stream is another one, or none: whoever is still leased something is told again.
+    /// Clears expired leases when the stream changes. The server redelivers whatever is still leased.
     pub(super) fn forget_overdue(&mut self) {
         self.overdue.clear();
     }

@@ -24,7 +24,7 @@ use crate::trace::TraceContext;
 /// # struct Order { id: u64 }
 /// # async fn charge(order: &Order, token: u64) -> Result<(), String> { Ok(()) }
 /// # async fn example(delivery: Delivery<Order>) -> Result<(), Error> {
-/// // The lease is extended for as long as this takes; if it is lost all the same, the work is given up.
+/// // The lease is extended while this runs. If it is lost anyway, the work is cancelled.
 /// match delivery.while_held(charge(&delivery.value, delivery.token)).await? {
 ///     Ok(()) => delivery.ack().await,
 ///     Err(problem) => delivery.settle(Outcome::retry_after(Duration::from_secs(5)).because(problem)).await,
@@ -253,7 +253,7 @@ impl<T> Delivery<T> {
         self.lease.lost().await;
     }
 
-    /// The same delivery, with something made of its body.
+    /// Converts the body and keeps everything else.
     #[expect(deprecated, reason = "it moves every field")]
     pub(super) fn map<U>(self, with: impl FnOnce(T) -> U) -> Delivery<U> {
         let Self {
@@ -283,7 +283,7 @@ impl<T> Delivery<T> {
         }
     }
 
-    /// Where it was leased.
+    /// The queue, subscription and partition of the lease.
     pub(crate) fn place(&self) -> &Place {
         self.lease.place()
     }
@@ -293,17 +293,17 @@ impl<T> Delivery<T> {
         Some(self.lease.left().max(self.lease.length())).filter(|length| *length != Duration::MAX)
     }
 
-    /// Leaves its settling to a transaction.
+    /// Hands the settling of this delivery to a transaction.
     pub(crate) fn pending_ack(&self) -> super::PendingAck {
         self.lease.pending_ack()
     }
 
-    /// Somebody else sees to it that it is settled, or not.
+    /// Suppresses the warning about an unsettled drop, because other code is responsible for settling.
     pub(crate) fn excuse(&self) {
         self.lease.excuse();
     }
 
-    /// [`Delivery::settle_later`], where others may still look at it.
+    /// [`Delivery::settle_later`] for a delivery that is shared by reference.
     pub(crate) fn settle_shared(&self, outcome: Outcome) {
         self.lease.settle_later(outcome.into());
     }

@@ -27,10 +27,10 @@ use crate::router::Failed;
 
 /// How long an attach waits for the partitions after the first. Those that take longer join later.
 const ATTACH_OTHERS: Duration = Duration::from_secs(2);
-/// How often it looks at them meanwhile.
+/// How often to poll them meanwhile.
 const ATTACH_POLL: Duration = Duration::from_millis(5);
 
-/// A delivery, and the session that it is from.
+/// A delivery and its session.
 pub(super) type Taken = (v1::Delivery, Arc<Common>);
 type Supervised = (Arc<Group>, JoinHandle<()>);
 type Next = Poll<Option<Result<Taken, Error>>>;
@@ -38,30 +38,30 @@ type Next = Poll<Option<Result<Taken, Error>>>;
 /// What all sessions of a consumer have in common.
 pub(super) struct Settings {
     pub(super) calls: Caller,
-    /// With the credit of the whole consumer.
+    /// The attach request, with the credit of the whole consumer.
     pub(super) attach: v1::Attach,
     pub(super) restarts: bool,
     pub(super) limit: Option<Arc<dyn BufferLimit>>,
-    /// The least credit of a partition.
+    /// Minimum credit per partition.
     pub(super) floor: u32,
 }
 
-/// See the module.
+/// The sessions of one consumer.
 pub(super) struct Group {
     pub(super) lease: Duration,
     signal: Arc<Signal>,
-    /// Taken before the lock of a session.
+    /// Lock order: this one before a session's.
     state: Mutex<State>,
 }
 
 struct State {
     settings: Settings,
-    /// By partition.
+    /// Indexed by partition.
     sessions: Vec<Session>,
     turns: Turns,
-    /// The session that is asked first for the next delivery.
+    /// The session to poll first for the next delivery.
     next: usize,
-    /// The application, if it waits. New sessions and freed credit wake it.
+    /// The waiting application task. New sessions and freed credit wake it.
     waker: Option<Waker>,
     /// It is detaching or has ended, and gets no more sessions.
     is_closing: bool,
@@ -72,7 +72,7 @@ struct State {
 struct Session {
     common: Arc<Common>,
     task: JoinHandle<()>,
-    /// What it was last told.
+    /// The credit last sent to the session.
     credit: u32,
 }
 
@@ -144,7 +144,7 @@ impl Group {
             group.start(&mut group.state.lock(), opener, Some(stream));
             if partitions > 0 {
                 group.resize(partitions);
-                // If this future is dropped, the sessions end with the last sender of their commands.
+                // If this future is dropped, each session ends when its last command sender is dropped.
                 if let Err(error) = group.others_attached().await {
                     let _ = group.detach().await; // otherwise the sessions time out
                     return Err(error);
@@ -228,7 +228,7 @@ impl Group {
         });
     }
 
-    /// Follows the queue's count. That is lower only if the queue was deleted and created again.
+    /// Adjusts to the queue's partition count, which shrinks only if the queue was deleted and recreated.
     pub(super) fn resize(&self, partitions: u32) {
         let mut state = self.state.lock();
         let count = partitions.max(1) as usize;
@@ -263,7 +263,7 @@ impl Group {
         state.waker.take().into_iter().for_each(Waker::wake);
     }
 
-    /// Moves scarce credit. Returns whether to call it again soon even if no load changes.
+    /// Rebalances scarce credit. Returns whether to call it again soon even if no load changes.
     pub(super) fn balance(&self) -> bool {
         let state = &mut *self.state.lock();
         if !state.turns.is_scarce() || state.is_closing {
@@ -271,7 +271,7 @@ impl Group {
         }
         let loads = state.loads();
         let surplus = state.turns.step(&loads, state.next, Instant::now());
-        // First, or what is released would come back at once.
+        // Update the credit first, or the released messages would be redelivered at once.
         state.send_credits();
         for partition in surplus {
             let common = &state.sessions[partition].common;
@@ -284,7 +284,7 @@ impl Group {
         is_buffered || state.turns.is_timed()
     }
 
-    /// The next delivery that has arrived.
+    /// Takes the next prefetched delivery.
     pub(super) fn pop(&self) -> Option<Taken> {
         let mut state = self.state.lock();
         if let [only] = &state.sessions[..] {
@@ -300,7 +300,7 @@ impl Group {
         Some(taken)
     }
 
-    /// The next delivery, or what else there is to tell. With `only`, from that partition alone.
+    /// Polls for the next delivery, error or end of stream. `only` restricts it to one partition.
     pub(super) fn poll_next(&self, cx: &mut Context<'_>, only: Option<u32>) -> Next {
         let mut state = self.state.lock();
         let next = match &state.sessions[..] {
@@ -361,8 +361,7 @@ impl Group {
             .for_each(|session| session.send(Command::Discards(discards)));
     }
 
-    /// Sends a command to every session. Returns the answers of those that were ever attached, since the
-    /// others hold nothing and may be down for long.
+    /// Sends a command to every session. Returns reply channels only for those that were ever attached: the others hold nothing and may be down for a long time.
     pub(super) fn ask<A>(
         &self,
         command: impl Fn(oneshot::Sender<A>) -> Command,
@@ -441,7 +440,7 @@ impl State {
                     self.taken(index);
                     return Poll::Ready(Some(Ok(taken)));
                 }
-                // Its task has logged it. While another partition is there, the application goes on.
+                // The session's task has logged the error. It is not reported while another partition is connected.
                 Poll::Ready(Some(Err(error))) if error.is_no_leader() || error.is_out_of_time() => {
                     if self.is_connected() {
                         continue;
@@ -459,7 +458,7 @@ impl State {
         Poll::Pending
     }
 
-    /// The sessions in the order in which they are asked for a delivery.
+    /// The order in which to poll the sessions for a delivery.
     fn order(&self, only: Option<u32>) -> impl Iterator<Item = usize> + use<> {
         let count = self.sessions.len();
         let (first, length) = only.map_or((self.next, count), |partition| (partition as usize, 1));
@@ -468,13 +467,13 @@ impl State {
 
     fn taken(&mut self, index: usize) {
         self.next = index + 1;
-        // Before the application can settle it, or the partition would deliver again out of turn.
+        // Withdraw the credit before the application can settle the message, or the partition would deliver again out of turn.
         if self.turns.is_scarce() && self.turns.taken(index) {
             self.sessions[index].set_credit(0);
         }
     }
 
-    /// Whether the application holds its whole credit. If that is not scarce, the server sees to it.
+    /// Whether the application holds its whole credit. Unless credit is scarce, the server enforces that limit.
     fn is_full(&self) -> bool {
         self.turns.is_scarce() && held(&self.loads()) >= self.turns.limit()
     }
@@ -533,7 +532,7 @@ impl Session {
         }
     }
 
-    /// If the session is over, a command's reply is dropped, which says so.
+    /// If the session has ended, the command's reply channel is dropped, which tells the caller.
     fn send(&self, command: Command) {
         let _ = self.common.commands.send(command);
     }

@@ -17,13 +17,12 @@ use super::settle::Item;
 use super::shared::{Place, Shared};
 use crate::error::Error;
 
-/// An extension that failed for want of a leader is tried again after this share of what is left of the
-/// lease.
+/// An extension that found no leader is retried after the remaining lease time divided by this.
 const AGAIN_SHARE: u32 = 8;
-/// No sooner than this, so that a lease that is about to end is not asked for without a pause.
+/// Minimum retry delay, which prevents a busy loop just before the lease expires.
 const AGAIN_MIN: Duration = Duration::from_millis(5);
 
-/// What a consumer's deliveries have in common.
+/// The handle to a consumer session that its deliveries share.
 #[derive(Debug)]
 pub(super) struct Common {
     pub(super) shared: Arc<Shared>,
@@ -32,12 +31,12 @@ pub(super) struct Common {
     pub(super) timeout: Duration,
     /// Length of a lease.
     pub(super) lease: Duration,
-    /// There is no server: whatever is asked is granted.
+    /// A mock without a server: every request succeeds.
     pub(super) is_by_hand: bool,
 }
 
 impl Common {
-    /// Of messages that were made by hand.
+    /// A session for mock deliveries.
     pub(super) fn by_hand() -> Self {
         #[expect(clippy::disallowed_methods, reason = "nothing is ever sent")]
         let (commands, _) = mpsc::unbounded_channel();
@@ -58,11 +57,10 @@ impl Common {
         delivery.map(|delivery| (delivery, self.clone()))
     }
 
-    /// What was dropped since its lease was over may not be over for the server, which reckons exactly: it is
-    /// given back, so that it comes again at once and without a failure that was none.
+    /// Releases messages dropped for an expired lease. The local estimate is early, so the server may still consider them leased. Releasing redelivers them at once and counts no failure.
     pub(super) fn give_back(&self, dropped: Vec<(u64, u64)>) {
         for (position, token) in dropped {
-            // Without a task there is no session either, and it is back already or soon.
+            // If the task has ended, so has the session, and the server releases the message itself.
             let item = Item::give_back(position, token, self.timeout);
             let _ = self.commands.send(Command::Settle(item));
         }
@@ -105,18 +103,18 @@ impl PendingAck {
     }
 }
 
-/// Stands for a lease while the application holds it; the consumer shows it to nobody else meanwhile.
+/// A lease held by the application. The consumer does not deliver the message again meanwhile.
 #[derive(Debug)]
 pub(super) struct Held {
     position: u64,
     token: u64,
     key: Bytes,
-    /// As it was when the message was taken.
+    /// The partition at the time the message was taken.
     pub(super) partition: Option<u32>,
     common: Arc<Common>,
-    /// A settle is under way, whose answer ends the hold; or there is nothing to settle.
+    /// A settle is in flight and its response ends the hold, or there is nothing to settle.
     settling: AtomicBool,
-    /// That it is dropped without a settle is meant.
+    /// Dropping it unsettled is intentional.
     excused: AtomicBool,
 }
 
@@ -159,7 +157,7 @@ impl Held {
         self.excuse();
     }
 
-    /// What was acknowledged before it was sent has an answer already.
+    /// The result of settling a mock or auto-acked message, which needs no request.
     fn foregone(&self, outcome: v1::Outcome) -> Option<Result<(), Error>> {
         if self.common.is_by_hand {
             return Some(Ok(()));
@@ -200,7 +198,7 @@ impl Held {
     pub(super) fn ask(&self, how: How) -> oneshot::Receiver<Result<(), Error>> {
         let (reply, answer) = oneshot::channel();
         if let Some(result) = self.foregone(how.outcome) {
-            let _ = reply.send(result); // the receiver is in our hands
+            let _ = reply.send(result); // cannot fail: the receiver is alive
             return answer;
         }
         self.announce(how.outcome);
@@ -216,8 +214,7 @@ impl Held {
         answer
     }
 
-    /// From now on, not only from the server's answer, nothing behind a message that was not acknowledged is
-    /// handed out.
+    /// Withholds the messages ordered behind a returned message at once, without waiting for the server's response.
     fn announce(&self, outcome: v1::Outcome) {
         // A park may park the whole key, or block what is behind it.
         if matches!(
@@ -234,8 +231,7 @@ impl Held {
         Item::new(self.position, self.token, how, self.common.timeout, reply)
     }
 
-    /// Asks for the lease to end this long after now, or a lease of the subscription as it was when the
-    /// session was attached.
+    /// Requests that the lease end `by` from now. The default is the subscription's lease duration at attach time.
     pub(super) fn extend(&self, by: Option<Duration>) -> oneshot::Receiver<Result<(), Error>> {
         self.ask(How::extend(Some(by.unwrap_or(self.common.lease))))
     }
@@ -244,20 +240,20 @@ impl Held {
         self.common.lease
     }
 
-    /// The cluster's time, in milliseconds since 1970, as far as an answer told it.
+    /// Estimated cluster time, in Unix milliseconds.
     pub(super) fn now_ms(&self) -> Option<u64> {
         self.common.shared.now_ms()
     }
 
-    /// What is left of the lease.
+    /// Remaining lease time.
     pub(super) fn left(&self) -> Duration {
         match self.common.shared.auto_ack() {
-            true => Duration::MAX, // it is done, and stays
+            true => Duration::MAX, // already acknowledged
             false => self.common.shared.left(self.token),
         }
     }
 
-    /// Returns when the lease is known to be lost, or has run out; never if there is nothing to lose.
+    /// Resolves when the lease is revoked or expires; never for an auto-acked message.
     pub(super) async fn lost(&self) {
         if self.common.shared.auto_ack() {
             return std::future::pending().await;
@@ -269,9 +265,7 @@ impl Held {
         }
     }
 
-    /// Returns when the lease is over by this process's clock; never if it was settled or released. Whoever
-    /// polls it learns at once of a time that went by while nobody polled: a timer is told of that only when
-    /// the runtime comes round to it.
+    /// Resolves when the lease expires by the local clock; never if it was settled or released. Every poll reads the clock, because after a pause the timer fires only once the runtime gets to it.
     pub(super) async fn run_out(&self) {
         let shared = &self.common.shared;
         let sleep = tokio::time::sleep_until(Instant::now());
@@ -310,7 +304,7 @@ impl Held {
         }
     }
 
-    /// Returns when the lease has run out, or cannot be extended any more.
+    /// Renews the lease until it expires or an extension is rejected.
     async fn extend_on(&self) {
         let lease = self.common.lease;
         let until = || {
@@ -326,8 +320,7 @@ impl Held {
             let answer = tokio::time::timeout_at(until(), self.extend(None)).await;
             match answer {
                 Ok(Ok(Ok(()))) => next = asked_at + lease / 2,
-                // Without a leader nobody else is given the message either: there is time until the lease
-                // ends.
+                // Without a leader no other consumer gets the message either, so retry until the lease expires.
                 Ok(Ok(Err(error))) if error.is_no_leader() || error.is_out_of_time() => {
                     let left = until().saturating_duration_since(Instant::now());
                     next = Instant::now() + (left / AGAIN_SHARE).max(AGAIN_MIN);

@@ -7,8 +7,7 @@ use bytes::Bytes;
 use super::delivery::Delivery;
 use super::shared::Shared;
 
-/// In order `total` all messages are in one lane, in order `key` those of a key. A session hands out nothing
-/// of a lane that is occupied.
+/// A set of messages that are processed serially: all of them in `total` order, those of one key in `key` order. A session delivers nothing from an occupied lane.
 pub(crate) struct Lane(Arc<Shared>, Bytes);
 
 impl Lane {
@@ -17,7 +16,7 @@ impl Lane {
     }
 }
 
-/// Leases whose transaction waits for their partition, until this is dropped.
+/// Marks leases as stalled, because their transaction waits for their partition, until dropped.
 pub(crate) struct Stalled(Arc<Shared>, usize);
 
 impl Drop for Stalled {

@@ -14,18 +14,17 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// When a lease ends.
+/// Bounds on a lease's deadline, on the local clock.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Due {
-    /// Before this the server has not ended it for its time.
+    /// The server does not expire the lease before this time.
     pub(super) early: Instant,
-    /// By then it has, if the lease was not extended or settled.
+    /// By this time it has expired, unless it was extended or settled.
     pub(super) late: Instant,
 }
 
 impl Due {
-    /// A lease that ends `length` after the server has carried out what was asked for at `asked`. When that
-    /// was is not known yet, so the late side is only as good as the answer is quick.
+    /// A lease that ends `length` after the server applies a request sent at `asked`. The apply time is unknown, so `late` is accurate only if the response is fast.
     pub(super) fn extended(asked: Instant, length: Duration) -> Self {
         Self {
             early: asked + early(length),
@@ -38,14 +37,14 @@ impl Due {
     }
 }
 
-/// The cluster's time, as an answer told it.
+/// A sample of the cluster time, taken from one request and its response.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LeaseClock {
-    /// When what was answered had been asked.
+    /// When the request was sent.
     asked: Instant,
-    /// When the answer was read.
+    /// When the response was read.
     heard: Instant,
-    /// The server's time in between, in milliseconds since 1970.
+    /// The server time between the two, in Unix milliseconds.
     now_ms: u64,
 }
 
@@ -58,7 +57,7 @@ impl LeaseClock {
         }
     }
 
-    /// When the server's time reaches this.
+    /// Estimates when the server time reaches `deadline_ms`.
     fn due(&self, deadline_ms: u64) -> Due {
         let ahead = Duration::from_millis(deadline_ms.saturating_sub(self.now_ms));
         Due {
@@ -67,8 +66,7 @@ impl LeaseClock {
         }
     }
 
-    /// When a lease ends of which so much was left at `now_ms`, by a frame that was `read` then. No lease
-    /// lasts longer than its frame says, even if the server's time has stepped forward.
+    /// The deadline of a lease that had `left_ms` left at `now_ms`, according to a frame received at `read`. It never lasts longer than the frame says, even if the server time has jumped forward.
     pub(super) fn due_in(&self, now_ms: u64, left_ms: u64, read: Instant) -> Due {
         let reckoned = self.due(now_ms.saturating_add(left_ms));
         let left = Duration::from_millis(left_ms);
@@ -78,31 +76,30 @@ impl LeaseClock {
         }
     }
 
-    /// Whether it tells more than a later one, whose answer was long under way. It does not if the later time
-    /// came sooner than this one allows: then the server's time has stepped forward.
+    /// Whether this sample is more precise than a later one whose response was slow. It is not if the later sample is further ahead than this one allows, because then the server time has jumped forward.
     pub(super) fn is_better_than(&self, later: &Self) -> bool {
         let reached = self.due(later.now_ms).early;
         later.asked < reached && reached <= later.heard
     }
 
-    /// The server's time, or a little less.
+    /// The current server time, slightly underestimated.
     pub(super) fn now_ms(&self) -> u64 {
         self.now_ms
             .saturating_add(u64::try_from(self.heard.elapsed().as_millis()).unwrap_or(u64::MAX))
     }
 
-    /// How long ago the question was asked.
+    /// Time since the request was sent.
     pub(super) fn age(&self) -> Duration {
         self.asked.elapsed()
     }
 }
 
-/// The server's time is fast by a tenth at most.
+/// Server time runs at most 10% fast.
 fn early(time: Duration) -> Duration {
     time - time / 11
 }
 
-/// It is slow by a tenth at most.
+/// Server time runs at most 10% slow.
 fn late(time: Duration) -> Duration {
     time + time / 9
 }
@@ -113,8 +110,7 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    /// Whatever the delays and the speed of the server's clock, the reckoning is on the early side, and not
-    /// by much.
+    /// For any delays and server clock rate, the estimate errs early, and not by much.
     #[tokio::test(start_paused = true)]
     async fn early_and_late_lease_deadline_estimates_enclose_the_server_deadline() {
         for (there_ms, back_ms, idle_ms) in

@@ -19,7 +19,7 @@ pub trait BufferLimit: Send + Sync {
     /// that may be behind further messages, and takes none meanwhile.
     fn has_room(&self, is_awaited: bool) -> bool;
 
-    /// Counts bytes that have arrived. The result is dropped with the last of them.
+    /// Charges received bytes to the limit. The returned guard is dropped with the last of them.
     fn charge(&self, bytes: usize) -> Box<dyn Send + Sync>;
 }
 

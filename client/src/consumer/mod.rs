@@ -164,7 +164,7 @@ impl<T, C> ConsumerBuilder<T, C> {
         self
     }
 
-    /// Discards what it parks, unless a forward rule or a dead-letter exchange takes the message. Ignored
+    /// Discards the messages that it parks, unless a forward rule or a dead-letter exchange takes the message. Ignored
     /// before format version 6, and on a queue whose `x-quorate-on-reject` is `park`.
     pub fn discard_parked(mut self) -> Self {
         self.discards = true;
@@ -177,7 +177,7 @@ impl<T, C> ConsumerBuilder<T, C> {
         self
     }
 
-    /// Sets the least credit of a partition, so that a batch can fill.
+    /// Sets the minimum credit per partition, so that a batch can fill.
     pub(crate) fn credit_floor(mut self, messages: u32) -> Self {
         self.floor = messages.max(1);
         self
@@ -243,8 +243,7 @@ impl<T, C> ConsumerBuilder<T, C> {
 /// Prefetched messages that are not taken in time are requeued ([`Consumer::lost_count`]).
 ///
 /// On a partitioned queue it has a session in each partition, also in those that are added later, and divides
-/// its credit among them. Each gets at least 1. If that is more than the credit, the application still holds
-/// no more, and a surplus is released without counting an attempt. A partition that is unavailable does not
+/// its credit among them. Each gets at least 1. If the total exceeds the credit, the application still holds no more than the credit, and the surplus is released without counting an attempt. A partition that is unavailable does not
 /// stop the others, and delays a detach by seconds unless it has unsettled messages. Attaching needs
 /// partition 0.
 ///
@@ -332,7 +331,7 @@ impl<T, C: Codec<T>> Consumer<T, C> {
 }
 
 impl<T, C> Consumer<T, C> {
-    /// The delivery with its body as it is.
+    /// Builds the delivery without decoding its body.
     #[expect(deprecated, reason = "it sets every field")]
     fn raw((delivery, common): Taken) -> Result<Delivery<Bytes>, ReceiveError> {
         let v1::Delivery {
@@ -394,12 +393,12 @@ impl<T, C> Consumer<T, C> {
             } = &*common;
             for (position, token) in shared.renew(*lease) {
                 let item = Item::new(position, token, How::extend(Some(*lease)), *timeout, None);
-                let _ = commands.send(Command::Settle(item)); // if it is over, there is nothing to extend
+                let _ = commands.send(Command::Settle(item)); // an ended session has nothing to extend
             }
         }
     }
 
-    /// What has arrived and was not taken is given back.
+    /// Releases all prefetched messages.
     pub(crate) fn release_untaken(&mut self) {
         for common in self.group.all() {
             while let Some(taken) = common.pop() {

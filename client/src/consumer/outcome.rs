@@ -124,7 +124,7 @@ pub struct FailedSettle {
     pub error: Error,
 }
 
-/// What a settle says on the wire.
+/// The wire fields of a settle.
 pub(super) struct How {
     pub(super) outcome: v1::Outcome,
     pub(super) delay_ms: u64,
@@ -132,7 +132,7 @@ pub(super) struct How {
 }
 
 impl How {
-    /// The lease ends `by` from now, or after the subscription's lease.
+    /// Extends the lease to `by` from now, or by the subscription's lease duration.
     pub(super) fn extend(by: Option<Duration>) -> Self {
         Self {
             outcome: v1::Outcome::Extend,
@@ -169,14 +169,14 @@ impl From<Outcome> for How {
     }
 }
 
-/// Zero means "the subscription's own" on the wire; the smallest delay that was asked for is 1 ms.
+/// Zero means the subscription's default on the wire, so an explicit delay is at least 1 ms.
 fn delay_ms(delay: Option<Duration>) -> u64 {
     delay.map_or(0, |delay| {
         u64::try_from(delay.as_millis()).unwrap_or(u64::MAX).max(1)
     })
 }
 
-/// A reason that is too long to be kept is no reason to leave the message where it is.
+/// Truncates an overlong reason, so that it cannot make the settle fail.
 fn cut(joined: String) -> String {
     let (reason, stack) = failure::split(&joined);
     failure::join(failure::cut_reason(reason), stack)

@@ -17,7 +17,7 @@ impl Resent {
         self.highest_token = self.highest_token.max(token);
     }
 
-    /// The next attach follows all commits so far, and brings none of their leases.
+    /// The next attach comes after all commits so far, so it redelivers none of their leases.
     pub(super) fn stream_lost(&mut self) {
         self.inherited = self.highest_token;
         self.committed.clear();

@@ -25,20 +25,18 @@ pub(super) struct Item {
     pub(super) delay_ms: u64,
     pub(super) reason: String,
     pub(super) deadline: Instant,
-    /// It was sent on a stream that was lost before the answer: it may have taken effect.
+    /// It was sent but never answered, so it may have been applied.
     pub(super) uncertain: bool,
-    /// Who waits for the answer; nobody if it was settled "later".
+    /// The caller's reply channel; `None` for a background settle.
     pub(super) reply: Option<oneshot::Sender<Result<(), Error>>>,
-    /// It was given back without the application's word: that it was not carried out is of interest to
-    /// nobody, and on another stream it is not wanted any more, since there the message comes again if it is
-    /// still leased.
+    /// The client released the message on its own, so a failure is not reported. The release is not resent on a new stream, which redelivers the message if it is still leased.
     pub(super) quiet: bool,
-    /// When it was asked for.
+    /// When the settle was requested.
     asked: Instant,
 }
 
 impl Item {
-    /// Handed in now.
+    /// Creates an item whose timeout starts now.
     pub(super) fn new(
         position: u64,
         token: u64,
@@ -67,7 +65,7 @@ impl Item {
         }
     }
 
-    /// Gives back what was dropped.
+    /// A best-effort release of a message that was dropped from the buffer.
     pub(super) fn give_back(position: u64, token: u64, timeout: Duration) -> Self {
         Self {
             quiet: true,
@@ -75,7 +73,7 @@ impl Item {
         }
     }
 
-    /// Nobody waits for the answer, and nobody else for the message.
+    /// Whether the settle may be deferred: no caller awaits the response, and no consumer awaits the message.
     fn can_wait(&self) -> bool {
         self.reply.is_none() && self.outcome == v1::Outcome::Ack
     }
@@ -103,19 +101,18 @@ impl Item {
     }
 }
 
-/// See the module.
+/// A session's queued and in-flight settles.
 #[derive(Default)]
 pub(super) struct Settles {
     waiting: VecDeque<Item>,
     sent: BTreeMap<u64, Sent>,
     next_id: u64,
-    /// A settle of nothing, which asks only what time it is: whether it is wanted, and when it was sent under
-    /// which id.
+    /// An empty settle fetches the server time. These fields say whether one is due, and hold the id and send time of the one in flight.
     ask: bool,
     asked: Option<(u64, Instant)>,
 }
 
-/// A settle without an answer.
+/// A settle request in flight.
 struct Sent {
     at: Instant,
     items: Vec<Item>,
@@ -138,7 +135,7 @@ impl Settles {
         self.waiting.is_empty() && self.sent.is_empty()
     }
 
-    /// Asks for the time with the next settle, unless it is asked for already.
+    /// Requests the server time, unless such a request is already in flight.
     pub(super) fn ask_for_time(&mut self) {
         self.ask = self.asked.is_none();
     }
@@ -159,7 +156,7 @@ impl Settles {
                 }
             });
         }
-        self.ask = false; // the answer to this one tells the time as well
+        self.ask = false; // this response carries the time too
         let most = if buggify("client/settle/one_at_a_time") {
             1
         } else {
@@ -168,8 +165,7 @@ impl Settles {
         let take = self.waiting.len().min(most);
         let mut items: Vec<Item> = self.waiting.drain(..take).collect();
         let first = items.first()?;
-        // Acks that workers gave out of order merge once sorted. Other mixtures stay in their order: a retry
-        // before an ack may mean something else than after it.
+        // Sorting lets out-of-order acks merge into ranges. Mixed outcomes keep their order, because a retry before an ack may differ from one after it.
         if first.outcome == v1::Outcome::Ack
             && items.iter().all(|item| item.outcome == v1::Outcome::Ack)
         {
@@ -205,7 +201,7 @@ impl Settles {
         })
     }
 
-    /// Takes an answer. False if it answers nothing that was sent.
+    /// Processes a response. Returns false if it matches no request.
     pub(super) fn answer(&mut self, settled: v1::Settled, shared: &Shared) -> bool {
         if let Some((_, at)) = self.asked.take_if(|(id, _)| *id == settled.id) {
             shared.synced(at, settled.now_ms);
@@ -240,7 +236,7 @@ impl Settles {
             }
             finish(item, result, shared);
         }
-        // Who waits for an extension sees it.
+        // Update the deadlines before replying, so that the callers see them.
         if !extended.is_empty() {
             shared.extended(
                 &extended
@@ -257,7 +253,7 @@ impl Settles {
         true
     }
 
-    /// The stream is lost: what was sent without an answer goes out again, first and in its order.
+    /// Requeues unanswered settles at the front, in order, after the stream was lost.
     pub(super) fn rewind(&mut self) {
         self.ask = false;
         self.asked = None;
@@ -272,7 +268,7 @@ impl Settles {
         self.waiting.retain(|item| !item.quiet);
     }
 
-    /// Ends what has waited too long.
+    /// Fails the settles whose deadline has passed.
     pub(super) fn expire(&mut self, now: Instant, error: &dyn Fn() -> Error, shared: &Shared) {
         let mut late = Vec::new();
         for Sent { items, .. } in self.sent.values_mut() {
@@ -300,7 +296,7 @@ impl Settles {
         }
     }
 
-    /// Ends everything.
+    /// Fails all settles.
     pub(super) fn fail(&mut self, error: &Error, shared: &Shared) {
         self.rewind();
         for item in std::mem::take(&mut self.waiting) {
@@ -309,8 +305,7 @@ impl Settles {
     }
 }
 
-/// What was refused of these items, by their tokens: a position may have been leased again meanwhile. Each
-/// range looks for its tokens: there may be thousands of either.
+/// Maps each item's token to its rejection, if any. Positions would be ambiguous, because a message may have been leased again. Uses range lookups, since there may be thousands of items and rejections.
 fn refused_of<'a>(
     items: &[Item],
     refused: &'a [v1::SettleRefused],
@@ -343,7 +338,7 @@ fn fail(item: Item, error: &dyn Fn() -> Error, shared: &Shared) {
     finish(item, Err(error), shared);
 }
 
-/// A settle that is repeated meets its own effect as a stale lease, unless the lease was seen current since.
+/// A resent settle is rejected as stale if its first attempt was applied. Its outcome is therefore unknown, unless the lease was redelivered in between.
 fn judge(item: &Item, wire: Option<v1::Refusal>, shared: &Shared) -> Error {
     let refusal = refusal(wire);
     let position = item.position;

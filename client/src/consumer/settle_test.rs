@@ -34,7 +34,7 @@ fn ranges(settle: &v1::Settle) -> Vec<(u64, u32, u64)> {
         .collect()
 }
 
-/// Of these tests: the first lease of a position is ten above it.
+/// In these tests, a message's first token is its position plus ten.
 fn stale(position: u64) -> v1::SettleRefused {
     let refusal = v1::Refusal {
         reason: "STALE_LEASE".into(),
@@ -201,7 +201,7 @@ fn pending_settlements_time_out() {
     assert!(settles.is_empty());
 }
 
-/// What was dropped is given back without a word, and on another stream not at all: there it comes again.
+/// The release reports no failure, and is not resent on a new stream, which redelivers the message.
 #[test]
 fn releasing_a_dropped_delivery_is_best_effort() {
     let shared = Shared::default();

@@ -22,9 +22,9 @@ use super::signal::Signal;
 use crate::error::Error;
 use crate::partitioned::Load;
 
-/// Failures that are kept until somebody asks for them.
+/// Maximum settle failures kept until the application takes them.
 const FAILURES_MAX: usize = 65_536;
-/// The news of a lease that was over are waited for so long at most.
+/// How long to wait for the revocation of an expired lease.
 const NEWS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The queue and the subscription that deliveries come from.
@@ -36,7 +36,7 @@ pub(crate) struct Place {
     pub(crate) partition: OnceLock<u32>,
 }
 
-/// See the module. Bounded by the credit: the server sends no more than that.
+/// A session's buffer behind a lock, with its wakers. Bounded by the credit, since the server sends no more than that.
 #[derive(Debug, Default)]
 pub(super) struct Shared {
     pub(super) place: Place,
@@ -46,20 +46,20 @@ pub(super) struct Shared {
     pub(super) signal: Arc<Signal>,
 }
 
-/// The key alone; the rest of a message is passed over.
+/// Decodes only the key of a message.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Key {
     #[prost(bytes = "bytes", tag = "2")]
     key: Bytes,
 }
 
-/// What is handed out, and what was dropped on the way to it: positions and tokens to be given back.
+/// The next delivery, and the expired messages that were skipped and must be released.
 pub(super) type Popped = (Option<v1::Delivery>, Dropped);
-/// Positions and tokens of what was dropped.
+/// Positions and tokens of dropped messages.
 pub(super) type Dropped = Vec<(u64, u64)>;
 
 impl Shared {
-    /// Of messages that no server knows: nothing is leased.
+    /// State for mock deliveries, which have no leases.
     pub(super) fn by_hand() -> Self {
         let shared = Self::default();
         shared.state.lock().auto_ack = true;
@@ -83,7 +83,7 @@ impl Shared {
         self.state.lock().load(now)
     }
 
-    /// Empties the buffer. Returns what is to be given back.
+    /// Empties the buffer. Returns the messages to release.
     pub(super) fn drop_untaken(&self) -> Dropped {
         let mut state = self.state.lock();
         state.drop_untaken();
@@ -95,7 +95,7 @@ impl Shared {
         self.state.lock().lease_clock.is_some()
     }
 
-    /// The error with which the session has ended, unless the application has had it.
+    /// The error that ended the session, unless it was already reported.
     pub(super) fn fatal(&self) -> Option<Error> {
         let state = self.state.lock();
         state.error.clone().filter(|_| state.ended)
@@ -113,8 +113,7 @@ impl Shared {
         popped
     }
 
-    /// Positions and tokens of what was not taken and whose lease is half over: it is to be extended. It is
-    /// over when it was, until [`Shared::extended`] says otherwise.
+    /// Returns the positions and tokens of prefetched messages whose lease is half expired and needs extending. Their deadlines stay unchanged until [`Shared::extended`] confirms the extension.
     pub(super) fn renew(&self, lease: Duration) -> Vec<(u64, u64)> {
         let now = Instant::now();
         let mut state = self.state.lock();
@@ -149,12 +148,12 @@ impl Shared {
         }
     }
 
-    /// When the lease that the application holds ends; `None` if it was settled or let go.
+    /// The deadline of a held lease; `None` if it was settled or dropped.
     pub(super) fn due(&self, token: u64) -> Option<Due> {
         self.state.lock().held.get(&token).map(|lease| lease.due)
     }
 
-    /// What is left of it: nothing if it is lost, settled or over.
+    /// Remaining lease time; zero if the lease is lost, settled or expired.
     pub(super) fn left(&self, token: u64) -> Duration {
         let state = self.state.lock();
         let kept = state
@@ -166,8 +165,7 @@ impl Shared {
         })
     }
 
-    /// Nothing more of the lane of a message with this key is handed out: those of one lane are worked on one
-    /// after the other. `None`: it has none.
+    /// Occupies the lane of this key, so that its messages are processed serially. Returns `None` if the key has no lane.
     pub(super) fn occupy(&self, key: &Bytes) -> Option<Bytes> {
         let mut state = self.state.lock();
         let lane = state.lane(key)?;
@@ -179,13 +177,13 @@ impl Shared {
         self.state.lock().lane(key).is_some()
     }
 
-    /// The lane's next message may be handed out.
+    /// Lets the lane's next message be delivered.
     pub(super) fn vacate(&self, lane: &Bytes) {
         self.state.lock().busy.remove(lane);
         self.wake();
     }
 
-    /// Returns when the application's lease is lost, or was let go.
+    /// Resolves when a held lease is lost or no longer tracked.
     pub(super) async fn watch(&self, token: u64) {
         let (lost, told) = oneshot::channel();
         if let Some(lease) = self.state.lock().held.get_mut(&token) {
@@ -197,7 +195,7 @@ impl Shared {
         } else {
             return;
         }
-        let _ = told.await; // the sender's end is what it waits for
+        let _ = told.await; // resolves when the sender is dropped
     }
 
     /// Whether the application's lease is known to be lost.
@@ -209,30 +207,29 @@ impl Shared {
             .is_some_and(|lease| matches!(lease.hold, Hold::Lost))
     }
 
-    /// Whether messages are acknowledged before they come.
+    /// Whether messages are acknowledged before delivery.
     pub(super) fn auto_ack(&self) -> bool {
         self.state.lock().auto_ack
     }
 
-    /// Whether more may come. What is settled is bounded by the credit; what is acknowledged already, only
-    /// here.
+    /// Whether the buffer can take more. The credit bounds leased messages, but only this check bounds auto-acked ones.
     pub(super) fn has_room(&self, credit: u32) -> bool {
         let state = self.state.lock();
         !state.auto_ack || state.ready.len() < credit.max(1) as usize
     }
 
-    /// Whether more comes though nothing is settled for a moment.
+    /// Whether enough credit is left for deliveries to continue while settles are briefly deferred.
     pub(super) fn has_credit(&self, credit: u32) -> bool {
         let state = self.state.lock();
         state.ready.len() + state.held.len() <= credit as usize / 2
     }
 
-    /// Returns when something was taken.
+    /// Resolves when a message leaves the buffer.
     pub(super) async fn room(&self) {
         self.room.notified().await;
     }
 
-    /// As [`Shared::pop`], or what else there is to tell.
+    /// Like [`Shared::pop`], but also reports errors and the end of the session.
     pub(super) fn poll_next(
         &self,
         cx: &mut Context<'_>,
@@ -255,11 +252,11 @@ impl Shared {
         (next, dropped)
     }
 
-    /// Takes deliveries over. One whose token is in use is a repetition and not shown.
+    /// Buffers deliveries. A redelivery of a held token is not passed to the application.
     pub(super) fn push(&self, v1::Deliveries { deliveries, now_ms }: v1::Deliveries) {
         let mut guard = self.state.lock();
         let state = &mut *guard;
-        // Without a reckoning there is no stream, and nothing comes.
+        // The clock is set at attach, before any delivery can arrive.
         let Some(lease_clock) = state.lease_clock else {
             return;
         };
@@ -292,7 +289,7 @@ impl Shared {
         self.wake();
     }
 
-    /// The server said what time it was when it answered what had been asked at that moment.
+    /// Records the server time from the response to a request sent at `asked`.
     pub(super) fn synced(&self, asked: Instant, now_ms: u64) {
         let mut state = self.state.lock();
         let new = LeaseClock::new(asked, now_ms);
@@ -304,7 +301,7 @@ impl Shared {
         );
     }
 
-    /// The server's time, in milliseconds since 1970, as far as an answer told it.
+    /// Estimated server time, in Unix milliseconds.
     pub(super) fn now_ms(&self) -> Option<u64> {
         self.state
             .lock()
@@ -312,7 +309,7 @@ impl Shared {
             .map(|lease_clock| lease_clock.now_ms())
     }
 
-    /// How long ago the last answer was asked for that told the server's time.
+    /// Age of the current server time sample.
     pub(super) fn unsynced_for(&self) -> Duration {
         self.state
             .lock()
@@ -320,16 +317,14 @@ impl Shared {
             .map_or(Duration::ZERO, |lease_clock| lease_clock.age())
     }
 
-    /// Who waits for a message looks again, if one may have become free by nothing but time.
+    /// Wakes the application if a timeout alone may have unblocked a message.
     pub(super) fn nudge(&self) {
         if self.state.lock().is_overdue() {
             self.wake();
         }
     }
 
-    /// Removes what was revoked and not yet taken; what was taken is lost. With order `total` one revocation
-    /// means all that was leased behind it, too: the server tells of that run by run, and nobody is to be
-    /// handed a later run in between.
+    /// Drops revoked messages from the buffer, and marks held ones as lost. In `total` order a revocation also covers all later leases: the server reports them one run at a time, and none may be delivered in between.
     pub(super) fn revoke(&self, revoked: &v1::Revoked) {
         let tokens = tokens(revoked);
         let mut state = self.state.lock();
@@ -340,10 +335,10 @@ impl Shared {
             false => !tokens.contains(&delivery.token),
         });
         drop(state);
-        self.wake(); // what it held up may be free
+        self.wake(); // messages behind it may be unblocked
     }
 
-    /// Removes what went back with a message of our own. New leases of the same messages may be here already.
+    /// Drops the leases that were revoked with a message that this consumer returned. New leases of the same messages may already be buffered.
     pub(super) fn revoke_with(&self, all: &[v1::Revoked]) {
         if !all.is_empty() {
             let gone = |delivery: &v1::Delivery| {
@@ -355,7 +350,7 @@ impl Shared {
         }
     }
 
-    /// The application gives a message back.
+    /// Records that the application is returning a message, which blocks those ordered behind it.
     pub(super) fn give_back(&self, position: u64, token: u64, key: &Bytes) {
         let mut state = self.state.lock();
         match state.order {
@@ -375,8 +370,7 @@ impl Shared {
         }
     }
 
-    /// A message is with the server again, which has told what went with it; or it was not given back after
-    /// all.
+    /// Unblocks the messages behind a settled one: either the server has reported the leases revoked with it, or the settle failed.
     pub(super) fn answered(&self, token: u64) {
         let mut state = self.state.lock();
         state.resolved(token);
@@ -387,8 +381,7 @@ impl Shared {
         }
     }
 
-    /// The lease of what was dropped here was over at the server, too. What was leased behind it went with
-    /// it, and may still be under way to us in front of the news of that.
+    /// Records that a dropped message had expired on the server too. The leases behind it were revoked with it, and their deliveries may still arrive before the revocation.
     pub(super) fn refused(&self, token: u64) {
         let mut state = self.state.lock();
         match state.returned.get_mut(&token) {
@@ -402,7 +395,7 @@ impl Shared {
         }
     }
 
-    /// A new stream, asked for at that moment: what was not taken comes again if it is still leased.
+    /// Starts on a new stream, requested at `asked`. Prefetched messages are redelivered if they are still leased.
     pub(super) fn attached(&self, attached: &v1::Attached, asked: Instant) {
         let mut state = self.state.lock();
         state.forget_overdue();
@@ -412,7 +405,7 @@ impl Shared {
             state.lose(0..u64::MAX);
         }
         let State { held, returned, .. } = &mut *state;
-        // What is still being given back holds up what is behind it, unless the session began anew.
+        // Messages still being returned keep blocking those behind them, unless the session is new.
         returned.retain(|token, _| attached.resumed && held.contains_key(token));
         state.order = attached.order();
         state.auto_ack = attached.auto_ack;
@@ -424,7 +417,7 @@ impl Shared {
         state.error = None;
     }
 
-    /// The stream is lost. What was not taken is dropped: it may be another consumer's by the time it is.
+    /// Drops prefetched messages after the stream was lost, since another consumer may have them by the time they are taken.
     pub(super) fn lost(&self) {
         let mut state = self.state.lock();
         if !state.auto_ack {
@@ -469,7 +462,7 @@ impl Shared {
         self.state.lock().connected
     }
 
-    /// Whether the token came again on this stream: its lease was current when the session was resumed.
+    /// Whether the token was redelivered on this stream, which proves that its lease was valid when the session resumed.
     pub(super) fn came_again(&self, token: u64) -> bool {
         self.state.lock().again.contains(&token)
     }
@@ -502,7 +495,7 @@ impl Shared {
         self.state.lock().settled_count += count;
     }
 
-    /// How many messages were dropped since their leases were over.
+    /// Number of messages dropped because their leases expired.
     pub(super) fn lost_count(&self) -> u64 {
         self.state.lock().lost_count
     }
@@ -515,13 +508,13 @@ impl Shared {
         std::mem::take(&mut self.state.lock().failures)
     }
 
-    /// Tells `next` about trouble that goes on.
+    /// Reports a non-fatal error to the application.
     pub(super) fn trouble(&self, error: Error) {
         self.state.lock().error = Some(error);
         self.wake();
     }
 
-    /// No delivery comes any more, and no lease is kept.
+    /// Ends the session: deliveries stop and all leases are lost.
     pub(super) fn end(&self, error: Option<Error>) {
         let mut state = self.state.lock();
         state.lose(0..u64::MAX);

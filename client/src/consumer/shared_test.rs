@@ -11,7 +11,7 @@ fn delivery(position: u64, token: u64) -> v1::Delivery {
     }
 }
 
-/// On a stream that was attached just now, when it was 0 by the cluster's clock.
+/// A session attached just now, at cluster time 0.
 fn shared() -> Shared {
     let shared = Shared::default();
     shared.synced(Instant::now(), 0);
@@ -145,7 +145,7 @@ fn totally_ordered_queue_withholds_later_messages_until_a_release_is_confirmed()
     shared.give_back(2, 11, &Bytes::new());
     assert!(popped(&shared).is_empty(), "3 and 4 are buffered");
     shared.let_go(11);
-    push(&shared, vec![delivery(5, 14)]); // was under way
+    push(&shared, vec![delivery(5, 14)]); // was already in flight
     assert!(popped(&shared).is_empty());
     push(&shared, vec![delivery(2, 15), delivery(3, 16)]);
     let gone = |first_position, count, first_token| v1::Revoked {
@@ -235,7 +235,7 @@ fn unconfirmed_release_still_blocks_later_messages_after_a_reconnect() {
 
 const SECOND: std::time::Duration = std::time::Duration::from_secs(1);
 
-/// Ten elevenths of it are known to be left; this is a little more.
+/// Just over 10/11 of the lease, which is the part that the client can rely on.
 const KNOWN: std::time::Duration = std::time::Duration::from_millis(LEASE_MS * 10 / 11 + 1);
 
 fn key(text: &'static str) -> Bytes {
@@ -273,15 +273,14 @@ async fn buffered_message_with_an_expired_lease_is_released_instead_of_delivered
     assert_eq!(pop(&shared), Some(12), "leased again");
 }
 
-/// However long it stood in the buffers of the server or the network, or the process was stopped before it
-/// was read.
+/// Applies to time spent in server or network buffers, or while the process was suspended.
 #[tokio::test(start_paused = true)]
 async fn message_whose_lease_expired_in_transit_is_not_delivered() {
     let shared = shared();
     tokio::time::advance(KNOWN).await;
     push(&shared, vec![delivery(1, 10)]);
     assert_eq!(pop(&shared), None);
-    // An answer to what was asked afterwards tells that what follows is newer.
+    // A later clock sample shows that the following deliveries are fresh.
     shared.synced(Instant::now() - SECOND, 27_000);
     shared.push(v1::Deliveries {
         deliveries: vec![delivery(2, 11)],
@@ -337,8 +336,7 @@ async fn expired_lease_on_a_totally_ordered_queue_drops_later_buffered_messages(
     assert_eq!(popped(&shared), [16]);
 }
 
-/// The server's answer to what is given back overtakes its news: that something was leased, and that it was
-/// taken back.
+/// The response to the release overtakes an earlier delivery and its revocation.
 #[tokio::test(start_paused = true)]
 async fn totally_ordered_delivery_waits_for_lease_revocation_after_a_rejected_release() {
     let late = || {
@@ -416,7 +414,7 @@ async fn expired_lease_on_a_key_ordered_queue_drops_only_later_messages_with_tha
     assert_eq!(shared.lost_count(), 2);
 }
 
-/// The server takes back what is behind a lease that runs out; this process's clock knows of that first.
+/// The server revokes the leases behind an expired one, but the local clock detects the expiry first.
 #[tokio::test(start_paused = true)]
 async fn lease_that_expires_during_processing_blocks_later_messages() {
     let longer = |delivery| v1::Delivery {
@@ -459,7 +457,7 @@ async fn lease_that_expires_during_processing_blocks_later_messages() {
         resolve(&shared);
         push(&shared, vec![longer(delivery(2, 21))]);
         assert_eq!(popped(&shared), handed_out);
-        // If nobody says anything, it was settled in a transaction.
+        // If no revocation arrives, a transaction must have settled the lease.
         tokio::time::advance(SECOND * 10).await;
         assert_eq!(popped(&shared).len(), 1 - handed_out.len());
     }
@@ -488,7 +486,6 @@ async fn extended_lease_is_timed_from_when_the_extension_was_requested() {
     );
 }
 
-/// One that was asked for and not confirmed is none.
 #[tokio::test(start_paused = true)]
 async fn unconfirmed_extension_does_not_delay_lease_expiry() {
     let shared = shared();

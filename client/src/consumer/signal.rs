@@ -4,13 +4,13 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use tokio::sync::Notify;
 
-/// See the module.
+/// Notifies the supervisor of changes in load or partition count.
 #[derive(Debug, Default)]
 pub(super) struct Signal {
     notify: Notify,
     /// Loads matter only while the partitions together may lease more than the credit.
     watches_load: AtomicBool,
-    /// A count of partitions that a session has learned; 0 if none.
+    /// A partition count that a session has learned; 0 if none.
     raised: AtomicU32,
 }
 

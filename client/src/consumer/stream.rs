@@ -15,7 +15,7 @@ use crate::connect::{Channel, MESSAGE_BYTES_MAX};
 use crate::router::{Failed, Leader};
 use crate::routes::Router;
 
-/// Requests that wait for the transport. Few, so that while it is busy settles gather into longer ranges.
+/// Capacity of the request queue. Small, so that settles merge into longer ranges while the transport is busy.
 const REQUESTS_QUEUED: usize = 2;
 
 /// An attached stream.
@@ -24,9 +24,9 @@ pub(super) struct Stream {
     pub(super) requests: mpsc::Sender<v1::ReceiveRequest>,
     pub(super) responses: Streaming<v1::ReceiveResponse>,
     pub(super) attached: v1::Attached,
-    /// When it was asked for.
+    /// When the attach request was sent.
     pub(super) asked: Instant,
-    /// What only an attach can change: see [`Opener::mode`].
+    /// Settings that only a new attach can change; see [`Opener::mode`].
     pub(super) mode: (i32, bool),
 }
 
@@ -35,7 +35,7 @@ pub(super) struct Stream {
 pub(super) struct Opener {
     pub(super) router: Arc<Router>,
     pub(super) attach: v1::Attach,
-    /// It is for a partition that the consumer has added to its first one.
+    /// Whether the session is for a partition other than the consumer's first.
     pub(super) is_added: bool,
 }
 

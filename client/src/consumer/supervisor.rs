@@ -10,7 +10,7 @@ use super::signal::Signal;
 use crate::calls::Caller;
 use crate::partitioned::{recount, recount_at};
 
-/// How often scarce credit is looked at while any of it is in use.
+/// How often to rebalance scarce credit while any of it is in use.
 const TICK: Duration = Duration::from_millis(50);
 
 /// Runs until it is aborted.
@@ -37,7 +37,7 @@ pub(super) async fn run(group: Arc<Group>, signal: Arc<Signal>, calls: Caller, q
             raised = signal.changed() => {
                 if let Some(partitions) = raised.filter(|partitions| *partitions > group.partitions()) {
                     group.resize(partitions);
-                    // A count that is under way may be older.
+                    // A count request in flight may return an older value.
                     counting = Fuse::terminated();
                 }
             }

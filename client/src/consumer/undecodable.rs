@@ -27,7 +27,7 @@ use crate::error::Error;
 #[must_use = "a message that is not settled stays leased until its lease expires"]
 #[derive(Debug)]
 pub struct Undecodable {
-    /// Boxed, since it travels where errors do.
+    /// Boxed to keep the error type small.
     raw: Box<Delivery<Bytes>>,
     problem: String,
 }

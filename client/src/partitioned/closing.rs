@@ -13,11 +13,11 @@ const GRACE: Duration = Duration::from_secs(3);
 /// A session that has been told to end.
 pub(crate) struct Closing<'a> {
     pub(crate) ended: BoxFuture<'a, Result<(), Error>>,
-    /// Resolves once nothing of it is unconfirmed or unsettled.
+    /// Resolves once the session has no unconfirmed or unsettled messages.
     pub(crate) idle: BoxFuture<'a, ()>,
 }
 
-/// Waits for all. An idle session that does not end in time is left to expire, if another has ended.
+/// Waits for all sessions to end. An idle session that takes too long is left to expire, provided that another has ended.
 pub(crate) async fn close_all(sessions: Vec<Closing<'_>>) -> Result<(), Error> {
     let any_ended = &watch::Sender::new(false);
     let mut all = Vec::new();

@@ -1,4 +1,4 @@
-//! What all operations on partitioned queues share: finding the partitions, and asking each of them.
+//! Common code for partitioned queues: discovering the partitions and calling each of them.
 //!
 //! A call first goes out as for an unpartitioned queue. If the queue has partitions, the server refuses it
 //! and says how many, so unpartitioned queues cost no extra call. Producers, consumers and readers keep one
@@ -25,15 +25,15 @@ use crate::message::Meta;
 pub(crate) use closing::{Closing, close_all};
 pub(crate) use turns::{Load, Turns};
 
-/// How often the count of a partitioned queue is read again, to find added partitions.
+/// How often a queue's partition count is refreshed, to find added partitions.
 const RECOUNT: Duration = Duration::from_secs(5);
 /// The same for an unpartitioned queue. There are many, and few ever get partitions.
 const RECOUNT_UNPARTITIONED: Duration = Duration::from_secs(30);
-/// How long that may take. If it fails, the known count stays.
+/// Timeout of a refresh. If it fails, the known count is kept.
 pub(crate) const RECOUNT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a call waits for a partition to get a definition that partition 0 has.
 const DEFINITION_TIMEOUT: Duration = Duration::from_secs(3);
-/// Queues whose counts a client remembers.
+/// Maximum number of cached partition counts.
 const COUNTS_MAX: usize = 1024;
 
 /// The partition of a key in a queue with this many partitions. Kafka's Java client computes the same.
@@ -51,7 +51,7 @@ pub(crate) fn destination(meta: &Meta, partitions: u32) -> Option<u32> {
         .or_else(|| of_message(&meta.key, &meta.id, partitions))
 }
 
-/// A `CROSS_PARTITION` error that the client finds by itself.
+/// A `CROSS_PARTITION` error that the client detects locally.
 pub(crate) fn cross(message: impl Into<String>, action: &str) -> Error {
     Error::Refused(Refusal {
         reason: Reason::CrossPartition,
@@ -63,7 +63,7 @@ pub(crate) fn cross(message: impl Into<String>, action: &str) -> Error {
     })
 }
 
-/// Whether a partition may only lack a definition that is still on its way from partition 0.
+/// Whether the error may only mean that a definition has not yet propagated from partition 0.
 pub(crate) fn lacks_definition(error: &Error) -> bool {
     matches!(
         error.reason(),
@@ -97,14 +97,14 @@ pub(crate) fn recount_at(partitions: u32) -> Instant {
         }
 }
 
-/// [`count`] for a caller that can go on without an answer.
+/// Best-effort [`count`], with a short timeout.
 pub(crate) async fn recount(calls: &Caller, queue: &str) -> Option<u32> {
     Box::pin(count(calls, queue, Instant::now() + RECOUNT_TIMEOUT))
         .await
         .ok()
 }
 
-/// Recent counts by queue, for the few operations that must know them in advance.
+/// Cached partition counts by queue, for the few operations that must know them in advance.
 #[derive(Default)]
 pub(crate) struct Counts(Mutex<BTreeMap<String, (u32, Instant)>>);
 
@@ -114,7 +114,7 @@ impl Counts {
         let partitions = match known {
             Some((partitions, until)) if Instant::now() < until => return Ok(partitions),
             Some((partitions, _)) => {
-                // The operation needs most of its time, also while partition 0 is down.
+                // Leave most of the timeout to the operation itself, even while partition 0 is down.
                 let deadline = Instant::now() + RECOUNT_TIMEOUT.min(calls.timeout / 4);
                 Box::pin(count(&calls.unbound(), queue, deadline))
                     .await
@@ -145,7 +145,7 @@ pub(crate) fn each(calls: &Caller, partitions: u32) -> impl Iterator<Item = Call
     (0..partitions).map(|partition| calls.partition(partition))
 }
 
-/// Makes a call in one partition, and repeats it while that may be waiting for a definition.
+/// Makes a call in one partition, and retries while the partition may still be waiting for a definition.
 pub(crate) async fn patiently<T, F: Future<Output = Result<T, Error>>>(
     calls: Caller,
     call: impl Fn(Caller) -> F,
@@ -202,7 +202,7 @@ pub(crate) async fn change_all<Q: Unary>(
     all.map_err(|error| if is_applied { error.unknown() } else { error })
 }
 
-/// The result of changing the message with an id, from the results of all partitions.
+/// Combines the results from all partitions of changing a message by id.
 pub(crate) fn found_in_any(results: Vec<Result<(), Error>>) -> Result<(), Error> {
     let is_applied = results.iter().any(Result::is_ok);
     let rank = |result: &Result<(), Error>| match result {

@@ -1,7 +1,7 @@
 //! Divides a consumer's credit among partitions. Does no I/O.
 //!
 //! Every partition needs some credit, or its messages would never arrive. With many partitions that is more
-//! than the consumer has. A surplus that stays is then released, and the partitions that have messages take
+//! than the consumer has. A surplus that persists is then released, and the partitions that have messages take
 //! turns. Those without messages keep their credit, so nothing has to poll them.
 
 use std::collections::VecDeque;
@@ -10,9 +10,9 @@ use std::time::Duration;
 use quorate_simpoint::{Bug, planted};
 use tokio::time::Instant;
 
-/// How long a surplus may stay, and how long a partition's turn waits for its message at first.
+/// How long a surplus is tolerated, and how long a partition's turn initially waits for a message.
 const GRACE: Duration = Duration::from_millis(100);
-/// The wait doubles, up to this often, each time a partition's message has to be released.
+/// Maximum doublings of that wait. It doubles each time a partition's message has to be released.
 const DOUBLINGS_MAX: u32 = 5;
 
 /// The leases of one partition's session.
@@ -23,21 +23,21 @@ pub(crate) struct Load {
     pub(crate) is_connected: bool,
 }
 
-/// See the module.
+/// Decides how much credit each partition gets, and whose turn it is.
 #[derive(Debug)]
 pub(crate) struct Turns {
     credit: u32,
     /// The last credit above 0. It still limits what is handed out after deliveries were stopped.
     limit: u32,
-    /// The least credit that a partition gets.
+    /// Minimum credit per partition.
     floor: u32,
     /// For each partition, how often its messages were released since one was taken.
     releases: Vec<u32>,
     /// The partitions without credit, in the order of their turns.
     waiting: VecDeque<usize>,
-    /// Those whose turn has come, and until when their message is expected.
+    /// The partitions whose turn has started, each with the deadline for its message.
     invited: Vec<(usize, Instant)>,
-    /// Turns that brought no message, since the last one that did. Each lets one more begin at once.
+    /// Consecutive turns that yielded no message. Each allows one more concurrent turn.
     misses: usize,
     surplus_since: Option<Instant>,
 }
@@ -77,7 +77,7 @@ impl Turns {
             && (1..self.floor as usize * self.releases.len()).contains(&self.limit())
     }
 
-    /// The most that the application may hold.
+    /// Maximum messages that the application may hold.
     pub(crate) fn limit(&self) -> usize {
         self.limit as usize
     }
@@ -94,7 +94,7 @@ impl Turns {
         }
     }
 
-    /// The credit that each partition is to have now.
+    /// The current target credit of each partition.
     pub(crate) fn credits(&self) -> Vec<u32> {
         let mut all: Vec<u32> = (0..self.releases.len())
             .map(|partition| self.share(partition))
@@ -217,7 +217,7 @@ mod tests {
             assert_eq!(turns.credits(), credits);
             assert!(turns.taken(partition));
         }
-        // Partitions that have run dry keep their credit.
+        // Empty partitions keep their credit.
         for seconds in 0..3 {
             turns.step(&idle, 0, now + Duration::from_secs(seconds));
         }

@@ -25,15 +25,15 @@ use crate::partitioned::lacks_definition;
 use crate::silence::{SILENCE, Silence};
 use crate::status::{Verdict, in_transit, judge, judge_refusal, refusal};
 
-/// Deadlines and silence are looked at this often.
+/// How often to check deadlines and leader silence.
 const TICK: Duration = Duration::from_millis(100);
-/// Commands taken over at once.
+/// Maximum commands read from the inbox at once.
 const COMMANDS_AT_ONCE: usize = 1024;
 
-/// What the producer's handle asks for.
+/// A request from the producer handle.
 pub(super) enum Command {
     Send(Item),
-    /// Somebody waits for everything that was sent.
+    /// A caller waits for all queued messages, so they must not linger.
     Flush,
     Close {
         reply: oneshot::Sender<Result<(), Error>>,
@@ -41,7 +41,7 @@ pub(super) enum Command {
     },
 }
 
-/// Why a stream was left.
+/// Why the actor stopped using a stream.
 enum End {
     /// Open another one, after a pause or at once.
     Reopen {
@@ -53,7 +53,7 @@ enum End {
     Closed,
 }
 
-/// See the module.
+/// The background task of one producer session.
 pub(super) struct Actor {
     opener: Opener,
     queue: String,
@@ -63,13 +63,13 @@ pub(super) struct Actor {
     shared: Arc<Shared>,
     timeout: Duration,
     closing: Option<Closing>,
-    /// Nothing is stored after a message that was refused.
+    /// Whether the first rejected message stops the producer.
     ends_with_refusal: bool,
-    /// Why the last batch that has to be sent again was refused.
+    /// Why the last batch to be resent was rejected; used in timeout errors.
     obstacle: Option<String>,
-    /// The server's last word, if that was that stored messages have not reached their partition.
+    /// The server's last error, if it said that stored messages have not reached their partition.
     transit: Option<Error>,
-    /// The queue is missing because it is gone, not because its definition is still on its way.
+    /// The queue was deleted, as opposed to its definition still propagating.
     is_gone: bool,
     backoff: Backoff,
 }
@@ -103,7 +103,7 @@ impl Actor {
     }
 
     /// Runs until the session is closed or fails; dropping the handle aborts it.
-    // No async function, so that the actor is compiled here, and not in every program with a session.
+    // Not `async`, so that the actor is compiled in this crate instead of in every dependent.
     pub(super) fn start(self, stream: Option<Stream>) -> JoinHandle<()> {
         tokio::spawn(self.run(stream))
     }
@@ -153,7 +153,7 @@ impl Actor {
         }
     }
 
-    /// Sends and takes answers on one stream until it ends.
+    /// Sends batches and processes responses until the stream ends.
     async fn drive(&mut self, mut stream: Stream) -> End {
         self.rewind(stream.opened.last_seq);
         let mut draining = false;
@@ -189,7 +189,7 @@ impl Actor {
                         return End::Closed;
                     }
                     if self.ledger.unanswered() == 0 {
-                        silence.broken(); // it counts from the first question
+                        silence.broken(); // silence is timed from the first request
                     }
                     self.absorb();
                 }
@@ -210,7 +210,7 @@ impl Actor {
                 }
                 () = &mut timer, if lingers || self.ledger.is_empty() => {
                     if !lingers {
-                        return End::Reopen { pause: false }; // counts as a use of the session
+                        return End::Reopen { pause: false }; // reopening keeps the idle session alive
                     }
                 }
                 _ = tick.tick(), if !self.ledger.is_empty() => {
@@ -225,8 +225,7 @@ impl Actor {
         }
     }
 
-    /// Sets the timer for the batch that waits for more, or for when the session has to be used. Whether a
-    /// batch waits.
+    /// Sets the timer to the end of the linger, or else to the session's next keepalive. Returns whether a batch is lingering.
     fn set(&self, mut timer: Pin<&mut Sleep>, used: Instant) -> bool {
         let lingers_until = self
             .ledger
@@ -246,7 +245,7 @@ impl Actor {
         }
     }
 
-    /// Whether another node leads by now.
+    /// Asks the other nodes whether the leader has changed.
     fn ask_the_others(&self, stream: &Stream) -> Fuse<BoxFuture<'static, bool>> {
         let router = self.opener.router.clone();
         let leader = stream.leader.clone();
@@ -268,7 +267,7 @@ impl Actor {
         })
     }
 
-    /// Takes one answer; whether something was refused, which leaves a gap.
+    /// Processes one response. Returns whether it was a rejection, which leaves a sequence gap.
     fn take(
         &mut self,
         stream: &Stream,
@@ -317,8 +316,7 @@ impl Actor {
                 Some(
                     Reason::ProducerFenced | Reason::UnknownProducer | Reason::ReceiptForgotten,
                 ) => Err(Self::session_lost(error)),
-                // It is stored since an earlier stream and only its receipt is refused: its numbers are used
-                // up.
+                // The batch was stored on an earlier stream and only its receipt is rejected, so its sequence numbers are used up.
                 _ if self.ledger.is_stored(first_seq) => {
                     self.obstacle = Some(format!("the leader returned: {error}"));
                     Err(if error.retryable() {
@@ -354,7 +352,7 @@ impl Actor {
         }
     }
 
-    /// The stream is over: what next?
+    /// Decides how to continue after the stream has ended.
     fn ended(
         &mut self,
         stream: &Stream,
@@ -425,7 +423,7 @@ impl Actor {
         End::Reopen { pause: true }
     }
 
-    /// The session is over, through this close or before it.
+    /// Completes the close: the session has ended, now or earlier.
     fn closed(&mut self) -> End {
         if let Some(closing) = self.closing.take() {
             closing.succeed();
@@ -433,7 +431,7 @@ impl Actor {
         End::Closed
     }
 
-    /// What fenced this stream may be an attempt of our own that arrived late: resuming tells.
+    /// A late attempt of our own may have fenced this stream. Resuming the session shows whether it did.
     fn session_lost(error: Error) -> End {
         match error.reason() {
             Some(Reason::ProducerFenced) => End::Reopen { pause: true },
@@ -441,7 +439,7 @@ impl Actor {
         }
     }
 
-    /// Opens the session again, however long it takes while nothing is overdue.
+    /// Reopens the session, retrying until a message or the close times out.
     async fn reopen(&mut self) -> Result<Stream, Error> {
         let is_new = self.opener.added.is_some() && self.ledger.confirmed() == 0;
         let mut tick = tokio::time::interval(TICK);
@@ -482,7 +480,7 @@ impl Actor {
         absorb(&mut self.taken, &mut self.ledger, &mut self.closing);
     }
 
-    /// Answers everything that is left, in order, and lets nothing more in.
+    /// Closes the inbox and fails all outstanding requests, in order.
     async fn fail(&mut self, error: &Error) {
         *self.shared.failed.lock() = Some(error.clone());
         self.shared.messages.close();
@@ -513,7 +511,7 @@ fn absorb(taken: &mut Vec<Command>, ledger: &mut Ledger, closing: &mut Option<Cl
     }
 }
 
-/// The transport dropped its half of a stream; the other half says why.
+/// Reads why the stream ended, after the transport closed its request half.
 async fn last_word(
     responses: &mut Streaming<v1::PublishResponse>,
 ) -> Result<Option<v1::PublishResponse>, Status> {

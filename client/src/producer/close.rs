@@ -14,14 +14,14 @@ use super::stream::Stream;
 use crate::error::{Error, Reason};
 use crate::status::{Verdict, judge, judge_refusal, refusal};
 
-/// How long the end of a session may take to be confirmed on one stream.
+/// How long to wait on one stream for the close to be confirmed.
 pub(super) const CLOSE: Duration = Duration::from_secs(5);
 
-/// A close that was asked for.
+/// A pending close request.
 pub(super) struct Closing {
     reply: oneshot::Sender<Result<(), Error>>,
     pub(super) deadline: Instant,
-    /// It was sent on some stream and may have been carried out.
+    /// The close was sent on some stream and may have been applied.
     pub(super) sent: bool,
 }
 
@@ -35,10 +35,10 @@ impl Closing {
     }
 
     pub(super) fn succeed(self) {
-        let _ = self.reply.send(Ok(())); // who stopped waiting needs no answer
+        let _ = self.reply.send(Ok(())); // the caller may be gone
     }
 
-    /// Answers as far as one knows when the producer ends with `error`.
+    /// Reports the best known outcome of the close when the producer ends with `error`.
     pub(super) fn fail(self, error: &Error) {
         let error = match self {
             Self { sent: true, .. } if over(error) => return self.succeed(),
@@ -49,18 +49,18 @@ impl Closing {
     }
 }
 
-/// What a stream said to a close.
+/// The result of sending a close on one stream.
 pub(super) enum Answer {
     Closed,
-    /// Not carried out.
+    /// The close was rejected.
     Refused(Verdict),
-    /// The stream ended without a word about it.
+    /// The stream ended without a response to the close.
     Ended(Verdict),
-    /// It said nothing in time.
+    /// No response arrived in time.
     None,
 }
 
-/// Whether the session has ended.
+/// Whether the error means that the session has ended.
 pub(super) fn over(error: &Error) -> bool {
     error.reason() == Some(&Reason::UnknownProducer)
 }
@@ -71,7 +71,7 @@ pub(super) async fn tell(stream: Stream, batch: v1::PublishBatch) -> Answer {
         mut responses,
         ..
     } = stream;
-    // If the transport dropped its half, the other half says why.
+    // If the request half is closed, the response half has the reason.
     let _ = requests
         .send(v1::PublishRequest {
             request: Some(Request::Batch(batch)),

@@ -1,7 +1,6 @@
 //! Spreads messages without a key over the partitions that are neither down nor full.
 //!
-//! A message that was sent to a silent partition may be stored there, so it cannot move. Therefore a session
-//! gets one only once it is connected. A full partition has stored nothing, and another one gets its message.
+//! A message that was sent to a silent partition may be stored there, so it cannot move. A session therefore gets keyless messages only once it is connected. A message that a full partition rejects was not stored, so it can go to another one.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -16,7 +15,7 @@ use super::receipt::{Confirmed, aborted};
 use super::sessions::{Session, Sessions, Table};
 use crate::error::Error;
 
-/// Messages without a key stay with one partition for this long at most, besides the linger.
+/// How long keyless messages stick to one partition at most, in addition to the linger.
 const RUN_MAX: Duration = Duration::from_millis(5);
 /// How long a message waits for a new session to connect, before it goes to another partition.
 const CONNECT_WAIT: Duration = Duration::from_secs(1);
@@ -40,7 +39,7 @@ impl Run {
     }
 }
 
-/// Why a session may be avoided.
+/// Tracks whether a session is slow to connect or its partition is full.
 pub(super) struct Health {
     connect_by: Instant,
     full_until: Mutex<Instant>,
@@ -81,7 +80,7 @@ struct Fitness {
     has_not_failed: bool,
     is_up: bool,
     has_space: bool,
-    /// Free places in its window.
+    /// Free slots in its window.
     free: usize,
 }
 
@@ -109,8 +108,7 @@ impl Table {
         }
     }
 
-    /// The partition for a message that may go anywhere. It changes with each batch, to the next of the
-    /// fittest.
+    /// Chooses the partition for a keyless message. Each batch moves on to the next of the best-suited partitions.
     pub(super) fn rotate(&mut self, cutting: Cutting, now: Instant) -> u32 {
         let Cutting {
             messages,
@@ -121,7 +119,7 @@ impl Table {
         let current = self.fitness(self.run.partition, window, now);
         let is_filling = current.is_good() && (1..window).contains(&current.free);
         if self.run.left == 0 || now >= self.run.until || !is_filling {
-            // Of equals, `max_by_key` takes the last.
+            // `max_by_key` returns the last of equal elements.
             let following = (1..=self.partitions)
                 .rev()
                 .map(|offset| (self.run.partition + offset) % self.partitions);
@@ -153,7 +151,7 @@ impl Sessions {
         waiting.await.is_ok()
     }
 
-    /// Opens all sessions after one has not connected, so that others in its shard cost no further wait.
+    /// Opens all sessions after one has failed to connect, so that the others in its shard add no further wait.
     pub(super) fn open_all(&self) {
         let mut table = self.table.lock();
         for partition in 0..table.partitions {

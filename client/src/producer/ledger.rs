@@ -14,9 +14,9 @@ use super::keyless::Detour;
 use super::receipt::{Confirmed, Receipt};
 use crate::error::Error;
 
-/// A message that was handed in.
+/// A message submitted for sending.
 pub(super) struct Item {
-    /// Encoded.
+    /// The encoded message.
     pub(super) message: Bytes,
     /// Permits of the byte window that it holds. With 0, it counts against another session's window.
     pub(super) share: u32,
@@ -28,7 +28,7 @@ pub(super) struct Item {
 }
 
 impl Item {
-    /// What it takes in memory and on the wire, in bytes.
+    /// Approximate size in memory and on the wire, in bytes.
     pub(super) fn bytes(&self) -> usize {
         bytes(&self.message)
     }
@@ -39,7 +39,7 @@ pub(super) fn bytes(message: &Bytes) -> usize {
     size_of::<Item>() + message.len()
 }
 
-/// Room of the window that became free.
+/// Window capacity that became free.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Freed {
     pub(super) messages: usize,
@@ -53,15 +53,13 @@ impl Freed {
     }
 }
 
-/// Consecutive messages that travel, and are answered, together. Once cut, a batch stays as it is: it is sent
-/// again whole.
+/// Consecutive messages that are sent and confirmed together. A batch is resent whole, never regrouped.
 struct Batch {
     first_seq: u64,
     items: Vec<Item>,
-    /// Sent since the session was last opened: it may have been stored. What was sent before that was stored,
-    /// or was not: see [`Ledger::stored`].
+    /// Whether the batch may have been stored. For batches sent before the session was last opened, [`Ledger::stored`] decides.
     ever_sent: bool,
-    /// Refused on this stream because of a gap before it; stays for the next stream.
+    /// Rejected on this stream because of an earlier gap; resent on the next stream.
     gap: bool,
 }
 
@@ -71,10 +69,10 @@ impl Batch {
     }
 }
 
-/// See the module.
+/// A session's unconfirmed messages, in order.
 pub(super) struct Ledger {
     batches: VecDeque<Batch>,
-    /// Handed in, not yet cut into batches.
+    /// Messages not yet assigned to a batch.
     waiting: VecDeque<Item>,
     /// How many of `batches`, from the front, were sent on this stream.
     sent: usize,
@@ -82,26 +80,24 @@ pub(super) struct Ledger {
     unanswered: usize,
     /// Highest sequence number with a receipt.
     confirmed: u64,
-    /// Highest sequence number that was stored when the session was last opened. What has no receipt up to
-    /// here was stored all the same; what is above was not, nor will be, since the new epoch fences whatever
-    /// still travels.
+    /// Highest sequence number stored when the session was last opened. Messages up to here are stored even without a receipt. Later ones are not, and the new epoch fences any still in flight.
     stored: u64,
     cutting: Cutting,
-    /// Of what is waiting: in bytes, and how many of it, from the front, somebody waits for.
+    /// The size of `waiting` in bytes, and how many of its first messages a flush waits for.
     waiting_bytes: usize,
     hurried: usize,
 }
 
-/// When batches are cut.
+/// Limits that decide when a batch is complete.
 #[derive(Clone, Copy)]
 pub(super) struct Cutting {
-    /// The longest batch.
+    /// Maximum messages per batch.
     pub(super) messages: usize,
-    /// The largest batch.
+    /// Maximum bytes per batch.
     pub(super) bytes: usize,
-    /// A batch that is smaller waits so long for more.
+    /// How long an incomplete batch waits for more messages.
     pub(super) linger: Duration,
-    /// As much as is handed in before somebody has to wait for room: there is no use in waiting for more.
+    /// The in-flight window, in messages and bytes. Once it is full no more can arrive, so lingering is pointless.
     pub(super) window: (usize, usize),
 }
 
@@ -125,7 +121,7 @@ impl Ledger {
         self.waiting.push_back(item);
     }
 
-    /// What is there now is not to wait for more.
+    /// Lets the messages queued so far skip the linger.
     pub(super) fn hurry(&mut self) {
         self.hurried = self.waiting.len();
     }
@@ -166,7 +162,7 @@ impl Ledger {
         self.confirmed
     }
 
-    /// The oldest message decides, since answers come in order.
+    /// The deadline of the oldest message, since responses arrive in order.
     pub(super) fn deadline(&self) -> Option<Instant> {
         let oldest = self
             .batches
@@ -200,7 +196,7 @@ impl Ledger {
         })
     }
 
-    /// Everything up to here has its receipt.
+    /// The sequence number up to which every message has a receipt.
     pub(super) fn acked_seq(&self) -> u64 {
         self.batches
             .front()
@@ -238,9 +234,7 @@ impl Ledger {
         })
     }
 
-    /// A new stream, of a session that has stored everything up to `last_seq`: everything without an answer
-    /// is to be sent again. What was stored keeps its number; what follows a refused batch moves up to close
-    /// the gap.
+    /// Prepares to resend all unanswered batches on a new stream, given that the session has stored everything up to `last_seq`. Stored batches keep their sequence numbers. Those after a rejected batch are renumbered to close the gap.
     pub(super) fn rewind(&mut self, last_seq: u64) {
         self.sent = 0;
         self.unanswered = 0;
@@ -270,7 +264,7 @@ impl Ledger {
         (self.confirmed + 1..=self.stored).contains(&first_seq)
     }
 
-    /// [`Bug::ClientResendsUnderNewSeq`]: as if `stored` were all that ever had a number.
+    /// Plants [`Bug::ClientResendsUnderNewSeq`]: renumbers every batch after `stored`, even if it is stored.
     pub(super) fn renumber_after(&mut self, stored: u64) {
         let mut next = stored + 1;
         for batch in &mut self.batches {
@@ -279,8 +273,7 @@ impl Ledger {
         }
     }
 
-    /// Takes a receipt and answers its messages. `None` if it does not match what was sent; one that was
-    /// answered already changes nothing.
+    /// Completes the messages of a receipt. Returns `None` if it does not match what was sent. A duplicate receipt changes nothing.
     pub(super) fn confirm(&mut self, receipt: &v1::Receipt) -> Option<Freed> {
         let count: u64 = receipt
             .positions
@@ -313,8 +306,7 @@ impl Ledger {
         Some(freed)
     }
 
-    /// The server refused these for good: they end with `error`, and leave a gap until [`Ledger::rewind`].
-    /// Only for what is not [stored](Ledger::is_stored).
+    /// Fails permanently rejected messages with `error`, which leaves a gap until [`Ledger::rewind`]. Only for batches that are not [stored](Ledger::is_stored).
     pub(super) fn refuse(&mut self, first_seq: u64, count: u64, error: &Error) -> Option<Freed> {
         let mut freed = Freed::default();
         for mut item in self
@@ -332,8 +324,7 @@ impl Ledger {
         Some(freed)
     }
 
-    /// The server refused these together for what one of them is: each is sent by itself on the next stream,
-    /// and the others are stored. `None` if they do not match what was sent.
+    /// Splits batches that were rejected for one invalid message. Each message is resent alone on the next stream, so that the valid ones are stored. Returns `None` if they do not match what was sent.
     pub(super) fn part(&mut self, first_seq: u64, count: u64) -> Option<()> {
         let at = self
             .batches
@@ -355,7 +346,7 @@ impl Ledger {
         Some(())
     }
 
-    /// The server refused these because of a gap before them: they wait for the next stream.
+    /// Marks a batch as rejected because of an earlier gap. It is resent on the next stream.
     pub(super) fn gap(&mut self, first_seq: u64) {
         if let Some(batch) = self
             .batches
@@ -395,8 +386,7 @@ impl Ledger {
         Some(taken)
     }
 
-    /// Ends the batches that are stored but in transit: the oldest, about which the server said so, and those
-    /// that the session had when it was last opened.
+    /// Fails the batches that are stored but in transit: the oldest, which the server reported, and those already stored when the session was last opened.
     pub(super) fn fail_in_transit(&mut self, cause: &Error) {
         let last = self
             .batches
@@ -414,8 +404,7 @@ impl Ledger {
         }
     }
 
-    /// Ends everything: what was sent is unknown, unless the error says that it is not stored; what was not
-    /// sent ends with `error` itself.
+    /// Fails all messages. Sent ones get an unknown outcome, unless the error says that they are not stored. Unsent ones get `error` itself.
     pub(super) fn fail(&mut self, error: &Error) {
         for batch in self.batches.drain(..) {
             let error = match batch.ever_sent

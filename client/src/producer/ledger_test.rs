@@ -130,7 +130,7 @@ fn publish_confirmation_gives_each_message_in_the_batch_its_position() {
         (ledger.confirmed(), ledger.acked_seq(), ledger.unanswered()),
         (13, 13, 1)
     );
-    // The same receipt once more changes nothing; one that matches nothing is reported.
+    // A duplicate receipt changes nothing, and one that matches no batch is reported.
     assert_eq!(ledger.confirm(&receipt(11, 5, 3)), Some(Freed::default()));
     assert_eq!(ledger.confirm(&receipt(15, 5, 1)), None);
     assert_eq!(ledger.confirm(&receipt(14, 5, 2)), None);

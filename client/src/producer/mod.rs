@@ -39,7 +39,7 @@ use sessions::{Choice, Session, Sessions, Settings};
 
 pub use receipt::{Pending, Receipt};
 
-/// The longest that a message waits for others.
+/// Maximum configurable linger.
 const LINGER_MAX: Duration = Duration::from_secs(10);
 
 /// Builder for a [`Producer`].
@@ -203,7 +203,7 @@ impl<T, C: Codec<T>> ProducerBuilder<T, C> {
         };
         let queue = self.queue.as_str().into();
         let timeout = calls.timeout;
-        // A stored prefix can be promised only by a single session.
+        // Only a single session can guarantee that the stored messages are a prefix of those sent.
         let is_direct = !is_named && !self.ends_with_refusal && calls.bound().is_none();
         let name = session.clone();
         let ends_with_refusal = self.ends_with_refusal;
@@ -349,7 +349,7 @@ impl<T, C: Codec<T>> Producer<T, C> {
             .unwrap_or(u32::MAX)
             .min(self.window_bytes);
         let room = shared.messages.acquire().await.map_err(closed)?;
-        // A batch ends where the runtime makes the sender yield. So a message counts once against its budget.
+        // A batch ends when the runtime makes the sender yield, so charge each message to Tokio's coop budget only once.
         let room_bytes = unconstrained(shared.bytes.acquire_many(share))
             .await
             .map_err(closed)?;

@@ -1,7 +1,6 @@
-//! Follows a raised partition count without reordering a key.
+//! Adopts a higher partition count without reordering any key.
 //!
-//! Until then the server relays what belongs elsewhere, and confirms it on arrival. So the producer changes
-//! its count only at a moment when all its messages are confirmed.
+//! Until the producer adopts it, the server relays misrouted messages and confirms them on arrival. So the producer switches only when all its messages are confirmed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,17 +13,17 @@ use super::stream::Opener;
 use crate::partitioned::{RECOUNT_TIMEOUT, recount, recount_at};
 use crate::random;
 
-/// The least time between two attempts that relayed messages cause.
+/// Minimum interval between attempts triggered by relayed messages.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
-/// How long new messages are held back for earlier ones. After that the old count stays for now.
+/// How long new messages are held back while earlier ones drain. After that the old count is kept for now.
 const DRAIN_MAX: Duration = Duration::from_secs(1);
 /// The lifetime of the session that only asks for the count.
 const PROBE_TTL_MS: u64 = 1000;
 
-/// When the count is read next.
+/// Schedules the next refresh of the partition count.
 pub(super) struct Recount {
     at: Instant,
-    /// The same after a message was relayed unexpectedly.
+    /// Earliest refresh after a message was relayed unexpectedly.
     earliest: Instant,
     is_running: bool,
 }
@@ -40,7 +39,7 @@ impl Recount {
 }
 
 impl Sessions {
-    /// Reads the count in the background, if that is due or `session` has seen a sign of a raise.
+    /// Refreshes the partition count in the background, if that is due or a relay on `session` suggests that it has grown.
     pub(super) fn follow_raises(
         self: &Arc<Self>,
         table: &mut Table,
@@ -75,7 +74,7 @@ impl Sessions {
         });
     }
 
-    /// `None` if a partition did not answer in time.
+    /// Switches to the current partition count. Returns `None` if a partition did not respond in time.
     async fn follow(&self, is_raised: bool) -> Option<()> {
         let known = self.table.lock().partitions;
         if !is_raised && recount(&self.settings.calls, &self.settings.queue).await? <= known {
@@ -99,7 +98,7 @@ impl Sessions {
         Some(())
     }
 
-    /// A new session gets the count only once all partitions have it, and 0 before.
+    /// Reads the count from a probe session, which gets it only once all partitions have it, and 0 before.
     async fn settled_count(&self) -> Option<u32> {
         let calls = &self.settings.calls;
         let name = random::name(calls.router.random());

@@ -45,11 +45,11 @@ pub struct Pending {
     pub(super) route: Route,
 }
 
-/// A receipt, with what tells the message's partition.
+/// A receipt, with the data needed to determine the message's partition.
 #[derive(Debug)]
 pub(super) struct Confirmed {
     pub(super) receipt: Receipt,
-    /// The count by which the server relayed the message; 0 if it did not say.
+    /// The partition count that the server used to relay the message; 0 if not reported.
     pub(super) partitions: u32,
     /// The partition that took the message after another was full.
     pub(super) moved_to: Option<u32>,
@@ -60,7 +60,7 @@ pub(super) struct Confirmed {
 pub(super) struct Route {
     /// The partition that it belongs to, if that is known.
     pub(super) partition: Option<u32>,
-    /// The count from which that was computed; `None` if the message names its partition.
+    /// The partition count used to compute it; `None` if the message names its partition.
     pub(super) count: Option<u32>,
     /// The partition of its session, if the queue is known to have partitions.
     pub(super) entry: Option<u32>,
@@ -90,7 +90,7 @@ impl Future for Pending {
     type Output = Result<Receipt, Error>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        // The receipts of a batch are taken in one turn, so that the room they free is filled by one batch.
+        // Bypass the coop budget, so that a batch's receipts are all taken without yielding and one new batch fills the freed window.
         let answer = ready!(Pin::new(&mut unconstrained(&mut self.receipt)).poll(cx));
         let confirmed = answer.unwrap_or_else(|_| Err(aborted()))?;
         self.route.confirm(&confirmed);
@@ -98,7 +98,7 @@ impl Future for Pending {
     }
 }
 
-/// A session's task answers everything before it ends, unless the producer was dropped.
+/// The error for a lost reply. A session's task replies to everything before it ends, unless the producer was dropped.
 pub(super) fn aborted() -> Error {
     Error::Closed("producer").unknown()
 }

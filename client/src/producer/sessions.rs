@@ -42,20 +42,20 @@ pub(super) struct Session {
     task: JoinHandle<()>,
 }
 
-/// See the module.
+/// The sessions of one producer.
 pub(super) struct Sessions {
     pub(super) settings: Settings,
     first: Arc<Session>,
     pub(super) table: Mutex<Table>,
-    /// A send reads it from choosing its session until its message is queued. A raise writes it.
+    /// Read-locked by a send from choosing its session until its message is queued. Write-locked to change the partition count.
     pub(super) routing: RwLock<()>,
     /// A send need not be polled within the runtime.
     pub(super) runtime: Handle,
 }
 
-/// Which session gets a message.
+/// Routing table from partitions to sessions.
 pub(super) struct Table {
-    /// The queue's count, as far as the producer has followed it.
+    /// The partition count that the producer currently uses.
     pub(super) partitions: u32,
     /// By partition; empty if everything goes through the first session.
     pub(super) direct: Vec<Option<Arc<Session>>>,
@@ -133,7 +133,7 @@ impl Sessions {
         }
         let is_keyless = partition.is_none();
         let partition = partition.unwrap_or_else(|| table.rotate(self.settings.cutting, now));
-        // The server judges a partition beyond the known count: the queue may have been raised.
+        // The server validates a partition beyond the known count, since the queue may have gained partitions.
         let entry = if partition < table.partitions {
             partition
         } else {
@@ -203,7 +203,7 @@ impl Sessions {
     }
 
     pub(super) async fn close(&self) -> Result<(), Error> {
-        // All first, since a message may still move from one session to another.
+        // Flush all sessions before closing any, since a message may still move between them.
         let flushed = self.flush().await;
         let all = self.all();
         let mut closes = Vec::new();
@@ -254,8 +254,8 @@ impl Session {
     }
 
     async fn flush(&self, settings: &Settings) -> Result<(), Error> {
-        let _ = self.commands.send(Command::Flush); // if it is over, the window says why
-        // The semaphore is fair: the whole window becomes free when all that came before has been answered.
+        let _ = self.commands.send(Command::Flush); // if the task has ended, so has the semaphore
+        // The semaphore is fair, so the whole window is acquired only after all earlier messages have completed.
         let all = self
             .shared
             .messages

@@ -10,16 +10,16 @@ use tokio::sync::{Semaphore, watch};
 use super::ledger::Freed;
 use crate::error::Error;
 
-/// See the module.
+/// A session's in-flight window and health.
 pub(super) struct Shared {
-    /// Room in the window. Permits are forgotten when taken and given back with the receipts.
+    /// Free capacity of the window. Permits are forgotten on send and added back on receipt.
     pub(super) messages: Semaphore,
     pub(super) bytes: Semaphore,
-    /// Why the producer came to its end.
+    /// The error that ended the session.
     pub(super) failed: Mutex<Option<Error>>,
     /// Whether the session has a stream to a leader.
     pub(super) connected: watch::Sender<bool>,
-    /// The count by which the server last relayed a message, and at least 1; 0 once that has been read.
+    /// The partition count that the server last used to relay a message, at least 1; 0 once it has been read.
     relayed_by: AtomicU32,
 }
 
@@ -53,7 +53,7 @@ impl Shared {
         }
     }
 
-    /// The count by which a message was relayed since the last call, if one was.
+    /// The partition count used to relay a message since the last call, if any was relayed.
     pub(super) fn take_relayed(&self) -> Option<u32> {
         let is_set = self.relayed_by.load(Ordering::Relaxed) != 0;
         is_set.then(|| self.relayed_by.swap(0, Ordering::Relaxed))

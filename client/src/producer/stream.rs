@@ -19,11 +19,11 @@ use crate::partitioned::{RECOUNT_TIMEOUT, count, lacks_definition};
 use crate::router::{Failed, Leader};
 use crate::routes::Router;
 
-/// Batches that wait for the transport. Few, so that while it is busy messages gather into larger batches.
+/// Capacity of the request queue. Small, so that messages form larger batches while the transport is busy.
 const REQUESTS_QUEUED: usize = 2;
-/// Length of the random bytes that name a session's holder.
+/// Length of the random id of a session's holder.
 const HOLDER_BYTES: usize = 16;
-/// What the server takes if nothing is said.
+/// The server's default session TTL.
 const TTL_DEFAULT: Duration = Duration::from_secs(3600);
 
 /// An open stream.
@@ -64,7 +64,7 @@ impl Opener {
         }
     }
 
-    /// Names partition 0 from now on, so that messages without a key stay there.
+    /// Binds the session to partition 0, so that messages without a key stay there.
     pub(super) fn bind_to_first(&mut self) {
         self.request.namespace = bind(&self.request.namespace, 0);
     }
@@ -80,7 +80,7 @@ impl Opener {
         }
     }
 
-    /// How long the session is remembered without use.
+    /// Idle time after which the session expires.
     pub(super) fn ttl(&self) -> Duration {
         match self.request.ttl_ms {
             0 => TTL_DEFAULT,
@@ -88,7 +88,7 @@ impl Opener {
         }
     }
 
-    /// From now on only this session is opened, and only if nobody else did so in between.
+    /// Makes later opens resume this session, which fails if another holder has opened it in between.
     pub(super) fn resume(&mut self, opened: &v1::ProducerOpened) {
         self.request.resume = opened.producer;
     }

@@ -65,7 +65,7 @@ pub enum Which {
 }
 
 impl Which {
-    /// As the wire has it: position and id, one of them empty.
+    /// Splits it into the wire fields position and id, one of which is unset.
     pub(crate) fn named(self) -> (u64, String) {
         match self {
             Self::At(position) => (position, String::new()),
@@ -89,7 +89,7 @@ impl From<&str> for Which {
 /// Manages the queues of one namespace. Reads are linearizable.
 ///
 /// On a partitioned queue, statistics are sums of figures from different instants, and a partition that does
-/// not respond is an error. What takes or returns positions ([`Queues::peek`], [`Queues::parked`],
+/// not respond is an error. Anything that takes or returns positions ([`Queues::peek`], [`Queues::parked`],
 /// [`Queues::trace`], [`Which::At`], [`Start::Position`]) fails with `PARTITION_REQUIRED` unless the client
 /// is bound to a partition.
 ///
@@ -137,7 +137,7 @@ impl Queues {
     /// [`Error::Refused`] with reason `UNKNOWN_NAMESPACE`; [`Error::NoLeader`].
     pub async fn list(&self) -> Result<Vec<QueueInfo>, Error> {
         let mut all = self.list_details().await?;
-        // A queue that is being created or deleted only has no statistics.
+        // A queue that is being created or deleted is not an error; it just has no statistics.
         for details in &mut all {
             details
                 .unavailable
@@ -221,7 +221,7 @@ impl Queues {
     /// # async fn example(client: Client) -> Result<(), Error> {
     /// let queue = client.queues().show("orders").await?;
     /// let settings = QueueSettings { max_length: Some(500), ..queue.settings };
-    /// client.queues().update("orders", &settings, queue.revision).await?; // unless somebody was faster
+    /// client.queues().update("orders", &settings, queue.revision).await?; // fails after a concurrent update
     /// # Ok(())
     /// # }
     /// ```

@@ -104,7 +104,7 @@ impl Queues {
             .map(drop)
     }
 
-    /// Makes a change, and extends the namespace if the change needs that.
+    /// Sends a write, and adds partitions to the namespace if it has too few.
     async fn with_partitions<Q: Unary + Clone>(
         &self,
         request: Q,
@@ -238,7 +238,7 @@ impl Queues {
         })
     }
 
-    /// A queue as one partition shows it.
+    /// Reads a queue from a single partition, without summing statistics.
     pub(crate) async fn definition(&self, name: &str) -> Result<QueueDetails, Error> {
         let request = v1::ShowQueueRequest {
             namespace: self.calls.namespace(),
@@ -255,7 +255,7 @@ impl Queues {
         Ok(QueueDetails::from_wire(queue, applied_index))
     }
 
-    /// The partitions whose statistics are still to be read.
+    /// The number of partitions whose statistics must still be fetched.
     fn to_sum(&self, details: &QueueDetails) -> u32 {
         if self.calls.bound().is_some() {
             0
@@ -278,7 +278,7 @@ fn lacking(queue: &str, partition: u32) -> Error {
     })
 }
 
-/// The queues as one partition lists them.
+/// Lists the queues of a single partition.
 async fn listed(calls: Caller) -> Result<Vec<QueueDetails>, Error> {
     let deadline = calls.deadline();
     let mut queues: Vec<QueueDetails> = Vec::new();

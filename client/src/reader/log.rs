@@ -75,9 +75,9 @@ pub(crate) struct Log {
     stream: Option<Streaming<v1::ReadResponse>>,
     leader: Option<Leader>,
     ready: VecDeque<v1::StoredMessage>,
-    /// What is missing and was not told yet, in the order of the positions.
+    /// Gaps not yet reported, in position order.
     missing: VecDeque<Range<u64>>,
-    /// Where the next part begins; 0 before the first one.
+    /// The position to resume from; 0 before the first response.
     next: u64,
     backoff: Backoff,
     has_begun: bool,
@@ -145,7 +145,7 @@ impl Log {
         self.has_begun
     }
 
-    /// Goes on in partition 0, since the queue has partitions.
+    /// Continues in partition 0, after learning that the queue is partitioned.
     pub(super) fn bind_to_first(&mut self) {
         self.calls = self.calls.partition(0);
         self.request.namespace = self.calls.namespace();
@@ -192,7 +192,7 @@ impl Log {
         })
     }
 
-    /// Waits for the next part.
+    /// Waits for the next response and buffers its messages.
     pub(super) async fn fill(&mut self) -> Result<(), Error> {
         if self.stream.is_none() {
             self.open().await?;
@@ -232,7 +232,7 @@ impl Log {
                 Ok(())
             }
             Ok(None) => {
-                // At the end, unless it was to go on.
+                // The read is complete, unless it follows the queue.
                 self.ended = !self.request.follow;
                 self.stream = None;
                 Ok(())

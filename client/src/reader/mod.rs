@@ -49,7 +49,7 @@ pub struct Reader {
     single: Option<Log>,
     recount_at: Instant,
     partitions: u32,
-    /// They outlive a cancelled `next`. The lock only keeps the reader `Sync`.
+    /// Reads in flight, which outlive a cancelled `next`. The lock only keeps the reader `Sync`.
     running: Mutex<FuturesUnordered<BoxFuture<'static, Event>>>,
     last: Option<u32>,
 }
@@ -124,7 +124,7 @@ impl Reader {
         None
     }
 
-    /// The partition of what [`Reader::next`] returned last; `None` if the queue is not partitioned.
+    /// The partition of the last result of [`Reader::next`]; `None` if the queue is not partitioned.
     pub fn partition(&self) -> Option<u32> {
         self.last
     }
@@ -153,7 +153,7 @@ impl Reader {
         self.add(partitions, start);
     }
 
-    /// Reads the partitions that are new, and schedules the next count.
+    /// Starts reading new partitions, and schedules the next refresh of the count.
     fn add(&mut self, partitions: u32, start: Start) {
         let start = if matches!(self.start, Start::Time(_)) {
             self.start

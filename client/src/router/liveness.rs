@@ -30,14 +30,14 @@ pub(super) struct Check {
     answer: Shared<BoxFuture<'static, Option<MembersResponse>>>,
 }
 
-/// What the other nodes say of a leader that has gone silent.
+/// What the other nodes report about a silent leader.
 enum Heard {
     Moved,
     LeadsOn,
     NoLeader,
 }
 
-/// A silent node: the address that the client uses for it, and the one that the members do.
+/// A silent node: the address that the client uses for it, and the one that it advertises.
 #[derive(Clone, Copy)]
 struct Suspect<'a> {
     address: &'a Address,
@@ -77,7 +77,7 @@ impl ShardRouter {
                 Heard::LeadsOn => self.is_behind_another_connection(current).await,
             }
         };
-        // Trying a silent node takes a second, and that is when the others elect the next one.
+        // Probing a silent node takes a second, during which the others may elect a new leader.
         let elected = async {
             sleep(ASK_DURING_ELECTION).await;
             self.await_successor(suspect, ASK_DURING_ELECTION).await;
@@ -113,7 +113,7 @@ impl ShardRouter {
     fn await_replacement<'a>(&'a self, address: &'a Address) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let advertised = self.known.lock().advertised.clone();
-            // Otherwise the leader that they name may be this very node, under another address.
+            // Without the advertised address, the leader that the others name could be this same node.
             let Some(advertised) = &advertised else {
                 return pending().await;
             };
@@ -134,8 +134,7 @@ impl ShardRouter {
         })
     }
 
-    /// Returns when a node names another leader. Each is polled by itself, since a second address of the
-    /// silent node must not delay the rest.
+    /// Resolves when a node names another leader. Nodes are polled independently, so that a second address of the silent node cannot delay the rest.
     async fn await_successor(&self, suspect: Suspect<'_>, interval: Duration) -> Address {
         let poll = |other: Source| async move {
             loop {
@@ -202,7 +201,7 @@ impl ShardRouter {
         }
     }
 
-    /// Whether a leader answers on a new channel only.
+    /// Whether the leader responds only on a newer connection than the stream's.
     async fn is_behind_another_connection(&self, current: &Leader) -> bool {
         if let Ok((channel, made)) = self.channel(&current.address)
             && members_within(ASK_CONGESTED, channel).await.is_some()
@@ -212,8 +211,7 @@ impl ShardRouter {
         self.connect_anew(&current.address) && self.members_at(&current.address).await.is_some()
     }
 
-    /// Watches the leader of a stream on which nothing is due, and returns when it has been replaced. One
-    /// that still answers is kept, whatever others may believe.
+    /// Watches the leader of an idle stream, and resolves when it has been replaced. A leader that still responds is kept, whatever other nodes report.
     pub(crate) async fn await_gone(&self, current: &Leader) {
         loop {
             match self.check(current).await {

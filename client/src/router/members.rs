@@ -11,13 +11,13 @@ use tokio::time::timeout;
 use super::ShardRouter;
 use crate::connect::{Address, Channel};
 
-/// How long a node may take to say who the members are.
+/// Timeout of a members request.
 const ASK: Duration = Duration::from_millis(500);
 /// How often the members are read again. Open streams would never show a change.
 const REFRESH: Duration = Duration::from_secs(5);
 
 impl ShardRouter {
-    /// From now on the members are read regularly, for as long as the router is in use.
+    /// Starts refreshing the members periodically, for as long as the router is in use.
     pub(crate) fn keep_learning(self: &Arc<Self>) {
         self.learning
             .call_once(|| drop(tokio::spawn(keep_learning(Arc::downgrade(self)))));
@@ -35,7 +35,7 @@ impl ShardRouter {
         {
             return self.learn(&answer);
         }
-        // Any node may be out of date, so what it lacks is not forgotten.
+        // Other nodes may be out of date, so their responses only add members.
         let addresses = self.known.lock().addresses.clone();
         let mut asking: FuturesUnordered<_> = addresses
             .iter()
@@ -50,7 +50,7 @@ impl ShardRouter {
         members(self.channel(address).ok()?.0).await
     }
 
-    /// Takes over what the node that serves the calls says.
+    /// Adopts the member list of the node that serves the calls.
     pub(super) fn learn(&self, answer: &v1::MembersResponse) {
         let leader = leader_of(answer);
         let named = leader.as_ref().map(Address::to_string);

@@ -26,12 +26,11 @@ use crate::redirects::Redirects;
 use crate::status::{Verdict, in_transit, judge};
 use members::members;
 
-/// An attempt that takes longer is given up and made elsewhere: a node that hangs must not use up a whole
-/// call. Each time it happens the next attempt gets twice as long, since a cluster may just be slow.
+/// Timeout of the first attempt, so that a hung node cannot use up a whole call. It doubles after each timeout, since the cluster may just be slow.
 pub(crate) const ATTEMPT_FIRST: Duration = Duration::from_secs(1);
-/// The longest attempt.
+/// Maximum timeout of an attempt.
 pub(crate) const ATTEMPT_MAX: Duration = Duration::from_secs(8);
-/// A call that any node may answer is made at the next one, too, after so long without an answer.
+/// Delay after which a call that any node can serve is also sent to the next node.
 const HEDGE: Duration = Duration::from_millis(250);
 /// Redirects that are followed without a pause before the client assumes an election.
 const HOPS_MAX: u32 = 2;
@@ -57,11 +56,11 @@ struct Known {
     spares: BTreeMap<sources::Spare, Made>,
     answers: BTreeMap<Address, String>,
     leader: Option<Address>,
-    /// Where the search goes on when nobody names a leader.
+    /// Index of the next address to try when no leader is known.
     next: usize,
     /// The leader that was asked for the members.
     members_from: Option<Address>,
-    /// What the members call that leader. Behind a load balancer, the client calls it otherwise.
+    /// That leader's advertised address. Behind a load balancer, the client uses a different one.
     advertised: Option<Address>,
     checked: Option<liveness::Check>,
 }
@@ -78,7 +77,7 @@ struct Search {
     redirect: Option<(Address, Address)>,
 }
 
-/// A channel, and when it was made.
+/// A channel and its creation time.
 type Made = (Channel, Instant);
 
 /// Identifies a router: its shard, and its number among those of that shard.
@@ -87,14 +86,14 @@ pub(crate) type Lane = (u32, u32);
 /// Identifies a channel.
 pub(crate) type Link = (u32, Address, Instant);
 
-/// An answer of the leader.
+/// A response from the leader.
 pub(crate) struct Led<T> {
     pub(crate) value: T,
-    /// Who gave it.
+    /// The leader that sent it.
     pub(crate) leader: Leader,
 }
 
-/// A leader that answered, and on which channel: another host may have its address by now.
+/// A leader that responded. It records the channel too, because another host may have the address by now.
 #[derive(Clone)]
 pub(crate) struct Leader {
     pub(crate) lane: Lane,
@@ -102,7 +101,7 @@ pub(crate) struct Leader {
     channel_made: Instant,
     /// The real leader, if `address` only forwards to it.
     behind: Option<Address>,
-    /// What the members call the node at `address`, if that is known.
+    /// The advertised address of the node at `address`, if known.
     advertised: Option<Address>,
 }
 
@@ -113,10 +112,9 @@ pub(crate) struct Failed {
 }
 
 impl Failed {
-    /// The error of a call that changes something. That its last attempt did nothing says nothing of the
-    /// others.
+    /// The error to report for a write. Even if the last attempt was rejected, an earlier one may have been applied.
     pub(crate) fn of_change(self) -> Error {
-        // That error says by itself that the change is committed.
+        // `SHARDS_LAGGING` already says that the change is committed.
         let is_known = self.error.reason() == Some(&Reason::ShardsLagging);
         if self.maybe_applied && !is_known {
             self.error.unknown()
@@ -184,8 +182,7 @@ impl ShardRouter {
         &*self.random
     }
 
-    /// Makes a call at the leader, until it succeeds, fails for certain, or `deadline` passes. The first
-    /// attempt is given up after `patience`.
+    /// Calls the leader until the call succeeds, fails permanently, or `deadline` passes. The first attempt times out after `patience`.
     pub(crate) async fn call<T, F, Fut>(
         &self,
         deadline: Instant,
@@ -205,7 +202,7 @@ impl ShardRouter {
         let attempt = |channel, link| attempt(channel, link).inspect_err(note);
         let result = self.attempts(deadline, patience, attempt).await;
         let transit = transit.into_inner();
-        // That the request is committed says more than whatever its repetitions met.
+        // An in-transit error proves the commit, so it takes precedence over the errors of later retries.
         result.map_err(|failed| Failed {
             error: transit.map_or(failed.error, |error| *error),
             ..failed
@@ -279,7 +276,7 @@ impl ShardRouter {
                     error,
                     maybe_applied,
                 })?;
-            // A whole round goes by without a pause: whoever is alive is found at once.
+            // Try every node before backing off, so that a live one is found at once.
             if pause && (search.busy.is_some() || asked >= self.known.lock().addresses.len()) {
                 asked = 0;
                 search.hops = 0;
@@ -331,9 +328,7 @@ impl ShardRouter {
         }
     }
 
-    /// Makes a call that changes nothing at any node that answers. A node that is slow is not given up while
-    /// the next ones are asked, too.
-    /// With `only`, no other node is asked.
+    /// Sends a read-only call to any node that responds. A slow node's attempt keeps running while the next nodes are tried. With `only`, no other node is tried.
     pub(crate) async fn call_any<T, F, Fut>(
         &self,
         only: Option<Address>,
@@ -410,8 +405,7 @@ impl ShardRouter {
         self.left(&leader.address, now_at, answer);
     }
 
-    /// The next call to a node makes a new connection, unless the one that is there is new. Returns whether
-    /// it does.
+    /// Drops the channel to a node, unless it is recent, so that the next call reconnects. Returns whether it did.
     fn connect_anew(&self, address: &Address) -> bool {
         let mut known = self.known.lock();
         let is_old = known
@@ -421,7 +415,7 @@ impl ShardRouter {
         is_old && known.channels.remove(address).is_some()
     }
 
-    /// The error for a search that came to nothing since `started`.
+    /// The error for a leader search that began at `started` and failed.
     pub(crate) fn no_leader(&self, started: Instant) -> Error {
         let known = self.known.lock();
         let answers = known.addresses.iter().filter_map(|address| {
@@ -491,13 +485,13 @@ impl ShardRouter {
             known.addresses.push(leader.clone());
         }
         known.answers.insert(address.clone(), answer);
-        // Another task may have found the new leader meanwhile; only the one that was left is forgotten.
+        // Another task may have found the new leader meanwhile, so forget only the node that failed.
         if leader.is_some() || known.leader.as_ref() == Some(address) {
             known.leader = leader;
         }
     }
 
-    /// Has followers forward calls to the leader at `address`. Returns whether that is new.
+    /// Asks followers to forward calls to the leader at `address`. Returns whether that is a change.
     fn have_forwarded(&self, address: &Address) -> bool {
         let is_new = self.headers.redirects.set_unreachable(address.as_str());
         if is_new {
@@ -543,7 +537,7 @@ impl ShardRouter {
                 .filter(|_| is_new)
                 .map(|(channel, _)| channel.clone())
         };
-        // Members are learnt while there is a leader, so that its loss leaves somebody to ask.
+        // Fetch the members while there is a leader, so that other nodes are known if it fails.
         if let Some(Some(answer)) =
             OptionFuture::from(channel.map(|channel| Box::pin(members(channel)))).await
         {

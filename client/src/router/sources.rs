@@ -62,7 +62,7 @@ impl ShardRouter {
         members_within(DIRECT, direct).await.is_some()
     }
 
-    /// Where calls go next: to the new leader, or through the spare that named it if it cannot be reached.
+    /// The address for the next calls: the new leader or, if that is unreachable, the spare connection that named it.
     pub(super) async fn route_to(&self, leader: Address, source: &Source) -> Address {
         let Source::Spare(spare) = source else {
             return leader;

@@ -13,7 +13,7 @@ use crate::error::{Error, Reason, Refusal};
 pub(super) enum Wait {
     /// A worker's commit, whose result nobody reads.
     Never,
-    /// A step that the application commits itself. A target that is down or full must not hold up its loop.
+    /// A transaction with a lease that the application commits itself. A target that is down or full must not block its loop.
     UnlessBlocked,
     /// Until the timeout, and then it succeeds: the caller must learn which messages were skipped.
     UntilTimeout,
@@ -37,7 +37,7 @@ impl Wait {
         }
     }
 
-    /// What an attempt asks of the server. Only a repetition waits for a blocked relay, off the stream.
+    /// The arrival mode to request. Only a retry waits for a blocked relay, and it does so outside the commit stream.
     pub(super) fn arrival(self, is_committed: bool) -> v1::Arrival {
         match self {
             Self::Never => v1::Arrival::Skip,

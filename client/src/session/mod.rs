@@ -27,25 +27,22 @@ use crate::router::{ATTEMPT_FIRST, Link};
 use crate::status::{Verdict, in_transit, judge};
 use arrival::Wait;
 
-/// How long the cluster remembers the session without use, in milliseconds: longer than anybody goes on
-/// trying.
+/// Idle time after which the session expires, in milliseconds; longer than any caller retries.
 const TTL_MS: u64 = 10 * 60 * 1000;
-/// How far numbers may run ahead of the oldest that is under way: somewhat less than the cluster remembers.
+/// How far sequence numbers may run ahead of the oldest in flight; somewhat less than the cluster remembers.
 const SPAN_MAX: u64 = TRANSACTIONS_UNACKED_MAX - 96;
-/// The session is opened again so often within one attempt: each time it may have been fenced by another
-/// transaction of ours.
+/// Maximum times to open the session in one attempt. Another of our transactions may fence it each time.
 const OPENINGS_MAX: usize = 4;
-/// A first attempt that may publish to another partition outlasts the server's wait of 2 s for that one.
-/// Giving up earlier would reopen the session, and so fence all its other transactions.
+/// First attempt timeout for a transaction that may publish to another partition; longer than the server's 2 s wait for the relay. Timing out earlier would reopen the session and fence all its other transactions.
 const ATTEMPT_RELAYED: Duration = Duration::from_millis(2500);
 
-/// See the module. Opened when it is first used.
+/// The session that deduplicates transactions. Opened on first use.
 #[derive(Default)]
 pub(crate) struct Session {
     open: AsyncMutex<Option<Open>>,
     numbers: Mutex<Numbers>,
     freed: Notify,
-    /// A transaction is waiting for a number.
+    /// Notified when a transaction has to wait for a sequence number.
     crowded: Notify,
     commits: stream::Commits,
     /// A stream answers in order, so transactions that never wait for a relay have their own.
@@ -69,11 +66,11 @@ impl Open {
 #[derive(Default)]
 struct Numbers {
     last: u64,
-    /// Of transactions whose receipts may still be asked for.
+    /// Sequence numbers of the transactions that may still be retried.
     under_way: BTreeSet<u64>,
 }
 
-/// A number that is under way until it is dropped.
+/// A sequence number that counts as in flight until dropped.
 struct Number<'a> {
     seq: u64,
     session: &'a Session,
@@ -89,17 +86,17 @@ impl Drop for Number<'_> {
 /// What is known of a transaction's attempts.
 #[derive(Default)]
 struct Attempts {
-    /// The session and its epoch of the last one that was sent and had no answer.
+    /// Producer id and epoch of the last attempt that got no response.
     unanswered: Option<(u64, u64)>,
-    /// The last one was refused by the state itself, and those before it are fenced: nothing happened.
+    /// The state machine rejected the last attempt, and earlier ones are fenced, so nothing was applied.
     refused: bool,
-    /// The cluster has forgotten the session, and with it what became of an attempt.
+    /// The session has expired, so the outcome of an earlier attempt is lost.
     forgotten: bool,
-    /// One of them is committed, and its messages have not all arrived.
+    /// An attempt has committed, but not all its messages have reached their partitions.
     in_transit: bool,
 }
 
-/// A transaction with its number.
+/// A transaction with its sequence number.
 struct Numbered<'a> {
     request: &'a v1::TransactRequest,
     seq: u64,
@@ -108,7 +105,7 @@ struct Numbered<'a> {
 }
 
 impl Session {
-    /// Carries a transaction out, once.
+    /// Commits a transaction at most once.
     pub(crate) async fn transact(
         &self,
         calls: &Caller,
@@ -143,7 +140,7 @@ impl Session {
         if !done.in_transit || matches!(wait, Wait::Never | Wait::UnlessBlocked) {
             return Ok(done);
         }
-        // The repetition is recognized by its number, and only waits.
+        // The server deduplicates the retry by its sequence number, so it only waits for the relay.
         transaction.attempts.lock().in_transit = true;
         let arrived = tokio::select! {
             biased;
@@ -156,7 +153,7 @@ impl Session {
         }
     }
 
-    /// Returns when no more numbers can be given out because of this one.
+    /// Resolves when this sequence number prevents new ones from being assigned.
     async fn holds_up_others(&self, seq: u64) {
         loop {
             let crowded = self.crowded.notified();
@@ -189,7 +186,7 @@ impl Session {
         }
     }
 
-    /// The next number, once it is not too far ahead of those that are under way.
+    /// Assigns the next sequence number, waiting while it would be too far ahead of the oldest in flight.
     async fn number(&self) -> Number<'_> {
         loop {
             let freed = self.freed.notified();
@@ -309,8 +306,7 @@ impl Session {
         ))
     }
 
-    /// The open session, opened again if this opening of it cannot be used. With `keep` it must still be the
-    /// same.
+    /// Returns the producer id and epoch, and reopens the session if they equal `unusable`. With `keep`, an expired session is an error instead of being replaced.
     async fn opened(
         &self,
         channel: &Channel,
@@ -374,7 +370,7 @@ async fn reopen(channel: &Channel, calls: &Caller, known: &Open) -> Result<Open,
     })
 }
 
-/// These refusals precede the check for a repetition, so another attempt may have been applied.
+/// These rejections precede deduplication, so an earlier attempt may have been applied.
 fn is_from_admission(reason: &Reason) -> bool {
     matches!(
         reason,

@@ -1,6 +1,6 @@
-//! Sends a session's transactions on a stream. Those that gather while it is busy share a request.
+//! Sends a session's transactions on a stream. Those that queue up while it is busy share a request.
 //!
-//! It behaves like a unary call for each of them: retries and redirects are the session's and the router's.
+//! Each transaction behaves like a unary call: the session and the router handle retries and redirects.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -23,11 +23,11 @@ use crate::inbox::close_and_take;
 use crate::router::Link;
 use crate::status::{Verdict, judge, status_of};
 
-/// A larger transaction is a call of its own, so that a full request stays within the server's limits.
+/// A larger transaction uses a unary call, so that a full request stays within the server's limits.
 const BYTES_MAX: usize = 32 * 1024;
-/// The same for its parts and messages.
+/// The same limit, for the number of parts and messages.
 const PARTS_MAX: usize = 16;
-/// A stream on which nothing happens for this long is closed; the server waits longer.
+/// An idle stream is closed after this long, before the server would close it.
 const IDLE: Duration = Duration::from_secs(20);
 /// A server without commit streams is asked again after this long. It may have been upgraded.
 const ASK_AGAIN: Duration = Duration::from_secs(60);
@@ -35,7 +35,7 @@ const ASK_AGAIN: Duration = Duration::from_secs(60);
 type Answer = oneshot::Sender<Result<v1::TransactResponse, Status>>;
 type Job = (v1::TransactRequest, Answer);
 
-/// The current way to the leader.
+/// The current transport for commits, and the channel that it belongs to.
 #[derive(Default)]
 pub(super) struct Commits(Mutex<Option<(Link, Way)>>);
 
@@ -50,7 +50,7 @@ pub(super) fn client(channel: &Channel) -> TransactionsClient<Channel> {
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
 }
 
-/// Sends a transaction as a call of its own.
+/// Sends a transaction as a unary call.
 pub(super) async fn call(
     channel: &Channel,
     request: v1::TransactRequest,
@@ -95,7 +95,7 @@ impl Commits {
                 _ if status.code() == Code::Unimplemented => Some(Way::Unary {
                     until: Instant::now() + ASK_AGAIN,
                 }),
-                // The stream has the credentials of its start. A new call has the current ones.
+                // The stream keeps the credentials that it was opened with. A new call uses the current ones.
                 Verdict::Certain(error) if error.reason() == Some(&Reason::Unauthenticated) => None,
                 // A node decides at the start of a stream whether it forwards it.
                 Verdict::Elsewhere { .. } | Verdict::Again { busy: false, .. } => {
@@ -110,7 +110,7 @@ impl Commits {
         Box::pin(call(channel, request())).await
     }
 
-    /// A stream that is replaced ends once it has its answers.
+    /// Replaces the transport for `link`. The old stream ends once its responses have arrived.
     fn replace(&self, link: &Link, next: Option<Way>) {
         let mut current = self.0.lock();
         if current.as_ref().is_some_and(|(to, _)| to == link) {
@@ -118,7 +118,7 @@ impl Commits {
         }
     }
 
-    /// `None` if the transaction has to be a call of its own.
+    /// Queues a transaction on the stream. Returns `None` if it needs a unary call.
     fn enqueue(
         &self,
         channel: &Channel,
@@ -181,7 +181,7 @@ async fn exchange(
     let idle = || Status::deadline_exceeded("the commit stream is idle");
     let opened = tokio::time::timeout(IDLE, grpc.commit(ReceiverStream::new(outgoing))).await;
     let mut responses = opened.map_err(|_| idle())??.into_inner();
-    // Whatever ends an open stream says nothing about the transactions in flight.
+    // When an open stream ends, the outcome of the transactions in flight is unknown.
     let lost = |why: &str| Status::unavailable(format!("the commit stream ended: {why}"));
     let mut is_open = true;
     while is_open || !sent.is_empty() {
@@ -205,13 +205,13 @@ async fn exchange(
     Ok(())
 }
 
-/// Sends what is waiting as one request, but for the jobs whose callers have given up.
+/// Sends the queued jobs as one request, skipping those whose callers have given up.
 async fn gather(
     first: Job,
     waiting: &mut mpsc::UnboundedReceiver<Job>,
     requests: &mpsc::Sender<v1::CommitRequest>,
 ) -> Option<Vec<Answer>> {
-    // Tasks that are ready to commit come first.
+    // Let other ready tasks queue their transactions first.
     tokio::task::yield_now().await;
     let jobs = std::iter::once(first).chain(std::iter::from_fn(|| waiting.try_recv().ok()));
     let awaited = jobs.filter(|(_, answer)| !answer.is_closed());
@@ -219,7 +219,7 @@ async fn gather(
     if answers.is_empty() {
         return None;
     }
-    // The channel has room for every request in flight. If it is closed, the responses end too.
+    // The channel has capacity for every request in flight. If it is closed, the responses end too.
     let _ = requests.try_send(v1::CommitRequest { transactions });
     Some(answers)
 }

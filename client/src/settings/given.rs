@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::error::Error;
 
-/// Whole milliseconds.
+/// Converts to whole milliseconds, and rejects a duration under 1 ms.
 pub(crate) fn millis(what: &str, duration: Option<Duration>) -> Result<u64, Error> {
     match duration.map(|duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)) {
         Some(0) => Err(Error::Config(format!("{what} must be at least 1 ms"))),
@@ -14,7 +14,7 @@ pub(crate) fn millis(what: &str, duration: Option<Duration>) -> Result<u64, Erro
     }
 }
 
-/// A number that is not zero.
+/// Converts `None` to zero, and rejects an explicit zero.
 pub(super) fn at_least_one<T: Default + PartialEq>(
     what: &str,
     number: Option<T>,
@@ -27,12 +27,12 @@ pub(super) fn at_least_one<T: Default + PartialEq>(
     }
 }
 
-/// The other way round: a zero was not given.
+/// Converts from the wire, where zero means unset.
 pub(super) fn told<T: Default + PartialEq>(number: T) -> Option<T> {
     (number != T::default()).then_some(number)
 }
 
-/// The other way round: a zero was not given.
+/// The same for a duration in milliseconds.
 pub(super) fn told_ms(ms: u64) -> Option<Duration> {
     told(ms).map(Duration::from_millis)
 }

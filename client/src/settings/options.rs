@@ -26,13 +26,13 @@ use crate::error::Error;
 pub struct SubscriptionOptions {
     /// How long the status of a finished message with an id is kept; zero keeps none.
     pub keep_status: Duration,
-    /// The most deliveries per `rate_period`; 0 means no limit.
+    /// Maximum deliveries per `rate_period`; 0 means no limit.
     pub rate: u32,
     /// Requires `rate`. Zero means one second.
     pub rate_period: Duration,
-    /// The most deliveries at once after an idle time. Requires `rate`. 0 means those of 100 ms, at least 1.
+    /// Maximum burst of deliveries after an idle time. Requires `rate`. 0 means the rate's share of 100 ms, at least 1.
     pub burst: u32,
-    /// The most messages that are leased at the same time; 0 means no limit.
+    /// Maximum messages leased at the same time; 0 means no limit.
     pub max_concurrency: u32,
     /// Unless empty, the limits apply to each value of this header instead of the whole subscription.
     pub limit_per: String,

@@ -53,7 +53,7 @@ pub struct QueueSettings {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Compression {
-    /// As they are.
+    /// Uncompressed.
     None,
     /// With LZ4, which is fast.
     #[default]
@@ -133,7 +133,7 @@ impl From<SubscriptionSettings> for NewQueue {
 /// # use quorate_client::{Error, Retain};
 /// # async fn example() -> Result<(), Error> {
 /// let week = Duration::from_secs(7 * 24 * 3600);
-/// let log = Retain::for_time(week); // whoever is not done with it
+/// let log = Retain::for_time(week); // even if it is unread
 /// let replayable = Retain { until_done: true, age: Some(week), ..Retain::default() };
 /// # Ok(())
 /// # }

@@ -169,7 +169,7 @@ impl SubscriptionSettings {
             order: DeliveryOrder::from_wire(wire.order),
             lease: told_ms(wire.lease_ms),
             backoff: told_ms(wire.backoff_first_ms).zip(told_ms(wire.backoff_last_ms)),
-            // The server takes nothing above 100.
+            // The server accepts nothing above 100.
             jitter_percent: wire
                 .jitter_percent
                 .map(|percent| u8::try_from(percent).unwrap_or(u8::MAX)),
@@ -267,7 +267,7 @@ mod tests {
                 headers: Vec::new(),
             }),
             max_lag: 7,
-            on_lag: 99, // of a later version
+            on_lag: 99, // a value from a later version
             max_deaths: 6,
             forward: Some(v1::Forward {
                 exhausted: "dead".into(),

@@ -19,20 +19,20 @@ pub struct QueueOptions {
     pub auto_delete: bool,
     /// Deletes the queue after this long without consumers or renewal.
     pub expires: Option<Duration>,
-    /// Exchanges lower higher priorities to this; 0: no limit.
+    /// Exchanges cap message priorities at this value; 0 means no limit.
     pub max_priority: u8,
-    /// Exchanges give a message without a key the value of this header; if it is empty, the routing key.
+    /// Header whose value exchanges use as the key of a message without one. If empty, they use the routing key.
     pub key_header: Option<String>,
-    /// Exchanges give a message without an id the value of this header.
+    /// Header whose value exchanges use as the id of a message without one.
     pub id_header: Option<String>,
     /// Where the `default` subscription sends messages that are parked, exhausted, expired or dropped.
     pub dead_letter: Option<DeadLetter>,
     /// The queue's length limits apply to ready messages only. Needs format version 6, as do the next two.
     pub ready_limit: Option<ReadyLimit>,
-    /// Of the `default` subscription's consumers that are not passive, only the oldest gets messages. Fixed
+    /// Only the oldest non-passive consumer of the `default` subscription gets messages. Fixed
     /// when the queue is created.
     pub single_active: bool,
-    /// Exchanges lower priorities up to this one to 0.
+    /// Exchanges map priorities up to this value to 0.
     pub normal_priority: u8,
 }
 
@@ -71,19 +71,19 @@ pub struct DeclaredQueue {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ExchangeKind {
-    /// Those whose key equals a routing key.
+    /// Bindings whose key equals a routing key.
     Direct,
-    /// All.
+    /// All bindings.
     Fanout,
-    /// Those whose pattern matches a routing key: `*` is one word, and `#` any number of words.
+    /// Bindings whose pattern matches a routing key: `*` is one word, and `#` any number of words.
     Topic,
-    /// Those whose headers it has.
+    /// Bindings whose headers the message has.
     Headers,
     /// A kind unknown to this client version.
     Other(i32),
 }
 
-/// In the order of their numbers.
+/// Indexed by protobuf number.
 const KINDS: [(ExchangeKind, &str); 4] = [
     (ExchangeKind::Direct, "direct"),
     (ExchangeKind::Fanout, "fanout"),
@@ -152,7 +152,7 @@ pub struct Binding {
     pub headers: BTreeMap<String, Option<String>>,
     /// One matching header is enough.
     pub match_any: bool,
-    /// Distinguish bindings that route alike. Need format version 6.
+    /// Labels that distinguish otherwise identical bindings. Needs format version 6.
     pub labels: BTreeMap<String, String>,
 }
 

@@ -16,7 +16,7 @@ pub(crate) const LENGTH_BELOW: (&str, &str) = ("condition", "length_below");
 pub(crate) const NEVER_FITS: (&str, &str) = ("fits", "never");
 
 impl Transaction {
-    /// Commits it. After a refusal it can run again.
+    /// Commits the transaction. It can be committed again after a rejection.
     pub(crate) async fn respond(&mut self) -> Result<v1::TransactResponse, Error> {
         self.forgotten = None;
         if let Some(error) = &self.spoilt {
@@ -112,7 +112,7 @@ pub(crate) fn results(done: v1::TransactResponse) -> (Committed, Skipped) {
     )
 }
 
-/// A server says which requirement does not hold by its number; people want to know of which key.
+/// The server identifies a failed requirement by index, so add the key to the message. Also adds the details that classify backpressure.
 fn named(error: Error, require: &[v1::Require]) -> Error {
     let Error::Refused(mut refusal) = error else {
         return error;

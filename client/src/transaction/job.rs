@@ -43,7 +43,7 @@ impl Transaction {
         self
     }
 
-    /// [`Transaction::respond`], if its jobs still have their leases.
+    /// Like [`Transaction::respond`], but requires its jobs to still hold their leases.
     pub(crate) async fn run_for_jobs(&mut self) -> Result<v1::TransactResponse, Error> {
         let mut jobs = std::mem::take(&mut self.jobs);
         // A handler that has acknowledged its message itself has not lost it.

@@ -86,7 +86,7 @@ impl Continuation {
 }
 
 impl Transaction {
-    /// Commits, and starts again while other clients change the records.
+    /// Commits, and retries when other clients change the records concurrently.
     pub(super) async fn commit_legacy_joins(&mut self) -> Result<v1::TransactResponse, Error> {
         let deadline = self.core.calls.deadline();
         let mut longest_ms = 2;

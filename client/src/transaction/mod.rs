@@ -68,7 +68,7 @@ pub struct Transaction {
     pub(crate) leases: Leases,
     /// The first value that could not be encoded.
     pub(crate) spoilt: Option<Error>,
-    /// Tells a job that its transaction was dropped with steps.
+    /// Set on drop if the transaction has changes, so that its job can detect a forgotten transaction.
     pub(crate) forgotten: Option<Arc<AtomicBool>>,
     /// The leases that an explicit commit requires.
     pub(crate) jobs: Vec<JobLease>,
@@ -137,9 +137,9 @@ pub enum Tolerance {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Skipped {
-    /// They reached no queue.
+    /// Messages that reached no queue.
     pub unroutable: Vec<u32>,
-    /// At least one queue rejected them.
+    /// Messages that at least one queue rejected.
     pub rejected: Vec<u32>,
 }
 
@@ -210,7 +210,7 @@ impl Transaction {
     pub fn ack<T>(mut self, delivery: &Delivery<T>) -> Self {
         let place = delivery.place();
         if place.queue.is_empty() {
-            return self; // made by hand: nobody has it to acknowledge
+            return self; // a mock delivery has no lease
         }
         self.acks.push(delivery.pending_ack());
         self.leases.add(delivery);
@@ -317,7 +317,7 @@ impl Transaction {
         all
     }
 
-    /// A message to a queue; without a name, to the queues with a route for its subject.
+    /// Adds a message for a queue or, if the name is empty, for the queues with a route for its subject.
     pub(crate) fn push(
         mut self,
         queue: &str,

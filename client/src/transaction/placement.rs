@@ -9,14 +9,14 @@ use crate::consumer::Delivery;
 use crate::error::Error;
 use crate::partitioned::cross;
 
-/// Where the deliveries of a transaction are. One of an unpartitioned queue is in partition 0.
+/// The partitions of a transaction's deliveries. An unpartitioned queue counts as partition 0.
 #[derive(Clone, Default)]
 pub(crate) struct Leases {
     count: usize,
     partition: Option<u32>,
     /// A second partition, which is an error.
     other: Option<u32>,
-    /// Whether one is from a partitioned queue.
+    /// Whether any delivery is from a partitioned queue.
     is_partitioned: bool,
 }
 

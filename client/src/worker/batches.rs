@@ -159,7 +159,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
                 biased;
                 () = self.consumer.keeping_untaken(&mut work) => {}
                 _ = &mut stop => {
-                    // What is not done by then is released with the session.
+                    // Messages unfinished after the grace period are released when the session ends.
                     let _ = tokio::time::timeout(self.grace(), self.consumer.keeping_untaken(work)).await;
                     return Ok(());
                 }
@@ -179,7 +179,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         self.consumer.next().await
     }
 
-    /// Waits for a message, and no longer than `linger` for those that come after it.
+    /// Waits for the first message, then up to `linger` for more.
     async fn gather(
         &mut self,
         batch: &mut Vec<Arc<Delivery<T>>>,
@@ -203,7 +203,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
                 }
             };
             if let Some(delivery) = self.arrived(next)? {
-                delivery.excuse(); // it is settled, or its lease is lost
+                delivery.excuse(); // the worker settles it, unless the lease is lost
                 partition = delivery.partition().unwrap_or(0);
                 batch.push(Arc::new(delivery));
                 until.get_or_insert_with(|| Instant::now() + linger);
@@ -212,13 +212,13 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         Ok(())
     }
 
-    /// Handles a batch at once and, if that fails, message by message.
+    /// Handles a whole batch and, if that fails, each message separately.
     async fn work_on<H, F>(&self, batch: Vec<Arc<Delivery<T>>>, handler: &H)
     where
         H: Fn(Vec<Job<T>>) -> F,
         F: Future<Output: Into<Handled>> + Send + 'static,
     {
-        // What was released after its batch failed has come back to be handled alone.
+        // Messages released after their batch failed are handled one at a time.
         if batch.len() > 1
             && !batch
                 .iter()
@@ -250,7 +250,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         }
     }
 
-    /// Returns `None` if its commit has stalled.
+    /// Handles one message as a batch of one. Returns `None` if its commit has stalled.
     async fn alone<H, F>(&self, delivery: &Arc<Delivery<T>>, handler: &H) -> Option<()>
     where
         H: Fn(Vec<Job<T>>) -> F,
@@ -275,12 +275,12 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
                 await_cancelled(vec![ending], self.grace()).await;
             }
         }
-        // What went back with it in its order is known to be lost then, and is not begun.
+        // Wait for the settle, so that messages revoked with this one are known to be lost and are not started.
         self.report_all(self.consumer.settled().await.unwrap_or_default());
         Some(())
     }
 
-    /// Returns why a batch has to be handled again, if it does.
+    /// Calls the handler with the whole batch. Returns why it must be handled again, if it must.
     async fn together<H, F>(
         &self,
         batch: &[Arc<Delivery<T>>],
@@ -367,7 +367,7 @@ async fn keeping<T, R>(waiting: &[Arc<Delivery<T>>], work: impl Future<Output = 
 
 /// Releases messages, which are handled one at a time if they return to this worker.
 fn release<T>(reruns: &Reruns, batch: &[Arc<Delivery<T>>]) {
-    // The last first, or releasing one would revoke those behind it.
+    // Release in reverse order, or releasing one would revoke those behind it.
     for delivery in batch.iter().rev().filter(|delivery| !delivery.is_lost()) {
         reruns.release(delivery, Races::default());
     }
@@ -403,7 +403,7 @@ async fn commit<T>(transaction: Transaction, batch: &[Arc<Delivery<T>>]) -> Opti
         .err()?;
     if !is_nobodys_fault(&error) && (error.is_no_leader() || error.is_out_of_time()) {
         tracing::warn!(%error, "transaction outcome unknown; releasing the lease");
-        // If it was, the leases are over, and this is refused.
+        // If the transaction was applied, the leases have ended and the release is rejected.
         batch
             .iter()
             .for_each(|delivery| delivery.settle_shared(Outcome::release()));

@@ -19,12 +19,11 @@ use crate::core::Core;
 use crate::error::{Error, Reason, Unmet};
 use crate::transaction::Transaction;
 
-/// So many races in a row a message may lose; then it is put off.
+/// Maximum consecutive conflicts before a message is postponed.
 const RACES_MAX: u32 = 20;
-/// For so long.
+/// How long it is postponed.
 const PUT_OFF: Duration = Duration::from_secs(1);
-/// Before the handler runs again it waits at random, at most so long after the first race, and twice as long
-/// after each other one, up to the last.
+/// Bounds of the random backoff before a rerun. It doubles with each conflict, from the first value to the last.
 const PAUSE_FIRST: Duration = Duration::from_millis(10);
 const PAUSE_LAST: Duration = Duration::from_millis(500);
 
@@ -33,13 +32,13 @@ const BACKPRESSURE_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 const HELD_UP_FOR: Duration = Duration::from_secs(10);
 
-/// A message whose handler is to run.
+/// A message to run the handler for, with its conflicts so far.
 pub(super) struct Again<T> {
     pub(super) delivery: Arc<Delivery<T>>,
     pub(super) races: Races,
 }
 
-/// A message and what it takes to settle it.
+/// One handler run, with everything needed to settle its message.
 pub(super) struct Handling<T> {
     pub(super) message: Again<T>,
     pub(super) core: Core,
@@ -49,11 +48,10 @@ pub(super) struct Handling<T> {
 }
 
 impl<T> Handling<T> {
-    /// Runs the handler, and carries out what it returned. A transaction is committed before this returns; a
-    /// settle is on its way. Returns the message if its handler is to run again.
+    /// Runs the handler and applies its result. A transaction is committed before this returns; a settle is only queued. Returns the message if the handler must run again.
     pub(super) async fn run(self, handler: impl Future<Output = Handled>) -> Option<Again<T>> {
         let delivery = &self.message.delivery;
-        // A panic of a handler is its failure, not the worker's.
+        // A handler panic fails the message, not the worker.
         let work = AssertUnwindSafe(handler).catch_unwind();
         match delivery.while_held(work).await {
             Ok(Ok(handled)) => match handled {
@@ -75,7 +73,7 @@ impl<T> Handling<T> {
         None
     }
 
-    /// The lease was lost while something was done for the message.
+    /// Handles the loss of the lease during processing.
     fn lost(&self) {
         let delivery = &self.message.delivery;
         if delivery.is_lost() {
@@ -86,7 +84,7 @@ impl<T> Handling<T> {
         delivery.settle_shared(Outcome::release());
     }
 
-    /// Commits until there is no backpressure. Returns the error, unless it succeeded or the lease is lost.
+    /// Commits, retrying while there is backpressure. Returns the error, unless it succeeded or the lease is lost.
     async fn commit_patiently(&self, transaction: Transaction) -> Option<Error> {
         let delivery = &self.message.delivery;
         let mut acked = acknowledging(transaction, std::slice::from_ref(delivery));
@@ -133,7 +131,7 @@ impl<T> Handling<T> {
         }
         if error.is_no_leader() || error.is_out_of_time() {
             tracing::warn!(%error, "transaction outcome unknown; releasing the lease");
-            // If it was, the lease is over, and this is refused. Nobody failed otherwise, either.
+            // If the transaction was applied, the lease has ended and the release is rejected. Otherwise no attempt should be counted.
             delivery.settle_shared(Outcome::release());
             return None;
         }
@@ -142,7 +140,7 @@ impl<T> Handling<T> {
         None
     }
 
-    /// A fan-in may take many rounds, and a partition may wait for another, so the lease is then renewed.
+    /// Commits once. Renews the lease meanwhile if that may be slow: a fan-in may take many rounds, and a partition may wait for another.
     async fn try_commit(&self, transaction: &mut Transaction) -> Result<(), Error> {
         let may_take_long =
             !transaction.parts.joins.is_empty() || self.message.delivery.partition().is_some();
@@ -157,8 +155,7 @@ impl<T> Handling<T> {
         }
     }
 
-    /// Nobody is to blame: the handler runs again after a moment, which is drawn so that those who raced each
-    /// other do not meet again.
+    /// Schedules a rerun after a conflict or transient error. The delay is random, so that competing handlers do not collide again.
     async fn again(self, why: String, has_stalled: bool) -> Option<Again<T>> {
         let Again {
             delivery,
@@ -177,7 +174,7 @@ impl<T> Handling<T> {
             delivery.settle_shared(Outcome::snooze(PUT_OFF));
             return None;
         }
-        // Another message may have its handler by now.
+        // The commit stalled, so another message may have taken its handler slot.
         if has_stalled {
             self.reruns.release(
                 delivery,
@@ -246,14 +243,14 @@ pub(super) fn warn_if_late(done: &v1::TransactResponse) {
     }
 }
 
-/// What is said of a handler that panicked.
+/// The failure reason for a handler that panicked.
 pub(super) fn panicked(panic: &(dyn Any + Send)) -> String {
     let what = panic.downcast_ref::<&str>().copied();
     let what = what.or_else(|| panic.downcast_ref::<String>().map(String::as_str));
     format!("the handler panicked: {}", what.unwrap_or("no message"))
 }
 
-/// Whether the transaction was refused since the lease is not current.
+/// Whether the transaction was rejected because its lease is stale.
 fn lost(error: &Error) -> bool {
     match error {
         Error::Refused(refusal) => {

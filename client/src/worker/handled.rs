@@ -27,7 +27,7 @@ use crate::transaction::{LENGTH_BELOW, NEVER_FITS, Transaction};
 ///
 /// async fn ship(job: Job<u64>) -> Result<Handled, String> {
 ///     match job.value {
-///         0 => return Err("there is no order 0".into()), // retried, and parked in the end
+///         0 => return Err("there is no order 0".into()), // retried, and eventually parked
 ///         1..9 => return Ok(Outcome::park("such orders are shipped by hand").into()),
 ///         _ => {}
 ///     }
@@ -67,7 +67,7 @@ impl Handled {
         Self::Settle(Outcome::snooze(std::time::Duration::from_secs(1)))
     }
 
-    /// What an error means that was not the handler's fault.
+    /// The outcome for a transient error; `None` if the error counts as the handler's failure.
     pub(super) fn of_transient(error: &Error, description: impl Display) -> Option<Self> {
         match error {
             _ if error.is_backpressure() => Some(Self::backpressure(description)),
@@ -99,7 +99,7 @@ impl<T: Into<Self>, E: Display + 'static> From<Result<T, E>> for Handled {
     fn from(result: Result<T, E>) -> Self {
         match result {
             Ok(handled) => handled.into(),
-            // The alternate form of some errors tells their causes, too.
+            // The alternate format of some errors includes their causes.
             Err(error) => {
                 let description = format!("{error:#}");
                 let transient =
@@ -112,7 +112,7 @@ impl<T: Into<Self>, E: Display + 'static> From<Result<T, E>> for Handled {
 
 impl Error {
     /// Whether a queue, a quota or the disk is full, or a [`Transaction::require_length_below`] is not met.
-    /// Nothing was applied, and the same request succeeds once there is room.
+    /// Nothing was applied, and the same request succeeds once capacity is available.
     pub fn is_backpressure(&self) -> bool {
         let refusal = match self {
             Self::Refused(refusal) => refusal,
@@ -127,7 +127,7 @@ impl Error {
     }
 }
 
-/// An error of this client, also in a box.
+/// Downcasts to this client's error type, also through a `Box`.
 fn of_client(error: &dyn Any) -> Option<&Error> {
     type Boxed = Box<dyn std::error::Error>;
     type Sent = Box<dyn std::error::Error + Send + Sync>;
@@ -136,7 +136,7 @@ fn of_client(error: &dyn Any) -> Option<&Error> {
     error.downcast_ref::<Error>().or_else(boxed).or_else(sent)
 }
 
-/// A race was lost, or there was no leader to ask: nothing has happened, and the same work may succeed.
+/// Whether the error is a conflict or a missing leader: nothing was applied, and a rerun may succeed.
 pub(super) fn is_nobodys_fault(error: &Error) -> bool {
     match error {
         Error::NoLeader { .. } => true,

@@ -35,7 +35,7 @@ pub struct Job<T> {
     running: Arc<Mutex<Option<oneshot::Sender<()>>>>,
 }
 
-/// Resolves when a handler has ended. A cancelled one may go on in a thread, for as long as that has the job.
+/// Resolves when a handler has ended. A cancelled handler may continue on another thread, for as long as that holds the job.
 pub(crate) struct Ending(oneshot::Receiver<()>);
 
 impl Ending {
@@ -63,7 +63,7 @@ impl<T> Job<T> {
         )
     }
 
-    /// The handler has returned. If it dropped a transaction of this job, its acknowledgement is a failure.
+    /// Marks the handler as finished. If it dropped a transaction of this job, its acknowledgement becomes a failure.
     pub(super) fn checked(&self, handled: Handled) -> Handled {
         self.running.lock().take();
         match handled {
@@ -83,10 +83,10 @@ impl<T> Job<T> {
         self.transaction().ack_with_result(&self.delivery, result)
     }
 
-    /// Reports how far the handler is; see [`Client::report_progress`](crate::Client::report_progress).
+    /// Reports the handler's progress; see [`Client::report_progress`](crate::Client::report_progress).
     ///
     /// # Errors
-    /// The same as there.
+    /// Same as that method.
     pub async fn progress(&self, progress: &impl Serialize) -> Result<(), Error> {
         self.client()
             .report_progress(&self.delivery, progress)

@@ -33,7 +33,7 @@ use rules::Rules;
 pub use rules::{OnConflict, OnUndecodable};
 use run::Run;
 
-/// Most handlers at once.
+/// Maximum concurrent handlers.
 const CONCURRENCY_MAX: usize = 32_768;
 /// A worker that is stopped while it attaches waits this long, so that it can detach or report a refusal.
 const ATTACH_GRACE: Duration = Duration::from_secs(2);

@@ -8,14 +8,14 @@ use tokio::time::Instant;
 use crate::error::Error;
 
 const SECOND: Duration = Duration::from_secs(1);
-/// Most handlers a second that can be asked for.
+/// Maximum configurable rate, in handler starts per second.
 const RATE_MAX: u32 = 1_000_000;
-/// What was not begun in so long may be made up for at once: timers are no finer than a millisecond.
+/// Unused starts from this long ago may be used in a burst, since timers are no finer than a millisecond.
 const BURST: Duration = Duration::from_millis(100);
 
-/// Spaces the starts out (the generic cell rate algorithm of ATM: each moves the time of the next).
+/// Spaces out handler starts with the generic cell rate algorithm (GCRA): each start advances the time of the next.
 pub(super) struct RateLimiter {
-    /// Between two of them; none: there is no bound.
+    /// Interval between starts; `None` means unlimited.
     every: Option<Duration>,
     next: Mutex<Instant>,
 }
@@ -46,7 +46,7 @@ impl RateLimiter {
         }
     }
 
-    /// Takes the next token. Returns when it is due, if there is a limit.
+    /// Takes the next token. Returns the time at which it is due; `None` without a limit.
     pub(super) fn begin(&self) -> Option<Instant> {
         let every = self.every?;
         let mut next = self.next.lock();
@@ -57,7 +57,7 @@ impl RateLimiter {
         Some(due)
     }
 
-    /// Takes the next token, and waits until it is due. So reruns go before new messages.
+    /// Takes the next token, and waits until it is due. This gives reruns priority over new messages.
     pub(super) async fn acquire(&self) {
         if let Some(due) = self.begin().filter(|due| *due > Instant::now()) {
             tokio::time::sleep_until(due).await;
@@ -69,7 +69,6 @@ impl RateLimiter {
 mod tests {
     use super::*;
 
-    /// However fast or slow they are asked for.
     #[tokio::test(start_paused = true)]
     async fn handlers_are_started_no_faster_than_the_rate_limit() {
         for rate in [1, 7, 1000, 50_000] {

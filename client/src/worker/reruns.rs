@@ -1,7 +1,6 @@
 //! Makes every rerun of a handler count against the rate limits.
 //!
-//! The worker's own limit is local. The subscription's counts leases, so under such a limit a message is
-//! released and leased again. What the worker knows about its conflicts waits here meanwhile.
+//! The worker's own limit is enforced locally. The subscription's limit counts leases, so under that limit a message is released and leased again for each rerun. Its conflict history is kept here meanwhile.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,17 +13,17 @@ use crate::calls::Caller;
 use crate::consumer::{Delivery, Outcome};
 use crate::subscriptions::Subscriptions;
 
-/// How long the worker relies on what it has read about the subscription's rate.
+/// How long the worker caches whether the subscription has a rate limit.
 const LIMIT_KNOWN_FOR: Duration = Duration::from_secs(5);
 const LIMIT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Another worker may get a released message, and its record then stays until it is displaced.
+/// Maximum records of released messages. If another worker gets the message, its record stays until it is evicted.
 const RELEASED_MAX: usize = 4096;
 
-/// The runs of one attempt that did not count.
+/// The handler runs of one attempt that ended in a conflict or transient error.
 #[derive(Default)]
 pub(super) struct Races {
     pub(super) count: u32,
-    /// Why the last one did not.
+    /// The reason for the last one.
     pub(super) last: String,
 }
 
@@ -35,10 +34,10 @@ fn attempt<T>(delivery: &Delivery<T>) -> Attempt {
     (delivery.position, delivery.partition(), delivery.attempt)
 }
 
-/// See the module. Shared by a worker's handlers.
+/// Rate limits and conflict history for reruns. Shared by a worker's handlers.
 pub(super) struct Reruns {
     pub(super) pace: RateLimiter,
-    /// Whether the subscription has a rate, and until when that is assumed.
+    /// Whether the subscription has a rate limit, and when that cached value expires.
     is_limited: tokio::sync::Mutex<(bool, Instant)>,
     released: Mutex<BTreeMap<Attempt, Races>>,
 }
@@ -91,7 +90,7 @@ impl Reruns {
         self.released.lock().contains_key(&attempt(delivery))
     }
 
-    /// The races of a message that has just arrived.
+    /// Takes the conflict history of a message that has just arrived.
     pub(super) fn resume<T>(&self, delivery: &Delivery<T>) -> Races {
         self.released
             .lock()

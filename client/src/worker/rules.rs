@@ -44,7 +44,7 @@ pub enum OnConflict {
     Retry,
 }
 
-/// See the module.
+/// A worker's policies.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Rules {
     pub(super) on_undecodable: OnUndecodable,

@@ -27,19 +27,19 @@ use crate::core::Core;
 use crate::error::Error;
 use crate::trace::TraceContext;
 
-/// Failures of settles are looked for this often.
+/// How often to check for failed settles.
 const FAILURES: Duration = Duration::from_secs(1);
-/// Leases of what waits for a handler are looked at no more often than this.
+/// Minimum interval between lease renewal checks for prefetched messages.
 pub(super) const RENEWAL_MIN: Duration = Duration::from_millis(10);
 
-/// The next message, when another handler may begin.
+/// Returns the next message once the rate limit allows another handler to start.
 async fn paced<T, C: Codec<T>>(
     pace: &RateLimiter,
     consumer: &mut Consumer<T, C>,
 ) -> Option<Result<Delivery<T>, ReceiveError>> {
     loop {
         pace.wait().await;
-        // A rerun may take the token while no message is there.
+        // A rerun may take the token while this waits for a message.
         let mut next = pin!(consumer.next());
         let due = poll_fn(|cx| {
             if pace.is_due() {
@@ -54,7 +54,7 @@ async fn paced<T, C: Codec<T>>(
     }
 }
 
-/// What a handler publishes belongs to the trace of its message.
+/// Runs `work` in the message's trace context, which the handler's publishes inherit.
 async fn in_context<R>(context: Option<TraceContext>, work: impl Future<Output = R>) -> R {
     match context {
         Some(context) => context.scope(work).await,
@@ -62,7 +62,7 @@ async fn in_context<R>(context: Option<TraceContext>, work: impl Future<Output =
     }
 }
 
-/// See the module.
+/// The state of a running worker.
 pub(super) struct Run<T, C> {
     pub(super) core: Core,
     pub(super) consumer: Consumer<T, C>,
@@ -72,11 +72,11 @@ pub(super) struct Run<T, C> {
     pub(super) background: Background,
 }
 
-/// Handlers at work, and the lanes they occupy.
+/// Running handlers, and the lanes they occupy.
 struct Running<T> {
     tasks: JoinSet<Option<Again<T>>>,
     occupied: HashMap<Id, (Lane, Ending)>,
-    /// Each vacates the lane of a cancelled handler, when that has ended or the grace period has.
+    /// Tasks that each vacate a cancelled handler's lane, once it has ended or the grace period is over.
     cancelled: JoinSet<()>,
     grace: Duration,
 }
@@ -85,7 +85,7 @@ struct Running<T> {
 type Ended<T> = Result<(Id, Option<Again<T>>), JoinError>;
 
 impl<T> Running<T> {
-    /// A handler is over. Returns its message if another is to have it, with the lane that it still occupies.
+    /// Cleans up after a handler task. If the handler must run again, returns its message and the lane that it still occupies.
     fn over(&mut self, ended: Ended<T>) -> Option<(Again<T>, Option<Lane>)> {
         let (id, again) = ended.unwrap_or_else(|error| (error.id(), None));
         let occupied = self.occupied.remove(&id);
@@ -148,7 +148,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         self.running.grace
     }
 
-    /// Begins handlers until it is told to stop, or the consumer ends.
+    /// Starts handlers until `stop` resolves or the consumer ends.
     pub(super) async fn take<H, F>(
         &mut self,
         stop: impl Future,
@@ -189,7 +189,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         }
     }
 
-    /// What the consumer gave, if it can be worked on. Of anything else is taken care here.
+    /// Returns the delivery, if `next` is one. Settles undecodable messages, logs transient errors and returns fatal ones.
     pub(super) fn arrived(
         &self,
         next: Option<Result<Delivery<T>, ReceiveError>>,
@@ -214,7 +214,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         F: Future<Output: Into<Handled>> + Send + 'static,
     {
         let lane = delivery.occupy();
-        delivery.excuse(); // it is settled, or its lease is lost
+        delivery.excuse(); // the worker settles it, unless the lease is lost
         let races = self.reruns.resume(&delivery);
         self.handle(
             Again {
@@ -227,7 +227,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         );
     }
 
-    /// Runs the handler for a message, the first time or after a lost race.
+    /// Runs the handler for a message, the first time or after a conflict.
     fn handle<H, F>(&mut self, message: Again<T>, lane: Option<Lane>, handler: &H, stalls: &Stalls)
     where
         H: Fn(Job<T>) -> F,
@@ -240,7 +240,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         }
     }
 
-    /// Calls the handler for a message. What is returned does the work, and settles the message.
+    /// Calls the handler for a message. The returned future drives the handler and settles the message.
     pub(super) fn work<F>(
         &self,
         message: Again<T>,
@@ -279,7 +279,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         let work = in_context(context, async move {
             match work {
                 Ok(work) => job.checked(work.await.into()),
-                Err(panic) => resume_unwind(panic), // as if it came a moment later
+                Err(panic) => resume_unwind(panic), // treat it like a panic during a poll
             }
         });
         let core = self.core.clone();
@@ -309,7 +309,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         broken.take().settle_later(outcome);
     }
 
-    /// Nobody waits for the settles: their failures are told here.
+    /// Logs the failures of background settles, which nobody awaits.
     pub(super) fn report(&self) {
         self.report_all(self.consumer.failures());
     }
@@ -322,7 +322,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         }
     }
 
-    /// Gives back what was not begun, waits for the handlers, and ends the session.
+    /// Releases prefetched messages, waits for the handlers, and ends the session.
     pub(super) async fn finish(mut self, ended: Result<(), Error>) -> Result<(), Error> {
         self.consumer.set_credit(0);
         self.consumer.release_untaken();
@@ -341,7 +341,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         // The messages behind a stalled commit or a running handler are still in the buffer.
         self.consumer.keeping_untaken(handlers).await;
         if ended.is_ok() {
-            let _ = self.consumer.settled().await; // an end is told by `detach`
+            let _ = self.consumer.settled().await; // `detach` reports a closed consumer
             self.report();
         }
         ended.and(self.consumer.detach().await)

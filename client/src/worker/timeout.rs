@@ -8,12 +8,12 @@ use tokio::time::Instant;
 
 use super::handled::Handled;
 
-/// Of a handler without a timeout is warned after so long, and each time it has taken twice as long.
+/// A slow handler causes a warning after this long, and again each time its run time doubles.
 const LONG: Duration = Duration::from_secs(60);
-/// A handler that computes for so long without an `await` holds up others, and the extension of its lease.
+/// A handler that runs this long without an `await` delays other tasks, including its own lease renewal.
 const BLOCKED: Duration = Duration::from_millis(500);
 
-/// Runs a handler, as long as it may take.
+/// Runs a handler, and fails it if it exceeds `timeout`.
 pub(super) async fn within(
     timeout: Option<Duration>,
     work: impl Future<Output = Handled>,
@@ -34,7 +34,7 @@ pub(super) async fn within(
     }
 }
 
-/// Warns once of a handler that blocks its thread.
+/// Warns once if the handler blocks its thread.
 async fn watched<R>(work: impl Future<Output = R>) -> R {
     let mut work = pin!(work);
     let mut warned = false;
