@@ -12,13 +12,12 @@ use tonic::Status;
 use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic_prost::{ProstCodec, ProstDecoder};
 
-/// Most parts of a request: its fields, and those of its fields. A transaction at all of its limits has less
-/// than half of that.
+/// The maximum parts of a request: its fields and their fields. A transaction at all its limits has fewer than half as many.
 pub const REQUEST_PARTS_MAX: usize = 20 * 1024;
 
-/// Most parts that a message may have, by its type: [`REQUEST_PARTS_MAX`] if clients send it.
+/// The limit on a message type's parts: [`REQUEST_PARTS_MAX`] if clients send it.
 pub trait Parts {
-    /// See the trait.
+    /// The maximum number of parts.
     const MAX: usize;
     /// Levels of fields that are counted.
     const DEPTH: usize = 2;
@@ -26,7 +25,7 @@ pub trait Parts {
 
 include!("../generated/parts.rs");
 
-/// See the module.
+/// A protobuf codec that counts a message's fields before decoding it.
 #[derive(Debug, Clone)]
 pub struct Counting<T, U>(PhantomData<(T, U)>);
 
@@ -55,7 +54,7 @@ where
     }
 }
 
-/// Encodes into room that is taken at once: a buffer that grows on the way copies what it has.
+/// An encoder that reserves the full length first, since a growing buffer would copy its contents.
 #[derive(Debug, Clone)]
 pub struct Reserving<T>(PhantomData<T>);
 
@@ -70,7 +69,7 @@ impl<T: Message> Encoder for Reserving<T> {
     }
 }
 
-/// Decodes what has not too many parts.
+/// A decoder that rejects messages with too many parts.
 #[derive(Debug, Clone)]
 pub struct Counted<U>(ProstDecoder<U>);
 
@@ -98,10 +97,10 @@ pub fn decode<U: Message + Parts + Default>(message: bytes::Bytes) -> Result<U, 
     U::decode(message).map_err(|e| Status::internal(e.to_string()))
 }
 
-/// Refuses bytes that would become more parts than that. What cannot be read is left to the decoder.
+/// Rejects a message with more than `U::MAX` parts. Malformed input is left to the decoder.
 fn check<U: Parts>(message: &[u8]) -> Result<(), Status> {
     let most = U::MAX;
-    // Each has two bytes at least.
+    // Each field takes at least two bytes.
     if message.len() <= 2 * most || count(message, U::DEPTH, most) <= most {
         return Ok(());
     }
@@ -110,7 +109,7 @@ fn check<U: Parts>(message: &[u8]) -> Result<(), Status> {
     )))
 }
 
-/// Counts fields down to a depth; stops when there are more than `most`.
+/// Counts fields down to `depth`, and stops once there are more than `limit`.
 fn count(mut message: &[u8], depth: usize, most: usize) -> usize {
     let mut parts = 0;
     while !message.is_empty() && parts <= most {
@@ -171,7 +170,7 @@ mod tests {
         assert!(!decodes::<v1::CommitRequest>(&of(REQUEST_PARTS_MAX)));
     }
 
-    /// As many of everything as the server takes.
+    /// A transaction with every list at the server's limit.
     fn largest() -> v1::TransactRequest {
         let name = || "q".repeat(128);
         let range = v1::SettleRange {
@@ -258,7 +257,7 @@ mod tests {
             count(&largest, 2, usize::MAX) * 2 < REQUEST_PARTS_MAX,
             "there is room for more"
         );
-        // One message of one byte after the other, which look like fields.
+        // A full batch of tiny messages whose bytes look like fields.
         let batch = v1::PublishBatch {
             messages: vec![Bytes::from_static(&[8, 0]); 4096],
             ..Default::default()
@@ -268,7 +267,7 @@ mod tests {
             request: Some(request),
         };
         assert!(decodes::<v1::PublishRequest>(&request.encode_to_vec()));
-        // A body is no part, whatever is in it.
+        // A body's contents are not counted, even if they look like fields.
         let publish = v1::PublishTo {
             queue: "q".into(),
             messages: vec![[8, 0].repeat(1 << 22).into()],

@@ -8,11 +8,11 @@ use prost::Message;
 use tonic::Status;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 
-/// The request of a public call with one answer.
+/// The request of a public unary call.
 pub trait Unary: Message {
     /// The method: `/<package>.<service>/<method>`.
     const PATH: &'static str;
-    /// Its answer.
+    /// The response type.
     type Answer: Message + Default;
 }
 

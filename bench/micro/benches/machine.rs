@@ -1,4 +1,4 @@
-//! The machine alone, over a store in memory: what an entry costs before any disk or network.
+//! Benchmarks the state machine over an in-memory store: the cost of an entry without disk or network.
 
 use std::hint::black_box;
 

@@ -1,4 +1,4 @@
-//! The log and the state on a real disk: set `TMPDIR` to the one that is meant.
+//! Benchmarks the log and the state on a real disk. Set `TMPDIR` to choose the disk.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -88,7 +88,7 @@ fn runtime() -> tokio::runtime::Runtime {
         .expect("a runtime")
 }
 
-/// One entry at a time, synced: the floor of a confirmation; and as many as fit into one sync.
+/// Synced appends: one entry at a time (the minimum latency of a confirmation), and many per sync.
 fn appending(c: &mut Criterion) {
     let mut group = c.benchmark_group("log");
     group
@@ -112,7 +112,7 @@ fn appending(c: &mut Criterion) {
                             .wait_durable(last.map_or(0, |id| id.index))
                             .await
                             .expect("the disk works");
-                        // Nobody needs it any more: its pages are used again.
+                        // Purge, so that the log reuses its pages.
                         let _ = disk.shard.purge(LogId {
                             term: 1,
                             node: 1,
@@ -129,7 +129,7 @@ fn appending(c: &mut Criterion) {
     group.finish();
 }
 
-/// Entries through the machine into the overlay, with the flushes behind it.
+/// Applies entries to the state's overlay, with flushes running in the background.
 fn applying(c: &mut Criterion) {
     let mut group = c.benchmark_group("state");
     group
@@ -165,7 +165,7 @@ fn applying(c: &mut Criterion) {
     group.finish();
 }
 
-/// Entries as a busy leader packs them: a short batch of every producer.
+/// Applies entries as a busy leader packs them: one short batch from each producer.
 fn applying_short_batches(c: &mut Criterion) {
     const EACH: u32 = 32;
     let mut group = c.benchmark_group("state");

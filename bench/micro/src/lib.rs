@@ -10,14 +10,14 @@ use quorate_machine::command::{
 use quorate_machine::message::Message;
 use quorate_machine::store::Store;
 
-/// Messages in one publish.
+/// The number of messages in one publish.
 pub const MESSAGES: u32 = 256;
 /// The consumer that [`setup`] attaches.
 pub const CONSUMER: u64 = 1;
-/// The producers that [`setup`] opens.
+/// The number of producers that [`setup`] opens.
 pub const PRODUCERS: u64 = 16;
 
-/// One entry of these commands.
+/// Encodes the commands as one entry.
 pub fn entry(time_ms: u64, verbs: Vec<Op>) -> Bytes {
     Batch::new(time_ms, verbs.into_iter().map(Into::into).collect()).encode()
 }
@@ -32,7 +32,7 @@ pub fn apply(store: &mut impl Store, entry: &Bytes) {
     );
 }
 
-/// A queue `q` with producer sessions, and a consumer if it is to deliver.
+/// An entry that creates queue `q` and the producer sessions, and attaches a consumer if `consumes`.
 pub fn setup(consumes: bool) -> Bytes {
     let namespace = "default".to_owned();
     let settings = Settings {
@@ -69,12 +69,12 @@ pub fn setup(consumes: bool) -> Bytes {
     entry(1, verbs)
 }
 
-/// The `n`th publish of the first producer, of [`MESSAGES`] messages with bodies of so many bytes.
+/// The first producer's `n`th publish, of [`MESSAGES`] messages.
 pub fn publish(n: u64, body_bytes: usize) -> Op {
     publish_by(1, n, MESSAGES, body_bytes)
 }
 
-/// The `n`th publish of every producer, each of so many messages: what a busy leader packs into an entry.
+/// Every producer's `n`th publish, as a busy leader packs them into one entry.
 pub fn publish_all(n: u64, messages: u32, body_bytes: usize) -> Vec<Op> {
     (1..=PRODUCERS)
         .map(|producer| publish_by(producer, n, messages, body_bytes))
@@ -121,7 +121,7 @@ pub fn ack(n: u64) -> Op {
     })
 }
 
-/// A store in memory after [`setup`].
+/// An in-memory store with [`setup`] applied.
 pub fn memory(consumes: bool) -> MemoryStore {
     let mut store = MemoryStore::new();
     apply(&mut store, &setup(consumes));

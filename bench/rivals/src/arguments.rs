@@ -1,11 +1,11 @@
-//! What the generator is asked for.
+//! Command-line arguments of the load generator.
 
 use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
 use quorate_load::{BYTES_MIN, Load};
 
-/// How long nothing may arrive before what is missing counts as lost.
+/// Missing messages count as lost after this long without a delivery.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Measures a cluster of three nodes and prints one line of JSON.
@@ -13,7 +13,7 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct Args {
     /// What to measure
     pub work: Work,
-    /// Who is measured
+    /// Which broker to measure
     #[arg(long)]
     pub broker: Kind,
     /// `host:port` of the nodes, in the order of their names
@@ -42,7 +42,7 @@ pub enum Work {
     Transact,
     /// A publisher with one message in flight, while the leader's process is killed
     Gap,
-    /// The same, while the leader's process is stopped: its connections stay and say nothing
+    /// The same, while the leader's process is stopped: its connections stay open but silent
     Silence,
 }
 
@@ -62,7 +62,7 @@ pub struct LoadArgs {
     /// How many consumers, for `pipeline`, `drain` and `transact`
     #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..))]
     consumers: u32,
-    /// Most messages that a producer has without a confirmation
+    /// Maximum unconfirmed messages per producer
     #[arg(long, default_value_t = 256, value_parser = clap::value_parser!(u32).range(1..))]
     pub window: u32,
     /// Bytes of a body
@@ -71,10 +71,10 @@ pub struct LoadArgs {
     /// Messages a second, all producers together [default: as fast as it goes]
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
     rate: Option<u64>,
-    /// For `pipeline`: producers hold back while so many messages are on their way to a consumer
+    /// For `pipeline`: producers pause while this many messages have not reached a consumer yet
     #[arg(long, default_value_t = 20_000, value_parser = clap::value_parser!(u32).range(1..))]
     waiting: u32,
-    /// How long is measured
+    /// How many seconds to measure
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..))]
     seconds: u64,
     /// How many seconds the load runs before that
@@ -83,13 +83,13 @@ pub struct LoadArgs {
     /// For `drain`: length of the backlog
     #[arg(long, default_value_t = 200_000, value_parser = clap::value_parser!(u64).range(1..))]
     pub messages: u64,
-    /// For `transact`: most steps in one commit
+    /// For `transact`: maximum steps in one commit
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=256))]
     pub batch: u16,
 }
 
 impl LoadArgs {
-    /// For the generator. The windows are its own for every broker, since not all clients keep one.
+    /// The generator's settings. It enforces the publish window itself, since not every client does.
     pub fn load(&self) -> Load {
         Load {
             producers: self.producers,

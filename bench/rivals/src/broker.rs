@@ -1,4 +1,4 @@
-//! What the comparison asks of a broker beside its load: the same of each.
+//! The operations that the comparison needs from every broker, besides generating load.
 
 use std::future::Future;
 
@@ -7,20 +7,18 @@ use futures::future::BoxFuture;
 use quorate_load::{Broker, Load};
 use serde_json::Value;
 
-/// What a client's answer is made of whose future has no name of its own.
+/// A pending publish confirmation, for clients whose future type cannot be named.
 pub type Confirm = BoxFuture<'static, Result<()>>;
 
-/// A cluster of three nodes and the one queue that a run uses. Nodes are counted from 0. A producer or
-/// consumer has a connection of its own, to the node of its index where the client does not find the leader
-/// by itself.
+/// A three-node cluster and the one queue that a run uses. Nodes are numbered from 0. Each producer and consumer has its own connection, to the node with its index unless the client finds the leader itself.
 pub trait Cluster: Broker<Error = Error> {
-    /// Makes the queue, empty and replicated to all three nodes, and waits until it takes messages.
+    /// Creates the queue, replicated to all three nodes, and waits until it accepts messages.
     fn create(&self) -> impl Future<Output = Result<()>> + Send;
 
     /// Which node leads the queue.
     fn leader(&self) -> impl Future<Output = Result<usize>> + Send;
 
-    /// How many messages the queue holds, as this node says.
+    /// The queue's length, as reported by `node`.
     fn stored(&self, node: usize) -> impl Future<Output = Result<u64>> + Send;
 
     /// Measures workflow steps that consume the queue, with up to `batch` of them in one commit.

@@ -15,7 +15,7 @@ pub struct Sample {
 }
 
 impl Sample {
-    /// Of the processes with these ids, all their threads together.
+    /// Samples the server processes with these ids, including all their threads.
     pub fn take(servers: &[i32]) -> Result<Self> {
         let mut used = 0.0;
         for pid in servers {
@@ -29,7 +29,7 @@ impl Sample {
         })
     }
 
-    /// What so many messages cost between an earlier sample and this one.
+    /// The CPU cost of `messages` messages between an earlier sample and this one.
     pub fn since(&self, before: &Self, messages: u64) -> Value {
         let seconds = (self.at - before.at).as_secs_f64();
         let servers = self.servers - before.servers;
@@ -40,7 +40,7 @@ impl Sample {
             "server_seconds": round(servers),
             "server_seconds_per_million": per_million(servers),
             "generator_seconds_per_million": per_million(own),
-            // Of the time that other programs used beside the run: how noisy the machine was.
+            // CPU used by other programs during the run, which shows how noisy the machine was.
             "foreign_cores": round((others / seconds).max(0.0)),
         })
     }
@@ -54,7 +54,7 @@ fn round(value: f64) -> f64 {
 fn process(pid: &str) -> Result<f64> {
     let path = format!("/proc/{pid}/stat");
     let text = fs::read_to_string(&path).with_context(|| format!("{path}: is the server gone?"))?;
-    // The name of the program stands in brackets and may hold anything, brackets too.
+    // The program name is in parentheses and may contain anything, including parentheses.
     let fields = text
         .rsplit_once(')')
         .map(|(_, rest)| rest)
@@ -63,7 +63,7 @@ fn process(pid: &str) -> Result<f64> {
         .with_context(|| format!("{path} reads {text:?}"))
 }
 
-/// Time in which the processors did something: user, nice, system, and the two kinds of interrupts.
+/// Busy time of all processors: user, nice, system, irq and softirq.
 fn machine() -> Result<f64> {
     let text = fs::read_to_string("/proc/stat").context("/proc/stat")?;
     let fields: Vec<&str> = text

@@ -1,4 +1,4 @@
-//! Publish, pipeline, and the draining of a backlog: what the load makes of them, and what they cost.
+//! The publish, pipeline and drain workloads, with their results and CPU cost.
 
 use std::time::Duration;
 
@@ -10,14 +10,14 @@ use tokio::time::{Instant, sleep, sleep_until};
 use crate::broker::Cluster;
 use crate::cost::Sample;
 
-/// How long a broker may take until its count of messages is what it confirmed: some count late.
+/// How long to wait for a broker's message count to reach what it confirmed. Some update it late.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(10);
-/// How often it is asked.
+/// How often to poll the count.
 const LOOK: Duration = Duration::from_millis(200);
-/// Between a backlog's making and its draining.
+/// The pause between building a backlog and draining it.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Producers alone, for a time.
+/// Runs only producers, for a fixed time.
 pub async fn publish<C: Cluster>(cluster: &C, load: Load, pids: &[i32]) -> Result<Value> {
     let run = Run::publish(cluster, load).await?;
     let samples = measure(run.clock(), pids).await?;
@@ -41,7 +41,7 @@ pub async fn publish<C: Cluster>(cluster: &C, load: Load, pids: &[i32]) -> Resul
     Ok(report)
 }
 
-/// Producers and consumers, for a time.
+/// Runs producers and consumers for a fixed time.
 pub async fn pipeline<C: Cluster>(cluster: &C, load: Load, pids: &[i32]) -> Result<Value> {
     let run = Run::pipeline(cluster, load).await?;
     let samples = measure(run.clock(), pids).await?;
@@ -68,7 +68,7 @@ pub async fn pipeline<C: Cluster>(cluster: &C, load: Load, pids: &[i32]) -> Resu
     Ok(report)
 }
 
-/// Makes a backlog, and then measures how fast consumers take it.
+/// Builds a backlog, then measures how fast consumers drain it.
 pub async fn drain<C: Cluster>(
     cluster: &C,
     load: Load,
@@ -77,7 +77,7 @@ pub async fn drain<C: Cluster>(
 ) -> Result<Value> {
     let backlog = Backlog::make(cluster, load, messages).await?;
     sleep(PAUSE).await;
-    // From before the consumers connect, since some brokers deliver from then on.
+    // Start before the consumers connect, since some brokers deliver immediately.
     let before = Sample::take(pids)?;
     let began = Instant::now();
     let mut run = backlog.drain(cluster).await?;
@@ -101,7 +101,7 @@ pub async fn drain<C: Cluster>(
     Ok(report)
 }
 
-/// What had been used when the measured time began and ended.
+/// Samples CPU usage at the start and end of the measured interval.
 pub async fn measure(clock: Clock, pids: &[i32]) -> Result<(Sample, Sample)> {
     sleep_until(clock.from).await;
     let before = Sample::take(pids)?;
@@ -109,7 +109,7 @@ pub async fn measure(clock: Clock, pids: &[i32]) -> Result<(Sample, Sample)> {
     Ok((before, Sample::take(pids)?))
 }
 
-/// The queue's length, once it is what was confirmed or the broker has had its time.
+/// The queue's length, once it reaches `confirmed` or the wait times out.
 pub async fn stored<C: Cluster>(cluster: &C, node: usize, confirmed: u64) -> Result<u64> {
     let began = Instant::now();
     loop {
@@ -121,7 +121,7 @@ pub async fn stored<C: Cluster>(cluster: &C, node: usize, confirmed: u64) -> Res
     }
 }
 
-/// Whether what was confirmed arrived, and what went wrong.
+/// Adds the errors and the counts of missing and repeated messages to a report.
 pub fn verdict(report: &mut Value, tallies: &[&Tally], missing: u64, repeated: u64) {
     let errors: u64 = tallies.iter().map(|tally| tally.errors).sum();
     report["errors"] = json!(errors);
@@ -131,7 +131,7 @@ pub fn verdict(report: &mut Value, tallies: &[&Tally], missing: u64, repeated: u
     report["verified"] = json!(errors == 0 && missing == 0);
 }
 
-/// Null where nothing was timed.
+/// Latency percentiles, or null if nothing was timed.
 pub fn percentiles(tally: &Tally) -> Value {
     tally.percentiles().map_or(
         Value::Null,

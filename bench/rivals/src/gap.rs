@@ -11,19 +11,18 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::broker::Cluster;
 use crate::flow::{stored, verdict};
 
-/// How long the publisher works before the kill.
+/// How long the publisher runs before the kill.
 const BEFORE: Duration = Duration::from_secs(2);
-/// How long it goes on afterwards: some brokers stumble twice.
+/// How long it continues after recovery, since some brokers stall twice.
 const AFTER: Duration = Duration::from_secs(3);
-/// How long it may stand still.
+/// How long to wait for recovery.
 const RECOVERY_MAX: Duration = Duration::from_secs(60);
-/// When a message without a confirmation is given up and the next one is sent. Those who hold a message until
-/// a new leader is there confirm it long before.
+/// How long to wait for a confirmation before sending the next message. Brokers that hold a message until there is a new leader confirm it much sooner.
 const WAIT_TIMEOUT: Duration = Duration::from_millis(500);
-/// After an error.
+/// The pause after an error.
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// One message in flight. The publisher is connected to a node that survives, where it has the choice.
+/// Measures the gap with one message in flight. Where possible, the publisher connects to a surviving node.
 pub async fn run<C: Cluster>(
     cluster: &C,
     load: Load,
@@ -67,7 +66,7 @@ pub async fn run<C: Cluster>(
     );
     if signal == Signal::STOP {
         kill_process(victim, Signal::CONT).with_context(|| format!("waking process {pid}"))?;
-        sleep(AFTER).await; // it has to learn what happened before it can be asked
+        sleep(AFTER).await; // let it catch up before it is queried
     }
     let confirmed = publisher.confirmed.len() as u64;
     let missing = confirmed.saturating_sub(stored(cluster, survivor, confirmed).await?);
@@ -76,7 +75,7 @@ pub async fn run<C: Cluster>(
         "leader": leader + 1,
         "messages": confirmed,
     });
-    // Errors are what a kill is about; only a loss is a fault.
+    // Errors are expected after a kill. Only lost messages fail the run.
     let errors = (publisher.tally.errors, publisher.tally.error.take());
     publisher.tally.errors = 0;
     verdict(&mut report, &[&publisher.tally], missing, 0);
@@ -87,7 +86,7 @@ pub async fn run<C: Cluster>(
 
 struct OneInFlight<P> {
     producer: P,
-    /// Of a body.
+    /// The body size in bytes.
     size: usize,
     began: Instant,
     sent: u64,
@@ -129,7 +128,7 @@ impl<P: Producer> OneInFlight<P> {
         end.elapsed() >= AFTER && last.elapsed() < WAIT_TIMEOUT
     }
 
-    /// The longest time between two confirmations of which the later came after the kill.
+    /// The longest interval between consecutive confirmations that ends after the kill.
     fn gap(&self, killed: Instant) -> Duration {
         self.longest(killed)
             .map_or(Duration::ZERO, |(before, after)| after - before)

@@ -1,5 +1,4 @@
-//! NATS JetStream: a file stream of three replicas with work-queue retention, one durable pull consumer, an
-//! explicit acknowledgement a message.
+//! NATS JetStream: a file stream with three replicas and work-queue retention, one durable pull consumer, and an explicit acknowledgement per message.
 
 use std::future::IntoFuture as _;
 use std::time::Duration;
@@ -20,14 +19,14 @@ use crate::broker::{Cluster, Confirm};
 
 /// Messages that one pull asks for.
 const PREFETCH: usize = 256;
-/// Most deliveries taken at once.
+/// Maximum deliveries taken at once.
 const CHUNK: usize = 64;
-/// Unacknowledged messages of all consumers together; the default of 1,000 would starve them.
+/// The limit on unacknowledged messages across all consumers. The default of 1,000 would starve them.
 const ACK_PENDING: i64 = 20_000;
 /// Longer than a confirmation takes at full load.
 const ACK_TIMEOUT: Duration = Duration::from_secs(30);
 const DURABLE: &str = "workers";
-/// How long a new cluster may take until it has elected whoever keeps its streams.
+/// How many times to try while a new cluster elects its JetStream metadata leader.
 const READY_ATTEMPTS: usize = 40;
 const READY_PAUSE: Duration = Duration::from_millis(500);
 
@@ -56,7 +55,7 @@ impl Nats {
         Ok(ContextBuilder::new().ack_timeout(ACK_TIMEOUT).build(client))
     }
 
-    /// One attempt to make the stream and its consumer.
+    /// One attempt to create the stream and its consumer.
     async fn try_create(&self, context: &Context) -> Result<()> {
         let stream = context
             .create_stream(stream::Config {

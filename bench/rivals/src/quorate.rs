@@ -12,9 +12,9 @@ use quorate_load::{Broker, Consumer, Producer};
 
 use crate::broker::Cluster;
 
-/// Unacknowledged messages of one consumer.
+/// Maximum unacknowledged messages per consumer.
 const CREDIT: u32 = 256;
-/// Most deliveries taken at once.
+/// Maximum deliveries taken at once.
 const CHUNK: usize = 64;
 
 /// A cluster, by the addresses of its nodes.
@@ -23,7 +23,7 @@ pub struct Quorate {
     pub nodes: Vec<String>,
     /// Name of the queue.
     pub queue: String,
-    /// Most messages without a confirmation.
+    /// Maximum unconfirmed messages.
     pub window: u32,
 }
 
@@ -115,7 +115,7 @@ impl Producer for Publisher {
 /// See [`Consumer`].
 pub struct Subscriber(quorate_client::Consumer<Bytes, Raw>);
 
-/// Its acknowledgements count when they are handed in, as those of the others do.
+/// Acknowledgements count when they are submitted, as for the other brokers.
 impl Consumer for Subscriber {
     type Error = Error;
     type Delivery = Delivery<Bytes>;

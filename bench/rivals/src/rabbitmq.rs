@@ -1,5 +1,4 @@
-//! RabbitMQ: a quorum queue of three members, persistent messages, publisher confirms, an acknowledgement a
-//! message.
+//! RabbitMQ: a quorum queue with three members, persistent messages, publisher confirms, and one acknowledgement per message.
 
 use std::task::Poll;
 
@@ -21,9 +20,9 @@ use serde_json::Value;
 use crate::broker::{Cluster, Confirm};
 use crate::step;
 
-/// Unacknowledged messages of one consumer.
+/// Maximum unacknowledged messages per consumer.
 const PREFETCH: u16 = 256;
-/// Most deliveries taken at once.
+/// Maximum deliveries taken at once.
 const CHUNK: usize = 64;
 /// The delivery mode of durable messages.
 pub const PERSISTENT: u8 = 2;
@@ -166,8 +165,7 @@ impl Producer for Publisher {
                 other => bail!("not confirmed: {other:?}"),
             }
         });
-        // The first poll puts the message in the connection's queue. Waiting until it is written there would
-        // allow only one message a write.
+        // The first poll queues the message on the connection. Waiting until it is written would allow only one message per write.
         match poll!(&mut publishing) {
             Poll::Ready(outcome) => Ok(future::ready(outcome).boxed()),
             Poll::Pending => Ok(publishing),
@@ -206,7 +204,7 @@ impl Consumer for Subscriber {
     }
 
     async fn ack(&mut self, batch: &mut Vec<Delivery>) -> Result<()> {
-        // Together, since each waits until its frame is written.
+        // Concurrently, since each ack waits until its frame is written.
         let tags = batch.drain(..).map(|delivery| delivery.delivery_tag);
         try_join_all(tags.map(|tag| self.channel.basic_ack(tag, BasicAckOptions::default())))
             .await?;

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 
 const HELD_PER_FREE: usize = 3;
 
-/// A number of bytes. Clones share them.
+/// A memory budget in bytes. Clones share it.
 #[derive(Clone)]
 pub struct Budget(Arc<Mutex<State>>);
 
@@ -57,7 +57,7 @@ impl Budget {
         })))
     }
 
-    /// The access of the owner with this name.
+    /// The named owner's access to the budget.
     pub fn share(&self, owner: impl Into<Arc<str>>) -> Share {
         Share {
             budget: self.clone(),
@@ -103,7 +103,7 @@ impl State {
 }
 
 impl Share {
-    /// `None` if the bytes do not fit, or earlier requests of this owner wait.
+    /// `None` if the bytes do not fit, or if this owner has earlier requests waiting.
     pub fn try_acquire(&self, bytes: usize) -> Option<Permit> {
         let mut state = self.budget.0.lock();
         (!state.waiting.contains_key(&self.owner) && state.fits(&self.owner, bytes))

@@ -22,7 +22,7 @@ use parking_lot::Mutex;
 use tokio::runtime::{self, Handle};
 use tokio::task::{JoinHandle, coop};
 
-/// After so many polls, the rest of a chain returns to Tokio, so that other tasks get their turn.
+/// After this many polls, the rest of a chain returns to Tokio, so that other tasks get their turn.
 const POLLS_MAX: usize = 32;
 
 thread_local! {
@@ -66,7 +66,7 @@ struct Task {
 
 #[derive(Default)]
 struct Slot {
-    /// Empty during a poll, and after the end.
+    /// `None` during a poll and after completion.
     future: Option<BoxFuture<'static, ()>>,
     /// Its turn came while another thread was polling it.
     missed_turn: bool,
@@ -122,7 +122,7 @@ impl Drop for Blocking {
 fn run(accepts: Accepts, start: impl FnOnce(), may_continue: impl Fn() -> bool) {
     CHAIN.with_borrow_mut(|chain| chain.accepts = accepts);
     start();
-    // On a worker the chain shares one task's budget, and Tokio's resources are not ready without one.
+    // On a worker the chain shares one task's cooperative budget. Once that is spent, Tokio's resources return `Pending`.
     for _ in (0..POLLS_MAX).take_while(|_| may_continue() && coop::has_budget_remaining()) {
         let Some(task) = next() else { break };
         let _entered = matches!(accepts, Accepts::NonBlocking).then(|| task.runtime.enter());
@@ -158,7 +158,7 @@ impl Owner {
         }))
     }
 
-    /// Runs a chain that starts with the own task.
+    /// Runs a chain that starts with this owner's task.
     fn poll(&self, cx: &Context<'_>) {
         let first = &self.0;
         first.owner.register(cx.waker());

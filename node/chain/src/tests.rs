@@ -137,7 +137,7 @@ async fn task_woken_during_its_poll_on_another_thread_is_polled_again() {
     let waker = told.recv().await.unwrap();
     spawn(async move {
         waker.wake();
-        // Behind the other task in the chain, which has missed its turn by then.
+        // Queue behind the other task in the chain, so that it has missed its turn when this resumes.
         poll_fn(|cx| Poll::Ready(cx.waker().clone())).await.wake();
         futures::pending!();
         resume.send(()).unwrap();

@@ -14,7 +14,7 @@ macro_rules! bugs {
 
         #[allow(deprecated)]
         impl Bug {
-            /// All of them.
+            /// Every bug that can be planted.
             pub const ALL: &[Bug] = &[$(Bug::$variant),*];
 
             /// Its name on the command line.
@@ -22,7 +22,7 @@ macro_rules! bugs {
                 match self { $(Bug::$variant => $name,)* Bug::LeaderRestore => "leader-restore" }
             }
 
-            /// The promise that it breaks in the first place.
+            /// The guarantee that it primarily breaks.
             pub fn promise(self) -> &'static str {
                 match self { $(Bug::$variant => $promise,)* Bug::LeaderRestore => "P1" }
             }
@@ -36,44 +36,43 @@ bugs! {
     AckBeforeSync = "ack-before-sync", "P1";
     /// A vote is promised and never written: a restarted node votes again.
     ForgetVote = "forget-vote", "P1";
-    /// A log with a damaged record is cut off before it when it is opened, instead of refused.
+    /// Opening a log with a damaged record truncates it there, instead of failing.
     CutAtDamage = "cut-at-damage", "P11";
-    /// The last batch of the log counts if its headers are whole, whatever became of its records.
+    /// The log's last batch is accepted if its headers are intact, even if its records are not.
     TornTailBelieved = "torn-tail-believed", "P1";
-    /// The log goes on behind a batch that was torn, not in its place.
+    /// The log continues after a torn batch, instead of overwriting it.
     TornTailKept = "torn-tail-kept", "P11";
-    /// Batches of a segment's former use count when the log is opened.
+    /// Opening the log accepts batches left over from a recycled segment's previous use.
     PastCounted = "past-counted", "P1";
-    /// The numbers of batches begin again when the log is opened.
+    /// Batch numbers restart when the log is opened.
     NumbersBeginAgain = "numbers-begin-again", "P1";
-    /// The zeros ahead of the next batch begin in the last one.
+    /// The zeros written ahead of the next batch overwrite the end of the last one.
     ZerosOverBatch = "zeros-over-batch", "P1";
     /// A new segment is used before its name is on disk.
     SegmentNameNotSynced = "segment-name-not-synced", "P1";
-    /// A purge gives back the segment with the first record that is needed, too.
+    /// A purge also frees the segment with the first record that is still needed.
     NeededSegmentReleased = "needed-segment-released", "P1";
-    /// What is cut off from the log stays among its recent records.
+    /// Truncated records stay in the log's cache of recent records.
     CutRecordsKept = "cut-records-kept", "P1";
-    /// A batch for which there was no room is reported as durable.
+    /// A batch that failed for lack of disk space is reported as durable.
     FullWriteBelieved = "full-write-believed", "P1";
-    /// The log goes on after a write that failed, and reports it as durable.
+    /// The log continues after a failed write, and reports it as durable.
     SyncErrorIgnored = "sync-error-ignored", "P1";
-    /// Records and rows are believed without a look at their checksums.
+    /// The checksums of records and rows are not verified.
     ChecksumIgnored = "checksum-ignored", "P11";
-    /// No room is taken ahead of what is written, and a write that was cut short because the volume is full
-    /// is taken for a disk that failed.
+    /// Disk space is not preallocated, and a short write on a full volume is treated as a disk failure.
     ShortWriteFatal = "short-write-fatal", "P11";
-    /// The reserve of the disk is given to whoever publishes.
+    /// Publishes may use the disk reserve.
     ReserveIgnored = "reserve-ignored", "P11";
-    /// Whoever feeds the log does not ask whether it keeps up with what it has.
+    /// Writers ignore the log's backpressure.
     ReadyIgnored = "ready-ignored", "P12";
-    /// A node whose data directory is gone goes on.
+    /// A node keeps running after its data directory has disappeared.
     GoneIgnored = "gone-ignored", "P1";
 
     // Users.
-    /// A command is carried out by what its user was permitted when it came in, not when it is applied.
+    /// A command is authorized only when it arrives, not again when it is applied.
     CallerNotHeld = "caller-not-held", "P13";
-    /// A forward rule or a route goes on working after its owner has lost the permission.
+    /// A forward rule or a route keeps working after its owner has lost the permission.
     OwnerIgnored = "owner-ignored", "P13";
     /// The bindings and dead-letter exchanges of a deleted user stop.
     HeirIgnored = "heir-ignored", "P9";
@@ -87,39 +86,39 @@ bugs! {
     CancelledShownAsDone = "cancelled-shown-as-done", "P7";
     /// A follower redirects every client, also one that cannot reach the leader.
     FollowerNeverForwards = "follower-never-forwards", "P8";
-    /// An open stream goes on after its user has changed.
+    /// An open stream continues after its user was changed.
     StreamsOutliveAccess = "streams-outlive-access", "P13";
-    /// What a user may do is not looked at when a command comes in.
+    /// Permissions are not checked when a command arrives.
     PermissionIgnored = "permission-ignored", "P13";
 
     // The state.
     /// The state is flushed with entries that are not on this node's disk yet.
     FlushAheadOfLog = "flush-ahead-of-log", "P10";
-    /// A flush writes the applied index first, and the rows that it stands for later.
+    /// A flush writes the applied index before the rows that it covers.
     AppliedAheadOfRows = "applied-ahead-of-rows", "P1";
-    /// A flush comes in two transactions: between them the disk holds a part of what an entry did.
+    /// A flush uses two transactions, so between them the disk holds only part of an entry's changes.
     HalfAFlush = "half-a-flush", "P6";
     /// The log is purged up to what was applied, not to what was flushed.
     PurgeAboveFlushed = "purge-above-flushed", "P1";
-    /// The log is purged although the state has bodies in it.
+    /// The log is purged although the state refers to bodies in it.
     PurgeIgnoresBodies = "purge-ignores-bodies", "P9";
     /// A snapshot leaves out one row in sixteen.
     SnapshotMissesRows = "snapshot-misses-rows", "P10";
-    /// A snapshot claims to stand for entries that were applied after its rows were written.
+    /// A snapshot claims to cover entries that were applied after its rows were written.
     SnapshotClaimsTooMuch = "snapshot-claims-too-much", "P10";
     /// Receipts of producer sessions are not installed with a snapshot.
     ReceiptsNotInstalled = "receipts-not-installed", "P5";
-    /// A snapshot takes the place of the state before it is synced.
+    /// A snapshot replaces the state before it is synced.
     SwitchWithoutSync = "switch-without-sync", "P1";
-    /// A snapshot takes the place of the state before its last rows are written.
+    /// A snapshot replaces the state before its last rows are written.
     SwitchBeforeRows = "switch-before-rows", "P10";
     /// A torn batch stays on disk when the next one goes to another segment.
     TornBatchStays = "torn-batch-stays", "P1";
-    /// A segment is used again with the first batch of its former use.
+    /// A recycled segment keeps the first batch of its previous use.
     FormerUseStays = "former-use-stays", "P1";
-    /// A start does not look for what follows a last segment that has its summary.
+    /// Startup does not check for a continuation after a last segment that has its summary.
     ContinuationIgnored = "continuation-ignored", "P1";
-    /// A compacted state takes the place of the former one before it is synced.
+    /// A compacted state replaces the old one before it is synced.
     CompactionWithoutSync = "compaction-without-sync", "P1";
     /// A compacted state does not know which records of the log its rows need.
     CompactionForgetsLog = "compaction-forgets-log", "P9";
@@ -131,30 +130,30 @@ bugs! {
     LeaseRead = "lease-read", "P7";
     /// A read that passed the barrier does not wait until the state has caught up with it.
     StaleRead = "stale-read", "P7";
-    /// Whoever believes to lead reads without any barrier.
+    /// A node that believes it leads reads without any barrier.
     BarrierSkipped = "barrier-skipped", "P7";
-    /// Nobody compares the digests of replicas while they run.
+    /// Replicas' digests are not compared while they run.
     DigestsNotCompared = "digests-not-compared", "P10";
-    /// The active version is raised without a look at what the members read.
+    /// The active version is raised without checking which versions the members can read.
     RaisedTooEarly = "raised-too-early", "P8";
-    /// The same, and whoever cannot read an entry goes on after it.
+    /// Like `RaisedTooEarly`, and a node that cannot read an entry skips it.
     UnreadableSkipped = "unreadable-skipped", "P10";
-    /// A node whose directory was emptied comes back under its old id, and its peers let it.
+    /// A node whose directory was wiped rejoins under its old id, and its peers accept it.
     AmnesiaAccepted = "amnesia-accepted", "P8";
 
-    /// The leader looks at its own disk only before it takes new bytes.
+    /// The leader checks only its own disk space before accepting more data.
     RoomOfFollowersIgnored = "room-of-followers-ignored", "P11";
-    /// A leader whose log stands still, or whose disk is full, goes on leading.
+    /// A leader whose log is stalled, or whose disk is full, does not step down.
     StalledLeaderStays = "stalled-leader-stays", "P8";
-    /// A leader whose log takes no more, since its disk hangs, goes on leading until that is stalled.
+    /// A leader whose log is blocked by a hung disk does not step down until it counts as stalled.
     BlockedLeaderStays = "blocked-leader-stays", "P8";
-    /// The log is kept for a follower for as long as that takes.
+    /// The log is kept indefinitely for a lagging follower.
     LaggardHoldsLog = "laggard-holds-log", "P12";
-    /// A follower that nobody needs is sent entries until its disk is full to the last byte.
+    /// A follower that the quorum does not need is sent entries until its disk is completely full.
     FullFollowerFed = "full-follower-fed", "P11";
     /// A follower that is nearly full stores all that arrives before its leader has its report.
     FullFollowerHurries = "full-follower-hurries", "P11";
-    /// Of two followers that are nearly full, the one with more room is fed, however much it lacks.
+    /// Of two nearly full followers, the one with more disk space gets the entries, however far behind it is.
     FullFollowerPreferred = "full-follower-preferred", "P11";
     /// A new leader waits to learn where the log of a full follower ends, and so offers it no snapshot.
     FullFollowerForgotten = "full-follower-forgotten", "P11";
@@ -164,17 +163,17 @@ bugs! {
     ExpireByLocalClock = "expire-by-local-clock", "P10";
     /// Replicated time follows a leader whose clock is behind.
     TimeGoesBack = "time-goes-back", "P4";
-    /// A message notes when this node applied it, not when it was published.
+    /// A message records when this node applied it, not when it was published.
     NondeterministicApply = "nondeterministic-apply", "P10";
-    /// A publish that is repeated is answered from its receipts, and appended again all the same.
+    /// A repeated publish is answered from its receipts, but is also appended again.
     DedupIgnored = "dedup-ignored", "P5";
-    /// A transaction that is repeated is carried out again.
+    /// A repeated transaction is applied again.
     TransactionRepeated = "transaction-repeated", "P6";
-    /// A schedule publishes without a look whether that was done already.
+    /// A schedule publishes without checking whether that occurrence was already published.
     ScheduleUnguarded = "schedule-unguarded", "P6";
-    /// A copy of a queue is published without a look at how far others have copied meanwhile.
+    /// A queue copy publishes without checking how far others have copied meanwhile.
     CopyUnguarded = "copy-unguarded", "P6";
-    /// A transaction that is refused leaves what it had done until then.
+    /// A refused transaction keeps the changes that it had already made.
     TransactionHalf = "transaction-half", "P6";
     /// A transaction that is refused leaves its messages in the chunk that it shares with others.
     RefusedStepPublishes = "refused-step-publishes", "P6";
@@ -182,19 +181,19 @@ bugs! {
     RegroupedStepRepeated = "regrouped-step-repeated", "P6";
     /// One of the acknowledgements that an entry has deferred is not written.
     DeferredRunLost = "deferred-run-lost", "P6";
-    /// A producer session that was taken over still takes what its former holder sends.
+    /// A producer session that was taken over still accepts requests from its previous holder.
     EpochNotChecked = "epoch-not-checked", "P5";
     /// A producer session that was taken over may be resumed by its former holder.
     FormerHolderResumes = "former-holder-resumes", "P5";
-    /// A consumer session that was resumed still takes credit, and its end, from the stream before.
+    /// A resumed consumer session still accepts credit and a detach from its previous stream.
     GenerationNotChecked = "generation-not-checked", "P4";
-    /// A settle is carried out whatever token it names.
+    /// A settle is applied whatever its token is.
     StaleSettleAccepted = "stale-settle-accepted", "P4";
-    /// A message that is leased again takes tokens that the next lease takes, too.
+    /// A redelivered message gets tokens that the next lease also gets.
     TokenReused = "token-reused", "P4";
-    /// The tokens of a queue or subscription that is deleted and made again begin at 1 again.
+    /// Tokens restart at 1 when a queue or subscription is deleted and recreated.
     TokensBeginAgain = "tokens-begin-again", "P4";
-    /// The positions of a queue that is deleted and made again begin at 1 again.
+    /// Positions restart at 1 when a queue is deleted and recreated.
     PositionsBeginAgain = "positions-begin-again", "P2";
     /// Extending a lease is confirmed and does nothing.
     ExtendIgnored = "extend-ignored", "P4";
@@ -204,58 +203,56 @@ bugs! {
     KeyLostOnRetry = "key-lost-on-retry", "P3";
     /// Order `total`: when a lease expires, those behind it stay with their holder.
     RunNotRevoked = "run-not-revoked", "P3";
-    /// Giving a message back counts as a failure.
+    /// Releasing a message counts as a failure.
     AttemptCountedOnRelease = "attempt-counted-on-release", "P9";
     /// A message whose lease expires is done.
     DroppedOnExpiry = "dropped-on-expiry", "P9";
-    /// What a consumer holds does not count against its credit.
+    /// A consumer's leases do not count against its credit.
     CreditIgnored = "credit-ignored", "P12";
-    /// What a tick has no room for of a batch that expires never does.
+    /// If a tick's budget covers only part of an expiring batch, the rest never expires.
     RestOfExpiryForgotten = "rest-of-expiry-forgotten", "P9";
-    /// What a session that ended held and its entry had no room to release stays with it.
+    /// If an entry's budget covers only part of an ended session's leases, the rest are never released.
     RestOfSessionForgotten = "rest-of-session-forgotten", "P9";
-    /// The length of a queue leaves out what waits for a retry.
+    /// A queue's length omits messages that are waiting for a retry.
     LengthMiscounted = "length-miscounted", "P7";
 
-    // What is proposed.
-    /// Commands are packed into an entry as if each took 128 bytes, and nobody looks at how long it has
-    /// become.
+    // Proposals.
+    /// Commands are packed into an entry as if each took 128 bytes, and the entry's real size is not checked.
     EntryCapIgnored = "entry-cap-ignored", "P8";
-    /// Commands are proposed whatever they say: only applying them finds what is unlawful.
+    /// Commands are proposed without validation, so invalid ones are refused only when applied.
     CheckSkipped = "check-skipped", "P12";
-    /// A refusal is foreseen from a state that may be older than what was acknowledged.
+    /// A precheck refuses a command based on a state that may be older than acknowledged writes.
     ForeseenWithoutBarrier = "foreseen-without-barrier", "P7";
 
     // The server.
     /// A stream that resumes its session is also sent the leases of the session that was attached before it.
     TwoHolders = "two-holders", "P4";
-    /// A publish whose leader was lost is refused for good, although it may have been stored.
+    /// A publish whose leader was lost is reported as definitely refused, although it may have been stored.
     UnknownReportedAsRefused = "unknown-reported-as-refused", "P11";
-    /// A settle is answered when it was proposed.
+    /// A settle is confirmed as soon as it is proposed.
     SettleAnsweredEarly = "settle-answered-early", "P1";
-    /// Answers to the commands of an entry come in the wrong order.
+    /// The replies to an entry's commands are returned in the wrong order.
     AnswersMixedUp = "answers-mixed-up", "P5";
-    /// A new leader knows nothing of sessions that do not come back: their leases stay with them.
+    /// A new leader ignores sessions that do not reconnect, so they keep their leases.
     SessionsNotAdopted = "sessions-not-adopted", "P8";
     /// No tick is proposed after the third term.
     TickerStops = "ticker-stops", "P8";
 
-    /// Whatever clients send is let in, however much has no answer yet.
+    /// Admission accepts every request, however many are still pending.
     AdmissionUnbounded = "admission-unbounded", "P12";
     /// Small requests wait for the memory that large, half-sent ones hold.
     RequestBudgetShared = "request-budget-shared", "P12";
 
     // The members.
-    /// The id of a new member is one above the highest that there is, though a removed member may have had
-    /// it.
+    /// A new member gets the highest current id plus one, although a removed member may have had that id.
     NodeIdUsedAgain = "node-id-used-again", "P8";
     /// A new leader does not finish a change of the voters that it finds half done.
     ChangeLeftHalfDone = "change-left-half-done", "P8";
-    /// Whoever had the name of a new member stays a voter beside it.
+    /// The previous member with a new member's name remains a voter beside it.
     FormerKeepsItsVote = "former-keeps-its-vote", "P8";
 
     // Operations.
-    /// A node that leads right after its start takes time to its own clock.
+    /// A node that leads right after startup advances replicated time to its own clock.
     OwnClockBelieved = "own-clock-believed", "P4";
     /// A snapshot that loses its stream is sent again from its beginning.
     SnapshotBeginsAgain = "snapshot-begins-again", "P8";
@@ -263,30 +260,29 @@ bugs! {
     HalfRestoreStarts = "half-restore-starts", "P14";
     /// A member that is starting answers that it is a new node.
     MemberSaysNew = "member-says-new", "P8";
-    /// After a restore or a recovery, numbers go on where the surviving data ends.
+    /// After a restore or a recovery, numbering continues where the surviving data ends.
     LostNumbersReused = "lost-numbers-reused", "P4";
     /// A node that is drained stands for election and leads like any other.
     DrainIgnored = "drain-ignored", "P8";
-    /// A member is only looked for where it was.
+    /// A member is contacted only at its old address.
     NewAddressIgnored = "new-address-ignored", "P8";
 
     // The client.
-    /// A producer forgets what has no receipt when it loses its stream, and gives its numbers to what
-    /// follows.
+    /// A producer that loses its stream forgets its unconfirmed messages, and reuses their sequence numbers.
     ClientForgetsUnanswered = "client-forgets-unanswered", "P9";
-    /// A producer sends what has no receipt in reverse when it has lost its stream.
+    /// A producer that lost its stream resends its unconfirmed messages in reverse order.
     ClientReordersOnReconnect = "client-reorders-on-reconnect", "P3";
-    /// A producer numbers what has no receipt anew when it has lost its stream, also what was stored.
+    /// A producer that lost its stream renumbers its unconfirmed messages, including those that were stored.
     ClientResendsUnderNewSeq = "client-resends-under-new-seq", "P5";
     /// A follower waits for the election timeout although the leader refuses its connections.
     RefusalIgnored = "refusal-ignored", "P8";
     /// A new leader writes a scheduled backup at once, although the last one is recent.
     LastBackupIgnored = "last-backup-ignored", "P14";
-    /// A transaction without an answer is sent again under another number.
+    /// A transaction without a response is resent under another number.
     ClientTransactsAnew = "client-transacts-anew", "P6";
     /// A consumer that has lost its stream never attaches again.
     StopAfterLeaderLoss = "stop-after-leader-loss", "P8";
-    /// A consumer hands out what has arrived, although its lease is over by its own clock.
+    /// A consumer delivers a message to the application although its lease has expired by the local clock.
     OverHandedOut = "over-handed-out", "P4";
 
     // Exchanges and the AMQP gateway.
@@ -304,7 +300,7 @@ bugs! {
     OlderCatalogueApplied = "older-catalogue-applied", "P13";
     /// A revocation is confirmed before every shard has applied it.
     RevokeReturnsEarly = "revoke-returns-early", "P13";
-    /// A node that has lost its replica founds the shard again, and the catalogue follows it.
+    /// A node that has lost its replica recreates the shard, and the catalogue accepts that.
     ShardFoundedTwice = "shard-founded-twice", "P1";
     /// A node deletes a replica that the catalogue omits, though it is still a member.
     DeletedOnCatalogueAlone = "deleted-on-catalogue-alone", "P1";
@@ -332,7 +328,7 @@ bugs! {
     FanInStaysLocal = "fan-in-stays-local", "P6";
     /// An event is recorded in whichever partition its waiter or signal runs.
     EventStaysLocal = "event-stays-local", "P9";
-    /// A backup opens the shards' snapshots while relays go on.
+    /// A backup opens the shards' snapshots without pausing relays.
     BackupWithoutPause = "backup-without-pause", "P6";
     /// A consumer with less credit than partitions gives none to the last ones.
     PartitionStarved = "partition-starved", "P11";

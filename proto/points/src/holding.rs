@@ -1,9 +1,9 @@
 //! Per-component memory accounting, which lets the simulator check memory limits.
 
-/// Who holds bytes that somebody else decides about.
+/// A component whose memory use is driven by another party's requests or pace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Component {
-    /// Requests of clients that were read and have no answer yet, as admission counts them.
+    /// Client requests that were read and are awaiting a response, as admission counts them.
     Admitted,
     /// Commands that wait for an entry.
     Waiting,
@@ -11,12 +11,12 @@ pub enum Component {
     Proposed,
     /// Frames for consumers.
     Outbox,
-    /// What a client has received for an application that has not taken it.
+    /// Messages that a client has received and the application has not taken yet.
     Client,
 }
 
 impl Component {
-    /// All of them.
+    /// Every component.
     pub const ALL: &[Component] = &[
         Component::Admitted,
         Component::Waiting,
@@ -37,7 +37,7 @@ impl Component {
     }
 }
 
-/// Stands for bytes that a component of this host holds until it is dropped; of no size but in a simulation.
+/// Accounts for bytes that a component of this host holds, until it is dropped. Zero-sized outside a simulation.
 #[derive(Debug)]
 #[must_use = "the memory is accounted for only while this value is alive"]
 pub struct Holding {
@@ -46,7 +46,7 @@ pub struct Holding {
 }
 
 impl Holding {
-    /// So many bytes.
+    /// Charges `bytes` to `component`.
     #[inline(always)]
     #[cfg_attr(not(feature = "simulation"), allow(unused_variables))]
     pub fn new(component: Component, bytes: usize) -> Self {

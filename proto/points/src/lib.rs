@@ -26,20 +26,19 @@ pub use holding::{Component, Holding};
 #[cfg(feature = "simulation")]
 pub use probe::{Probe, Scope, install};
 
-/// Whether this is a build for the simulator. Work that costs simulated time must not depend on the build's
-/// profile, or a seed takes another course in each.
+/// Whether this is a build for the simulator. Work that costs simulated time must not depend on the build profile, or the same seed would run differently in each.
 pub const SIMULATED: bool = cfg!(feature = "simulation");
 
 /// An entry that a node has applied.
 #[derive(Clone, Copy)]
 pub struct Applied<'a> {
-    /// Where the node keeps its data; tells nodes apart.
+    /// The node's data directory, which identifies the node.
     pub data_dir: &'a std::path::Path,
     /// The shard.
     pub shard: u32,
     /// Term of the leader that proposed it.
     pub term: u64,
-    /// Place in the log.
+    /// Its index in the log.
     pub index: u64,
     /// Rows that it has read and written.
     pub rows: u64,
@@ -69,8 +68,7 @@ pub fn planted(bug: Bug) -> bool {
     false
 }
 
-/// The time of the host that runs this, in milliseconds, for the bugs that read a clock they must not read; 0
-/// elsewhere.
+/// The current host's clock in milliseconds, for planted bugs that read it when they must not; 0 outside a simulation.
 #[inline(always)]
 pub fn local_clock_ms() -> u64 {
     #[cfg(feature = "simulation")]
@@ -79,9 +77,7 @@ pub fn local_clock_ms() -> u64 {
     0
 }
 
-/// How many rows an entry may touch before it leaves the rest to the next, where that is `production` in
-/// production: a run of a simulation may have less, so that entries leave something without there being a
-/// million messages.
+/// How many rows an entry may touch before it defers the rest to the next. Returns `production`, unless a simulation lowers it to exercise deferred work without needing a million messages.
 #[inline(always)]
 pub fn entry_rows(production: u64) -> u64 {
     #[cfg(feature = "simulation")]
@@ -92,7 +88,7 @@ pub fn entry_rows(production: u64) -> u64 {
     production
 }
 
-/// Tells that rows were read or written, and so many bytes encoded, decoded or copied.
+/// Reports that `rows` were read or written, and `bytes` were encoded, decoded or copied.
 #[inline(always)]
 #[cfg_attr(not(feature = "simulation"), allow(unused_variables))]
 pub fn touched(rows: u64, bytes: usize) {
@@ -100,7 +96,7 @@ pub fn touched(rows: u64, bytes: usize) {
     probe::look(|probe| probe.touched(rows, bytes));
 }
 
-/// How many rows were touched on this thread since they were last [spent](spend); 0 elsewhere.
+/// How many rows were touched on this thread since the last [`spend`]; 0 outside a simulation.
 #[inline(always)]
 pub fn rows_touched() -> u64 {
     #[cfg(feature = "simulation")]
@@ -109,8 +105,7 @@ pub fn rows_touched() -> u64 {
     0
 }
 
-/// What was touched since this was last called has been done by the host that runs this: how long it is to
-/// stand still for that, which is not at all where work takes its time by itself.
+/// Charges the work reported since the last call to the current host, and returns how long the host must pause for it. Zero outside a simulation, where work takes real time.
 #[inline(always)]
 pub fn spend() -> std::time::Duration {
     #[cfg(feature = "simulation")]
@@ -119,7 +114,7 @@ pub fn spend() -> std::time::Duration {
     std::time::Duration::ZERO
 }
 
-/// Tells that an entry was applied and can be read.
+/// Reports that an entry was applied and is visible to reads.
 #[inline(always)]
 #[cfg_attr(not(feature = "simulation"), allow(unused_variables))]
 pub fn applied(what: Applied<'_>) {

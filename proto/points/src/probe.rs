@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use crate::{Applied, Bug, Component};
 
-/// Answers at the points of the code.
+/// The simulator's implementation of the hooks.
 pub trait Probe {
     /// See [`crate::buggify`].
     fn buggify(&self, site: &'static str) -> bool;
@@ -16,7 +16,7 @@ pub trait Probe {
     /// See [`crate::local_clock_ms`].
     fn local_clock_ms(&self) -> u64;
 
-    /// See [`crate::entry_rows`]; the same for as long as the simulation runs.
+    /// See [`crate::entry_rows`]. Must be constant during a simulation.
     fn entry_rows(&self) -> Option<u64> {
         None
     }
@@ -33,11 +33,10 @@ pub trait Probe {
     /// See [`crate::spend`].
     fn spend(&self) -> std::time::Duration;
 
-    /// A component of the host that runs this holds more bytes: see [`crate::Holding`]. Returns which host
-    /// that is.
+    /// Charges `bytes` to a component of the current host, and returns that host's id. See [`crate::Holding`].
     fn holds(&self, component: Component, bytes: u64) -> u64;
 
-    /// It lets go of them.
+    /// Releases bytes that [`Probe::holds`] charged.
     fn lets_go(&self, component: Component, host: u64, bytes: u64);
 }
 
@@ -55,14 +54,14 @@ impl Drop for Scope {
     }
 }
 
-/// Lets `probe` answer on this thread until the scope is dropped.
+/// Installs `probe` on this thread until the scope is dropped.
 pub fn install(probe: Rc<dyn Probe>) -> Scope {
     PROBE.with_borrow_mut(|slot| *slot = Some(probe));
     Scope(())
 }
 
 pub(crate) fn look<T>(question: impl FnOnce(&dyn Probe) -> T) -> Option<T> {
-    // What is dropped with the thread asks nobody any more.
+    // `try_with`, because destructors may call hooks while the thread exits.
     let probe = PROBE
         .try_with(|slot| slot.borrow().clone())
         .ok()

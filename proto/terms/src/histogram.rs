@@ -2,31 +2,31 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Classes with an upper bound. One more has what is beyond.
+/// The number of buckets with an upper bound. One more holds all larger values.
 const CLASSES: usize = 16;
 
-/// Counts values. Several threads may do so at once.
+/// Records values in buckets. Thread-safe.
 #[derive(Debug)]
 pub struct Meter {
-    /// Upper bound of the first class.
+    /// Upper bound of the first bucket.
     first: u64,
     counts: [AtomicU64; CLASSES + 1],
     sum: AtomicU64,
 }
 
-/// How values are spread.
+/// A snapshot of a [`Meter`].
 #[derive(Debug, Clone, PartialEq)]
 pub struct Histogram {
-    /// How many.
+    /// The number of values.
     pub count: u64,
-    /// All together.
+    /// The sum of the values.
     pub sum: f64,
-    /// Upper bounds, each with how many came between it and the one before.
+    /// Each bucket's upper bound and count. The counts are not cumulative.
     pub classes: Vec<(f64, u64)>,
 }
 
 impl Histogram {
-    /// The values of both. They must have the same classes.
+    /// Combines two histograms, which must have the same buckets.
     #[must_use]
     pub fn merged(mut self, other: Self) -> Self {
         self.classes
@@ -42,7 +42,7 @@ impl Histogram {
 }
 
 impl Meter {
-    /// Nothing yet. The first class has what is at most `first`, which is not 0.
+    /// An empty meter whose first bucket holds values up to `first`, which must not be 0.
     pub const fn new(first: u64) -> Self {
         Self {
             first,
@@ -51,12 +51,12 @@ impl Meter {
         }
     }
 
-    /// A value came.
+    /// Records a value.
     pub fn note(&self, value: u64) {
         self.note_many(value, 1);
     }
 
-    /// It came so many times.
+    /// Records a value `times` times.
     pub fn note_many(&self, value: u64, times: u64) {
         let doublings = (value.saturating_sub(1) / self.first)
             .checked_ilog2()
@@ -66,7 +66,7 @@ impl Meter {
             .fetch_add(value.saturating_mul(times), Ordering::Relaxed);
     }
 
-    /// What came so far, in a unit that has so many of the values' own.
+    /// A snapshot, with the bounds and the sum divided by `unit`.
     #[expect(
         clippy::cast_precision_loss,
         reason = "nobody sees the difference in a graph"

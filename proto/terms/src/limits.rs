@@ -20,7 +20,7 @@ pub const ROUTING_KEYS_MAX: usize = 1024;
 pub const PACKED_HEADER_BYTES_MAX: usize = 128 * 1024;
 /// Most labels of a queue or an exchange, and most headers of a binding.
 pub const LABELS_MAX: usize = 32;
-/// The same in bytes, with their names.
+/// Maximum total size of those labels or headers, including their names, in bytes.
 pub const LABEL_BYTES_MAX: usize = 4096;
 /// Most records in a message's dead-letter history.
 pub const DEATH_RECORDS_MAX: usize = 32;
@@ -28,7 +28,7 @@ pub const DEATH_RECORDS_MAX: usize = 32;
 pub const NAME_BYTES_MAX: usize = 128;
 /// Longest name of a producer session, in bytes.
 pub const PRODUCER_NAME_BYTES_MAX: usize = 128;
-/// Length of what names the holder of a producer session, in bytes.
+/// Length of the id of a producer session's holder, in bytes.
 pub const PRODUCER_HOLDER_BYTES: usize = 16;
 /// Length of a consumer session's name, in bytes.
 pub const SESSION_NAME_BYTES: usize = 16;
@@ -44,7 +44,7 @@ pub const SUBJECT_BYTES_MAX: usize = 256;
 pub const CONTENT_TYPE_BYTES_MAX: usize = 128;
 /// Most headers of a message.
 pub const HEADERS_MAX: usize = 64;
-/// Headers of a message with their names, in bytes.
+/// Maximum total size of a message's headers, including their names, in bytes.
 pub const HEADER_BYTES_MAX: usize = 64 * 1024;
 /// Highest priority of a message.
 pub const PRIORITY_MAX: u32 = 127;
@@ -66,9 +66,9 @@ pub const QUEUES_MAX: u64 = 100_000;
 pub const SUBSCRIPTIONS_MAX: usize = 256;
 /// Most routes of a queue.
 pub const ROUTES_MAX: usize = 16;
-/// Most queues of a namespace whose routes begin with the same token, wildcards being tokens too.
+/// Most queues of a namespace whose routes begin with the same token. A wildcard counts as a token.
 pub const ROUTE_QUEUES_MAX: u64 = 1024;
-/// What the names of the headers begin with that a forwarded copy has besides those of its message.
+/// The name prefix of the headers that forwarding adds to a copy.
 pub const FORWARD_HEADER_PREFIX: &str = "forwarded-";
 /// Headers that a forward rule adds to a copy, or replaces in it.
 pub const FORWARD_HEADERS: [&str; 9] = [
@@ -87,7 +87,7 @@ pub const SCHEDULE_HEADERS: [&str; 2] = ["quorate-schedule", "quorate-schedule-d
 /// One header of each of those names does not count against a message's limits, if its value has at most this
 /// many bytes. A message that the cluster has stored can therefore be published again.
 pub const OWN_HEADER_BYTES_MAX: usize = 2048;
-/// Most queues that a message is forwarded from, one after the other.
+/// Most queues in a chain of forwards.
 pub const FORWARD_THROUGH_MAX: usize = 8;
 /// Most headers that a filter names.
 pub const FILTER_HEADERS_MAX: usize = 16;
@@ -101,18 +101,15 @@ pub const PRODUCER_UNACKED_MAX: u64 = 1 << 20;
 pub const CONSUMERS_MAX: u32 = 4096;
 /// Largest credit of a consumer, in messages.
 pub const CREDIT_MAX: u32 = 65_536;
-/// Largest credit of a consumer where leases go back together, in messages: where the order is `total`, or
-/// several messages of a key may be leased at once.
+/// Largest credit of a consumer whose leases can be revoked together, in messages. It applies in order `total`, and where several messages of a key may be leased at once.
 pub const TOTAL_CREDIT_MAX: u32 = 768;
-/// Bytes of messages that a consumer holds before it gets no more, by default; encoded as they were
-/// published.
+/// The default byte credit of a consumer, counted in encoded messages as they were published.
 pub const CREDIT_BYTES_DEFAULT: u64 = 64 << 20;
-/// The same at most.
+/// The largest byte credit of a consumer.
 pub const CREDIT_BYTES_MAX: u64 = 4 << 30;
 /// Most ranges in one settle.
 pub const SETTLE_RANGES_MAX: usize = 512;
-/// Most messages that the ranges of one settle name together: each may be work of its own, and a settle is
-/// carried out whole.
+/// Most messages in all ranges of one settle. Each may need separate work, and a settle is applied in one step.
 pub const SETTLE_MESSAGES_MAX: u64 = 512;
 /// Maximum ranges in a consumer's settle request. The leader splits it into commands within the two limits
 /// above.
@@ -127,8 +124,7 @@ pub const COMMIT_TRANSACTIONS_MAX: usize = 128;
 pub const COMMIT_REQUESTS_MAX: usize = 8;
 /// Most messages that a transaction publishes.
 pub const TRANSACTION_MESSAGES_MAX: usize = 1024;
-/// Most subscriptions that the publishes of a transaction reach: for each batch, those of each queue that
-/// messages of it get into.
+/// Most subscriptions that a transaction's publishes reach, summed over each batch and each queue that it goes to.
 pub const TRANSACTION_REACH_MAX: u64 = 512;
 /// How far the numbers of a session's transactions may run ahead of the receipts that it has acknowledged.
 pub const TRANSACTIONS_UNACKED_MAX: u64 = 4096;
@@ -150,17 +146,17 @@ pub const LEASE_MS_MIN: u64 = 100;
 pub const LEASE_MS_MAX: u64 = 12 * 60 * 60 * 1000;
 /// See [`LEASE_MS_MIN`].
 pub const LEASE_MS_DEFAULT: u64 = 30_000;
-/// By how many percent a backoff may be shorter than it would be.
+/// The percentage by which a backoff may be shortened at random.
 pub const JITTER_PERCENT_MAX: u32 = 100;
 /// See [`JITTER_PERCENT_MAX`].
 pub const JITTER_PERCENT_DEFAULT: u32 = 20;
-/// How many consumers in a row may die with a message in hand before it is exhausted.
+/// How many consumers in a row may die while holding a message before it is exhausted.
 pub const DEATHS_MIN: u32 = 3;
 /// See [`DEATHS_MIN`].
 pub const DEATHS_MAX: u32 = 1_000_000;
 /// See [`DEATHS_MIN`].
 pub const DEATHS_DEFAULT: u32 = 5;
-/// So many consumers may die with a message among others before it is handed out alone.
+/// After this many consumer deaths, a message is a suspected poison message and is delivered alone.
 pub const DEATHS_IN_COMPANY: u32 = 2;
 /// Messages of one key that may be leased at once.
 pub const PER_KEY_INFLIGHT_MAX: u32 = 256;
@@ -192,7 +188,7 @@ pub const BACKOFF_MS_MAX: u64 = 30 * 24 * 60 * 60 * 1000;
 pub const BACKOFF_FIRST_MS_DEFAULT: u64 = 1_000;
 /// The longest backoff, in milliseconds.
 pub const BACKOFF_LAST_MS_DEFAULT: u64 = 60_000;
-/// How far a time at which a subscription or a reader begins may be ahead, in milliseconds: clocks differ.
+/// How far in the future a subscription's or reader's start time may be, in milliseconds. It allows for clock skew.
 pub const START_AHEAD_MS_MAX: u64 = 60_000;
 /// How long a consumer session outlives its stream, in milliseconds.
 pub const SESSION_TIMEOUT_MS_MIN: u64 = 1_000;
@@ -200,34 +196,31 @@ pub const SESSION_TIMEOUT_MS_MIN: u64 = 1_000;
 pub const SESSION_TIMEOUT_MS_MAX: u64 = 60 * 60 * 1000;
 /// See [`SESSION_TIMEOUT_MS_MIN`].
 pub const SESSION_TIMEOUT_MS_DEFAULT: u64 = 10_000;
-/// How long a producer session is remembered without use, in milliseconds.
+/// How long an idle producer session is kept, in milliseconds.
 pub const PRODUCER_TTL_MS_MIN: u64 = 1_000;
 /// See [`PRODUCER_TTL_MS_MIN`].
 pub const PRODUCER_TTL_MS_MAX: u64 = 30 * 24 * 60 * 60 * 1000;
 /// See [`PRODUCER_TTL_MS_MIN`].
 pub const PRODUCER_TTL_MS_DEFAULT: u64 = 60 * 60 * 1000;
-/// Most leases that are held while a queue is purged, in all of its subscriptions: each lease by itself where
-/// the order is `key`, or where it failed before, and otherwise each stretch of positions. They go along at
-/// once.
+/// Most leases that may be held in all of a queue's subscriptions during a purge, which carries them over in one step. A range of positions counts once, but each lease counts separately in order `key` or after a failure.
 pub const PURGE_HELD_MAX: u64 = 2048;
-/// Most encoded bytes of messages that one peek returns, but for a single message that is longer.
+/// Most encoded bytes of messages that one peek returns, unless a single message is longer.
 pub const PEEK_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Most encoded bytes of messages in one part of what a reader is sent, but for a single message that is
-/// longer: a few parts wait in the node for a reader that takes nothing.
+/// Most encoded bytes of messages in one response to a reader, unless a single message is longer. It is small because the node buffers a few responses for a stalled reader.
 pub const READ_BYTES_MAX: usize = 64 * 1024;
-/// Most messages that one peek returns, and most queues that one listing does.
+/// Most items in one page of a peek or a listing.
 pub const PAGE_MAX: u32 = 1000;
-/// Longest request of a client that is read, in bytes: the largest publish, and what stands around it.
+/// Longest client request, in bytes: the largest publish plus its envelope.
 pub const REQUEST_BYTES_MAX: usize = PUBLISH_BYTES_MAX + 1024 * 1024;
-/// Most messages that a producer of the client has under way.
+/// Most messages that a client's producer has in flight.
 pub const PRODUCER_WINDOW_MAX: u32 = 262_144;
 /// Most users.
 pub const USERS_MAX: u64 = 10_000;
 /// Maximum length of a user name, in bytes.
 pub const USER_NAME_BYTES_MAX: usize = 253;
-/// Administrative acts that are remembered.
+/// Audit records that are kept.
 pub const ACTS_MAX: u64 = 100_000;
-/// Bytes of a queue's trace, which tells what became of its messages.
+/// The size limit of a queue's trace of message events, in bytes.
 pub const TRACE_BYTES_MIN: u64 = 64 << 10;
 /// See [`TRACE_BYTES_MIN`].
 pub const TRACE_BYTES_MAX: u64 = 1 << 30;
@@ -241,11 +234,11 @@ pub const GRANTS_MAX: usize = 256;
 pub const PASSWORD_HASH_BYTES_MAX: usize = 256;
 /// Longest password, in bytes.
 pub const PASSWORD_BYTES_MAX: usize = 256;
-/// All that is stored of a user, in bytes.
+/// Largest encoded user record, in bytes.
 pub const USER_BYTES_MAX: usize = 64 * 1024;
 /// Longest name of a node, in bytes.
 pub const NODE_NAME_BYTES_MAX: usize = 128;
-/// Longest HTTP/2 frame, in bytes: every frame is a call to the system, at the sender and at the receiver.
+/// Longest HTTP/2 frame, in bytes. Each frame costs a system call at both ends.
 pub const FRAME_BYTES_MAX: u32 = 256 * 1024;
 
 const _: () = assert!(PUBLISH_BYTES_MAX < u32::MAX as usize);
@@ -256,6 +249,5 @@ const _: () = assert!(DEATHS_IN_COMPANY < DEATHS_MIN && DEATHS_MIN <= DEATHS_DEF
 const _: () = assert!(LEASE_MS_MIN <= LEASE_MS_DEFAULT && LEASE_MS_DEFAULT <= LEASE_MS_MAX);
 const _: () = assert!(BACKOFF_FIRST_MS_DEFAULT <= BACKOFF_LAST_MS_DEFAULT);
 
-/// The lowest rate of a backup, a scrub or a snapshot, in bytes a second: below it, whoever waits would take
-/// the work for stalled.
+/// The lowest rate of a backup, a scrub or a snapshot, in bytes per second. Anything slower would be mistaken for a stall.
 pub const RATE_MIN: u64 = 64 << 10;

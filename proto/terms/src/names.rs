@@ -1,7 +1,6 @@
 //! The naming rules for queues, exchanges, subscriptions, namespaces, users and nodes.
 
-/// Whether all characters are of a-z A-Z 0-9 . _ - and the first is a letter or a digit. Each kind of name
-/// has a greatest length of its own.
+/// Whether all characters are in `a-z A-Z 0-9 . _ -` and the first is a letter or a digit. Each kind of name has its own length limit.
 ///
 /// ```
 /// use quorate_terms::names::is_name;
@@ -39,5 +38,5 @@ pub fn namespace_of_vhost(vhost: &str) -> &str {
 
 /// The keys under which the Kafka gateway stores groups, offsets and transactions.
 pub const KAFKA_PREFIX: &str = "$kafka/";
-/// Those of committed offsets. Their values are JSON.
+/// The prefix of the keys of committed offsets. Their values are JSON.
 pub const KAFKA_OFFSET_PREFIX: &str = "$kafka/offset/";

@@ -3,7 +3,7 @@
 
 use crate::limits::SUBJECT_BYTES_MAX;
 
-/// Whether a pattern means something; an empty one is no condition. What is wrong with it otherwise.
+/// Checks a pattern's syntax, and describes any problem. An empty pattern is valid, and means no condition.
 pub fn check(pattern: &str) -> Result<(), String> {
     if pattern.len() > SUBJECT_BYTES_MAX {
         return Err(format!(
@@ -33,7 +33,7 @@ pub fn check(pattern: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Whether a subject is one that patterns speak of; an empty one is none. What is wrong with it otherwise.
+/// Checks a subject's syntax, and describes any problem. An empty subject is valid, and means no subject.
 pub fn check_subject(subject: &str) -> Result<(), String> {
     if !subject.is_empty() && subject.split('.').any(str::is_empty) {
         return Err(format!("{subject:?} has an empty token"));
@@ -63,7 +63,7 @@ pub fn matches(pattern: &str, subject: &str) -> bool {
     }
 }
 
-/// Whether every subject that `other` matches also matches a pattern. Both are not empty.
+/// Whether `pattern` matches every subject that `other` matches. Neither may be empty.
 pub fn covers(pattern: &str, other: &str) -> bool {
     let mut pattern = pattern.split('.');
     let mut other = other.split('.');

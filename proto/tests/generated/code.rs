@@ -23,8 +23,7 @@ const FILES: [&str; 13] = [
     "quorate/peer/v1/peer.proto",
 ];
 
-/// Messages that are passed on without being taken apart: on the wire they are what the .proto files say, in
-/// Rust they are their own encoding, a slice of the receive buffer.
+/// Fields whose messages are passed on without decoding. On the wire they match the .proto files, but in Rust they are encoded bytes, sliced from the receive buffer.
 const ENCODED: [(&str, &str); 5] = [
     ("PublishBatch", "messages"),
     ("PublishTo", "messages"),
@@ -33,7 +32,7 @@ const ENCODED: [(&str, &str); 5] = [
     ("Schedule", "message"),
 ];
 
-/// What the .proto files say.
+/// The descriptors of the .proto files.
 pub fn descriptors() -> FileDescriptorSet {
     protox::compile(FILES, [concat!(env!("CARGO_MANIFEST_DIR"), "/proto")])
         .expect("the .proto files compile")
@@ -42,7 +41,7 @@ pub fn descriptors() -> FileDescriptorSet {
 /// Writes the files of `generated/` to `out`.
 pub fn generate(out: &Path) -> std::io::Result<()> {
     let mut descriptors = descriptors();
-    // Reflection is for clients: what nodes say among each other is not part of it.
+    // Reflection is for clients, so it omits the peer protocol.
     let mut public = descriptors.clone();
     public
         .file
@@ -90,8 +89,7 @@ fn erase_unary_methods(code: &str) -> String {
     code
 }
 
-/// How many parts each message of a call may have: what clients ask is counted, answers and what nodes say
-/// among each other are not.
+/// Generates the `Parts` limit of each request and response. Only client requests are limited.
 fn parts(descriptors: &FileDescriptorSet) -> String {
     let mut most = BTreeMap::new();
     for file in &descriptors.file {
@@ -123,7 +121,7 @@ fn parts(descriptors: &FileDescriptorSet) -> String {
     most.into_iter().map(line).collect()
 }
 
-/// The method and the answer of each request. Two methods with one type of request do not compile.
+/// Generates the `Unary` path and response type of each request. Two methods with the same request type would not compile.
 fn unary(descriptors: &FileDescriptorSet) -> String {
     let mut code = String::new();
     for file in &descriptors.file {
@@ -160,7 +158,7 @@ fn in_rust(message: &str) -> String {
     message.replacen(".quorate", "crate", 1).replace('.', "::")
 }
 
-/// A message and bytes are the same on the wire: a length and so many bytes.
+/// Changes a message field to `bytes`, which has the same wire format.
 fn keep_encoded(descriptors: &mut FileDescriptorSet, message: &str, field: &str) {
     let messages = descriptors
         .file

@@ -35,7 +35,7 @@ pub fn text(descriptors: &FileDescriptorSet) -> String {
 
 fn of_message(within: &str, message: &DescriptorProto, lines: &mut Vec<String>) {
     let name = format!("{within}.{}", message.name());
-    // A map is a message of its own, whose fields say nothing new.
+    // Map entries are nested messages, so they need no special handling.
     for field in &message.field {
         lines.push(format!(
             "field {name} {:>4} {}",

@@ -10,14 +10,14 @@ use tokio_rustls::server::TlsStream;
 use crate::ahead::Ahead;
 use crate::names;
 
-/// A connection that was let in.
+/// A TLS connection whose handshake succeeded.
 pub struct Accepted<T> {
     stream: TlsStream<Ahead<T>>,
     user: Option<String>,
 }
 
 impl<T> Accepted<T> {
-    /// Looks at the certificate of the other side, which was verified.
+    /// Reads the user from the peer's verified certificate.
     pub(crate) fn new(stream: TlsStream<Ahead<T>>, cluster: &str) -> Self {
         let shown = stream
             .get_ref()

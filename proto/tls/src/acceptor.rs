@@ -21,7 +21,7 @@ use crate::{HTTP_2, VERSIONS, provider};
 /// Accepts encrypted connections.
 pub struct Acceptor {
     config: Live<Loaded>,
-    /// Whose users are known.
+    /// The cluster whose user certificates are recognized.
     cluster: String,
 }
 
@@ -99,7 +99,7 @@ impl Acceptor {
         })
     }
 
-    /// Accepts members of `cluster` alone.
+    /// Accepts only members of `cluster`.
     ///
     /// # Errors
     /// A file cannot be used.
@@ -119,10 +119,10 @@ impl Acceptor {
         })
     }
 
-    /// Shakes hands. The caller sets the deadline.
+    /// Performs the handshake. The caller sets the deadline.
     ///
     /// # Errors
-    /// The other side speaks no TLS, or is not to be let in.
+    /// The peer does not speak TLS, or is rejected.
     pub async fn accept<T: AsyncRead + AsyncWrite + Unpin>(
         &self,
         io: T,

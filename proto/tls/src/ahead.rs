@@ -9,11 +9,10 @@ use bytes::{Buf as _, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_util::io::poll_read_buf;
 
-/// Asked for at once, in bytes. Held until there is nothing more to read. Below 64 KiB, from
-/// which on the allocator of glibc tidies up whenever it is given something back.
+/// The size of one read. The buffer is kept until there is nothing more to read. It is below 64 KiB, since freeing that much makes glibc's allocator consolidate its heap.
 const AHEAD_BYTES: usize = 32 * 1024;
 
-/// A stream that is read in long pieces.
+/// A stream with a read-ahead buffer.
 pub struct Ahead<T> {
     pub(crate) io: T,
     buffer: BytesMut,
@@ -37,7 +36,7 @@ impl<T: AsyncRead + Unpin> AsyncRead for Ahead<T> {
         let Self { io, buffer } = &mut *self;
         if buffer.is_empty() {
             buffer.clear();
-            buffer.reserve(AHEAD_BYTES); // of what it has already, if it has
+            buffer.reserve(AHEAD_BYTES); // reuses the existing allocation, if any
             let read = poll_read_buf(Pin::new(io), cx, buffer);
             if !matches!(read, Poll::Ready(Ok(1..))) {
                 *buffer = BytesMut::new();

@@ -18,16 +18,14 @@ use crate::live::Live;
 use crate::members::ToMembers;
 use crate::{HTTP_2, VERSIONS, provider};
 
-/// What is encrypted before the system has taken it, in bytes: as much goes out in a call. Who accepts has a
-/// quarter of that, since there may be many who do not read.
+/// The limit on encrypted bytes buffered for one write call. Servers use a quarter of it, since they may have many peers that do not read.
 const WRITTEN_BYTES: usize = 256 * 1024;
 
 /// Makes encrypted connections.
 pub struct Connector(Live<ClientConfig>);
 
 impl Connector {
-    /// Connects to servers whose certificates have the name that they are reached by, and are signed by `ca`,
-    /// or without one by an authority that the system trusts.
+    /// Connects to servers whose certificates match the host name and are signed by `ca`, or by a CA that the system trusts if `ca` is `None`.
     ///
     /// # Errors
     /// A file cannot be used.
@@ -52,7 +50,7 @@ impl Connector {
         Live::new("certificates", read.iter().map(PathBuf::as_path), make).map(Self)
     }
 
-    /// Connects to members of `cluster` alone, whatever their addresses are.
+    /// Connects only to members of `cluster`, whatever their addresses are.
     ///
     /// # Errors
     /// A file cannot be used.
@@ -71,11 +69,10 @@ impl Connector {
         Live::new("certificates", read.iter().map(PathBuf::as_path), make).map(Self)
     }
 
-    /// Shakes hands with the server that is reached by the name or address `host`. The caller sets the
-    /// deadline.
+    /// Performs the handshake with the server whose name or address is `host`. The caller sets the deadline.
     ///
     /// # Errors
-    /// The server speaks no TLS, is not the one that is meant, or does not let this side in.
+    /// The server does not speak TLS, fails verification, or rejects this client.
     pub async fn connect<T>(&self, host: &str, io: T) -> io::Result<TlsStream<Ahead<T>>>
     where
         T: AsyncRead + AsyncWrite + Unpin,

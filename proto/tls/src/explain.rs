@@ -7,8 +7,7 @@ use rustls::CertificateError;
 
 const REQUIRED: &str = "the server requires a client certificate";
 const NOT_ACCEPTED: &str = "the server rejected the client certificate";
-/// What the other side says of the client's certificate. HTTP/2 passes on the words of an error and not its
-/// type, so they are found by the names of the alerts.
+/// The server's alerts about the client certificate. HTTP/2 passes on an error's text but not its type, so they are matched by name.
 const ALERTS: [(&str, &str); 6] = [
     ("CertificateRequired", REQUIRED),
     ("UnknownCA", NOT_ACCEPTED),
@@ -18,7 +17,7 @@ const ALERTS: [(&str, &str); 6] = [
     ("DecryptError", NOT_ACCEPTED),
 ];
 
-/// Why a connection failed, if TLS is why; seen from the side that connects.
+/// Explains a client's connection failure, if TLS caused it.
 pub fn explain(error: &(dyn Error + 'static)) -> Option<&'static str> {
     let inner = error
         .downcast_ref::<io::Error>()
@@ -42,7 +41,7 @@ pub fn explain(error: &(dyn Error + 'static)) -> Option<&'static str> {
 
 fn of_server(problem: &CertificateError) -> Option<&'static str> {
     match problem {
-        // Another authority of the same name has not signed it.
+        // `BadSignature` means that a different CA with the same name signed it.
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
             Some("the server certificate is signed by an untrusted certificate authority")
         }

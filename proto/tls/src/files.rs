@@ -8,7 +8,7 @@ use rustls::RootCertStore;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
-/// What others than the owner and its group may do with a file.
+/// The permission bits for users other than the owner and the group.
 const MODE_OF_OTHERS: u32 = 0o007;
 
 /// Far above the largest bundle of CA certificates.
@@ -25,7 +25,7 @@ pub struct Error {
 }
 
 impl Error {
-    /// What is wrong with a file.
+    /// An error about the file at `path`.
     pub fn of(path: &Path, problem: impl ToString) -> Self {
         Self {
             path: path.into(),
@@ -34,12 +34,12 @@ impl Error {
     }
 }
 
-/// A certificate, with those that it was signed by, and its key.
+/// A certificate chain and its private key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
-    /// File of the certificates, the own one first.
+    /// The file with the chain, leaf certificate first.
     pub cert: PathBuf,
-    /// File of the key. Only its owner and their group may read it.
+    /// The file with the key. Only its owner and group may read it.
     pub key: PathBuf,
 }
 
@@ -75,7 +75,7 @@ fn pem(path: &Path) -> Result<String, Error> {
     }
 }
 
-/// The certificates of a file; there is one at least.
+/// The certificates in a file. Fails if there are none.
 pub(crate) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
     let failed = |problem| Error::of(path, problem);
     // Concatenated files may each have a byte order mark.
@@ -123,7 +123,7 @@ pub(crate) fn key(path: &Path) -> Result<PrivateKeyDer<'static>, Error> {
     PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|e| Error::of(path, e))
 }
 
-/// The certificates of those who may sign others.
+/// Loads trusted CA certificates.
 pub(crate) fn roots(path: &Path) -> Result<RootCertStore, Error> {
     let mut roots = RootCertStore::empty();
     for certificate in certificates(path)? {

@@ -30,22 +30,22 @@ use std::sync::Arc;
 use rustls::crypto::CryptoProvider;
 use rustls::{CipherSuite, SupportedProtocolVersion, version};
 
-/// What a port speaks inside of TLS: HTTP/2, as gRPC does.
+/// The ALPN id of HTTP/2, which gRPC uses.
 pub const HTTP_2: &[u8] = b"h2";
-/// The same of a port for HTTP/1.1.
+/// The ALPN id of HTTP/1.1.
 pub const HTTP_1: &[u8] = b"http/1.1";
 
-/// Older versions are not spoken.
+/// Older versions are not supported.
 const VERSIONS: [&SupportedProtocolVersion; 2] = [&version::TLS13, &version::TLS12];
 
-/// ring needs a C compiler and nothing else, and takes seconds to build: docs/adr/010-tls.md.
+/// Uses ring, which needs only a C compiler and builds in seconds: see `docs/adr/010-tls.md`.
 #[expect(
     deprecated,
     reason = "said of ring for its lack of post-quantum key exchange"
 )]
 fn provider() -> Arc<CryptoProvider> {
     let mut provider = rustls::crypto::ring::default_provider();
-    // AES with 128 bits first, as browsers have it: as safe for as long, and a quarter faster.
+    // Prefer AES-128, as browsers do: it is just as safe in practice, and a quarter faster.
     provider
         .cipher_suites
         .sort_by_key(|suite| !is_aes_128(suite.suite()));

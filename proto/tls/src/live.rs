@@ -10,14 +10,14 @@ use tokio::time::Instant;
 
 use crate::files::Error;
 
-/// The files are looked at when their value is asked for, and no more often than this.
+/// The minimum interval between checks for changed files. They are checked only when the value is requested.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
 type Make<T> = Box<dyn Fn() -> Result<T, Error> + Send + Sync>;
 
-/// A value that is made of files. They are read again when they have changed.
+/// A value that is loaded from files, and reloaded when they change.
 pub struct Live<T> {
-    /// What is in the files, for the log.
+    /// Describes the files in log messages.
     what: &'static str,
     files: Vec<PathBuf>,
     make: Make<T>,
@@ -32,7 +32,7 @@ struct Made<T> {
     problem: Option<Error>,
 }
 
-/// When a file was written, its number and its length. Where a link names another file, its number changes.
+/// A file's modification time, inode and length. The inode changes when a symlink is pointed at another file.
 type Stamp = Option<(i64, i64, u64, u64)>;
 
 fn stamp(path: &PathBuf) -> Stamp {
@@ -41,7 +41,7 @@ fn stamp(path: &PathBuf) -> Stamp {
 }
 
 impl<T> Live<T> {
-    /// Reads the files. `what` is in them, for the log.
+    /// Loads the value. `what` describes the files in log messages.
     ///
     /// # Errors
     /// They cannot be used.
@@ -66,13 +66,13 @@ impl<T> Live<T> {
         })
     }
 
-    /// What the files say now; what they said before, while they cannot be used.
+    /// The current value, or the last good one while the files cannot be used.
     pub fn get(&self) -> Arc<T> {
         let mut made = self.made.lock();
         if made.looked_at.elapsed() >= LOOK_INTERVAL {
             made.looked_at = Instant::now();
             let now: Vec<Stamp> = self.files.iter().map(stamp).collect();
-            // The cure of a failure need not change the stamps: a chmod does not.
+            // Always retry after a failure, since a fix such as chmod does not change the stamps.
             if now != made.of || made.problem.is_some() {
                 made.of = now;
                 let known = made.problem.take();

@@ -12,8 +12,7 @@ use rustls::{DigitallySignedStruct, DistinguishedName, Error, RootCertStore, Sig
 
 use crate::names;
 
-/// Refuses a certificate that is of no member of the cluster: one of a client, or of another cluster with the
-/// same authority.
+/// Rejects a certificate that names no member of the cluster, such as a client's, or one from another cluster with the same CA.
 fn check(cluster: &str, certificate: &CertificateDer<'_>) -> Result<(), Error> {
     let uris = names::uris(certificate).unwrap_or_default();
     if uris
@@ -28,12 +27,12 @@ fn check(cluster: &str, certificate: &CertificateDer<'_>) -> Result<(), Error> {
     Err(Error::General(problem))
 }
 
-/// Lets members connect.
+/// Verifies that a connecting peer is a member.
 #[derive(Debug)]
 #[cfg_attr(not(feature = "server"), allow(dead_code))]
 pub(crate) struct FromMembers {
     pub(crate) cluster: String,
-    /// Who signed the certificate, and when it is valid.
+    /// Verifies the certificate's issuer and validity period.
     pub(crate) chain: Arc<dyn ClientCertVerifier>,
 }
 
@@ -79,7 +78,7 @@ impl ClientCertVerifier for FromMembers {
     }
 }
 
-/// Connects to members, whatever their addresses are: a pod has another one after each start.
+/// Verifies that a server is a member. It ignores the address, since a pod gets a new one at each start.
 #[derive(Debug)]
 pub(crate) struct ToMembers {
     pub(crate) cluster: String,

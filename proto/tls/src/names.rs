@@ -16,7 +16,7 @@ pub fn of_node(cluster: &str, node: &str) -> String {
     format!("{SCHEME}{cluster}/node/{node}")
 }
 
-/// The name of a cluster, as its authority has it.
+/// The name of a cluster, as it appears in its CA certificate.
 pub fn of_cluster(cluster: &str) -> String {
     format!("{SCHEME}{cluster}")
 }
@@ -26,7 +26,7 @@ pub fn of_user(cluster: &str, user: &str) -> String {
     format!("{SCHEME}{cluster}/user/{user}")
 }
 
-/// The cluster in the name of an authority.
+/// Parses the cluster from the name in a CA certificate.
 pub fn cluster(uri: &str) -> Option<&str> {
     uri.strip_prefix(SCHEME)
         .filter(|name| !name.is_empty() && !name.contains('/'))

@@ -54,12 +54,12 @@ impl Authority {
     }
 }
 
-/// Whether a byte gets across and back.
+/// Performs a handshake and echoes one byte.
 async fn meet(acceptor: &Acceptor, connector: &Connector) -> Result<(), String> {
     user_at(acceptor, connector).await.map(drop)
 }
 
-/// Who is on the other side, after a byte got across and back.
+/// Performs a handshake, echoes one byte, and returns the user that the server saw.
 async fn user_at(acceptor: &Acceptor, connector: &Connector) -> Result<Option<String>, String> {
     let (here, there) = tokio::io::duplex(64 * 1024);
     let serves = async {
@@ -116,7 +116,7 @@ async fn members_accept_only_peers_from_their_own_cluster() {
             meet(&acceptor, &as_member(&identity)).await.is_err(),
             "{who} is let in"
         );
-        // And nobody connects to one either.
+        // A member must not accept such a certificate from a server either.
         let served = Acceptor::for_clients(identity, None, SHOP.into(), HTTP_2).expect("files");
         assert!(
             meet(&served, &as_member(&n1)).await.is_err(),

@@ -10,8 +10,7 @@ use crate::store::Read;
 use crate::tables::row::{self, Namespace, Producer, Receipt, ReceiptPage, Value};
 use crate::tables::{Table, key};
 
-/// Checks the rows. Returns for each namespace what its counters should say; the last version only as the
-/// highest that is there.
+/// Checks the rows and returns each namespace's expected counters. `last_version` is only a lower bound: the highest version that is still stored.
 pub(super) fn check(
     store: &impl Read,
     view: &mut View,

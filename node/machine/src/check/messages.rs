@@ -14,8 +14,7 @@ use crate::tables::chunk::{self, Chunk};
 use crate::tables::row::{self, Queue};
 use crate::tables::{QueueId, SubId, Table, key};
 
-/// What an id points to is stored, has that id, and is the last that does; or it is to be swept. Only an id
-/// whose last message is gone points to nothing.
+/// Checks that each row of the message id index points to the last message with that id, which is either stored or listed for sweeping.
 fn ids(store: &impl Read, id: QueueId) -> Result<(), String> {
     let mut last = BTreeMap::new();
     for (key, value) in scan(store, &key::of_queue(Table::Chunk, id))? {
@@ -68,7 +67,7 @@ pub(super) fn check(
     let mut saved = 0;
     let rows = scan(store, &key::of_queue(Table::Chunk, id))?;
     let bodies = scan(store, &key::of_queue(Table::Body, id))?.len();
-    // Deleted chunks leave theirs to messages that are still to be forwarded.
+    // A deleted chunk's body remains while its messages are waiting to be forwarded.
     let left = scan(store, &key::garbage_bodies(id))?.len() + super::outbox::orphans(store, id)?;
     ensure(bodies == rows.len() + left, || {
         format!(
@@ -173,7 +172,7 @@ fn check_needed(
     })
 }
 
-/// Whether the bounds of what the queue retains keep a chunk.
+/// Whether the queue's retention limits keep a chunk.
 fn retained(store: &impl Read, queue: &Queue, id: QueueId, chunk: &Chunk) -> Result<bool, String> {
     let bounds = queue.settings.retain;
     let latest = store

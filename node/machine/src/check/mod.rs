@@ -27,8 +27,7 @@ use crate::tables::key::{Due, Fields};
 use crate::tables::{SubId, Table, key, row};
 use view::{View, ensure, failed, scan};
 
-/// Whether the state is sound; if not, what is wrong first. The state is as an entry left it: what could be
-/// leased is leased.
+/// Returns the first violated invariant, if any. Call it only between entries, when every message that could be leased has been.
 pub fn check(store: &impl Read) -> Result<(), String> {
     let mut view = View::read(store)?;
     for (id, queue) in view.queues.clone() {
@@ -69,7 +68,7 @@ pub fn check(store: &impl Read) -> Result<(), String> {
     })
 }
 
-/// The index tables hold what is expected; beyond that only what a sweep or a tick still has to remove.
+/// Checks that the index tables hold the expected rows, plus only rows that a sweep or tick has yet to remove.
 fn indexes(store: &impl Read, view: &View) -> Result<(), String> {
     let mut found = BTreeSet::new();
     for table in [
@@ -122,7 +121,7 @@ fn is_left_over(store: &impl Read, view: &View, table: Table, key: &[u8]) -> Res
                 | Due::Refill
                 | Due::Join,
             ) => return Ok(false),
-            // Those to come are expected; one of the past waits for the tick.
+            // Future expiries are in `expected`. A past one is waiting for the tick.
             Some(Due::Expiry) => {
                 let now_ms = crate::read::now_ms(store).map_err(failed)?;
                 let past = key::deadline(key).map_err(failed)?.0 <= now_ms;
@@ -141,7 +140,7 @@ fn is_left_over(store: &impl Read, view: &View, table: Table, key: &[u8]) -> Res
     }
     fields.u64().map_err(failed)?;
     if table == Table::ReadyRun {
-        // The priority stands between.
+        // Skip the priority, which lies between the subscription id and the position.
         fields = Fields::of(&key[..key.len().saturating_sub(9)]);
     }
     let sub = fields.sub().map_err(failed)?;

@@ -10,7 +10,7 @@ use crate::tables::key::{Fields, NAMESPACE_DEFAULT};
 use crate::tables::row::{self, Consumer, Ids, Link, Namespace, Namespaces};
 use crate::tables::{Table, key};
 
-/// Counts what each namespace has, but for producers and the KV. Those without anything are counted, too.
+/// Recounts each namespace's usage, except for producers and the KV. Includes empty namespaces.
 pub(super) fn count(
     store: &impl Read,
     view: &View,
@@ -51,7 +51,7 @@ pub(super) fn count(
     Ok(())
 }
 
-/// Whatever has quotas has a name, and no name is former and taken.
+/// Checks that every namespace with quotas has a name, and that no name is both in use and tombstoned.
 pub(super) fn check(store: &impl Read) -> Result<(), String> {
     let named = scan(store, &key::all(Table::NamespaceName))?;
     let tombstones = scan(store, &key::all(Table::NamespaceTombstone))?;
@@ -100,7 +100,7 @@ pub(super) fn check(store: &impl Read) -> Result<(), String> {
     Ok(())
 }
 
-/// By namespace: what the rows of producers and of failures count.
+/// Per namespace, the bytes charged for appender rows and for failure rows.
 fn counted_bytes(store: &impl Read) -> Result<BTreeMap<u32, [u64; 2]>, String> {
     let mut sums = BTreeMap::<u32, [u64; 2]>::new();
     for (key, value) in scan(store, &key::all(Table::Log))? {

@@ -97,7 +97,7 @@ pub(super) fn check(store: &impl Read, view: &mut View) -> Result<(), String> {
     Ok(())
 }
 
-/// They cover what may still be asked for, without gaps. What may not be any more goes with the next publish.
+/// Checks that the receipts cover every unacknowledged sequence number without gaps. Acknowledged ones may remain until the next publish.
 fn receipts(store: &impl Read, id: u64, row: &Producer) -> Result<(), String> {
     let mut next = None;
     for (key, value) in scan(store, &key::producer_runs(id))? {

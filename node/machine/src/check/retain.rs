@@ -27,8 +27,7 @@ pub(super) fn check(
     latest(store, id, queue, &chunks)
 }
 
-/// What is before `kept_from` is beyond the bounds, what comes after it is not, and a tick comes before the
-/// next one is.
+/// Checks that the chunks before `kept_from` are outside the retention limits, that later ones are within them, and that a timer fires before the next one expires.
 fn front(store: &impl Read, id: QueueId, queue: &Queue, chunks: &[Chunk]) -> Result<(), String> {
     let swept = store
         .get(&key::garbage_retain(id))
@@ -75,7 +74,7 @@ fn front(store: &impl Read, id: QueueId, queue: &Queue, chunks: &[Chunk]) -> Res
         ensure(passed || swept || !is_outside, || {
             what("is outside the retention limits")
         })?;
-        // By time a passed one may have been beyond them, too: that is in the past.
+        // Include the current time, since a chunk before `kept_from` may have expired by age.
         let now_ms = crate::read::now_ms(store).map_err(failed)?;
         ensure(!passed || is_beyond(queue, chunk, None, now_ms), || {
             what("was expired by retention too early")
@@ -95,7 +94,7 @@ fn front(store: &impl Read, id: QueueId, queue: &Queue, chunks: &[Chunk]) -> Res
     })
 }
 
-/// Each row of the index names the last stored message of its key, and each chunk counts its own.
+/// Checks that each index row names the last stored message of its key, and that the counts per chunk match.
 fn latest(store: &impl Read, id: QueueId, queue: &Queue, chunks: &[Chunk]) -> Result<(), String> {
     let bounds = queue.settings.retain;
     let mut last: BTreeMap<u128, (u64, u64)> = BTreeMap::new();
@@ -114,8 +113,7 @@ fn latest(store: &impl Read, id: QueueId, queue: &Queue, chunks: &[Chunk]) -> Re
     }
     let mut counts: BTreeMap<u64, u32> = BTreeMap::new();
     let rows = scan(store, &key::of_queue(Table::Latest, id))?;
-    // Where other bounds let go as well, or did, the latest of a key may be gone before an earlier one that
-    // somebody needs.
+    // If other retention limits apply, or once did, a key's latest message may be deleted before an earlier one that a subscription still needs.
     ensure(
         bounds.has_front() || queue.passed_to != 0 || rows.len() == last.len(),
         || {

@@ -71,7 +71,7 @@ pub(super) fn check(store: &impl Read, view: &View) -> Result<(), String> {
                 )
             },
         )?;
-        // What it holds under a number that its subscription has no more may be on no disk any more.
+        // Messages leased under the subscription's previous id may already have been deleted.
         if is_here {
             let bytes = runs
                 .iter()

@@ -109,7 +109,7 @@ fn disjoint(id: SubId, sub: &Sub, runs: &[Run]) -> Result<(), String> {
     Ok(())
 }
 
-/// Encoded size of what is not done; every such message must be there.
+/// The encoded size of all unfinished messages. Fails if one of them is not stored.
 fn left_bytes(
     store: &impl Read,
     id: SubId,
@@ -136,7 +136,7 @@ fn left_bytes(
     Ok(bytes)
 }
 
-/// No token twice, none that was not given out, and every holder attached here (P4).
+/// Checks that lease tokens are unique and were issued, and that every holder is attached to this subscription (P4).
 fn tokens(store: &impl Read, id: SubId, sub: &Sub, runs: &[Run]) -> Result<(), String> {
     let mut spans = Vec::new();
     for run in runs {
@@ -174,7 +174,7 @@ fn tokens(store: &impl Read, id: SubId, sub: &Sub, runs: &[Run]) -> Result<(), S
     })
 }
 
-/// What could be leased is leased, and in order `total` there is one holder (P3).
+/// Checks that every message that could be leased is, and that order `total` has a single holder (P3).
 fn settled_order(
     store: &impl Read,
     id: SubId,
@@ -188,7 +188,7 @@ fn settled_order(
             .map_err(failed)?
             .is_some()
         {
-            return Ok(()); // the next entry goes on
+            return Ok(()); // the next entry continues the assignment
         }
     }
     if sub.limits.is_some() {
@@ -205,7 +205,7 @@ fn settled_order(
         ),
     )?;
     if !sub.is_total() {
-        // While something goes out alone, whoever attached first gets nothing else.
+        // While suspected poison messages are delivered alone, the first consumer gets nothing else.
         let aside = u32::from(sub.suspects > 0);
         let ready = sub.returned - sub.suspects + (seen_end - sub.cursor);
         ensure(ready == 0 || sub.waiting <= aside || sub.paused, || {
@@ -256,7 +256,7 @@ fn settled_order(
         Some(run) => run.state == State::Ready && !(run.goes_alone() && holds_some),
         None => sub.cursor < seen_end,
     };
-    // Whoever has not followed its subscription yet gets nothing.
+    // A consumer that has not moved to the subscription's new id yet gets no messages.
     let idle =
         row.is_some_and(|row| row.sub_id() == id && row.free() > 0) && next_is_ready && !sub.paused;
     ensure(!idle, || {

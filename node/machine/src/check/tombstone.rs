@@ -21,7 +21,7 @@ pub(super) fn check(store: &impl Read, view: &View) -> Result<(), String> {
             .map_err(failed)?
             .is_some()
         {
-            continue; // it was deleted, and they are swept
+            continue; // the namespace was deleted, and its tombstones are being swept
         }
         let orders = scan(store, &key::tombstone_orders(namespace))?;
         let tombstones = scan(store, &key::tombstones(namespace))?;

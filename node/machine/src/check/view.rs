@@ -11,7 +11,7 @@ use crate::tables::{Key, QueueId, SubId, Table, key};
 
 type Rows = Vec<(Bytes, Bytes)>;
 
-/// The header rows, and the index rows that runs and producers say there should be.
+/// The queue and subscription rows, and the index rows that the checks so far expect to exist.
 pub(super) struct View {
     pub(super) queues: BTreeMap<QueueId, Queue>,
     pub(super) subs: BTreeMap<SubId, Sub>,
@@ -19,7 +19,7 @@ pub(super) struct View {
 }
 
 impl View {
-    /// The subscription that has a seat.
+    /// The subscription that owns a seat (a consumer list).
     pub(super) fn seated(&self, seat: SubId) -> Option<SubId> {
         let sub = self.queues.get(&seat.queue)?.seated(seat.sub)?;
         Some(SubId { sub, ..seat })

@@ -1,23 +1,23 @@
 //! Audit log records of administrative operations.
 
-/// On whose word a command was proposed, if it is an administrative act: it is recorded with that.
+/// Who requested an administrative operation, as recorded in the audit log.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct Actor {
-    /// Name of the user; empty: anybody, since there are no users.
+    /// The user's name; empty if the cluster has no users.
     #[prost(string, tag = "1")]
     pub user: String,
-    /// Name of the token that was shown; empty: it was the password or a certificate.
+    /// The name of the token used; empty for a password or a certificate.
     #[prost(string, tag = "2")]
     pub token: String,
 }
 
-/// Records an act that is not done by commands: a change of the members, or of the active version.
+/// Audits an operation that is not a command, such as a change of membership or of the active version.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct RecordAudit {
     /// What was done.
     #[prost(enumeration = "Act", tag = "1")]
     pub act: i32,
-    /// To what.
+    /// What it was done to.
     #[prost(string, tag = "2")]
     pub subject: String,
     /// False: it was refused.
@@ -25,7 +25,7 @@ pub struct RecordAudit {
     pub done: bool,
 }
 
-/// An act as it is recorded.
+/// An audit log record.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct Recorded {
     /// When, by replicated time.
@@ -40,7 +40,7 @@ pub struct Recorded {
     /// The namespace; empty: it concerns the cluster.
     #[prost(string, tag = "4")]
     pub namespace: String,
-    /// Name of what it was done to, the subscription behind its queue and a `/`.
+    /// The name of the affected object. A subscription is written `queue/subscription`.
     #[prost(string, tag = "5")]
     pub subject: String,
     /// False: it was refused, and changed nothing.
@@ -48,65 +48,65 @@ pub struct Recorded {
     pub done: bool,
 }
 
-/// What can be done.
+/// The kinds of audited operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum Act {
-    /// Nothing that this program knows.
+    /// Unknown to this version.
     Unspecified = 0,
     /// A queue was created.
     CreateQueue = 1,
-    /// Its settings were changed.
+    /// A queue's settings were changed.
     UpdateQueue = 2,
-    /// It was emptied.
+    /// A queue was purged.
     PurgeQueue = 3,
-    /// It was deleted.
+    /// A queue was deleted.
     DeleteQueue = 4,
     /// A subscription was created.
     CreateSubscription = 5,
-    /// Its settings were changed.
+    /// A subscription's settings were changed.
     UpdateSubscription = 6,
-    /// It was paused.
+    /// A subscription was paused.
     PauseSubscription = 7,
-    /// It goes on.
+    /// A subscription was resumed.
     ResumeSubscription = 8,
-    /// It was moved.
+    /// A subscription was moved to another position.
     SeekSubscription = 9,
-    /// It was deleted.
+    /// A subscription was deleted.
     DeleteSubscription = 10,
-    /// Parked messages are to be tried again.
+    /// Parked messages were redriven.
     RedriveMessages = 11,
     /// Parked messages were discarded.
     DiscardMessages = 12,
-    /// A delayed message was cancelled or moved.
+    /// A delayed message was cancelled or rescheduled.
     RescheduleMessage = 13,
     /// A user was created.
     CreateUser = 14,
-    /// Its password, tokens or grants were changed.
+    /// A user's password, tokens or grants were changed.
     UpdateUser = 15,
-    /// It was deleted.
+    /// A user was deleted.
     DeleteUser = 16,
     /// A namespace was created.
     CreateNamespace = 17,
-    /// Its quotas were changed.
+    /// A namespace's quotas were changed.
     UpdateNamespace = 18,
-    /// It was deleted.
+    /// A namespace was deleted.
     DeleteNamespace = 19,
     /// A member was removed.
     RemoveMember = 20,
     /// The active version was raised.
     RaiseVersion = 21,
-    /// A member went on alone after most of the others were lost.
+    /// A member continued alone after the majority was lost.
     RecoverCluster = 22,
-    /// A backup was begun.
+    /// A backup was started.
     BackUpCluster = 23,
-    /// This cluster was made from a backup.
+    /// This cluster was restored from a backup.
     RestoreCluster = 24,
     /// A schedule was created. This and the next two need version 2.
     CreateSchedule = 25,
-    /// It was replaced.
+    /// A schedule was replaced.
     UpdateSchedule = 26,
-    /// It was deleted.
+    /// A schedule was deleted.
     DeleteSchedule = 27,
     /// An exchange was declared.
     CreateExchange = 28,
@@ -120,7 +120,7 @@ pub enum Act {
     MoveShard = 32,
     /// Balancing was paused or resumed, or a node's removal was cancelled.
     ChangeBalancing = 33,
-    /// A shard without surviving replicas was founded again.
+    /// A shard without surviving replicas was recreated.
     RefoundShard = 34,
     /// An operator aborted a Kafka transaction. It needs version 7.
     AbortTransaction = 35,

@@ -21,8 +21,7 @@ const BYTES_TAG: u32 = 5;
 /// Continues the fields of [`Batch`]. Since version 3.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Bodies {
-    /// For each publish of the entry, in order: 0 if its command has the messages, or else 1 more than their
-    /// offset in `bytes`. Empty if all are 0.
+    /// For each publish of the entry, in order: 0 if its messages are in the command, or else their offset in `bytes` plus 1. Empty if all are 0.
     #[prost(uint32, repeated, tag = "4")]
     places: Vec<u32>,
     #[prost(bytes = "bytes", tag = "5")]
@@ -75,7 +74,7 @@ impl Op {
     }
 }
 
-/// Appends to a log never share a chunk, and have no place.
+/// The batches that have an element in `places`. Log appends are excluded, since they never share a chunk.
 fn parts<'a>(ops: impl Iterator<Item = &'a mut Op>) -> Vec<Part<'a>> {
     ops.filter(|op| !matches!(op, Op::Append(_)))
         .flat_map(Op::batches)
@@ -87,8 +86,7 @@ impl Part<'_> {
         self.lengths.iter().copied().map(u64::from).sum()
     }
 
-    /// Messages that contradict their lengths stay in the command, which is refused for that. Compressed
-    /// ones stay too, because they get a chunk of their own.
+    /// Messages that do not match their lengths stay in the command, which is then rejected. Compressed ones stay too, because they get their own chunk.
     fn may_join(&self) -> bool {
         (1..=JOINED_BYTES_MAX / 2).contains(&self.messages.len())
             && self.len() == self.messages.len() as u64
@@ -105,7 +103,7 @@ pub(super) struct Taken {
 }
 
 impl Taken {
-    /// Takes the messages that can share a chunk out of their commands, which together are far below 4 GiB.
+    /// Moves the messages that can share a chunk out of their commands. Offsets fit in a `u32`, since an entry is far below 4 GiB.
     pub(super) fn out_of<'a>(ops: impl Iterator<Item = &'a mut Op>) -> Self {
         let mut parts = parts(ops);
         let mut places = vec![0; parts.len()];

@@ -66,10 +66,10 @@ pub struct NodeEntry {
     /// The oldest format version that it reads.
     #[prost(uint32, tag = "9")]
     pub reads_from: u32,
-    /// The newest that it reads.
+    /// The newest format version that it reads.
     #[prost(uint32, tag = "10")]
     pub reads_to: u32,
-    /// The newest that it writes.
+    /// The newest format version that it writes.
     #[prost(uint32, tag = "11")]
     pub writes: u32,
 }
@@ -95,7 +95,7 @@ pub struct ShardEntry {
     /// The node that gains one, if any.
     #[prost(string, tag = "6")]
     pub to: String,
-    /// It lost all its replicas once, and was founded again on an operator's request.
+    /// It once lost all its replicas, and was recreated at an operator's request.
     #[prost(bool, tag = "7")]
     pub was_lost: bool,
     /// Where its numbers continued after its last recovery. A history with a lower value lacks that recovery.
@@ -113,10 +113,10 @@ pub struct Placement {
     /// Grows with every change.
     #[prost(uint64, tag = "2")]
     pub revision: u64,
-    /// What it may have.
+    /// Its quotas.
     #[prost(message, required, tag = "3")]
     pub quotas: Quotas,
-    /// Its partitions. Empty in [`SyncCatalogue`]: the namespace no longer exists.
+    /// The shard of each partition. Empty in [`SyncCatalogue`] if the namespace no longer exists.
     #[prost(uint32, repeated, tag = "4")]
     pub shards: Vec<u32>,
     /// Its shard deletes it if it is empty. [`ClosePlacement`] records the result.
@@ -186,7 +186,7 @@ pub struct PlaceNamespace {
     /// Its name.
     #[prost(string, tag = "1")]
     pub name: String,
-    /// What it may have.
+    /// Its quotas.
     #[prost(message, required, tag = "2")]
     pub quotas: Quotas,
     /// An active shard.
@@ -211,14 +211,13 @@ pub struct ClosePlacement {
 /// One step that brings a copy of the catalogue closer to a newer revision.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct SyncCatalogue {
-    /// The shard that applies it. Shard 0 takes it only while it recovers.
+    /// The shard that applies it. Shard 0 accepts it only during recovery.
     #[prost(uint32, tag = "1")]
     pub shard: u32,
-    /// The revision that the steps lead to. An older one than the copy has begun is refused.
+    /// The target revision. Refused if the copy has already begun a newer one.
     #[prost(uint64, tag = "2")]
     pub revision: u64,
-    /// The number of steps that the copy has applied. Another is refused, since the changes were computed for
-    /// that state.
+    /// The number of steps that the copy has applied. Any other value is refused, since the changes were computed for that state.
     #[prost(uint64, tag = "3")]
     pub step: u64,
     /// The users that differ.
@@ -257,7 +256,7 @@ impl Layout {
         self.shards.iter().find(|shard| shard.id == id)
     }
 
-    /// The same, to change it.
+    /// Like [`Self::shard`], but mutable.
     pub fn shard_mut(&mut self, id: u32) -> Option<&mut ShardEntry> {
         self.shards.iter_mut().find(|shard| shard.id == id)
     }

@@ -23,10 +23,10 @@ pub struct Attach {
     /// How long the session outlives its stream, in milliseconds.
     #[prost(uint64, tag = "6")]
     pub session_timeout_ms: u64,
-    /// For people.
+    /// A label for display.
     #[prost(string, tag = "7")]
     pub name: String,
-    /// It gets no more messages while it holds so many bytes of them; 0: the default.
+    /// Deliveries pause while the consumer holds this many bytes; 0: the default.
     #[prost(uint64, tag = "8")]
     pub credit_bytes: u64,
     /// A [`Role`](super::Role). Since version 5.
@@ -35,7 +35,7 @@ pub struct Attach {
     /// It gets messages only while no consumer of a higher priority has credit left. Since version 6.
     #[prost(sint32, tag = "10")]
     pub priority: i32,
-    /// What it parks is discarded, unless a forward rule applies to it. Since version 6.
+    /// Messages that it parks are discarded, unless a forward rule applies. Since version 6.
     #[prost(bool, tag = "11")]
     pub discards: bool,
     /// If this entry leases messages to the consumer, its credit then drops to 0. Since version 6.
@@ -46,7 +46,7 @@ pub struct Attach {
 /// Replaces a consumer's credit.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Credit {
-    /// The consumer session, as [`crate::reply::Attached`] named it.
+    /// The consumer session, as returned in [`crate::reply::Attached`].
     #[prost(uint64, tag = "1")]
     pub consumer: u64,
     /// Refused unless it is the session's generation.
@@ -55,20 +55,20 @@ pub struct Credit {
     /// How many unsettled messages the consumer may hold from now on.
     #[prost(uint32, tag = "3")]
     pub credit: u32,
-    /// An [`Away`], until somebody attaches it again.
+    /// An [`Away`], which applies until the session is attached again.
     #[prost(enumeration = "Away", tag = "4")]
     pub away: i32,
 }
 
-/// Where a consumer is that has no stream, which says what it means when its leases end by time.
+/// Whether a consumer has lost its stream, which decides how the expiry of its leases is counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum Away {
-    /// It has one: it failed.
+    /// It has a stream, so an expiry counts as a failure.
     No = 0,
-    /// The leader lost it: it died.
+    /// The leader lost its stream, so an expiry counts as a consumer death.
     Lost = 1,
-    /// It has not come back since the leader changed: nobody knows, and nothing is counted.
+    /// It has not reconnected since the leader changed. Its fate is unknown, so nothing is counted.
     Unheard = 2,
 }
 
@@ -81,7 +81,7 @@ pub struct Detach {
     /// Refused unless it is the session's generation: a session that was resumed meanwhile lives on.
     #[prost(uint64, tag = "2")]
     pub generation: u64,
-    /// It did not ask for it: it went away, and did not come back in time.
+    /// The consumer did not detach itself: it disconnected and did not return in time.
     #[prost(bool, tag = "3")]
     pub died: bool,
 }
@@ -92,11 +92,10 @@ pub struct Settle {
     /// The consumer session.
     #[prost(uint64, tag = "1")]
     pub consumer: u64,
-    /// What becomes of which leases; each message is judged on its own.
+    /// The leases and their outcomes. Each message succeeds or fails independently.
     #[prost(message, repeated, tag = "2")]
     pub ranges: Vec<SettleRange>,
-    /// Why messages failed; the ranges say which of them is theirs. Since version 6, a stack trace may follow
-    /// each, as [`quorate_terms::failure`] describes.
+    /// Failure reasons, which the ranges refer to by number. Since version 6, a stack trace may follow each, as [`quorate_terms::failure`] describes.
     #[prost(string, repeated, tag = "3")]
     pub reasons: Vec<String>,
 }
@@ -104,19 +103,19 @@ pub struct Settle {
 /// `count` messages at consecutive positions, leased with consecutive tokens.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct SettleRange {
-    /// Position of the first.
+    /// Position of the first message.
     #[prost(uint64, tag = "1")]
     pub first_position: u64,
-    /// How many.
+    /// The number of messages.
     #[prost(uint32, tag = "2")]
     pub count: u32,
-    /// Token of the first.
+    /// Token of the first message.
     #[prost(uint64, tag = "3")]
     pub first_token: u64,
     /// An [`Outcome`].
     #[prost(enumeration = "Outcome", tag = "4")]
     pub outcome: i32,
-    /// See the outcomes.
+    /// Its meaning depends on the [`Outcome`].
     #[prost(uint64, tag = "5")]
     pub delay_ms: u64,
     /// For [`Outcome::Retry`] and [`Outcome::Park`]: number of the reason in [`Settle::reasons`], counted
@@ -126,12 +125,11 @@ pub struct SettleRange {
 }
 
 impl SettleRange {
-    /// In place of the number of a reason that was too long to be taken along: the range is refused, and
-    /// others are not.
+    /// Stands in for a reason that was too long to include. Only this range is refused.
     pub const REASON_TOO_LONG: u32 = u32::MAX;
 }
 
-/// What becomes of a lease.
+/// The outcome of a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum Outcome {
@@ -142,11 +140,10 @@ pub enum Outcome {
     /// Failed: counts an attempt; ready again after `delay_ms`, or the subscription's backoff if that is 0.
     /// Since version 6, a delay of 1 means immediately.
     Retry = 2,
-    /// Given back or put off: counts no attempt, ready again after `delay_ms`.
+    /// Returned or deferred: counts no attempt; ready again after `delay_ms`.
     Release = 3,
-    /// Still at work: the lease ends `delay_ms` from now, or after the subscription's lease if that is 0.
+    /// Still being processed: the lease ends `delay_ms` from now, or after the subscription's lease time if that is 0.
     Extend = 4,
-    /// Set aside until somebody redrives or discards it. In a subscription that parks whole keys, with
-    /// whatever follows it.
+    /// Set aside until it is redriven or discarded. If the subscription parks whole keys, the key's later messages are held too.
     Park = 5,
 }

@@ -69,7 +69,7 @@ macro_rules! operations {
                 match self { $(Self::$name($c) => $validate,)* }
             }
 
-            /// The most rows that applying it touches, as far as that is known without the state.
+            /// An upper bound on the rows that applying it touches, as far as that is known without the state.
             pub fn weight(&self) -> u64 {
                 SMALL + match self { $(Self::$name($c) => $weight,)* }
             }

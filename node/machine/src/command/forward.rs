@@ -1,27 +1,27 @@
 //! Forward rules, which copy the messages that a subscription gives up on to another queue (dead-lettering).
 
-/// For each event the queue that gets a copy, in the same namespace; empty: none does.
+/// For each event, the queue in the same namespace that gets a copy; empty for none.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct Forward {
-    /// Of messages that failed too often, or that too many consumers died with.
+    /// For messages that exceeded the limit on failures or on consumer deaths.
     #[prost(string, tag = "1")]
     pub exhausted: String,
-    /// Of messages that a consumer parked.
+    /// For messages that a consumer parked.
     #[prost(string, tag = "2")]
     pub parked: String,
-    /// Of messages whose time to live was over.
+    /// For messages whose time to live expired.
     #[prost(string, tag = "3")]
     pub expired: String,
-    /// Of messages that a limit or the bounds of retention removed.
+    /// For messages removed by a queue limit or by retention.
     #[prost(string, tag = "4")]
     pub dropped: String,
 }
 
-/// Why a message is forwarded. Of one entry and one subscription, in this order.
+/// Why a message is forwarded. Within one entry and subscription, copies are made in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum ForwardOn {
-    /// Nothing that this program knows.
+    /// Unknown to this version.
     Unspecified = 0,
     /// See [`Forward::exhausted`].
     Exhausted = 1,
@@ -34,7 +34,7 @@ pub enum ForwardOn {
 }
 
 impl ForwardOn {
-    /// As it stands in the header of a copy.
+    /// The value used in the header of a forwarded copy.
     pub fn as_word(self) -> &'static str {
         match self {
             Self::Unspecified => "",
@@ -47,7 +47,7 @@ impl ForwardOn {
 }
 
 impl Forward {
-    /// The queue that gets a copy on an event; empty: none does.
+    /// The queue that gets a copy on an event; empty for none.
     pub fn to(&self, on: ForwardOn) -> &str {
         match on {
             ForwardOn::Unspecified => "",
@@ -58,7 +58,7 @@ impl Forward {
         }
     }
 
-    /// The queues that get copies, each as often as it is named.
+    /// The queues that get copies, with duplicates.
     pub fn queues(&self) -> impl Iterator<Item = &str> {
         let all = [&self.exhausted, &self.parked, &self.expired, &self.dropped];
         all.into_iter()

@@ -11,13 +11,13 @@ pub struct Join {
     /// A [`JoinKind`].
     #[prost(enumeration = "JoinKind", tag = "2")]
     pub kind: i32,
-    /// Of a child: which one, counted from 0.
+    /// For a child: its index, from 0.
     #[prost(uint32, tag = "3")]
     pub index: u32,
-    /// Of a fan-in: the number of its children.
+    /// For a fan-in: the number of children.
     #[prost(uint32, tag = "4")]
     pub of: u32,
-    /// Of a wait or a fan-in's timeout, counted from when the record's partition applies it.
+    /// The timeout of a wait or a fan-in, counted from when the record's partition applies this step.
     #[prost(uint64, tag = "5")]
     pub timeout_ms: u64,
     /// The queue of `message`. Empty for a signal.
@@ -26,7 +26,7 @@ pub struct Join {
     /// The encoded message to publish when the join is decided.
     #[prost(bytes = "bytes", tag = "7")]
     pub message: Bytes,
-    /// Of a signal: its JSON.
+    /// For a signal: the event's JSON.
     #[prost(string, tag = "8")]
     pub event: String,
     /// The partition of its record: 0, unless the leader found one that an older client left in another.
@@ -36,7 +36,7 @@ pub struct Join {
     /// deletes the record.
     #[prost(bool, tag = "10")]
     pub removes: bool,
-    /// With `removes`: an open name stays. See [`Join::is_continued`].
+    /// With `removes`: keeps the record if it is still open. See [`Join::is_continued`].
     #[prost(bool, tag = "11")]
     pub keeps_open: bool,
 }
@@ -77,6 +77,6 @@ pub enum JoinOutcome {
     Late = 2,
     /// It repeats an earlier step, and has no effect.
     Duplicate = 3,
-    /// Another partition has the record, and applies it exactly once.
+    /// The record is in another partition, which applies the step exactly once.
     Relayed = 4,
 }

@@ -1,6 +1,6 @@
 //! Commands for log queues, which Kafka clients see as topics. Since version 6.
 //!
-//! They count messages by *offset*, from 0 in each queue, whatever an earlier queue of its name held.
+//! They number messages by *offset*, which starts at 0 in each queue, even if an earlier queue had the same name.
 
 use bytes::Bytes;
 
@@ -26,7 +26,7 @@ pub struct LogSettings {
     /// If set, only the latest message of each key is kept.
     #[prost(message, optional, tag = "3")]
     pub compaction: Option<Compaction>,
-    /// The configuration as its protocol names it. The state machine reads only the limits of a segment.
+    /// The topic configuration under its Kafka names. The state machine reads only the segment limits.
     #[prost(message, repeated, tag = "4")]
     pub configs: Vec<LogConfig>,
 }
@@ -71,7 +71,7 @@ impl LogSettings {
         (age_ms, number("segment.bytes", SEGMENT_BYTES))
     }
 
-    /// A log needs no subscription, so it always has a bound. One that exists still gets every message.
+    /// The equivalent retention settings. A log needs no subscription, so it always has a limit. Any subscription that it has still gets every message.
     pub(crate) fn retain(&self) -> Retain {
         let for_ms = if self.retention_ms > TTL_MS_MAX {
             0
@@ -102,7 +102,7 @@ pub struct CreateLog {
     /// Name of the queue.
     #[prost(string, tag = "2")]
     pub name: String,
-    /// At least 1. The namespace has to have that many.
+    /// The number of partitions: at least 1, and at most as many as the namespace has.
     #[prost(uint32, tag = "3")]
     pub partitions: u32,
     /// Its settings.
@@ -119,7 +119,7 @@ pub struct UpdateLog {
     /// Name of the queue.
     #[prost(string, tag = "2")]
     pub name: String,
-    /// All of them.
+    /// The complete new settings.
     #[prost(message, required, tag = "3")]
     pub settings: LogSettings,
     /// Refused unless it is the queue's revision; 0 replaces any.
@@ -127,7 +127,7 @@ pub struct UpdateLog {
     pub revision: u64,
 }
 
-/// Appends a batch at consecutive offsets of one partition, whatever its keys are. Any queue takes it.
+/// Appends a batch at consecutive offsets of one partition, regardless of its keys. Works on any queue.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Append {
     /// The partition, as `namespace@partition`.
@@ -154,7 +154,7 @@ pub struct Append {
     /// If set, a repeated batch is stored once.
     #[prost(message, optional, tag = "8")]
     pub sequence: Option<Sequence>,
-    /// Its size as its producer sent it. Retention counts no more than that. Since version 7.
+    /// The batch's size as the producer sent it. Retention counts no more than that. Since version 7.
     #[prost(uint32, optional, tag = "9")]
     pub sent_bytes: Option<u32>,
 }
@@ -162,13 +162,13 @@ pub struct Append {
 /// A batch's place among those of its producer in one partition.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct Sequence {
-    /// Chosen by the caller.
+    /// The producer id, chosen by the caller.
     #[prost(uint64, tag = "1")]
     pub producer: u64,
-    /// A higher one fences the lower ones, and restarts the sequence at 0.
+    /// A higher epoch fences the lower ones, and restarts the sequence at 0.
     #[prost(uint32, tag = "2")]
     pub epoch: u32,
-    /// Of its first message. It wraps at 2³¹.
+    /// The sequence number of the first message. It wraps at 2³¹.
     #[prost(uint32, tag = "3")]
     pub first: u32,
     /// It belongs to the producer's open transaction.
@@ -177,8 +177,7 @@ pub struct Sequence {
     /// An earlier batch may have failed, so this one must not be the first that the partition sees.
     #[prost(bool, tag = "5")]
     pub follows: bool,
-    /// Who may use the id. The same id with another owner is another producer, so nobody can take the
-    /// sequence numbers of another's batches.
+    /// Who may use the producer id. The same id with another owner is a different producer, so no user can take over another's sequence numbers.
     #[prost(fixed64, tag = "6")]
     pub owner: u64,
 }
@@ -213,15 +212,15 @@ pub struct Mark {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum Marker {
-    /// The partition takes the transaction's batches from now on.
+    /// The partition starts accepting the transaction's batches.
     Begin = 0,
-    /// They become visible.
+    /// The batches become visible.
     Commit = 1,
-    /// They never do.
+    /// The batches never become visible.
     Abort = 2,
 }
 
-/// Deletes the messages below an offset of a log queue. Subscriptions still get those that they have.
+/// Deletes the messages below an offset of a log queue. Subscriptions still get those that are in their backlog.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct TrimLog {
     /// The partition, as `namespace@partition`.
@@ -230,7 +229,7 @@ pub struct TrimLog {
     /// Name of the queue.
     #[prost(string, tag = "2")]
     pub queue: String,
-    /// Absent: the end.
+    /// The first offset to keep; absent for the end of the log.
     #[prost(uint64, optional, tag = "3")]
     pub offset: Option<u64>,
 }

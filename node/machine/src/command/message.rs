@@ -24,7 +24,7 @@ pub struct Reschedule {
     pub id: String,
 }
 
-/// Which parked messages: those that match everything that is given.
+/// Selects the parked messages that match all given criteria.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct Selector {
     /// From this position on; 0: from the first.
@@ -33,21 +33,21 @@ pub struct Selector {
     /// Up to this position; 0: to the last.
     #[prost(uint64, tag = "2")]
     pub to_position: u64,
-    /// Of this key.
+    /// Only messages with this key.
     #[prost(bytes = "bytes", optional, tag = "3")]
     pub key: Option<Bytes>,
-    /// Matching this.
+    /// Only messages that match this filter.
     #[prost(message, optional, tag = "4")]
     pub filter: Option<Filter>,
 }
 
-/// What becomes of parked messages.
+/// What to do with parked messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum Action {
     /// Refused.
     Unspecified = 0,
-    /// They are back where they were in their order, as if they had never failed.
+    /// They return to their place in the order, as if they had never failed.
     Redrive = 1,
     /// They are done.
     Discard = 2,
@@ -68,10 +68,10 @@ pub struct Unpark {
     /// An [`Action`].
     #[prost(enumeration = "Action", tag = "4")]
     pub action: i32,
-    /// Which ones.
+    /// The messages to act on.
     #[prost(message, required, tag = "5")]
     pub selector: Selector,
-    /// At most so many a second; 0: at once.
+    /// Maximum messages per second; 0: no limit.
     #[prost(uint32, tag = "6")]
     pub per_second: u32,
 }

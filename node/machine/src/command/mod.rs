@@ -68,17 +68,16 @@ pub use transact::{
 };
 pub use user::{ApiToken, Caller, Grant, Permission, PutUser, Resource, Scram, Subject, User};
 
-/// One entry of the log. Read it with [`crate::versions::read`]: its messages may be stored behind it.
+/// One entry of the log. Read it with [`crate::versions::read`], since its messages may be stored after the commands.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Batch {
-    /// Which version it takes to read it. The first field, also in time to come: see
-    /// [`crate::versions::of_entry`].
+    /// The format version needed to read it. This must always be the first field: see [`crate::versions::of_entry`].
     #[prost(uint32, tag = "1")]
     pub format_version: u32,
     /// The leader's clock when it proposed the entry, in milliseconds since 1970.
     #[prost(uint64, tag = "2")]
     pub time_ms: u64,
-    /// Applied in this order; each one takes effect whole or not at all.
+    /// Applied in this order, each atomically.
     #[prost(message, repeated, tag = "3")]
     pub commands: Vec<Command>,
 }
@@ -94,7 +93,7 @@ impl From<Op> for Command {
 }
 
 impl Batch {
-    /// A batch of the newest version that this program writes. A leader writes what is active.
+    /// A batch in the newest version that this program can write. A leader uses the active version instead.
     pub fn new(time_ms: u64, commands: Vec<Command>) -> Self {
         Self {
             format_version: crate::FORMAT_VERSION,
@@ -103,7 +102,7 @@ impl Batch {
         }
     }
 
-    /// The bytes of the entry. Done once, on the leader: network, log and apply share them.
+    /// Encodes the entry. The leader does this once, and the network, the log and apply share the bytes.
     pub fn encode(&self) -> Bytes {
         prost::Message::encode_to_vec(self).into()
     }
@@ -116,10 +115,10 @@ pub struct Tick {}
 /// See [`Op::GiveNodeIds`].
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct GiveNodeIds {
-    /// The highest id among the members: the first ones got theirs before there was a log.
+    /// The highest id among the members. The founding members got theirs before the log existed.
     #[prost(uint64, tag = "1")]
     pub above: u64,
-    /// How many; with 0 only `above` is noted.
+    /// How many ids to allocate; 0 only records `above`.
     #[prost(uint64, tag = "2")]
     pub count: u64,
 }
@@ -127,8 +126,7 @@ pub struct GiveNodeIds {
 /// See [`Op::BeginEpoch`].
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct BeginEpoch {
-    /// Positions, tokens, versions of keys and ids of sessions are at least this from then on: above all that
-    /// the lost part may have given out.
+    /// The new minimum for positions, tokens, key versions and session ids. It is above any that the lost history may have issued.
     #[prost(uint64, tag = "1")]
     pub numbers_from: u64,
 }
@@ -136,7 +134,7 @@ pub struct BeginEpoch {
 /// See [`Op::RaiseVersion`].
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct RaiseVersion {
-    /// The version that is active from then on, if it is above the one that is.
+    /// The new active version. Ignored unless it is higher than the current one.
     #[prost(uint32, tag = "1")]
     pub to: u32,
 }

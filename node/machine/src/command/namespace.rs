@@ -18,12 +18,12 @@ pub struct PutNamespace {
     /// Refused unless it is the namespace's revision; 0: there is no such namespace yet.
     #[prost(uint64, tag = "2")]
     pub revision: u64,
-    /// What it may have; none: the namespace is deleted.
+    /// The new quotas; `None` deletes the namespace.
     #[prost(message, optional, tag = "3")]
     pub quotas: Option<Quotas>,
 }
 
-/// What a namespace may have; 0 of something: as much as there may be in any.
+/// A namespace's resource limits. A zero means the system's default limit.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, prost::Message)]
 pub struct Quotas {
     /// Queues.
@@ -35,13 +35,13 @@ pub struct Quotas {
     /// Consumer sessions.
     #[prost(uint64, tag = "3")]
     pub consumers: u64,
-    /// What is stored: messages, and keys and values of the KV.
+    /// Stored bytes: messages, and keys and values of the KV.
     #[prost(uint64, tag = "4")]
     pub bytes: u64,
-    /// Messages that are published in a second. The leader sees to it.
+    /// Messages published per second. Enforced by the leader.
     #[prost(uint64, tag = "5")]
     pub messages_per_second: u64,
-    /// Connections on which producers or consumers are open. The leader sees to it.
+    /// Connections with open producers or consumers. Enforced by the leader.
     #[prost(uint64, tag = "6")]
     pub connections: u64,
     /// Keys in the KV; 0: [`KV_KEYS_MAX`]. Since version 6.

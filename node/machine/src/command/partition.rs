@@ -21,7 +21,7 @@ pub struct PartitionQueue {
     /// The caller accepts that keys move to other partitions.
     #[prost(bool, tag = "4")]
     pub remaps_keys: bool,
-    /// The leader found that the namespace has fewer. The command is then only checked, and refused.
+    /// The leader found that the namespace has too few partitions. The command is then only checked, and refused.
     #[prost(bool, tag = "5")]
     pub lacks_partitions: bool,
     /// A queue that already has this number does not take over the local keys. Since version 7.
@@ -29,7 +29,7 @@ pub struct PartitionQueue {
     pub is_idempotent: bool,
 }
 
-/// The oldest parcels of one outbox, for their target. It skips those that it has.
+/// Delivers the oldest parcels of one outbox to their target partition, which skips any that it already has.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Relay {
     /// The target, as `namespace@partition`.
@@ -47,7 +47,7 @@ pub struct Relay {
     /// In ascending order.
     #[prost(message, repeated, tag = "5")]
     pub parcels: Vec<Parcel>,
-    /// Of unplaced messages: the source has trimmed every parcel below this number. Since version 7.
+    /// For unplaced messages: the source has trimmed every parcel below this number. Since version 7.
     #[prost(uint64, tag = "6")]
     pub floor: u64,
 }
@@ -88,7 +88,7 @@ impl Cargo {
 /// Messages that were published together. They have consecutive numbers, which a shard never reuses.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Parcel {
-    /// Of the first message.
+    /// The number of the first message.
     #[prost(uint64, tag = "1")]
     pub number: u64,
     /// As in [`super::Publish`].
@@ -106,18 +106,16 @@ pub struct Parcel {
     /// An exchange chose their queue. They are fitted to it, and discarded if it has been deleted.
     #[prost(bool, tag = "6")]
     pub is_routed: bool,
-    /// Of placed and routed messages: the id of their queue in partition 0.
+    /// For placed and routed messages: the id of their queue in partition 0.
     #[prost(uint64, tag = "7")]
     pub origin: u64,
-    /// Of placed messages: the number of the last definition of their queue that the source has. They wait
-    /// until the target has it too.
+    /// For placed messages: the number of the source's latest definition of their queue. They wait until the target has it too.
     #[prost(uint64, tag = "8")]
     pub defined: u64,
     /// It is the message of a fan-in or an event. Since version 7.
     #[prost(bool, tag = "9")]
     pub is_join: bool,
-    /// Of a step: its source still has earlier messages for its queue. Of that step's stored message: it is
-    /// not relayed until they have left. Since version 7.
+    /// On a step: its source still has earlier messages for its queue. On that step's stored message: it is not relayed until those have left. Since version 7.
     #[prost(bool, tag = "10")]
     pub is_behind: bool,
 }
@@ -180,7 +178,7 @@ pub struct Definition {
     /// Sorted by name.
     #[prost(message, repeated, tag = "5")]
     pub subs: Vec<SubDefinition>,
-    /// Its id in partition 0, which tells it from earlier and later queues of its name.
+    /// Its id in partition 0, which distinguishes it from earlier and later queues of the same name.
     #[prost(uint64, tag = "6")]
     pub origin: u64,
     /// The number of the last definition from before a data loss that the sender has.
@@ -215,10 +213,10 @@ pub struct SubDefinition {
     /// Its settings.
     #[prost(message, required, tag = "2")]
     pub settings: Settings,
-    /// What it takes; none: everything.
+    /// Its filter; `None` matches every message.
     #[prost(message, optional, tag = "3")]
     pub filter: Option<Filter>,
-    /// What it forwards.
+    /// Its forward rules.
     #[prost(message, required, tag = "4")]
     pub forward: Forward,
     /// The user who set `forward`; 0: none.

@@ -2,7 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 
-/// Opens or resumes a producer session, fencing its former holder.
+/// Opens or resumes a producer session, fencing its previous holder.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct OpenProducer {
     /// Namespace of the session.
@@ -11,14 +11,13 @@ pub struct OpenProducer {
     /// Name of the session.
     #[prost(string, tag = "2")]
     pub session: String,
-    /// How long the session is remembered without use, in milliseconds.
+    /// How long an idle session is kept, in milliseconds.
     #[prost(uint64, tag = "3")]
     pub ttl_ms: u64,
-    /// Who opens it: 16 random bytes.
+    /// Identifies the client that opens it: 16 random bytes.
     #[prost(bytes = "bytes", tag = "4")]
     pub holder: Bytes,
-    /// The session that this holder had, as [`crate::reply::ProducerOpened`] named it: refused if it is over
-    /// or somebody else's by now. 0 takes it over, or begins it.
+    /// The session to resume, as returned in [`crate::reply::ProducerOpened`]. Refused if it has ended or has another holder by now. 0 takes the session over, or creates it.
     #[prost(uint64, tag = "5")]
     pub resume: u64,
 }
@@ -26,7 +25,7 @@ pub struct OpenProducer {
 /// Ends a producer session.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct CloseProducer {
-    /// The session, as [`crate::reply::ProducerOpened`] named it.
+    /// The session, as returned in [`crate::reply::ProducerOpened`].
     #[prost(uint64, tag = "1")]
     pub producer: u64,
     /// Refused unless it is the session's epoch.
@@ -43,7 +42,7 @@ pub struct Publish {
     /// Name of the queue.
     #[prost(string, tag = "2")]
     pub queue: String,
-    /// The producer session, as [`crate::reply::ProducerOpened`] named it.
+    /// The producer session, as returned in [`crate::reply::ProducerOpened`].
     #[prost(uint64, tag = "3")]
     pub producer: u64,
     /// Refused unless it is the session's epoch.
@@ -52,7 +51,7 @@ pub struct Publish {
     /// Sequence number of the first message.
     #[prost(uint64, tag = "5")]
     pub first_seq: u64,
-    /// The producer has the receipts up to here.
+    /// The producer has received the receipts up to this sequence number.
     #[prost(uint64, tag = "6")]
     pub acked_seq: u64,
     /// Encoded length of each message in `messages`.
@@ -62,15 +61,13 @@ pub struct Publish {
     /// [compressed](crate::compression) them.
     #[prost(bytes = "bytes", tag = "8")]
     pub messages: Bytes,
-    /// What there is in any of them besides the body, as [`crate::message::attributes`] of each or-ed
-    /// together: whoever admits a publish looks at each message anyway, and the machine then need not.
+    /// The bitwise OR of all the messages' [`crate::message::attributes`]. Admission parses each message anyway, so this saves the state machine from doing it again.
     #[prost(uint32, tag = "9")]
     pub attributes: u32,
 }
 
 impl Publish {
-    /// Packs encoded messages for [`Publish::lengths`] and [`Publish::messages`]. They should have passed
-    /// [`crate::admit`]: a length above 32 bits, which that refuses, would be cut off at its largest value.
+    /// Packs encoded messages for [`Publish::lengths`] and [`Publish::messages`]. They should have passed [`crate::admit`], which rejects any length that would saturate a `u32` here.
     pub fn pack(messages: &[impl AsRef<[u8]>]) -> (Vec<u32>, Bytes) {
         let mut packed = BytesMut::with_capacity(messages.iter().map(|m| m.as_ref().len()).sum());
         let mut lengths = Vec::with_capacity(messages.len());

@@ -2,7 +2,7 @@
 
 use super::{Filter, Forward, QueueSettings, Settings};
 
-/// Creates a queue with its `default` subscription. Does nothing if the same queue is there already.
+/// Creates a queue with its `default` subscription. Does nothing if an identical queue exists.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct CreateQueue {
     /// Namespace of the queue.
@@ -17,14 +17,13 @@ pub struct CreateQueue {
     /// Settings of the queue itself.
     #[prost(message, required, tag = "4")]
     pub queue: QueueSettings,
-    /// What of the queue its `default` subscription takes; none: everything.
+    /// The filter of its `default` subscription; `None` matches every message.
     #[prost(message, optional, tag = "5")]
     pub filter: Option<Filter>,
-    /// Patterns of subjects: messages that are published to a subject get into the queue if one of them
-    /// matches.
+    /// Subject patterns. The queue gets each message that is published to a matching subject.
     #[prost(string, repeated, tag = "6")]
     pub routes: Vec<String>,
-    /// What its `default` subscription forwards.
+    /// The forward rules of its `default` subscription.
     #[prost(message, required, tag = "7")]
     pub forward: Forward,
 }
@@ -38,7 +37,7 @@ pub struct UpdateQueue {
     /// Name of the queue.
     #[prost(string, tag = "2")]
     pub name: String,
-    /// All of them.
+    /// The complete new settings.
     #[prost(message, required, tag = "3")]
     pub queue: QueueSettings,
     /// Refused unless it is the settings' revision; 0 replaces any.
@@ -60,7 +59,7 @@ pub struct DeleteQueue {
     pub name: String,
 }
 
-/// In every subscription, whatever no consumer holds is done.
+/// Marks every message that is not leased as done, in all subscriptions of a queue.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Purge {
     /// Namespace of the queue.

@@ -3,25 +3,25 @@
 /// Settings of a queue. A zero means that there is no such rule.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, prost::Message)]
 pub struct QueueSettings {
-    /// How long after it was due a message expires if it does not say so itself, in milliseconds.
+    /// The default time to live of a message, counted from when it is due, in milliseconds.
     #[prost(uint64, tag = "1")]
     pub ttl_ms: u64,
-    /// Whether messages may have a priority. Not together with a subscription whose order is not `none`.
+    /// Whether messages may have a priority. Requires order `none` in every subscription.
     #[prost(bool, tag = "2")]
     pub priorities: bool,
-    /// Most messages that any subscription may have.
+    /// Maximum messages in any one subscription.
     #[prost(uint64, tag = "3")]
     pub max_length: u64,
-    /// Most encoded bytes of messages that any subscription may have.
+    /// Maximum encoded bytes of messages in any one subscription.
     #[prost(uint64, tag = "4")]
     pub max_bytes: u64,
     /// An [`OnFull`]; only with one of the limits.
     #[prost(enumeration = "OnFull", tag = "5")]
     pub on_full: i32,
-    /// When messages leave the disk.
+    /// The retention policy.
     #[prost(message, required, tag = "6")]
     pub retain: Retain,
-    /// How many bytes its trace may have.
+    /// The size limit of its trace, in bytes.
     #[prost(uint64, tag = "7")]
     pub trace_bytes: u64,
     /// A [`Compression`]. A command that leaves it unspecified keeps that of an existing queue.
@@ -31,7 +31,7 @@ pub struct QueueSettings {
 }
 
 impl QueueSettings {
-    /// With the compression of the existing queue, unless they ask for another.
+    /// These settings, keeping the existing queue's compression unless they ask for a different one.
     pub(crate) fn for_existing(self, existing: &Self) -> Self {
         let keeps = match (self.compression(), existing.compression()) {
             (Compression::Unspecified, _) | (Compression::Lz4, Compression::Unspecified) => {
@@ -60,22 +60,19 @@ pub enum Compression {
     Zstd = 3,
 }
 
-/// When messages leave the disk: the batches in which they were published, each as a whole. `for_ms`,
-/// `bytes`, `count` and `latest_per_key` are bounds, and a batch is within them as long as each of them keeps
-/// it. No bound at all means `until_done`.
+/// The retention policy. Messages are deleted in whole batches, as they were published. `for_ms`, `bytes`, `count` and `latest_per_key` are limits, and a batch is retained only while all of them keep it. Setting no limit implies `until_done`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, prost::Message)]
 pub struct Retain {
-    /// Nothing leaves that some subscription is not done with. Without it, what is not within the bounds
-    /// leaves, done or not.
+    /// Keeps messages until every subscription is done with them. Without it, messages outside the limits are deleted even if they are not done.
     #[prost(bool, tag = "1")]
     pub until_done: bool,
-    /// Keeps what was published less than so many milliseconds ago; 0: no such bound.
+    /// Keeps a batch for this many milliseconds after it was published; 0: no limit.
     #[prost(uint64, tag = "2")]
     pub for_ms: u64,
-    /// Keeps what fewer than so many encoded bytes were published after; 0: no such bound.
+    /// Keeps a batch until this many encoded bytes follow it; 0: no limit.
     #[prost(uint64, tag = "3")]
     pub bytes: u64,
-    /// Keeps what fewer than so many messages were published after; 0: no such bound.
+    /// Keeps a batch until this many messages follow it; 0: no limit.
     #[prost(uint64, tag = "4")]
     pub count: u64,
     /// Keeps the latest message of each key. Every message needs one. Fixed when the queue is created.
@@ -84,12 +81,12 @@ pub struct Retain {
 }
 
 impl Retain {
-    /// Whether there is a bound that the oldest messages are the first to be beyond.
+    /// Whether there is a limit on age, size or count, which deletes the oldest messages first.
     pub(crate) fn has_front(&self) -> bool {
         self.for_ms != 0 || self.bytes != 0 || self.count != 0
     }
 
-    /// Whether there is any bound.
+    /// Whether there is any retention limit.
     pub(crate) fn has_bounds(&self) -> bool {
         self.has_front() || self.latest_per_key
     }
@@ -110,10 +107,10 @@ pub struct Settings {
     /// The longest backoff, in milliseconds.
     #[prost(uint64, tag = "4")]
     pub backoff_last_ms: u64,
-    /// By how many percent a backoff may be shorter, drawn from the entry that holds the failure.
+    /// The percentage by which a backoff may be shortened. The amount is derived from the entry that records the failure.
     #[prost(uint32, optional, tag = "5")]
     pub jitter_percent: Option<u32>,
-    /// A message that failed so often is exhausted; 0: none ever is.
+    /// A message is exhausted after this many failures; 0: never.
     #[prost(uint32, tag = "6")]
     pub max_attempts: u32,
     /// An [`OnExhausted`]; only with `max_attempts`.
@@ -125,18 +122,18 @@ pub struct Settings {
     /// Messages are acknowledged before they are sent: at most once.
     #[prost(bool, tag = "9")]
     pub auto_ack: bool,
-    /// Most messages that it may have; 0: no limit.
+    /// The maximum backlog, in messages; 0: no limit.
     #[prost(uint64, tag = "10")]
     pub max_lag: u64,
     /// An [`OnFull`]: what happens to a publish that would make it lag further; only with `max_lag`.
     #[prost(enumeration = "OnFull", tag = "11")]
     pub on_lag: i32,
-    /// A message with which so many consumers died one after the other is exhausted, too.
+    /// A message is also exhausted once this many consumers in a row have died while holding it.
     #[prost(uint32, tag = "12")]
     pub max_deaths: u32,
 }
 
-/// How a subscription orders what it hands out.
+/// The delivery order of a subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum Order {
@@ -146,27 +143,27 @@ pub enum Order {
     None = 1,
     /// One active consumer; nothing overtakes.
     Total = 2,
-    /// The same inside each key; keys run in parallel.
+    /// Strict order within each key; different keys run in parallel.
     Key = 3,
 }
 
-/// What becomes of a message that has failed too often.
+/// What happens to a message that has failed too often.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum OnExhausted {
     /// The default: [`OnExhausted::Park`].
     Unspecified = 0,
-    /// It is parked, and no longer in anybody's way.
+    /// It is parked, and blocks no other message.
     Park = 1,
-    /// It is parked, and so is whatever follows it under its key; only with [`Order::Key`].
+    /// It is parked, together with the later messages of its key; only with [`Order::Key`].
     ParkKey = 2,
-    /// It is parked where it stands: what follows it in its order waits. Not with [`Order::None`].
+    /// It is parked in place, and blocks the messages ordered after it. Not with [`Order::None`].
     Block = 3,
     /// It is done.
     Discard = 4,
 }
 
-/// What happens to a publish that a queue has no room for.
+/// What happens to a publish to a full queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum OnFull {
@@ -174,6 +171,6 @@ pub enum OnFull {
     Unspecified = 0,
     /// It is refused.
     Reject = 1,
-    /// The oldest messages make room, whoever holds them.
+    /// The oldest messages are dropped, even if they are leased.
     DropOldest = 2,
 }

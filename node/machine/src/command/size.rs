@@ -25,10 +25,10 @@ pub struct Measured {
 }
 
 impl Measured {
-    /// Measures a command of the leader itself, or one that says who asked for it.
+    /// Measures a command, with or without a caller.
     ///
     /// # Errors
-    /// It is longer than any command may be.
+    /// It exceeds the size limit for commands.
     pub fn of(command: impl Into<Command>) -> Result<Self, Refusal> {
         let command = command.into();
         let weight = command.op.as_ref().map_or(0, Op::weight);
@@ -41,7 +41,7 @@ impl Measured {
         })
     }
 
-    /// What it takes in an entry, in bytes.
+    /// Its size in an entry, in bytes.
     pub fn bytes(&self) -> usize {
         1 + encoded_len_varint(self.bytes as u64) + self.bytes
     }
@@ -82,15 +82,14 @@ impl Measured {
         }
     }
 
-    /// The command itself.
+    /// The command's operation.
     pub fn op(&self) -> Option<&Op> {
         self.command.op.as_ref()
     }
 }
 
 impl Batch {
-    /// The bytes of an entry of a version with these commands. [`crate::versions::read`] reads the same from
-    /// them as from [`Batch::encode`].
+    /// Encodes an entry with these commands. [`crate::versions::read`] decodes it to the same batch as the output of [`Batch::encode`].
     pub fn pack(format_version: u32, time_ms: u64, mut commands: Vec<Measured>) -> Bytes {
         let head = Batch {
             format_version,

@@ -3,7 +3,7 @@
 use super::{Forward, Settings};
 use crate::message::Header;
 
-/// Which messages a subscription takes: those that match everything that is given.
+/// Selects a subscription's messages: those that match all given criteria.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct Filter {
     /// A pattern of subjects: tokens between dots, `*` for any one token, a last `>` for one or more. Empty:
@@ -42,7 +42,7 @@ pub enum StartKind {
     Time = 4,
 }
 
-/// Adds a subscription. Does nothing if the same is there already, wherever it has got to.
+/// Adds a subscription. Does nothing if an identical one exists, whatever its progress.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct CreateSub {
     /// Namespace of the queue.
@@ -57,13 +57,13 @@ pub struct CreateSub {
     /// Its settings.
     #[prost(message, required, tag = "4")]
     pub settings: Settings,
-    /// What it takes; none: everything.
+    /// Its filter; `None` matches every message.
     #[prost(message, optional, tag = "5")]
     pub filter: Option<Filter>,
     /// Where it begins.
     #[prost(message, required, tag = "6")]
     pub start: Start,
-    /// What it forwards.
+    /// Its forward rules.
     #[prost(message, required, tag = "7")]
     pub forward: Forward,
     /// Its consumers are Kafka clients, which use no local keys. Since version 7.
@@ -71,8 +71,7 @@ pub struct CreateSub {
     pub is_share_group: bool,
 }
 
-/// Replaces a subscription's settings, but for its order, what it forwards, and what it takes of messages
-/// that are published from now on.
+/// Replaces a subscription's settings (except its order), forward rules and filter. The filter applies only to messages published from now on.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct UpdateSub {
     /// Namespace of the queue.
@@ -84,21 +83,21 @@ pub struct UpdateSub {
     /// Name of the subscription; empty means `default`.
     #[prost(string, tag = "3")]
     pub name: String,
-    /// All of them.
+    /// The complete new settings.
     #[prost(message, required, tag = "4")]
     pub settings: Settings,
-    /// What it takes from now on; none: everything.
+    /// The new filter; `None` matches every message.
     #[prost(message, optional, tag = "5")]
     pub filter: Option<Filter>,
     /// Refused unless it is the settings' revision; 0 replaces any.
     #[prost(uint64, tag = "6")]
     pub revision: u64,
-    /// What it forwards from now on.
+    /// The new forward rules.
     #[prost(message, required, tag = "7")]
     pub forward: Forward,
 }
 
-/// Deletes a subscription, and ends its consumers. Not the last one of a queue.
+/// Deletes a subscription and ends its consumers. A queue's last subscription cannot be deleted.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct DeleteSub {
     /// Namespace of the queue.
@@ -112,7 +111,7 @@ pub struct DeleteSub {
     pub name: String,
 }
 
-/// Pauses or resumes a subscription: while it is paused it leases nothing. Leases go on.
+/// Pauses or resumes a subscription. While paused it grants no new leases, but existing ones continue.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Pause {
     /// Namespace of the queue.
@@ -129,8 +128,7 @@ pub struct Pause {
     pub paused: bool,
 }
 
-/// Moves a subscription: its leases are revoked, what comes before is done, and the rest is as if never
-/// looked at.
+/// Moves a subscription to another position. Its leases are revoked, earlier messages are done, and later ones start afresh.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Seek {
     /// Namespace of the queue.
@@ -142,7 +140,7 @@ pub struct Seek {
     /// Name of the subscription; empty means `default`.
     #[prost(string, tag = "3")]
     pub name: String,
-    /// Where it goes on.
+    /// Where it continues.
     #[prost(message, required, tag = "4")]
     pub to: Start,
 }
@@ -153,16 +151,16 @@ pub struct SubOptions {
     /// How long the status of a finished message with an id is kept, in milliseconds.
     #[prost(uint64, tag = "1")]
     pub keep_status_ms: u64,
-    /// Most deliveries per `rate_period_ms`.
+    /// Maximum deliveries per `rate_period_ms`.
     #[prost(uint32, tag = "2")]
     pub rate: u32,
     /// Only with `rate`; by default a second.
     #[prost(uint64, tag = "3")]
     pub rate_period_ms: u64,
-    /// Most deliveries at once, after a pause. Only with `rate`; by default those of 100 ms, at least one.
+    /// Maximum deliveries at once after an idle period. Only with `rate`; by default 100 ms worth, and at least one.
     #[prost(uint32, tag = "4")]
     pub burst: u32,
-    /// Most messages that are leased at the same time.
+    /// Maximum messages leased at the same time.
     #[prost(uint32, tag = "5")]
     pub max_concurrency: u32,
     /// The limits apply to each value of this header, a *tenant*, instead of the whole subscription.
@@ -196,7 +194,7 @@ pub struct SetSubOptions {
     /// Name of the subscription; empty means `default`.
     #[prost(string, tag = "3")]
     pub name: String,
-    /// All of them.
+    /// The complete new options.
     #[prost(message, required, tag = "4")]
     pub options: SubOptions,
 }

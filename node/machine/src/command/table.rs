@@ -406,7 +406,7 @@ operations! {
         ),
         access: Access::Queue(Manage, &c.create.name),
     }
-    /// Takes messages or definitions from another partition.
+    /// Accepts messages or definitions from another partition.
     39 Relay {
         validate: validate::relay(c),
         precheck: Ok(()),
@@ -415,7 +415,7 @@ operations! {
         audit: None,
         access: Access::ClusterAdmin,
     }
-    /// Deletes what other partitions have taken.
+    /// Deletes the parcels that their target partitions have accepted.
     40 TrimRelayed {
         validate: validate::trim_relayed(c),
         precheck: Ok(()),

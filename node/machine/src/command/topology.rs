@@ -16,7 +16,7 @@ pub struct Label {
 /// The options of a queue.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct QueueOptions {
-    /// For people and gateways.
+    /// Metadata for users and gateways.
     #[prost(message, repeated, tag = "1")]
     pub labels: Vec<Label>,
     /// The queue is deleted when its last consumer leaves.
@@ -25,7 +25,7 @@ pub struct QueueOptions {
     /// The queue is deleted after this long without consumers or renewal, in milliseconds; 0: never.
     #[prost(uint64, tag = "3")]
     pub expires_ms: u64,
-    /// Exchanges lower higher priorities to this; 0: no limit.
+    /// Exchanges cap priorities at this value; 0: no limit.
     #[prost(uint32, tag = "4")]
     pub max_priority: u32,
     /// Exchanges give a message without a key the value of this header; if empty, its routing key.
@@ -44,7 +44,7 @@ pub struct QueueOptions {
     /// when the queue is created. Since version 6.
     #[prost(bool, tag = "9")]
     pub single_active: bool,
-    /// Exchanges lower priorities up to this one to 0. Since version 6.
+    /// Exchanges reset priorities at or below this value to 0. Since version 6.
     #[prost(uint32, tag = "10")]
     pub normal_priority: u32,
 }
@@ -142,7 +142,7 @@ pub struct Exchange {
     /// The exchange for messages that match no binding; empty: none.
     #[prost(string, tag = "4")]
     pub alternate: String,
-    /// For people and gateways.
+    /// Metadata for users and gateways.
     #[prost(message, repeated, tag = "5")]
     pub labels: Vec<Label>,
     /// Messages that are published to it are delayed by their `x-delay` header. Since version 6.
@@ -202,7 +202,7 @@ pub struct Binding {
     /// One matching header is enough.
     #[prost(bool, tag = "6")]
     pub match_any: bool,
-    /// Distinguish bindings that route alike. Since version 6.
+    /// Labels distinguish bindings that route the same way. Since version 6.
     #[prost(message, repeated, tag = "7")]
     pub labels: Vec<Label>,
 }
@@ -232,7 +232,7 @@ pub struct Bind {
     pub remove: bool,
 }
 
-/// Which messages to exchanges a transaction skips and reports, instead of being refused.
+/// Which failed publishes to exchanges a transaction skips and reports, instead of being refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum Tolerance {
@@ -244,7 +244,7 @@ pub enum Tolerance {
     Rejected = 2,
 }
 
-/// How a consumer session counts.
+/// A consumer session's role in its subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum Role {

@@ -7,46 +7,43 @@ use super::SettleRange;
 /// Keys that begin with this hold schedules. Only the leader writes them.
 pub const SCHEDULE_PREFIX: &str = "$schedule/";
 
-/// Settles leases, cancels, takes parked messages, publishes and writes keys in one step, if all of it is
-/// possible and every requirement holds; otherwise nothing of it happens.
+/// Atomically settles leases, cancels messages, removes parked messages, publishes and writes keys. Nothing happens unless every part succeeds and every requirement holds.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Transact {
     /// Namespace of everything in it.
     #[prost(string, tag = "1")]
     pub namespace: String,
-    /// The producer session under which it is carried out once, as [`crate::reply::ProducerOpened`] named it;
-    /// 0: none.
+    /// The producer session that deduplicates it, as returned in [`crate::reply::ProducerOpened`]; 0: none.
     #[prost(uint64, tag = "2")]
     pub producer: u64,
     /// Refused unless it is the session's epoch.
     #[prost(uint64, tag = "3")]
     pub epoch: u64,
-    /// Number of the transaction in the session, at least 1; not used for another one. These numbers have
-    /// nothing to do with those of [`super::Publish`], and may leave gaps.
+    /// The transaction's unique number in the session, at least 1. These numbers are independent of those of [`super::Publish`], and may have gaps.
     #[prost(uint64, tag = "4")]
     pub seq: u64,
-    /// The producer has the receipts of its transactions up to here.
+    /// The producer has received the receipts of its transactions up to this number.
     #[prost(uint64, tag = "5")]
     pub acked_seq: u64,
-    /// What has to hold before anything else is looked at.
+    /// Preconditions, which are checked first.
     #[prost(message, repeated, tag = "6")]
     pub require: Vec<Require>,
     /// Leases to settle.
     #[prost(message, repeated, tag = "7")]
     pub settle: Vec<SettleLease>,
-    /// Messages to publish, after that.
+    /// Messages to publish, after the settles, cancels and removals.
     #[prost(message, repeated, tag = "8")]
     pub publish: Vec<PublishTo>,
-    /// Keys to write, at last.
+    /// Keys to write, after the publishes.
     #[prost(message, repeated, tag = "9")]
     pub put: Vec<Put>,
-    /// Why messages failed; the ranges of `settle` say which of them is theirs.
+    /// Failure reasons, which the ranges of `settle` refer to by number.
     #[prost(string, repeated, tag = "10")]
     pub reasons: Vec<String>,
     /// Messages that are not due yet, to cancel after the leases are settled.
     #[prost(message, repeated, tag = "11")]
     pub cancel: Vec<Cancel>,
-    /// Parked messages to take out of their subscriptions, after that.
+    /// Parked messages to remove from their subscriptions, after the cancels.
     #[prost(message, repeated, tag = "12")]
     pub take_parked: Vec<TakeParked>,
     /// A [`Tolerance`](super::Tolerance). Since version 5.
@@ -55,7 +52,7 @@ pub struct Transact {
     /// Progress and results for some of `settle`. Since version 6.
     #[prost(message, repeated, tag = "14")]
     pub reports: Vec<Report>,
-    /// In a partition after the first, which has no routes: those of its subjects. Since version 6.
+    /// The routes of its subjects, for a partition other than 0, which stores no routes. Since version 6.
     #[prost(message, repeated, tag = "15")]
     pub routes: Vec<super::SubjectRoute>,
     /// Likewise, the queues that its exchanges route to. Since version 6.
@@ -73,11 +70,11 @@ pub struct Transact {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
 #[repr(i32)]
 pub enum QuotaUse {
-    /// They have to fit.
+    /// The keys must fit within the quotas.
     Normal = 0,
-    /// They help to drain the namespace. Its messages do not count, and its KV has a reserve.
+    /// The keys help to drain the namespace, so its messages are not counted and its KV gets a reserve.
     Reserve = 1,
-    /// They finish what has begun, and hardly grow.
+    /// The keys finish work that has begun, and barely grow.
     Exempt = 2,
 }
 
@@ -105,8 +102,7 @@ pub struct Cancel {
     /// Id of the message; empty if it is named by its position.
     #[prost(string, tag = "3")]
     pub id: String,
-    /// Where there is no such message, or it was due already, nothing happens to it. Without this the
-    /// transaction is refused.
+    /// Skips the cancel if the message does not exist or is already due. Without this, the transaction is refused.
     #[prost(bool, tag = "4")]
     pub if_delayed: bool,
     /// Also cancels a message that is ready, leased, retrying or parked. Since version 6.
@@ -114,8 +110,7 @@ pub struct Cancel {
     pub in_any_state: bool,
 }
 
-/// A parked message that a transaction takes out of a subscription: it is done there, and what it held up
-/// goes on, also what was parked with its key.
+/// A parked message that a transaction removes from a subscription. It is done there, and the messages that it blocked continue, including those parked with its key.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct TakeParked {
     /// The queue.
@@ -132,7 +127,7 @@ pub struct TakeParked {
 /// A requirement of a transaction.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct Require {
-    /// Without a condition that is known, the transaction is refused.
+    /// The transaction is refused if this is missing or unknown.
     #[prost(oneof = "Condition", tags = "1, 2, 3, 4")]
     pub condition: Option<Condition>,
 }
@@ -146,7 +141,7 @@ pub enum Condition {
     /// A queue ends at a position.
     #[prost(message, tag = "2")]
     Tail(RequireTail),
-    /// A subscription has fewer messages than so many.
+    /// A subscription's backlog is below a given length.
     #[prost(message, tag = "3")]
     LengthBelow(RequireLengthBelow),
     /// Leases are current.
@@ -185,7 +180,7 @@ pub struct RequireLengthBelow {
     /// Name of the subscription; empty means `default`.
     #[prost(string, tag = "2")]
     pub subscription: String,
-    /// It has fewer messages that are not done.
+    /// The number of unfinished messages must be below this.
     #[prost(uint64, tag = "3")]
     pub length: u64,
 }
@@ -199,13 +194,13 @@ pub struct LeaseRange {
     /// Name of the subscription; empty means `default`.
     #[prost(string, tag = "2")]
     pub subscription: String,
-    /// Position of the first.
+    /// Position of the first message.
     #[prost(uint64, tag = "3")]
     pub first_position: u64,
-    /// How many.
+    /// The number of messages.
     #[prost(uint32, tag = "4")]
     pub count: u32,
-    /// Token of the first.
+    /// Token of the first message.
     #[prost(uint64, tag = "5")]
     pub first_token: u64,
 }
@@ -219,7 +214,7 @@ pub struct SettleLease {
     /// Name of the subscription; empty means `default`.
     #[prost(string, tag = "2")]
     pub subscription: String,
-    /// Which leases, all of one consumer, and what becomes of them.
+    /// The leases, which must belong to one consumer, and their outcome.
     #[prost(message, required, tag = "3")]
     pub range: SettleRange,
 }
@@ -227,7 +222,7 @@ pub struct SettleLease {
 /// Messages that a transaction publishes.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct PublishTo {
-    /// The queue; empty: each message gets into every queue with a route that matches its subject.
+    /// The queue. If empty, each message goes to every queue with a route that matches its subject.
     #[prost(string, tag = "1")]
     pub queue: String,
     /// As in [`super::Publish`].
@@ -250,10 +245,10 @@ pub struct Put {
     /// The value, at most 64 KiB.
     #[prost(bytes = "bytes", tag = "2")]
     pub value: Bytes,
-    /// The key is absent afterwards; then there is no value.
+    /// Deletes the key. `value` must then be empty.
     #[prost(bool, tag = "3")]
     pub delete: bool,
-    /// The key is absent again so long after, in milliseconds; 0: never.
+    /// The key's time to live, in milliseconds; 0: it never expires.
     #[prost(uint64, tag = "4")]
     pub ttl_ms: u64,
 }

@@ -14,23 +14,22 @@ pub struct PutUser {
     /// Refused unless it is the user's revision; 0: there is no such user yet.
     #[prost(uint64, tag = "2")]
     pub revision: u64,
-    /// All of the user; none: the user is deleted.
+    /// The complete user record; `None` deletes the user.
     #[prost(message, optional, tag = "3")]
     pub user: Option<User>,
 }
 
-/// What the cluster knows of a user. What proves who somebody is stands in it only as hashes, and not in its
-/// `Debug`.
+/// A user's credentials and grants. Credentials are stored only as hashes, which `Debug` omits.
 #[derive(Clone, PartialEq, prost::Message)]
 #[prost(skip_debug)]
 pub struct User {
     /// Hash of the password, as a PHC string; empty: the user has none.
     #[prost(string, tag = "1")]
     pub password: String,
-    /// In the order in which they were made.
+    /// API tokens, in order of creation.
     #[prost(message, repeated, tag = "2")]
     pub tokens: Vec<ApiToken>,
-    /// What the user may do; nothing else.
+    /// Everything that the user may do.
     #[prost(message, repeated, tag = "3")]
     pub grants: Vec<Grant>,
     /// For Kafka's SASL/SCRAM, at most one for each hash. Since version 6.
@@ -38,17 +37,17 @@ pub struct User {
     pub scram: Vec<Scram>,
 }
 
-/// What verifies a SCRAM login (RFC 5802).
+/// The stored credentials that verify a SCRAM login (RFC 5802).
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 #[prost(skip_debug)]
 pub struct Scram {
-    /// Of its SHA-2 hash: 256 or 512.
+    /// The size of the SHA-2 hash: 256 or 512.
     #[prost(uint32, tag = "1")]
     pub bits: u32,
-    /// Of PBKDF2.
+    /// The PBKDF2 iteration count.
     #[prost(uint32, tag = "2")]
     pub iterations: u32,
-    /// Of PBKDF2.
+    /// The PBKDF2 salt.
     #[prost(bytes = "bytes", tag = "3")]
     pub salt: Bytes,
     /// Verifies the client's proof.
@@ -67,39 +66,39 @@ impl fmt::Debug for Scram {
     }
 }
 
-/// A secret that a program shows instead of a password.
+/// A secret that a program presents instead of a password.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 #[prost(skip_debug)]
 pub struct ApiToken {
-    /// Unique among those of the user.
+    /// Its name, unique among the user's tokens.
     #[prost(string, tag = "1")]
     pub name: String,
     /// SHA-256 of the secret.
     #[prost(bytes = "bytes", tag = "2")]
     pub hash: Bytes,
-    /// When it is over, in milliseconds since 1970; 0: never.
+    /// When it expires, in milliseconds since 1970; 0: never.
     #[prost(uint64, tag = "3")]
     pub expires_ms: u64,
 }
 
-/// Permissions for what a pattern names.
+/// Permissions on the resources that match a pattern.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct Grant {
     /// The namespace, or `*` for all.
     #[prost(string, tag = "1")]
     pub namespace: String,
-    /// What the pattern names.
+    /// The kind of resource that the pattern matches.
     #[prost(enumeration = "Resource", tag = "2")]
     pub resource: i32,
-    /// Of queues and keys: a name, or its beginning and a `*`. Of subjects: a pattern as routes have it.
+    /// For queues and keys: a name, or a prefix followed by `*`. For subjects: a pattern as in routes.
     #[prost(string, tag = "3")]
     pub pattern: String,
-    /// Each once.
+    /// The permissions, without duplicates.
     #[prost(enumeration = "Permission", repeated, tag = "4")]
     pub permissions: Vec<i32>,
 }
 
-/// What permissions are for.
+/// The kinds of resource that a grant can apply to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum Resource {
@@ -111,7 +110,7 @@ pub enum Resource {
     Key = 2,
 }
 
-/// What somebody may do.
+/// An action that a user may be granted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum Permission {
@@ -119,7 +118,7 @@ pub enum Permission {
     Unspecified = 0,
     /// Publish messages; write keys.
     Publish = 1,
-    /// Receive and settle messages; take what is published to a subject by a route.
+    /// Receive and settle messages; route a subject's messages to a queue.
     Consume = 2,
     /// Look at messages without receiving them; read keys.
     Peek = 3,
@@ -127,14 +126,14 @@ pub enum Permission {
     Redrive = 4,
     /// Create, change, purge and delete queues and subscriptions.
     Manage = 5,
-    /// All of that, whatever the name is. In all namespaces: users and members, too.
+    /// All of the above on every resource. If granted in all namespaces, it also covers users and members.
     Admin = 6,
 }
 
-/// On whose behalf a command was proposed, and by which of the user's revisions it was permitted.
+/// The user that a command was proposed for, and the revision of that user that authorized it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, prost::Message)]
 pub struct Caller {
-    /// Id of the user; 0: anybody, as long as there are no users.
+    /// Id of the user; 0: anonymous, while the cluster has no users.
     #[prost(uint64, tag = "1")]
     pub user: u64,
     /// The user's revision.
@@ -200,7 +199,7 @@ impl Grant {
 }
 
 impl User {
-    /// Whether the user may do everything, and can always prove who it is.
+    /// Whether the user is a cluster administrator with a credential that never expires.
     pub fn is_admin(&self) -> bool {
         let may_all = self
             .grants

@@ -90,7 +90,7 @@ pub(crate) struct Head {
     pub(crate) body_bytes: Option<u32>,
 }
 
-/// Takes the first head off `heads`, which are a part of `stored`.
+/// Parses and consumes the first head of `heads`, which must be a slice of `stored`.
 pub(super) fn next_head(stored: &Bytes, heads: &mut &[u8]) -> Option<Head> {
     let body_bytes = Some(u32::try_from(decode_varint(heads).ok()?).ok()?);
     let length = usize::try_from(decode_varint(heads).ok()?).ok()?;

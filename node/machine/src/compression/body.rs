@@ -52,7 +52,7 @@ impl Body {
         })
     }
 
-    /// The same through the store's cache, for readers that come back for each message.
+    /// Like [`Self::plain`], but through the store's cache, for readers that fetch one message per call.
     pub(crate) fn plain_cached(
         &self,
         store: &impl Read,
@@ -63,7 +63,7 @@ impl Body {
         })
     }
 
-    /// `load` gets the blocks of which only a part is wanted.
+    /// `load` decompresses the blocks that the range covers only in part.
     fn read(
         &self,
         range: Range<usize>,

@@ -1,7 +1,7 @@
 //! Compressed batches (`docs/adr/025-compression.md`).
 //!
 //! The messages of a command, and the body row of a chunk, are either plain or a sequence of [blocks](block).
-//! Their first bytes tell which. Lengths and offsets always count plain bytes. Only the leader compresses,
+//! Their first bytes show which. Lengths and offsets always count plain bytes. Only the leader compresses,
 //! before it proposes an entry, so replicas need not agree on a compressor.
 
 mod block;

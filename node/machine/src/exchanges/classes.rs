@@ -1,6 +1,6 @@
-//! Sorts waiting dead letters into classes, so that those which cannot be routed hold up only their like.
+//! Sorts waiting dead letters into classes, so that an unroutable one blocks only others of its class.
 //!
-//! A class is a hash of the routing keys and of the headers that bindings look at. A new binding can name
+//! A class is a hash of the routing keys and of the headers that bindings match on. A new binding can name
 //! another header. The source queue then appends that name to its list, and each class splits into finer ones
 //! as its outbox is retried. Until then later dead letters wait in the coarser class, which keeps the order.
 
@@ -49,7 +49,7 @@ pub(crate) fn by_keys(message: &Message) -> Class {
     classes(message, &[]).swap_remove(0)
 }
 
-/// The class, finer than that of `of`, in which earlier dead letters like this one wait.
+/// The class, finer than `of.class`, in which earlier dead letters like this one are waiting.
 pub(crate) fn waiting<S: Store>(
     tx: &mut Tx<'_, S>,
     of: &Unsent,
@@ -78,7 +78,7 @@ pub(crate) fn waiting<S: Store>(
     Ok(None)
 }
 
-/// The class for a dead letter that has to wait. `named`: the headers that bindings on its way look at.
+/// The class for a dead letter that has to wait. `named` lists the headers that the bindings on its path match on.
 pub(crate) fn finest<S: Store>(
     tx: &mut Tx<'_, S>,
     of: &Unsent,

@@ -1,4 +1,4 @@
-//! Counts the bindings under a prefix. Many have a counter, so that adding one does not read them all.
+//! Counts the bindings under a prefix. A prefix with many gets a counter, so that adding one does not read them all.
 
 use super::rows_under;
 use crate::limits::BINDINGS_MAX;
@@ -10,7 +10,7 @@ use crate::versions::OUTBOXES;
 /// A prefix gets its counter when it has this many rows, and keeps it until it has none.
 const COUNTED_FROM: u64 = 32;
 
-/// Not counted, because entries of earlier versions did not look for a counter.
+/// Reads the counter without charging the work budget, because entries of earlier versions did not read it.
 fn counter<S: Store>(tx: &Tx<'_, S>, prefix: &Key) -> Result<Option<u64>, StoreError> {
     row::get_u64(tx.rows.uncounted(), &key::binding_count(prefix))
 }
@@ -22,7 +22,7 @@ pub(crate) fn of<S: Store>(tx: &Tx<'_, S>, prefix: &Key) -> Result<u64, StoreErr
     )
 }
 
-/// Call when a row was added to `before` others.
+/// Updates the counter after a row was added to `before` existing ones.
 pub(crate) fn added<S: Store>(
     tx: &mut Tx<'_, S>,
     prefix: &Key,

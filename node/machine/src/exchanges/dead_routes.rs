@@ -1,4 +1,4 @@
-//! Routes a dead letter, also along the bindings that are stopped because their owners lack permission.
+//! Routes a dead letter, including along bindings that are stopped because their owners lack permission.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ pub(crate) struct DeadRoutes {
     pub working: Targets,
     /// The queues that only stopped bindings lead to, in the order of their names.
     pub stopped: Vec<String>,
-    /// The headers that bindings on the way look at.
+    /// The headers that the bindings on its path match on.
     pub headers: BTreeSet<String>,
     pub delay_ms: u64,
 }

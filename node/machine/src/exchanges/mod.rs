@@ -63,7 +63,7 @@ pub(crate) fn limit_in(version: u32, limit: u64) -> u64 {
     }
 }
 
-/// The first rows with a prefix.
+/// The first `limit` rows with a prefix.
 pub(crate) fn rows_under(
     rows: &impl Read,
     prefix: &Key,
@@ -72,7 +72,7 @@ pub(crate) fn rows_under(
     rows_between(rows, prefix.clone(), &prefix.end(), most)
 }
 
-/// The first rows of a range.
+/// The first `limit` rows of a range.
 pub(crate) fn rows_between(
     rows: &impl Read,
     mut from: Key,

@@ -88,7 +88,7 @@ pub(crate) fn exchange<S: Store>(
     namespace: u32,
     name: &str,
 ) -> Result<(), StoreError> {
-    // Not counted, because entries of earlier versions must touch as many rows as they did.
+    // Not charged to the work budget, because entries of earlier versions must touch the same number of rows as before.
     let charged_bytes =
         find(tx.rows.uncounted(), namespace, name)?.map_or(0, |row| row.charged_bytes);
     let counts = tx.namespace(namespace)?;

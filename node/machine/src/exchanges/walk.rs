@@ -36,12 +36,12 @@ pub(crate) struct Walk<'m> {
     ignores_owners: bool,
     has_met_stopped: bool,
     is_dead_letter: bool,
-    /// For a dead letter: the headers that the bindings on its way look at.
+    /// For a dead letter: the headers that the bindings on its path match on.
     headers: BTreeSet<String>,
     bindings: BTreeMap<Vec<u8>, Vec<OwnedBinding>>,
     /// Results that did not depend on headers, by exchange and routing keys.
     known: BTreeMap<(Cow<'m, str>, Vec<Cow<'m, str>>), Targets>,
-    /// The exchanges so far that delay what is published to them.
+    /// The exchanges seen so far that delay messages.
     delaying: BTreeSet<String>,
 }
 

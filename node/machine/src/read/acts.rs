@@ -8,17 +8,16 @@ use crate::store::{Read, StoreError};
 use crate::tables::key::last_u64;
 use crate::tables::{Key, Table, key, row};
 
-/// Acts in their order, each with its number.
+/// A page of audit records in order, each with its number.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Acts {
-    /// The acts.
+    /// The records.
     pub acts: Vec<(u64, Recorded)>,
-    /// The number to go on from; 0: there are no more.
+    /// Where the next page starts; 0: there are no more.
     pub next: u64,
 }
 
-/// The acts from the number `from` on (0: from the first), but none from before `since_ms`, at most `limit`
-/// (0 or more than 1000 mean 1000). With a user's name: those of that user, and fewer may come at a time.
+/// Lists audit records from number `from` (0: the first), skipping those before `since_ms`. Returns at most `limit` (0 or more than 1000 mean 1000). A non-empty `user` filters by name, so a page may be short.
 pub fn acts(
     store: &impl Read,
     since_ms: u64,
@@ -52,8 +51,7 @@ pub fn acts(
     Ok(found)
 }
 
-/// The number of the first act that is not from before a time. Numbers have no gaps, and time does not go
-/// back.
+/// The number of the first record at or after `since_ms`. Binary search works because numbers have no gaps and time never decreases.
 fn first_since(store: &impl Read, since_ms: u64) -> Result<u64, StoreError> {
     first_not(store, &key::all(Table::Act), key::act, |act: &Recorded| {
         act.time_ms < since_ms

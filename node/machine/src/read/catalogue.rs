@@ -13,7 +13,7 @@ use crate::store::{Read, StoreError};
 use crate::tables::row::{self, Ends, Heir, Namespaces};
 use crate::tables::{Key, Table, key};
 
-/// How far the state's catalogue is.
+/// The sync progress of this state's catalogue.
 pub fn catalogue_progress(store: &impl Read) -> Result<Progress, StoreError> {
     Ok(row::get(store, &key::catalogue())?.unwrap_or_default())
 }
@@ -23,7 +23,7 @@ pub fn layout(store: &impl Read) -> Result<Layout, StoreError> {
     Ok(row::get(store, &key::layout())?.unwrap_or_default())
 }
 
-/// Where a namespace is, unless it is in shard 0.
+/// A namespace's placement; `None` if it is in shard 0.
 pub fn placement(store: &impl Read, name: &str) -> Result<Option<Placement>, ReadError> {
     Ok(row::get(
         store,

@@ -11,9 +11,9 @@ use crate::tables::{Key, SubId, Table, key};
 /// A consumer session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerInfo {
-    /// Names the session in commands.
+    /// The session's id in commands.
     pub consumer: u64,
-    /// What its next [`crate::command::Detach`] has to say.
+    /// The generation that its next [`crate::command::Detach`] must carry.
     pub generation: u64,
     /// Namespace of its queue.
     pub namespace: u32,
@@ -29,18 +29,17 @@ pub struct ConsumerInfo {
     pub credit: u32,
     /// How many it holds.
     pub outstanding: u64,
-    /// It gets no more while it holds so many bytes.
+    /// Deliveries pause while it holds this many bytes.
     pub credit_bytes: u64,
     /// Bytes of the messages that it holds.
     pub outstanding_bytes: u64,
-    /// It has no stream: its leases and its session end by themselves unless it comes back.
+    /// It has no stream. Its leases and session expire unless it reconnects.
     pub is_away: bool,
-    /// For people.
+    /// A label for display.
     pub label: String,
 }
 
-/// All consumer sessions, in the order in which they were first attached: for the timers of a new leader.
-/// Fails like the store.
+/// All consumer sessions, in order of first attachment. A new leader uses this to set its timers. Fails only if the store does.
 pub fn consumers(store: &impl Read) -> Result<Vec<ConsumerInfo>, StoreError> {
     let mut from = key::all(Table::Consumer);
     let end = from.end();
@@ -48,7 +47,7 @@ pub fn consumers(store: &impl Read) -> Result<Vec<ConsumerInfo>, StoreError> {
     while let Some((key, value)) = store.first(&from, &end)? {
         from = Key::read(&key)?.next();
         let row: Consumer = row::decode(&key, value)?;
-        // One whose subscription was deleted is as good as ended.
+        // A consumer of a deleted subscription counts as ended.
         let Some(sub) = rows::place(store, &row)? else {
             continue;
         };
@@ -57,7 +56,7 @@ pub fn consumers(store: &impl Read) -> Result<Vec<ConsumerInfo>, StoreError> {
     Ok(found)
 }
 
-/// One consumer session, unless it has ended. Fails like the store.
+/// One consumer session, unless it has ended. Fails only if the store does.
 pub fn consumer(store: &impl Read, consumer: u64) -> Result<Option<ConsumerInfo>, StoreError> {
     let Some(row) = row::get::<Consumer>(store, &key::consumer(consumer))? else {
         return Ok(None);
@@ -96,7 +95,7 @@ pub fn consumers_of(
 }
 
 fn info(consumer: u64, sub: SubId, row: Consumer) -> ConsumerInfo {
-    // What it held before its subscription was moved is lost.
+    // Leases from before a seek of the subscription no longer count.
     let holds = |held: u64| if sub == row.sub_id() { held } else { 0 };
     ConsumerInfo {
         consumer,

@@ -4,10 +4,10 @@ use crate::error::Stop;
 use crate::reply::Refusal;
 use crate::store::StoreError;
 
-/// Why a question has no answer.
+/// Why a query failed.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum ReadError {
-    /// It asks for what is not there, or out of range.
+    /// The query names something that does not exist or is out of range.
     #[error(transparent)]
     Refused(#[from] Refusal),
     /// The store failed.

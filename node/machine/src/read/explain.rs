@@ -12,10 +12,10 @@ use crate::subs::runs::{self, State};
 use crate::tables::row::{self, Consumer, Lane, Sub};
 use crate::tables::{QueueId, SubId, Table, chunk, key};
 
-/// Keys and consumers that are looked at.
+/// The maximum number of keys and of consumers to examine.
 const LOOKED_AT: usize = 100;
 
-/// One reason. Times are replicated times in milliseconds; a consumer is told by its name for people.
+/// One reason why messages are not delivered. Times are replicated time in milliseconds, and consumers are identified by their labels.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Obstacle {
     /// A fan-in for this queue waits for children.
@@ -45,26 +45,26 @@ pub enum Obstacle {
         /// Since when.
         since_ms: u64,
     },
-    /// Nobody is attached.
+    /// No consumer is attached.
     NoConsumer {
         /// Since when.
         since_ms: u64,
     },
-    /// A consumer has no connection: it gets nothing, and what it holds comes back when its session ends.
+    /// A consumer is disconnected. It gets no messages, and its leases are released when its session ends.
     Away {
         /// Its name.
         consumer: String,
         /// How many messages it holds.
         messages: u64,
     },
-    /// Order `total`: who attached first gets all messages, and takes no more now.
+    /// Order `total`: the consumer that attached first gets all messages, and has no credit left.
     Active {
         /// Its name.
         consumer: String,
         /// How many messages it holds.
         messages: u64,
     },
-    /// Everybody who is connected holds as much as they may.
+    /// No connected consumer has credit left.
     NoCredit {
         /// How many consumers are connected.
         consumers: u32,
@@ -91,9 +91,9 @@ pub enum Obstacle {
         /// How many messages are known to wait for it.
         messages: u64,
     },
-    /// There is no message that is not done.
+    /// All messages are done.
     Empty,
-    /// Messages that nobody has looked at yet: the subscription is new, or was moved.
+    /// The subscription has not scanned some messages yet, because it is new or was moved.
     Looking {
         /// How many positions.
         positions: u64,
@@ -103,14 +103,14 @@ pub enum Obstacle {
         /// How many.
         messages: u64,
     },
-    /// Consumers died with these messages, so each goes to a consumer that holds nothing, and nobody does.
+    /// Consumers died while holding these messages, so each must go alone to an idle consumer, and none is idle.
     Alone {
         /// The first of them.
         position: u64,
         /// How many.
         messages: u64,
     },
-    /// A message waits for its backoff; what follows it in its order waits with it.
+    /// A message is waiting for its backoff, and blocks the messages ordered after it.
     Retrying {
         /// Its position.
         position: u64,
@@ -121,7 +121,7 @@ pub enum Obstacle {
         /// How many messages wait behind it.
         behind: u64,
     },
-    /// A parked message blocks what follows it in its order.
+    /// A parked message blocks the messages ordered after it.
     Blocked {
         /// Its position.
         position: u64,
@@ -160,7 +160,7 @@ pub enum Obstacle {
         /// How many.
         messages: u64,
     },
-    /// Consumers have messages in hand.
+    /// Messages are leased to consumers.
     Leased {
         /// How many messages.
         messages: u64,
@@ -173,9 +173,7 @@ pub enum Obstacle {
     },
 }
 
-/// The obstacles of a subscription, the gravest first, with its figures; at most a hundred keys and consumers
-/// are looked at. None only while messages are being handed out, which entries to come go on with. Refused if
-/// there is no such subscription.
+/// A subscription's obstacles, most serious first, and its statistics. Examines at most 100 keys and consumers. The list is empty only while later entries still have deliveries to assign. Refused if there is no such subscription.
 pub fn explain(
     store: &impl Read,
     namespace: &str,
@@ -223,7 +221,7 @@ pub fn explain(
     Ok((found, stat))
 }
 
-/// Who could have messages and gets none.
+/// Adds the obstacles that come from missing, disconnected or saturated consumers.
 fn consumers(
     store: &impl Read,
     id: SubId,
@@ -269,7 +267,7 @@ fn consumers(
     Ok(())
 }
 
-/// What is in nobody's way, and is not handed out either.
+/// Adds the retrying, parked and leased messages that block no others.
 fn others(
     store: &impl Read,
     id: SubId,
@@ -301,7 +299,7 @@ fn others(
     Ok(())
 }
 
-/// Who holds a message, and until when.
+/// The label of the consumer that holds a message, and the lease's deadline.
 fn holder(store: &impl Read, id: SubId, position: u64) -> Result<(String, u64), StoreError> {
     let Some(State::Leased {
         consumer,
@@ -318,7 +316,7 @@ fn holder(store: &impl Read, id: SubId, position: u64) -> Result<(String, u64), 
     ))
 }
 
-/// What stands first among what is in order and not leased, if it is not leased though it could be.
+/// Order `total`: the obstacle at the first message in line that is not leased, if any.
 fn total(
     store: &impl Read,
     id: SubId,

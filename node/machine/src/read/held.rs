@@ -14,15 +14,14 @@ use crate::tables::row::{self, Consumer};
 pub struct Held {
     /// Whether there is such a session.
     pub is_session: bool,
-    /// In the order in which they were given: by priority, then by position, mostly.
+    /// In the order in which they were granted, which is mostly by priority and then by position.
     pub leases: Vec<Lease>,
-    /// Leases with this token or a later one were assigned after the look; earlier ones are in `leases`, or
-    /// no longer held.
+    /// Leases with this token or a later one were assigned after this read. Earlier ones are in `leases`, or no longer held.
     pub next_token: u64,
 }
 
 impl Held {
-    /// Whether the lease with this token was held at the look, or assigned after it.
+    /// Whether the lease with this token was held at the time of this read, or assigned later.
     pub fn may_hold(&self, token: u64) -> bool {
         let within = |lease: &Lease| {
             (lease.first_token..lease.first_token + u64::from(lease.count)).contains(&token)
@@ -31,7 +30,7 @@ impl Held {
     }
 }
 
-/// What `consumer` holds; nothing if there is no such session. Fails like the store.
+/// What `consumer` holds; nothing if there is no such session. Fails only if the store does.
 pub fn held(store: &impl Read, consumer: u64) -> Result<Held, StoreError> {
     let Some(row) = row::get::<Consumer>(store, &key::consumer(consumer))? else {
         return Ok(Held::default());

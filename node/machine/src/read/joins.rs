@@ -23,9 +23,9 @@ use crate::tables::row::{Namespace, Transit};
 use crate::tables::{Key, key, row};
 use crate::{lookup, quotas};
 
-/// Incomplete fan-ins that one explanation lists.
+/// The maximum number of incomplete fan-ins in one explanation.
 const FAN_INS_LISTED: usize = 20;
-/// The steps for one blocked target fill at most about one part in this many of an outbox.
+/// The steps for one blocked target may fill about `1 / BACKLOG_SHARE` of an outbox.
 const BACKLOG_SHARE: u64 = 8;
 
 /// The numbers and ids of a namespace's partitions in this shard.
@@ -124,8 +124,7 @@ pub fn check_join(store: &impl Read, namespace: &str, join: &Join) -> Result<(),
     Ok(())
 }
 
-/// The source of a step keeps it until its message has arrived, in one outbox for all queues. So a full queue
-/// gets only a share of that.
+/// Refuses a step if its queue's backlog exceeds its share. A step's source keeps it until its message has arrived, in one outbox for all queues, which a single full queue must not fill.
 fn check_backlog(store: &impl Read, namespace: &str, queue: &str) -> Result<(), ReadError> {
     for outbox in outboxes(store, Some(namespace))?
         .into_iter()
@@ -161,7 +160,7 @@ fn joins_outbox(store: &impl Read, namespace: &str) -> Result<Key, ReadError> {
     ))
 }
 
-/// Whether a partition relays so many steps that it is to refuse those for a queue with a backlog.
+/// Whether a partition is relaying so many steps that it must refuse those for a queue with a backlog.
 pub fn is_crowded_with_joins(store: &impl Read, namespace: &str) -> Result<bool, ReadError> {
     let outbox: Transit = row::get(store, &joins_outbox(store, namespace)?)?.unwrap_or_default();
     Ok(exceeds_share(outbox.messages, outbox.bytes))
@@ -207,7 +206,7 @@ pub enum Earlier {
     Steps,
 }
 
-/// The last of these parcels in an outbox that is such a step.
+/// The number of the outbox's last parcel in `numbers` that is a step for `key` of the kind `earlier`.
 pub fn last_of_name(
     store: &impl Read,
     outbox: &[u8],

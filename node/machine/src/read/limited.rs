@@ -10,7 +10,7 @@ use crate::tables::row::{self, Sub, Tenant};
 use crate::tables::{SubId, Table, key};
 use crate::work::WHOLE_SUBSCRIPTION;
 
-/// Tenants that are looked at.
+/// The maximum number of tenants to examine.
 const TENANTS_MAX: usize = 20;
 
 pub(super) fn obstacles(

@@ -28,13 +28,13 @@ pub use crate::tables::row::LogBounds;
 pub struct LogInfo {
     /// Its name.
     pub name: String,
-    /// Tells it from earlier and later queues of its name. All partitions have the same.
+    /// Distinguishes it from earlier and later queues of the same name. Equal in all partitions.
     pub origin: u64,
-    /// At least 1.
+    /// The number of partitions, at least 1.
     pub partitions: u32,
     /// Absent for an ordinary queue.
     pub settings: Option<LogSettings>,
-    /// Of its settings.
+    /// The revision of its settings.
     pub revision: u64,
     /// Its offsets in this partition.
     pub bounds: LogBounds,
@@ -42,7 +42,7 @@ pub struct LogInfo {
     pub queue: u64,
     /// The latest event time that a log queue has had.
     pub latest_ms: u64,
-    /// The ranges of offsets that were left out after a loss of data.
+    /// The ranges of offsets that were skipped after a data loss.
     pub skipped: Vec<std::ops::Range<u64>>,
     /// When it was created in this partition.
     pub created_at_ms: u64,
@@ -50,31 +50,31 @@ pub struct LogInfo {
     pub may_replace_lost: bool,
 }
 
-/// What a reader of records wants.
+/// The parameters of a read.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Wanted {
     /// The first offset.
     pub offset: u64,
-    /// The most bytes of encoded messages.
+    /// The maximum size of the encoded messages.
     pub bytes_max: usize,
-    /// It takes a first message that is larger.
+    /// Returns the first message even if it exceeds `bytes_max`.
     pub needs_one: bool,
-    /// It stops at open transactions, and skips aborted ones.
+    /// Stops at open transactions, and skips aborted ones.
     pub is_committed: bool,
-    /// Batches without an event time from this one on may be skipped.
+    /// Batches whose event times are all before this may be skipped.
     pub from_time_ms: u64,
 }
 
 /// Messages with consecutive offsets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stretch {
-    /// Of the first.
+    /// The offset of the first message.
     pub offset: u64,
     /// When they were published.
     pub published_at_ms: u64,
-    /// Of the encoded messages.
+    /// The length of each encoded message.
     pub lengths: Vec<u32>,
-    /// Back to back.
+    /// The encoded messages, back to back.
     pub messages: Bytes,
 }
 
@@ -83,7 +83,7 @@ pub struct Stretch {
 pub struct Records {
     /// In order.
     pub stretches: Vec<Stretch>,
-    /// Nothing else is to be read below this offset.
+    /// Where the next read starts. Nothing below it is left to read.
     pub next: u64,
 }
 
@@ -96,7 +96,7 @@ pub struct AppenderInfo {
     pub owner: u64,
     /// Its epoch.
     pub epoch: u32,
-    /// Of its last message in that epoch.
+    /// The sequence number of its last message in that epoch.
     pub last_sequence: Option<u32>,
     /// When it last appended, or began or ended a transaction.
     pub used_at_ms: u64,
@@ -206,7 +206,7 @@ pub fn log_bytes(store: &impl Read, namespace: &str, queue: &str) -> Result<u64,
         + size.map_or(0, |size| size.kept / log::size::BYTE))
 }
 
-/// A subscription's settings, and two numbers that tell it from all others that have had its name.
+/// A subscription's settings, and two numbers that distinguish it from all others that have had its name.
 pub fn sub_identity(
     store: &impl Read,
     namespace: &str,
@@ -287,7 +287,7 @@ struct Reading {
 }
 
 impl Reading {
-    /// Adds a chunk from a position on, as far as it fits. Returns the position after that.
+    /// Adds as much of a chunk as fits, starting at position `at`. Returns the next position to read.
     fn add(
         &mut self,
         store: &impl Read,
@@ -338,7 +338,7 @@ impl Reading {
     }
 }
 
-/// An offset below which no message has an event time from `time_ms` on. Ordinary queues go by publish time.
+/// An offset below which all event times are before `time_ms`. Ordinary queues use the publish time.
 pub fn offset_at(
     store: &impl Read,
     namespace: &str,

@@ -37,22 +37,17 @@ pub struct Page {
     pub queue: u64,
     /// In order of position. A queue that retains the latest message of each key shows only those.
     pub messages: Vec<Stored>,
-    /// The positions between `from` and `next` that are not stored any more, from the first of them to the
-    /// one after the last, ascending. Those of messages that were superseded are not among them, as far as
-    /// they can be told from those that left for their age, or the size or number of what came after them.
+    /// The ranges of positions between `from` and `next` that are no longer stored, ascending and half-open. Superseded messages are not listed, as far as they can be distinguished from those deleted by a limit on age, size or count.
     pub missing: Vec<(u64, u64)>,
     /// Where the page begins: the start that was asked for, as a position.
     pub from: u64,
-    /// Where to go on; at `end` there is nothing yet.
+    /// Where the next page starts. If it equals `end`, there is nothing more yet.
     pub next: u64,
-    /// Of the next message that is published, or of the first that belongs to an open Kafka transaction.
+    /// The position of the next message to be published, or of the first in an open Kafka transaction.
     pub end: u64,
 }
 
-/// The messages that a queue stores from a start on, at most `count` and [`READ_BYTES_MAX`] bytes, but for a
-/// single one that is longer. A call looks at no more than [`PEEK_ROWS_MAX`] superseded messages, so it may
-/// return less than there is. A position below the first that is stored is no error: the page says what is
-/// missing. Refused if there is no such queue, or the position is beyond the end.
+/// Reads stored messages from `start`: at most `count`, and at most [`READ_BYTES_MAX`] bytes unless a single message is longer. A call skips at most [`PEEK_ROWS_MAX`] superseded messages, so a page may be short. A position below the first stored one is not an error: the page lists what is missing. Refused if there is no such queue, or the position is past the end.
 pub fn messages(
     store: &impl Read,
     namespace: &str,
@@ -86,7 +81,7 @@ pub fn messages(
         }
     };
     if from > end && from <= numbers_from(store)? {
-        // Whoever asks has read what is lost since: there is nothing yet after it.
+        // The reader had read messages that were then lost, and nothing follows its position yet.
         return Ok(Page {
             queue: id.queue,
             messages: Vec::new(),
@@ -104,8 +99,7 @@ pub fn messages(
         }
         .into());
     }
-    // Where only the latest of each key are retained, what is gone was superseded, unless another bound took
-    // it or its queue was deleted.
+    // If only the latest message per key is retained, an absent message was superseded, unless another limit removed it or it belonged to a deleted queue.
     let removed_to = row.passed_to.max(row.former_last + 1).max(trimmed_to);
     let is_log = row.log.is_some();
     let end = stable.max(from);
@@ -144,12 +138,12 @@ pub fn messages(
     Ok(filling.page)
 }
 
-/// A page, and what it took.
+/// A page under construction, with the counters that limit it.
 struct Filling {
     page: Page,
-    /// From here on nothing is missing.
+    /// Gaps from this position on are superseded messages, which do not count as missing.
     missing_end: u64,
-    /// These are missing in any case.
+    /// Positions skipped after a data loss, which always count as missing.
     skipped: Vec<Skipped>,
     count: u64,
     bytes: usize,
@@ -157,7 +151,7 @@ struct Filling {
 }
 
 impl Filling {
-    /// Nothing is stored up to a position.
+    /// Advances to `position`, and records the gap as missing.
     fn skip_to(&mut self, position: u64) {
         let from = self.page.next;
         let to = position.min(self.missing_end);

@@ -79,31 +79,29 @@ use crate::store::{Read, StoreError};
 use crate::tables::row::{self, Ids};
 use crate::tables::{key, time};
 
-/// Replicated time, in milliseconds since 1970; 0 before the first entry. Fails like the store.
+/// Replicated time, in milliseconds since 1970; 0 before the first entry. Fails only if the store does.
 pub fn now_ms(store: &impl Read) -> Result<u64, StoreError> {
     time::now_ms(store)
 }
 
-/// The digest of the state (P10), as [`crate::apply`] keeps it up; zeros before the first entry. Fails like
-/// the store.
+/// The digest of the state (P10), as maintained by [`crate::apply`]; zeros before the first entry. Fails only if the store does.
 pub fn digest(store: &impl Read) -> Result<[u8; 16], StoreError> {
     Ok(crate::digest::stored(store)?.to_be_bytes())
 }
 
-/// The version that leaders may write: see [`crate::versions`]. Fails like the store.
+/// The version that leaders may write: see [`crate::versions`]. Fails only if the store does.
 pub fn active_version(store: &impl Read) -> Result<u32, StoreError> {
     crate::versions::active(store)
 }
 
-/// How often the cluster went on without most of its members: each time, what only the others had was lost.
-/// Fails like the store.
+/// How many times the cluster continued after losing its majority, and with it any data that only those members had. Fails only if the store does.
 pub fn data_loss_epoch(store: &impl Read) -> Result<u64, StoreError> {
     let ids: Option<Ids> = row::get(store, &key::ids())?;
     Ok(ids.unwrap_or_default().data_loss_epoch)
 }
 
 /// When the next tick has something to do, by replicated time in milliseconds: see
-/// [`crate::Applied::next_deadline_ms`]. Fails like the store.
+/// [`crate::Applied::next_deadline_ms`]. Fails only if the store does.
 pub fn next_deadline(store: &impl Read) -> Result<Option<u64>, StoreError> {
     time::next_deadline_ms(store)
 }

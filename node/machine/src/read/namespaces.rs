@@ -12,14 +12,14 @@ use crate::tables::key::NAMESPACE_DEFAULT;
 use crate::tables::row::Namespace;
 use crate::tables::{Key, Table, key};
 
-/// A namespace with what it has.
+/// A namespace with its quotas and usage.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NamespaceInfo {
     /// Its name.
     pub name: String,
     /// Grows with every change of its quotas.
     pub revision: u64,
-    /// What it may have.
+    /// Its quotas.
     pub quotas: Quotas,
     /// Queues.
     pub queues: u64,
@@ -35,8 +35,7 @@ pub struct NamespaceInfo {
     pub kv_bytes: u64,
     /// Idempotency keys that it remembers.
     pub idempotency_keys: u64,
-    /// What is stored: messages, pending copies, exchanges, bindings, and keys and values of the KV. Messages
-    /// of deleted queues count until they are swept.
+    /// Stored bytes: messages, pending copies, exchanges, bindings, and keys and values of the KV. Messages of deleted queues count until they are swept.
     pub bytes: u64,
 }
 
@@ -49,8 +48,7 @@ pub fn namespace(store: &impl Read, name: &str) -> Result<NamespaceInfo, ReadErr
     ))
 }
 
-/// The namespaces whose names come after `after` (empty: from the first), in the order of their names' bytes,
-/// at most `limit` (0 or more than 1000 mean 1000); and whether there are more.
+/// Lists the namespaces whose names sort after `after` (empty: from the first), in byte order, and says whether there are more. Returns at most `limit` (0 or more than 1000 mean 1000).
 pub fn namespaces(
     store: &impl Read,
     after: &str,
@@ -76,7 +74,7 @@ pub fn namespaces(
             }
             None => None,
         };
-        // It has no row, and stands among the others.
+        // `default` has no row, so merge it into the sorted order.
         let is_default = default_is_ahead && next.is_none_or(|next| default < next);
         let (name, id) = match (&row, next) {
             _ if is_default => (default, NAMESPACE_DEFAULT),

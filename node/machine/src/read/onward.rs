@@ -13,7 +13,7 @@ use crate::store::{Read, StoreError};
 use crate::tables::row::{self, Relayed, StoredParcel, Via};
 use crate::tables::{Key, key};
 
-/// At the source: the first numbers of an outbox's parcels in a range, as many as one question takes.
+/// At the source: the first numbers of an outbox's parcels in a range, as many as fit in one [`onward`] query.
 pub fn parcel_numbers(
     store: &impl Read,
     outbox: &[u8],
@@ -46,7 +46,7 @@ pub fn first_parcel(
     first.map(|(order, _)| key::last_u64(&order)).transpose()
 }
 
-/// The source and number of the parcel that this one was made of.
+/// The source and number of the relayed parcel that this one came from.
 pub fn made_of(store: &impl Read, number: u64) -> Result<Option<(u32, u64)>, StoreError> {
     let stored = row::get::<StoredParcel>(store, &key::parcel(number))?;
     Ok(stored

@@ -15,7 +15,7 @@ use crate::tables::{Failure, Failures, LaneId, SubId, key};
 
 const COUNT_DEFAULT: u32 = 20;
 
-/// Where a message stands in a subscription.
+/// A message's state in a subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum State {
     /// It could be leased now.
@@ -28,18 +28,18 @@ pub enum State {
     Retrying,
     /// It is parked.
     Parked,
-    /// It is done, but its bytes are still there.
+    /// It is done, but still stored.
     Done,
 }
 
-/// A message that was looked at.
+/// A message as returned by a peek.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peeked {
     /// Its position.
     pub position: u64,
-    /// Where it stands.
+    /// Its state.
     pub state: State,
-    /// It is parked with its key only: it waits for what was parked before it.
+    /// It is parked only because an earlier message of its key is.
     pub with_key: bool,
     /// Failures so far, plus one; 0 if it is done, since that is not kept.
     pub attempt: u32,
@@ -47,7 +47,7 @@ pub struct Peeked {
     pub published_at_ms: u64,
     /// Token of its current lease; 0 if not leased.
     pub token: u64,
-    /// Who holds it, by the consumer's name for people.
+    /// The label of the consumer that holds it.
     pub consumer: String,
     /// When its lease ends, it is due, or it is ready again, by replicated time; 0 if none of them.
     pub due_at_ms: u64,
@@ -65,10 +65,7 @@ struct Stretch {
     state: State,
 }
 
-/// Messages from position `from` on (0: from the oldest), at most `count` (0 means 20, more than 1000 mean
-/// 1000), of one state, or all that are not done. Also returns where to go on, 0 at the end of the queue: a
-/// call looks at no more than [`PEEK_ROWS_MAX`] rows and [`PEEK_BYTES_MAX`] bytes, so it may return less than
-/// there is. Refused if there is no such subscription.
+/// Reads messages from position `from` (0: the oldest) that are in `state`, or else not done. Returns at most `count` (0 means 20, more than 1000 mean 1000), and the position to continue from, which is 0 at the end of the queue. A call reads at most [`PEEK_ROWS_MAX`] rows and [`PEEK_BYTES_MAX`] bytes, so a page may be short. Refused if there is no such subscription.
 pub fn peek(
     store: &impl Read,
     namespace: &str,
@@ -167,7 +164,7 @@ fn stretch(
     }
     let covering = runs::before(store, id, at.saturating_add(1))?.filter(|run| run.end() > at);
     if let Some(run) = covering {
-        // Messages that wait in one run may be of keys of which some are parked.
+        // A waiting run may mix parked and unparked keys, so check each message.
         let singly = run.state == runs::State::Waiting && sub.queued_parked > 0;
         let state = match run.state {
             runs::State::Leased { .. } => State::Leased,
@@ -199,24 +196,24 @@ fn is_key_parked(store: &impl Read, id: SubId, position: u64) -> Result<bool, St
     lanes::is_parked(store, LaneId { sub: id, lane })
 }
 
-/// What was found, and what it took.
+/// A page under construction, with the counters that limit it.
 struct Page {
     id: SubId,
     found: Vec<Peeked>,
     count: usize,
     bytes: usize,
     rows: usize,
-    /// The chunk looked at last, with its body.
+    /// The most recently read chunk, with its body.
     chunk: Option<(Chunk, Body)>,
 }
 
 impl Page {
-    /// Adds the messages of a stretch. Returns the position that did not fit any more.
+    /// Adds the messages of a stretch. Returns the first position that did not fit.
     fn add(&mut self, store: &impl Read, stretch: &Stretch) -> Result<Option<u64>, StoreError> {
         let mut at = stretch.first;
         while at < stretch.end {
             if !self.load(store, at)? {
-                // Done in every subscription: what is there begins later.
+                // The chunk was deleted because every subscription is done with it. Skip to the next one.
                 at =
                     chunk::from(store, self.id.queue, at)?.map_or(stretch.end, |chunk| chunk.first);
                 continue;

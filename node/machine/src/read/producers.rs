@@ -18,17 +18,15 @@ pub struct ProducerInfo {
     pub epoch: u64,
     /// The last sequence number that it has published; 0 if none.
     pub last_seq: u64,
-    /// The producer has the receipts up to here.
+    /// The producer has received the receipts up to this sequence number.
     pub acked_seq: u64,
     /// When it was used last, by replicated time.
     pub used_at_ms: u64,
-    /// How long it is remembered without use, in milliseconds.
+    /// How long it is kept while idle, in milliseconds.
     pub ttl_ms: u64,
 }
 
-/// The producer sessions of a namespace whose names come after `after` (empty: from the first), in the order
-/// of their names' bytes, at most `limit` (0 or more than 1000 mean 1000); and whether there are more.
-/// Refused if there is no such namespace.
+/// Lists a namespace's producer sessions whose names sort after `after` (empty: from the first), in byte order, and says whether there are more. Returns at most `limit` (0 or more than 1000 mean 1000). Refused if there is no such namespace.
 pub fn producers(
     store: &impl Read,
     namespace: &str,
@@ -79,7 +77,7 @@ pub fn producers(
     Ok((found, false))
 }
 
-/// The result of a session's transaction, while the session keeps it. Fails like the store.
+/// The result of a session's transaction, while the session keeps it. Fails only if the store does.
 pub fn receipt(
     store: &impl Read,
     producer: u64,

@@ -18,7 +18,7 @@ use crate::tables::{Key, QueueId, Table, key};
 pub struct QueueInfo {
     /// Its name.
     pub name: String,
-    /// Settings of its `default` subscription, what that takes and what it forwards, unless it was deleted.
+    /// The settings, filter and forward rules of its `default` subscription, unless that was deleted.
     pub settings: Option<(Settings, Option<Filter>, Forward)>,
     /// When it was created, by replicated time.
     pub created_at_ms: u64,
@@ -28,7 +28,7 @@ pub struct QueueInfo {
     pub revision: u64,
     /// Patterns of the subjects that are routed to it.
     pub routes: Vec<String>,
-    /// Figures of its `default` subscription, unless it was deleted. A log without one has its own size.
+    /// Statistics of its `default` subscription, unless that was deleted. A log without one reports its own size.
     pub stat: Option<Stat>,
     /// The number of its partitions; 0 if it has none. `stat` then needs a request that names one.
     pub partitions: u32,
@@ -43,23 +43,21 @@ pub struct SubInfo {
     pub name: String,
     /// Its settings, defaults filled in.
     pub settings: Settings,
-    /// What it takes, if not everything.
+    /// Its filter, if any.
     pub filter: Option<Filter>,
     /// Its limits, and how long it keeps statuses.
     pub options: SubOptions,
-    /// What it forwards.
+    /// Its forward rules.
     pub forward: Forward,
     /// Grows with every change of settings and filter.
     pub revision: u64,
     /// Whether it is paused.
     pub paused: bool,
-    /// Its figures.
+    /// Its statistics.
     pub stat: Stat,
 }
 
-/// The queues of a namespace whose names come after `after` (empty: from the first), in the order of their
-/// names' bytes, at most `limit` (0 or more than 1000 mean 1000); and whether there are more. Refused if
-/// there is no such namespace.
+/// Lists a namespace's queues whose names sort after `after` (empty: from the first), in byte order, and says whether there are more. Returns at most `limit` (0 or more than 1000 mean 1000). Refused if there is no such namespace.
 pub fn queues(
     store: &impl Read,
     namespace: &str,

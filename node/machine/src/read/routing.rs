@@ -27,7 +27,7 @@ pub struct Routing {
     pub delays_ms: Vec<u64>,
 }
 
-/// Routes messages, and refuses one that a queue would never take.
+/// Routes messages, and refuses one that a queue would never accept.
 pub fn routing(
     store: &impl Read,
     namespace: &str,
@@ -106,7 +106,7 @@ pub fn routing(
     })
 }
 
-/// Lets a read use the routing of entries, which records the time and nothing else.
+/// Discards writes, so that a query can reuse the routing code of apply, whose only write is the time.
 struct ReadOnly<'a, R>(&'a R);
 
 impl<R: Read> Read for ReadOnly<'_, R> {

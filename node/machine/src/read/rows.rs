@@ -30,8 +30,7 @@ pub(super) fn sub_row(store: &impl Read, id: SubId) -> Result<Sub, StoreError> {
     row::get(store, &key::sub(id))?.ok_or_else(|| StoreError(format!("{id:?} has no record")))
 }
 
-/// The subscription of a consumer, as it is numbered now; none if it was deleted, and the consumer is about
-/// to end.
+/// The current id of a consumer's subscription; `None` if it was deleted, so the consumer is about to end.
 pub(super) fn place(store: &impl Read, consumer: &Consumer) -> Result<Option<SubId>, StoreError> {
     let sub = consumer.sub_id();
     let seat = consumer.seat_id();
@@ -44,7 +43,7 @@ pub(super) fn place(store: &impl Read, consumer: &Consumer) -> Result<Option<Sub
         .map(|sub| SubId { sub, ..seat }))
 }
 
-/// Where a listing goes on behind a name: at the first if it is empty.
+/// The key at which a listing continues after the name `after`, or its start if that is empty.
 pub(super) fn behind(all: &Key, after: &str, bytes_max: usize) -> Result<Key, Refusal> {
     let problem = || Problem::Over {
         found: after.len() as u64,
@@ -66,8 +65,7 @@ pub(super) fn behind(all: &Key, after: &str, bytes_max: usize) -> Result<Key, Re
     Ok(last.ok_or_else(invalid)?.next())
 }
 
-/// The number of the first row under `all` for which something is not true any more. Numbers have no gaps,
-/// and what is not true of a row is not of a later one.
+/// Binary search for the number of the first row under `all` for which `is_true` fails. The numbers must have no gaps, and `is_true` must also fail for every later row.
 pub(super) fn first_not<T: Message + Default>(
     store: &impl Read,
     all: &Key,

@@ -33,7 +33,7 @@ pub struct Stat {
     pub saved_bytes: u64,
     /// The first position that is not done; 0 if there is none.
     pub first_position: u64,
-    /// Of the last message ever published; 0 if there was none.
+    /// The position of the last message ever published; 0 if there was none.
     pub last_position: u64,
     /// Messages that were ever published under the queue's name.
     pub published: u64,
@@ -41,16 +41,16 @@ pub struct Stat {
     pub oldest_age_ms: u64,
     /// Attached consumers.
     pub consumers: u32,
-    /// What became of those that it has seen.
+    /// Totals by outcome.
     pub counts: Counts,
-    /// Positions that a new or moved subscription has not looked at yet: not in the figures above.
+    /// Positions that a new or moved subscription has not scanned yet. Not included in the counts above.
     pub unseen: u64,
     /// Copies that wait for their targets, of all subscriptions of the queue: not in the figures above.
     pub pending_copies: u64,
 }
 
 impl Stat {
-    /// The same so many milliseconds later, if no entry came meanwhile.
+    /// These statistics `passed_ms` later, assuming that no entry was applied meanwhile.
     #[must_use]
     pub fn older_by(mut self, passed_ms: u64) -> Self {
         if self.first_position != 0 {
@@ -118,8 +118,7 @@ pub(super) fn count(
     })
 }
 
-/// What compression saves of so many bytes, which lie between the position `first` in `chunk` and the end of
-/// the queue. If that range has gaps, they count with its average ratio.
+/// The bytes that compression saves out of `bytes`, which lie between position `first` in `chunk` and the end of the queue. It uses the average ratio of that range, so it is an estimate if there are gaps.
 pub(super) fn saved_bytes(queue: &Queue, chunk: &Chunk, first: u64, bytes: u64) -> u64 {
     let all = queue
         .bytes_published

@@ -90,8 +90,7 @@ pub fn bindings(
     page(store, namespace, which, cursor, |_| Ok(true))
 }
 
-/// The same, of the bindings that route nothing because no owner has the permissions for them. A page may be
-/// empty.
+/// Like [`bindings`], but only those that are stopped because no owner has the permissions for them. A page may be empty.
 pub fn stopped_bindings(
     store: &impl Read,
     namespace: &str,

@@ -12,41 +12,39 @@ use crate::tables::key::last_u64;
 use crate::tables::row::{self, Event, Traced};
 use crate::tables::{EventKind, Key, QueueId, Table, key};
 
-/// What a queue's trace says of a message, in the order in which it happened.
+/// A message's events in its queue's trace, in chronological order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Trace {
     /// What happened.
     pub events: Vec<TraceEvent>,
-    /// Where to go on; 0: there is no more.
+    /// Where the next page starts; 0: there is no more.
     pub next: u64,
 }
 
-/// Something that became of a message.
+/// One event in a message's lifecycle.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TraceEvent {
     /// When, by replicated time.
     pub time_ms: u64,
-    /// What.
+    /// What happened.
     pub kind: EventKind,
-    /// The subscription in which it happened. Empty: it was deleted; or the message was published, or its
-    /// queue was emptied, which concerns all of them.
+    /// The subscription in which it happened. Empty if that was deleted, or for a publish or a purge, which affect all subscriptions.
     pub subscription: String,
-    /// The consumer that holds or held it; 0: it is about no lease.
+    /// The consumer that holds or held it; 0 if the event involves no lease.
     pub consumer: u64,
     /// Token of that lease.
     pub token: u64,
     /// Which attempt it was.
     pub attempt: u32,
-    /// Name of the consumer as it is shown to people, or of the session in which the message was published.
+    /// The consumer's label, or the name of the producer session that published the message.
     pub name: String,
-    /// Whose command it was; empty: there are no users, or time brought it about.
+    /// The user whose command caused it; empty if there are no users, or a timer caused it.
     pub user: String,
-    /// Why it failed or was parked, if that was said.
+    /// Why it failed or was parked, if a reason was given.
     pub reason: String,
 }
 
-/// What became of a message, from a row of the trace on (0: from the first). It is refused if the queue keeps
-/// no trace, or never had such a position.
+/// Reads a message's events, starting at trace row `from` (0: the first). Refused if the queue keeps no trace, or never had that position.
 pub fn trace(
     store: &impl Read,
     namespace: &str,
@@ -123,8 +121,7 @@ fn tell(event: Event, time_ms: u64, position: u64, names: &BTreeMap<u32, String>
     }
 }
 
-/// The number of the first row that can be about a position. Numbers have no gaps, and the queue's next
-/// position does not go back.
+/// The number of the first row that can mention a position. Binary search works because numbers have no gaps and the queue's next position never decreases.
 fn first_about(store: &impl Read, id: QueueId, position: u64) -> Result<u64, StoreError> {
     let all = key::of_queue(Table::Trace, id);
     first_not(

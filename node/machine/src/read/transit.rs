@@ -43,7 +43,7 @@ pub struct Waiting {
     pub numbers: Range<u64>,
     /// The partitions that are to get it; none if its queue was deleted.
     pub targets: Range<u32>,
-    /// Of a definition: its queue.
+    /// For a definition: its queue.
     pub queue: String,
 }
 
@@ -98,7 +98,7 @@ pub fn waiting(store: &impl Read, outbox: &[u8]) -> Result<Vec<Waiting>, StoreEr
     waiting_from(store, outbox, 0)
 }
 
-/// The same without the parcels that begin below `first`.
+/// Like [`waiting`], but skips the parcels that begin below `first`.
 pub fn waiting_from(
     store: &impl Read,
     outbox: &[u8],
@@ -150,7 +150,7 @@ fn stored(store: &impl Read, number: u64) -> Result<StoredParcel, StoreError> {
         .ok_or_else(|| StoreError(format!("the parcel {number} is missing")))
 }
 
-/// The command that takes the first of these parcels to a partition. Trimmed ones are skipped.
+/// Builds the command that delivers as many of these parcels as fit to a partition. Trimmed ones are skipped.
 pub fn relay(
     store: &impl Read,
     outbox: &Outbound,
@@ -268,7 +268,7 @@ pub fn routed_to(
         .collect())
 }
 
-/// Refuses a message for which this partition has no queue, or which its queue does not take.
+/// Refuses a message whose queue is not in this partition, or does not accept it.
 /// `attributes` are those of its batch.
 pub fn check_target(
     store: &impl Read,
@@ -306,7 +306,7 @@ pub fn check_target(
     }
 }
 
-/// A queue whose messages wait in a partition until partition 0 takes them.
+/// The name of a queue for which this partition has messages waiting to be relayed to partition 0.
 pub fn awaited_queue(store: &impl Read, namespace: &str) -> Result<Option<String>, ReadError> {
     let mut all = outboxes(store, Some(namespace))?.into_iter();
     Ok(all

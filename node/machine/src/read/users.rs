@@ -12,17 +12,17 @@ use crate::tables::{Key, Table, key};
 /// A user with its name.
 #[derive(Clone, Debug, PartialEq)]
 pub struct UserInfo {
-    /// Id of the user: another user of the same name has another.
+    /// The user's id. It differs if a user is recreated under the same name.
     pub id: u64,
     /// Grows with every change.
     pub revision: u64,
     /// Its name.
     pub name: String,
-    /// The rest.
+    /// Its credentials and grants.
     pub user: User,
 }
 
-/// The user of that name, if there is one. Refused if it can be no name.
+/// The user with that name, if any. Refused if the name is invalid.
 pub fn user(store: &impl Read, name: &str) -> Result<Option<UserInfo>, ReadError> {
     let found: Option<row::User> = row::get(store, &key::user(UserName::of(name)?))?;
     Ok(found.map(|row| info(name.to_owned(), row)))
@@ -33,8 +33,7 @@ pub fn user_by_id(store: &impl Read, id: u64) -> Result<Option<UserInfo>, StoreE
     Ok(crate::owner::user(store, id)?.map(|(name, row)| info(name, row)))
 }
 
-/// Users by name from after `after` on, at most `limit` (0 or more than 1000 mean 1000), and whether there
-/// are more.
+/// Lists the users whose names sort after `after`, and says whether there are more. Returns at most `limit` (0 or more than 1000 mean 1000).
 pub fn users(
     store: &impl Read,
     after: &str,
@@ -62,8 +61,7 @@ pub fn users(
     Ok((found, false))
 }
 
-/// The revision of a user by its id; 0: there is none. Of the id 0, which is anybody: 0 as long as there are
-/// no users. Fails like the store.
+/// A user's revision, or 0 if there is no such user. Id 0 is the anonymous caller, whose revision is 0 while there are no users. Fails only if the store does.
 pub fn revision_of(store: &impl Read, user: u64) -> Result<u64, StoreError> {
     Ok(row::get(store, &key::caller(user))?.map_or(0, |row: row::Caller| row.revision))
 }

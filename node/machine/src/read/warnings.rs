@@ -13,7 +13,7 @@ use crate::tables::row::{self, Forwarding, Options, Outbox};
 use crate::tables::{Blocked, Key, QueueId, Table, key};
 use crate::{lookup, routes, versions};
 
-/// Outboxes that the warnings of one queue cover.
+/// The maximum number of outboxes examined for one queue's warnings.
 const OUTBOXES_MAX: usize = 100;
 
 /// A forward rule, by its subscription and target queue, or a route, and what is wrong with it.
@@ -51,7 +51,7 @@ pub fn warnings(
         for to in rule.rules.queues().collect::<BTreeSet<_>>() {
             let names = (rule.subscription.clone(), to.to_owned());
             if find(store, id.namespace, to)?.is_none() {
-                // Other partitions than the first leave such copies to that one.
+                // Other partitions leave such copies to partition 0.
                 if matches!(
                     quorate_terms::partitions::split(namespace).1,
                     None | Some(0)
@@ -126,7 +126,7 @@ fn of_topology(
     }
     let Options { options, owner, .. } = row::get(store, &key::options(id))?.unwrap_or_default();
     if let Some(DeadLetter { exchange, routing_key }) = options.dead_letter
-        // Without both, each message names its own queue.
+        // If neither is set, each message names its own queue.
         && let Some(to) = Some(exchange.clone()).filter(|name| !name.is_empty()).or(routing_key)
         && !Owners::of_topology(versions::active(store)?).may_forward(store, owner.as_ref(), queue, &to)?
     {

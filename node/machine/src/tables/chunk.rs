@@ -24,12 +24,12 @@ const HEAD_BYTES: usize = 1 + 8 + 16 + 8;
 const END_BYTES: usize = 4;
 const TIME_BYTES: usize = 8;
 const HASH_BYTES: usize = 16;
-/// A shorter message is copied for whoever keeps it: a slice would keep the whole entry, of up to 17 MiB.
+/// A shorter message is copied for a caller that keeps it, since a slice would pin the whole entry of up to 17 MiB.
 const COPY_BELOW_BYTES: usize = 4 * 1024 * 1024;
 
-/// All messages expire at the same time, which stands there once.
+/// All messages expire at the same time, which is stored once.
 const SAME_EXPIRY: u8 = 1 << 4;
-/// The queue retains the latest message of each key, and has to tell keys apart.
+/// The row has full key hashes, because the queue retains the latest message of each key.
 const KEY_HASHES: u8 = 1 << 6;
 /// A forward rule published the messages. Since version 2.
 const FORWARDED: u8 = 1 << 7;
@@ -39,7 +39,7 @@ const COMPRESSED: u64 = 1 << 63;
 const SAVED: u64 = 1 << 62;
 const BYTES_BEFORE_AT: usize = 25;
 
-/// What messages have besides their bytes: for each of them, or empty if none has it.
+/// Per-message attributes. Each vector has one value per message, or is empty if no message has that attribute.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Columns {
     pub(crate) lanes: Vec<u64>,
@@ -55,7 +55,7 @@ pub(crate) struct Columns {
     pub(crate) saved_before: u64,
 }
 
-/// The values that a chunk may have for each message, in their order, with their lengths.
+/// The optional per-message arrays in row order, each with its flag and its width in bytes.
 const COLUMNS: [(u32, usize); 6] = [
     (KEYED, TIME_BYTES),
     (DELAYED, TIME_BYTES),
@@ -65,7 +65,7 @@ const COLUMNS: [(u32, usize); 6] = [
     (KEY_HASHES as u32, HASH_BYTES),
 ];
 
-/// A decoded chunk row. Keeps the row and looks up what is asked for.
+/// A chunk row. Fields are read from the encoded row on demand.
 #[derive(Clone, Debug)]
 pub(crate) struct Chunk {
     /// Position of the first message.
@@ -75,7 +75,7 @@ pub(crate) struct Chunk {
     row: Bytes,
 }
 
-/// Length of what a chunk has for each message, by what it has.
+/// The bytes per message of the optional arrays that `flags` selects.
 fn width_of(flags: u8) -> usize {
     COLUMNS
         .iter()
@@ -111,8 +111,7 @@ fn saved_at(flags: u8) -> usize {
 }
 
 impl Chunk {
-    /// The row for a publish of messages of these lengths, whose sum is the plain size of `body` and fits 32
-    /// bits. `bytes_before`: encoded size of what the queue was published before.
+    /// Encodes the row for messages with these lengths, whose sum must be the plain size of `body` and fit in 32 bits. `bytes_before` is the encoded size of all earlier messages of the queue.
     pub(crate) fn encode(
         published_at_ms: u64,
         bytes_before: u64,
@@ -227,12 +226,12 @@ impl Chunk {
         u128::from_be_bytes(self.row[9..25].try_into().expect("the range is 16 bytes"))
     }
 
-    /// Encoded size of what the queue was published before, in bytes.
+    /// The encoded size of all earlier messages of the queue, in bytes.
     pub(crate) fn bytes_before(&self) -> u64 {
         self.u64_at(BYTES_BEFORE_AT) & !(SAVED | COMPRESSED)
     }
 
-    /// What compression has saved of [`Chunk::bytes_up_to`]. A chunk's messages share its saving by size.
+    /// The bytes that compression saved out of [`Chunk::bytes_up_to`]. A chunk's saving is split among its messages by size.
     pub(crate) fn saved_up_to(&self, position: u64) -> u64 {
         let has_saved = self.u64_at(BYTES_BEFORE_AT) & SAVED != 0;
         let size = self.bytes(self.first, self.end());
@@ -269,7 +268,7 @@ impl Chunk {
         )
     }
 
-    /// Where in the row the value of a message is, if the chunk has such values.
+    /// The row offset of a message's value in an optional array, if the chunk has that array.
     fn column(&self, wanted: u32, position: u64) -> Option<usize> {
         let index = usize::try_from(position.checked_sub(self.first)?)
             .ok()
@@ -285,7 +284,7 @@ impl Chunk {
         None
     }
 
-    /// What stands for the key of a message; 0: it has none.
+    /// The hash of a message's key; 0 if it has none.
     pub(crate) fn lane(&self, position: u64) -> u64 {
         self.column(KEYED, position).map_or(0, |at| self.u64_at(at))
     }
@@ -310,12 +309,12 @@ impl Chunk {
             .map_or(0, |at| self.row[at])
     }
 
-    /// What stands for the ids of the messages that have one, with their positions.
+    /// The position and id hash of each message that has an id.
     pub(crate) fn ids(&self) -> impl Iterator<Item = (u64, u128)> {
         self.ids_within(self.first, self.end())
     }
 
-    /// The same for `from..to`.
+    /// Like [`Self::ids`], for the positions `from..to`.
     pub(crate) fn ids_within(&self, from: u64, to: u64) -> impl Iterator<Item = (u64, u128)> {
         let positions = if self.has(IDENTIFIED) {
             from.max(self.first)..to.min(self.end())
@@ -336,18 +335,18 @@ impl Chunk {
         )
     }
 
-    /// What stands for the key of a message where the latest of each key is retained.
+    /// The 128-bit hash of a message's key, if the queue retains the latest message per key.
     pub(crate) fn key_hash(&self, position: u64) -> Option<u128> {
         self.column(KEY_HASHES.into(), position)
             .map(|at| self.hash_at(at))
     }
 
-    /// Whether the messages have one each.
+    /// Whether the row has a [`Self::key_hash`] for each message.
     pub(crate) fn has_key_hashes(&self) -> bool {
         self.row[0] & KEY_HASHES != 0
     }
 
-    /// The row with other times for one message, which has such times of its own.
+    /// A copy of the row with new due and expiry times for one message. Only arrays that the row has are changed.
     pub(crate) fn with_times(&self, position: u64, due_ms: u64, expires_ms: u64) -> Bytes {
         let mut row = BytesMut::from(&self.row[..]);
         for (flag, time) in [(DELAYED, due_ms), (EXPIRES, expires_ms)] {
@@ -367,7 +366,7 @@ impl Chunk {
         self.u32_at(self.ends_at + (index - 1) * END_BYTES) as usize
     }
 
-    /// Encoded size of what the queue was published before a position of this chunk, in bytes.
+    /// The encoded size of all the queue's messages before a position in this chunk, in bytes.
     pub(crate) fn bytes_up_to(&self, position: u64) -> u64 {
         self.bytes_before() + self.bytes(self.first, position)
     }
@@ -392,7 +391,7 @@ impl Chunk {
         body.plain(self.offset(from)..self.offset(to))
     }
 
-    /// A message for whoever keeps it, such as what waits for a client: it keeps little else in memory.
+    /// A message that the caller may keep, such as in a client's send queue, without pinning much other memory.
     pub(crate) fn kept_message(&self, body: &Body, position: u64) -> Result<Bytes, StoreError> {
         Ok(apart(
             body,
@@ -400,7 +399,7 @@ impl Chunk {
         ))
     }
 
-    /// The same of the messages `from..to`, which are copied in one piece.
+    /// Like [`Self::kept_message`], for the messages `from..to`, which are copied in one piece.
     pub(crate) fn kept_messages(
         &self,
         store: &impl Read,
@@ -428,7 +427,7 @@ impl Chunk {
     }
 }
 
-/// Copies a few bytes of a plain body into a buffer of their own. Decompressed ones have one already.
+/// Copies a short slice of a plain body, so that it does not pin the entry. Decompressed bytes already have their own buffer.
 fn apart(body: &Body, bytes: Bytes) -> Bytes {
     if bytes.len() < COPY_BELOW_BYTES && !body.is_compressed() {
         Bytes::copy_from_slice(&bytes)
@@ -437,7 +436,7 @@ fn apart(body: &Body, bytes: Bytes) -> Bytes {
     }
 }
 
-/// The chunk that holds `position`, if it is still there.
+/// The chunk that holds `position`, if it is still stored.
 pub(crate) fn at(
     rows: &impl Read,
     id: QueueId,
@@ -456,7 +455,7 @@ pub(crate) fn at(
     Ok((chunk.end() > position).then_some(chunk))
 }
 
-/// The chunk of a message that some subscription is not done with.
+/// The chunk of a message that a subscription still needs. Fails if it is missing.
 pub(crate) fn holding(
     rows: &impl Read,
     queue: QueueId,
@@ -469,7 +468,7 @@ pub(crate) fn holding(
     })
 }
 
-/// Encoded size of the messages `from..to`, in bytes. However many chunks they are in, two are looked at.
+/// Encoded size of the messages `from..to`, in bytes. Reads at most two chunks.
 pub(crate) fn bytes_of(
     rows: &impl Read,
     queue: QueueId,
@@ -487,7 +486,7 @@ pub(crate) fn bytes_of(
     Ok(last.bytes_up_to(to).saturating_sub(first.bytes_up_to(from)))
 }
 
-/// How many of `count` messages from `first` on there are until they have so many bytes: at least one.
+/// How many messages from `first` it takes to reach `bytes`: at least one, and at most `count`.
 pub(crate) fn count_until(
     rows: &impl Read,
     queue: QueueId,
@@ -537,7 +536,7 @@ pub(crate) fn at_or_after(
     }
 }
 
-/// The first position that was published at a time or later: later positions never have earlier times.
+/// The first position published at or after `time_ms`. Binary search works because publish times never decrease.
 pub(crate) fn at_time(
     rows: &impl Read,
     queue: QueueId,
@@ -556,7 +555,7 @@ pub(crate) fn at_time(
             _ => high = middle,
         }
     }
-    // Between two chunks there is nothing: the next one begins later.
+    // `low` may be in a gap between chunks. If so, use the start of the next one.
     Ok(match at(rows, queue, low)? {
         Some(_) => low,
         None => from(rows, queue, low)?.map_or(next, |chunk| chunk.first),

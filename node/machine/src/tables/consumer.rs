@@ -15,8 +15,7 @@ pub(crate) struct Consumer {
     pub namespace: u32,
     #[prost(uint64, tag = "2")]
     pub queue: u64,
-    /// The number of the subscription under which it holds leases. If the subscription has another by now,
-    /// the consumer has not followed it yet.
+    /// The subscription id under which it holds leases. If the subscription has another id by now, the consumer has not moved to it yet.
     #[prost(uint32, tag = "3")]
     pub sub: u32,
     #[prost(bytes = "bytes", tag = "4")]
@@ -25,26 +24,26 @@ pub(crate) struct Consumer {
     pub generation: u64,
     #[prost(uint32, tag = "6")]
     pub credit: u32,
-    /// Messages it holds. Above the credit if that was lowered.
+    /// The number of messages it holds. May exceed the credit if that was lowered.
     #[prost(uint64, tag = "7")]
     pub outstanding: u64,
     #[prost(uint64, tag = "8")]
     pub session_timeout_ms: u64,
     #[prost(string, tag = "9")]
     pub label: String,
-    /// Of its subscription.
+    /// The [seat](super::row::Sub::seat) of its subscription.
     #[prost(uint32, tag = "10")]
     pub seat: u32,
-    /// It gets no more messages while it holds so many bytes of them.
+    /// Deliveries pause while it holds this many bytes.
     #[prost(uint64, tag = "11")]
     pub credit_bytes: u64,
     /// Bytes of the messages that it holds.
     #[prost(uint64, tag = "12")]
     pub outstanding_bytes: u64,
-    /// What it holds was handed out alone: it gets nothing else meanwhile.
+    /// It holds a suspected poison message, and gets no others meanwhile.
     #[prost(bool, tag = "13")]
     pub alone: bool,
-    /// Where it is if it has no stream.
+    /// Whether and how it lost its stream.
     #[prost(enumeration = "Away", tag = "14")]
     pub away: i32,
     /// Since version 5.
@@ -60,7 +59,7 @@ pub(crate) struct Consumer {
 }
 
 impl Consumer {
-    /// Its subscription by the seat.
+    /// Its subscription, identified by seat.
     pub(crate) fn seat_id(&self) -> SubId {
         SubId {
             sub: self.seat,
@@ -78,7 +77,7 @@ impl Consumer {
         }
     }
 
-    /// How many more messages it may be given, if they are not too long.
+    /// Its remaining credit in messages; 0 if it may not get any now.
     pub(crate) fn free(&self) -> u64 {
         let credit = u64::from(self.credit);
         match planted(Bug::CreditIgnored) {
@@ -88,12 +87,12 @@ impl Consumer {
         }
     }
 
-    /// How many more bytes of messages it may be given, and the rest of the last of them.
+    /// Its remaining credit in bytes. The last message may exceed it.
     pub(crate) fn free_bytes(&self) -> u64 {
         self.credit_bytes.saturating_sub(self.outstanding_bytes)
     }
 
-    /// It goes on in another subscription, or under another number of its own, where it holds nothing yet.
+    /// Moves it to another subscription id, under which it holds nothing yet.
     pub(crate) fn begin_in(&mut self, sub: u32) {
         self.sub = sub;
         self.outstanding = 0;

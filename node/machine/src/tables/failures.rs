@@ -1,9 +1,9 @@
-//! Row types for what consumers have said about a message: its failures and its progress.
+//! Row types for what consumers have reported about a message: its failures and its progress.
 
 /// See [`super::Table::Failures`].
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Failures {
-    /// The last ones, oldest first.
+    /// The most recent failures, oldest first.
     #[prost(message, repeated, tag = "1")]
     pub failures: Vec<Failure>,
     #[prost(bytes = "bytes", tag = "2")]
@@ -22,7 +22,7 @@ pub struct Failure {
     /// Which attempt it was.
     #[prost(uint32, tag = "2")]
     pub attempt: u32,
-    /// As its consumer said.
+    /// The reason that the consumer gave.
     #[prost(string, tag = "3")]
     pub reason: String,
     /// Only the latest stack trace of a message is kept.

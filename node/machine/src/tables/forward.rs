@@ -9,7 +9,7 @@ use crate::command::{Forward, ForwardOn};
 pub(crate) struct Forwarding {
     #[prost(message, required, tag = "1")]
     pub rules: Forward,
-    /// The names of the queue and of the subscription, which copies say.
+    /// The queue and subscription names, for the headers of copies.
     #[prost(string, tag = "2")]
     pub queue: String,
     #[prost(string, tag = "3")]
@@ -32,7 +32,7 @@ pub(crate) struct Unsent {
     pub on: i32,
     #[prost(uint64, tag = "5")]
     pub first_position: u64,
-    /// Of each message, in bytes.
+    /// The length of each message, in bytes.
     #[prost(uint32, repeated, tag = "6")]
     pub lengths: Vec<u32>,
     /// Position of the first message of their chunk, by which its body is found. The chunk may be deleted.
@@ -47,7 +47,7 @@ pub(crate) struct Unsent {
     pub deaths: u32,
     #[prost(string, tag = "11")]
     pub reason: String,
-    /// The names that copies say they came from.
+    /// The source names, for the headers of copies.
     #[prost(string, tag = "12")]
     pub from_queue: String,
     #[prost(string, tag = "13")]
@@ -55,7 +55,7 @@ pub(crate) struct Unsent {
     /// Name of the queue that gets them.
     #[prost(string, tag = "14")]
     pub to: String,
-    /// Of the rule.
+    /// The owner of the forward rule.
     #[prost(message, optional, tag = "15")]
     pub owner: Option<Owner>,
     /// The messages were forwarded to their queue, not published by a client.
@@ -73,7 +73,7 @@ pub(crate) struct Unsent {
     /// Unless 0, an exchange has routed the messages already, and this shared body holds them.
     #[prost(uint64, tag = "20")]
     pub staged: u64,
-    /// Who lacks which staged messages. Each counts as one copy.
+    /// The staged messages that each queue still lacks. Each target counts as one copy.
     #[prost(message, repeated, tag = "21")]
     pub targets: Vec<Target>,
     /// They were set aside, in an outbox for this class.
@@ -84,11 +84,10 @@ pub(crate) struct Unsent {
     pub stopped: bool,
 }
 
-/// Copies that are blocked because of their own content. Each class has its own outbox, so that it does not
-/// hold up the others. The default class is of those that a queue finds unsuitable.
+/// Copies that are blocked because of their own content. Each class has its own outbox, so that it does not hold up the others. The default class is for copies that a queue rejects as unsuitable.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Class {
-    /// Of a dead letter's routing keys, and of the headers that bindings look at.
+    /// The hash of a dead letter's routing keys and of the headers that bindings match on.
     #[prost(fixed64, tag = "1")]
     pub hash: u64,
     #[prost(string, optional, tag = "2")]
@@ -132,7 +131,7 @@ impl Unsent {
         self.is_published() && !self.only.is_empty() && self.class.is_none()
     }
 
-    /// The target as people read it.
+    /// The target, formatted for display.
     pub(crate) fn target(&self) -> String {
         match (&self.dead_letter, self.only.as_str()) {
             (Some(_), "") => match self
@@ -166,7 +165,7 @@ impl Unsent {
             .sum()
     }
 
-    /// Those behind the first `sent`.
+    /// The copies that remain after the first `sent`.
     pub(crate) fn behind(mut self, sent: usize) -> Self {
         self.targets.drain(..sent.min(self.targets.len()));
         let rest = self.lengths.split_off(sent.min(self.lengths.len()));
@@ -178,7 +177,7 @@ impl Unsent {
         }
     }
 
-    /// One of them alone, in a class.
+    /// The copy with index `number` alone, assigned to a class.
     pub(crate) fn set_aside(&self, number: usize, class: Class) -> Self {
         let mut one = self.clone().behind(number);
         one.lengths.truncate(1);
@@ -189,7 +188,7 @@ impl Unsent {
         }
     }
 
-    /// The position of the original of one of them.
+    /// The position of the original of the copy with index `number`.
     pub(crate) fn position(&self, number: usize) -> u64 {
         self.first_position + if self.staged == 0 { number as u64 } else { 0 }
     }

@@ -2,8 +2,7 @@
 
 use twox_hash::{XxHash3_64, XxHash3_128};
 
-/// Stands for a key: 0 only for none. Two keys of one hash share their order, which costs parallelism and
-/// breaks nothing.
+/// The hash of a key; 0 only for an empty one. Colliding keys share their order, which costs parallelism but is still correct.
 pub(crate) fn lane_of(key: &[u8]) -> u64 {
     if key.is_empty() {
         0
@@ -12,8 +11,7 @@ pub(crate) fn lane_of(key: &[u8]) -> u64 {
     }
 }
 
-/// Stands for an id: 0 only for none. Two ids of one hash would be taken for one; among a billion messages
-/// the odds of that are below 2^-68.
+/// The hash of a message id; 0 only for an empty one. Colliding ids would be treated as one, but among a billion messages the odds are below 2^-68.
 pub(crate) fn id_of(id: &str) -> u128 {
     if id.is_empty() {
         0
@@ -22,7 +20,7 @@ pub(crate) fn id_of(id: &str) -> u128 {
     }
 }
 
-/// Tells keys apart where the latest message of each is retained.
+/// The hash that identifies a key in a queue that retains the latest message per key.
 pub(crate) fn hash_of(key: &[u8]) -> u128 {
     XxHash3_128::oneshot(key)
 }

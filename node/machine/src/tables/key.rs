@@ -34,10 +34,10 @@ const _: () = assert!(1 + 4 + 8 + NAME_BYTES_MAX <= KEY_BYTES_MAX);
 const _: () = assert!(1 + 8 + 1 + 4 + KV_KEY_BYTES_MAX <= KEY_BYTES_MAX);
 const _: () = assert!(1 + 4 + PRODUCER_NAME_BYTES_MAX <= KEY_BYTES_MAX);
 
-/// The namespace `default`, which is always there.
+/// The id of the namespace `default`, which always exists.
 pub const NAMESPACE_DEFAULT: u32 = 1;
 
-/// Names a queue for ever: the id is not used again after the queue was deleted.
+/// A queue's id. It is never reused, even after the queue is deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct QueueId {
     /// Its namespace.
@@ -46,7 +46,7 @@ pub struct QueueId {
     pub queue: u64,
 }
 
-/// Names a subscription.
+/// A subscription's id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SubId {
     /// Its queue.
@@ -55,7 +55,7 @@ pub struct SubId {
     pub sub: u32,
 }
 
-/// Names a lane.
+/// Identifies a lane: one message key within a subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct LaneId {
     pub(crate) sub: SubId,
@@ -78,7 +78,7 @@ impl Deref for Key {
     }
 }
 
-// Each step takes the key by value. A call would copy all of its room.
+// These take the key by value, so they are inlined: a real call would copy the whole buffer.
 impl Key {
     #[inline(always)]
     fn table(table: Table) -> Self {
@@ -127,7 +127,7 @@ impl Key {
         self.queue(id.queue).u32(id.sub)
     }
 
-    /// The key that goes on with so many bytes; none if that is longer than any key.
+    /// This key with `rest` appended; `None` if that is too long for a key.
     pub(crate) fn then(&self, rest: &str) -> Option<Self> {
         (self.len + rest.len() < KEY_BYTES_MAX).then(|| self.clone().raw(rest.as_bytes()))
     }
@@ -135,7 +135,7 @@ impl Key {
     /// The least key above every key that begins with this one.
     pub(crate) fn end(&self) -> Self {
         let mut end = self.clone();
-        // A table's byte is below 255, so the carry always finds a place.
+        // A table's byte is below 255, so the carry always stops.
         while end.len > 0 {
             if end.bytes[end.len - 1] < u8::MAX {
                 end.bytes[end.len - 1] += 1;
@@ -146,7 +146,7 @@ impl Key {
         end
     }
 
-    /// The least key above this one. Every key that is stepped over is far below the longest.
+    /// The least key above this one. It is only called on keys far shorter than the limit.
     pub(crate) fn next(&self) -> Self {
         self.clone().u8(0)
     }
@@ -167,7 +167,7 @@ impl Key {
     }
 }
 
-/// Takes the fields of a key, from its end to its front.
+/// Parses the fields of a key from back to front.
 pub(crate) struct Fields<'a>(&'a [u8]);
 
 impl<'a> Fields<'a> {
@@ -275,12 +275,12 @@ pub(crate) fn sub(id: SubId) -> Key {
     Key::table(Table::Sub).sub(id)
 }
 
-/// Everything of a queue in one of the tables whose keys begin with it.
+/// The prefix of a queue's rows, in a table whose keys start with the queue.
 pub(crate) fn of_queue(table: Table, id: QueueId) -> Key {
     Key::table(table).queue(id)
 }
 
-/// Everything of a subscription in one of the tables whose keys begin with it.
+/// The prefix of a subscription's rows, in a table whose keys start with the subscription.
 pub(crate) fn of_sub(table: Table, id: SubId) -> Key {
     Key::table(table).sub(id)
 }
@@ -362,7 +362,7 @@ pub(crate) fn job(job: u64) -> Key {
     Key::table(Table::Job).u64(job)
 }
 
-/// `hash`: of the message's key.
+/// `hash` is the hash of the message's key.
 pub(crate) fn latest(id: QueueId, hash: u128) -> Key {
     Key::table(Table::Latest).queue(id).u128(hash)
 }
@@ -446,22 +446,22 @@ pub(crate) fn garbage_queue(id: QueueId) -> Key {
     Key::table(Table::Garbage).u8(1).queue(id)
 }
 
-/// Everything that a subscription had under a number that it has no more.
+/// Schedules a sweep of the rows under a subscription id that is no longer used.
 pub(crate) fn garbage_sub(id: SubId) -> Key {
     Key::table(Table::Garbage).u8(3).sub(id)
 }
 
-/// Chunks that nobody may need any more.
+/// Schedules a sweep of a queue's chunks that may no longer be needed.
 pub(crate) fn garbage_chunks(id: QueueId) -> Key {
     Key::table(Table::Garbage).u8(4).queue(id)
 }
 
-/// Chunks that may be beyond the bounds of what is retained.
+/// Schedules a sweep of a queue's chunks that may be outside the retention limits.
 pub(crate) fn garbage_retain(id: QueueId) -> Key {
     Key::table(Table::Garbage).u8(5).queue(id)
 }
 
-/// A chunk that nobody may need any more.
+/// Schedules a check of one chunk that may no longer be needed.
 pub(crate) fn garbage_chunk(id: QueueId, first_position: u64) -> Key {
     Key::table(Table::Garbage)
         .u8(6)
@@ -474,18 +474,17 @@ pub(crate) fn garbage_chunks_singly(id: QueueId) -> Key {
     Key::table(Table::Garbage).u8(6).queue(id)
 }
 
-/// A consumer whose session is over, and whose leases are not released yet.
+/// Marks a consumer whose session has ended, and whose leases are not released yet.
 pub(crate) fn leaving(id: SubId, consumer: u64) -> Key {
     Key::table(Table::Garbage).u8(7).sub(id).u64(consumer)
 }
 
-/// Every [`session_end`].
+/// Every [`leaving`].
 pub(crate) fn all_leaving() -> Key {
     Key::table(Table::Garbage).u8(7)
 }
 
-/// A subscription that has something to hand out, and consumers that could have it; `reached`: it had its
-/// turn, and comes after those that had none.
+/// Marks a subscription with deliverable messages and consumers that could take them. With `reached` it has had a turn, and sorts after those that have not.
 pub(crate) fn unassigned(reached: bool, id: SubId) -> Key {
     Key::table(Table::Garbage).u8(8).u8(reached.into()).sub(id)
 }
@@ -495,7 +494,7 @@ pub(crate) fn all_unassigned() -> Key {
     Key::table(Table::Garbage).u8(8)
 }
 
-/// A subscription that got another number, and whose consumers have not all followed it.
+/// Marks a subscription that has a new id, and whose consumers have not all moved to it.
 pub(crate) fn following(seat: SubId) -> Key {
     Key::table(Table::Garbage).u8(9).sub(seat)
 }
@@ -505,7 +504,7 @@ pub(crate) fn all_following() -> Key {
     Key::table(Table::Garbage).u8(9)
 }
 
-/// A deleted subscription whose consumers have not all ended.
+/// Marks a deleted subscription whose consumers have not all ended.
 pub(crate) fn ending(seat: SubId) -> Key {
     Key::table(Table::Garbage).u8(10).sub(seat)
 }

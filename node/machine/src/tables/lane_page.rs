@@ -9,7 +9,7 @@ use crate::store::StoreError;
 pub(crate) const BYTES_MAX: usize = 1920;
 const HEAD_BYTES: usize = 10;
 
-/// Takes the first record off a page. Returns its hash and its lane.
+/// Consumes the first record of a page. Returns its hash and its encoded lane.
 #[inline(always)]
 pub(crate) fn take<'a>(page: &mut &'a [u8]) -> Result<Option<(u64, &'a [u8])>, StoreError> {
     if page.is_empty() {

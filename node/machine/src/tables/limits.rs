@@ -5,7 +5,7 @@ use bytes::Bytes;
 /// The limits in the form in which deliveries need them. A zero means none.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub(crate) struct Limits {
-    /// The time that one delivery takes from the rate limit, in nanoseconds.
+    /// The interval between deliveries at the limited rate, in nanoseconds.
     #[prost(uint64, tag = "1")]
     pub interval_ns: u64,
     #[prost(uint32, tag = "2")]
@@ -31,7 +31,7 @@ pub(crate) struct Tenant {
 pub(crate) struct Bucket {
     #[prost(uint64, tag = "1")]
     pub full_at_ns: u64,
-    /// Only its timer ends this, so that deliveries do not depend on which entry looks first.
+    /// Only its timer clears this, so that deliveries do not depend on which entry reads the bucket first.
     #[prost(bool, tag = "2")]
     pub is_empty: bool,
     /// The time of its row in [`super::Table::Deadline`].

@@ -8,11 +8,11 @@ use crate::command::Compaction;
 pub struct LogBounds {
     /// The position of offset 0.
     pub base: u64,
-    /// The first that can be read.
+    /// The first readable offset.
     pub start: u64,
-    /// The first that belongs to an open transaction, or else `end`.
+    /// The first offset in an open transaction, or else `end`.
     pub stable: u64,
-    /// That of the next message.
+    /// The offset of the next message.
     pub end: u64,
 }
 
@@ -26,7 +26,7 @@ impl Queue {
         }
     }
 
-    /// The positions whose offsets were left out after a data loss.
+    /// The positions whose offsets were skipped after a data loss.
     pub(crate) fn gaps(&self) -> impl DoubleEndedIterator<Item = std::ops::Range<u64>> {
         let before_creation = self.may_replace_lost.then_some(1..self.former_last + 1);
         before_creation
@@ -76,7 +76,7 @@ impl Queue {
 /// The part of a log queue's state that is in its queue row. All numbers are positions.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub(crate) struct Log {
-    /// Of offset 0.
+    /// The position of offset 0.
     #[prost(uint64, tag = "1")]
     pub base: u64,
     /// Everything below it was trimmed.
@@ -139,7 +139,7 @@ pub(crate) struct LogChunk {
     /// None of its messages has a later event time.
     #[prost(uint64, tag = "1")]
     pub time_ms: u64,
-    /// The same for it and all earlier chunks, so it never decreases.
+    /// The maximum `time_ms` of this and all earlier chunks, so it never decreases.
     #[prost(uint64, tag = "2")]
     pub latest_ms: u64,
     /// The first position of its transaction; 0: it has none.
@@ -193,7 +193,7 @@ pub(crate) struct Appender {
     /// Its epoch was raised, so its sequence starts at 0.
     #[prost(bool, tag = "3")]
     pub restarts: bool,
-    /// Of its last transaction.
+    /// The serial number of its last transaction.
     #[prost(uint64, tag = "4")]
     pub serial: u64,
     #[prost(bool, tag = "5")]

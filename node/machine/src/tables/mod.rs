@@ -54,37 +54,36 @@ pub enum Table {
     SubName = 5,
     /// Key: namespace, queue, subscription. Value: `row::Sub`.
     Sub = 6,
-    /// Key: namespace, queue, first position. Value: `chunk::Chunk`: the messages of one publish, but for
-    /// their bytes.
+    /// Key: namespace, queue, first position. Value: `chunk::Chunk`, the metadata of one published batch.
     Chunk = 7,
-    /// Key: as in [`Table::Chunk`]. Value: the encoded messages, back to back, as they stood in the entry:
-    /// plain or [compressed](crate::compression).
-    /// Under the queue 0 and a number instead: what several queues share, as `shared.rs` describes.
+    /// Key: as in [`Table::Chunk`]. Value: the encoded messages, back to back as in the entry, plain or [compressed](crate::compression). Bodies that several queues share are stored under queue 0 and a number: see `shared.rs`.
     Body = 8,
     /// Key: namespace, queue, subscription, first position. Value: `row::Run`. The runs of a subscription are
     /// disjoint and cover exactly the positions below its cursor that are not done.
     Run = 9,
-    /// The runs that are ready. Key: namespace, queue, subscription, 255 less the priority (1 byte), first
-    /// position. Of those that go out alone, but in order `total`: 127 less the priority. No value.
+    /// The ready runs. Key: namespace, queue, subscription, 255 minus the priority (1 byte), first position. Suspected poison messages use 127 minus the priority, except in order `total`. No value.
     ReadyRun = 10,
     /// The runs that a consumer holds. Key: namespace, queue, subscription, consumer, first position. No
     /// value.
     Held = 11,
-    /// What falls due. Key: time (ms), kind (1 byte), then for a lease (1), a retry (2) or a delay (4) the
-    /// key of the run, for an idle producer (3) or a job (6) its id, for an expiry (5) namespace, queue and
-    /// first position, for the oldest batch that is retained for a time (7) namespace and queue, for a key of
-    /// the KV (8) namespace and key, for an unused queue (9) namespace and queue, for an outbox (10) its id
-    /// and key, for a status (11) or a bucket (12) its key, for compaction (13) namespace and queue, for an
-    /// idle producer of `Append` (14) namespace, queue and its id.
-    /// No value, but for an expiry: how many messages (u32), and of how many
-    /// that was carried out already, if of some (u32).
+    /// Timers. Key: time (ms), kind (1 byte), and then by kind:
+    ///
+    /// - 1 (lease), 2 (retry), 4 (delay): the key of the run.
+    /// - 3 (idle producer), 6 (job): its id.
+    /// - 5 (expiry): namespace, queue, first position.
+    /// - 7 (retention by age), 9 (unused queue), 13 (compaction): namespace, queue.
+    /// - 8 (KV expiry), 15 (join): namespace, KV key.
+    /// - 10 (outbox): its id and key.
+    /// - 11 (status), 12 (bucket): its key.
+    /// - 14 (idle producer of `Append`): namespace, queue, its id and owner.
+    ///
+    /// Only an expiry has a value: the number of messages (u32), then the number already processed (u32), if any were.
     Deadline = 12,
     /// Key: consumer. Value: `row::Consumer`.
     Consumer = 13,
     /// Key: namespace, session name (16 bytes). Value: consumer (u64).
     ConsumerName = 14,
-    /// Who is attached. Key: namespace, queue, seat of the subscription (`row::Sub`), consumer: in the order
-    /// of attaching, since ids grow. No value.
+    /// The attached consumers. Key: namespace, queue, the subscription's seat (see `row::Sub`), consumer. Ids grow, so they sort in order of attachment. No value.
     SubConsumer = 15,
     /// The attached consumers that have credit left. Key: namespace, queue, subscription, consumer. No value.
     Waiting = 16,
@@ -92,38 +91,44 @@ pub enum Table {
     ProducerName = 17,
     /// Key: producer. Value: `row::Producer`.
     Producer = 18,
-    /// Receipts that may still be asked for. Key: producer, first sequence number. Value: `row::ProducerRun`.
+    /// Publish receipts that a retry may still need. Key: producer, first sequence number. Value: `row::ProducerRun`.
     ProducerRun = 19,
-    /// What ticks still have to do. Key: kind (1 byte), then for a subscription that has not looked at every
-    /// message yet (0) namespace, queue and number; and what is to be swept: for a deleted queue (1)
-    /// namespace and queue, for an ended producer (2) its id, for a subscription's former number (3)
-    /// namespace, queue and number, for chunks that may not be needed any more (4) namespace and queue; for
-    /// chunks that may be beyond the bounds of what is retained (5) namespace and queue; for a chunk that may
-    /// not be needed any more (6) namespace, queue and first position; for a consumer that ended and whose
-    /// leases are not released yet (7) namespace, queue, number and consumer; for a subscription that has
-    /// something to hand out (8) whether it had a turn (1 byte), namespace, queue and number; for a
-    /// subscription that got another number and whose consumers have not all followed (9) and for a deleted
-    /// one whose consumers have not all ended (10) namespace, queue and seat; for the former names of a
-    /// deleted namespace (11) the namespace; for a trace that may have less from now on (12) namespace and
-    /// queue; for the ids of a deleted chunk (13) namespace, queue and first position; for messages of which
-    /// copies are to be forwarded (14) a number (u64) that grows by one with each of them; for the body of a
-    /// deleted chunk that such messages may lie in (15) namespace, queue and first position; for a
-    /// subscription with more ready messages than its limit (16) namespace, queue and number. Value: the key
-    /// from which the sweep goes on, empty before it has begun; of (7) 1 if the consumer died; of (9) the
-    /// consumer (u64); of (13) each position (u64) with its id's hash (u128); of (14) `row::Unsent`. Since
-    /// version 7, a key of (4) may end in a position; its value then lists superseded positions (u64).
+    /// Work that is left for ticks. Key: kind (1 byte), and then by kind:
+    ///
+    /// - 0, a subscription with messages left to scan: namespace, queue, subscription.
+    /// - 1, a deleted queue: namespace, queue.
+    /// - 2, an ended producer: its id.
+    /// - 3, a subscription id that is no longer used: namespace, queue, subscription.
+    /// - 4, chunks that may no longer be needed: namespace, queue.
+    /// - 5, chunks that may be outside the retention limits: namespace, queue.
+    /// - 6, one chunk that may no longer be needed: namespace, queue, first position.
+    /// - 7, an ended consumer that still has leases: namespace, queue, subscription, consumer.
+    /// - 8, deliveries left to assign: had a turn (1 byte), namespace, queue, subscription.
+    /// - 9, consumers left to move to a subscription's new id: namespace, queue, seat.
+    /// - 10, consumers of a deleted subscription left to end: namespace, queue, seat.
+    /// - 11, the queue tombstones of a deleted namespace: namespace.
+    /// - 12, a trace over its size limit: namespace, queue.
+    /// - 13, the message ids of a deleted chunk: namespace, queue, first position.
+    /// - 14, messages to forward: a number (u64) that grows by one per message.
+    /// - 15, a deleted chunk's body that those may need: namespace, queue, first position.
+    /// - 16, a subscription over its limit on ready messages: namespace, queue, subscription.
+    ///
+    /// The value is the key at which the sweep continues, or empty before it starts. Exceptions:
+    ///
+    /// - 4, since version 7, if the key ends in a position: superseded positions (u64).
+    /// - 7: 1 if the consumer died.
+    /// - 9: the consumer (u64).
+    /// - 13: each position (u64) with the hash of its id (u128).
+    /// - 14: `row::Unsent`.
     Garbage = 20,
-    /// Key: namespace, queue, subscription. Value: `command::Filter`. Absent if it takes everything.
+    /// Key: namespace, queue, subscription. Value: `command::Filter`. Absent if it has no filter.
     Filter = 21,
-    /// The keys of a subscription that orders by them and has messages of them. Key: namespace, queue,
-    /// subscription, hash of the key (u64). Value: `row::Lane`. Since version 4, pages of them. Key:
-    /// namespace, queue, subscription, 2^64 - 1, the highest hash that it covers. Value: see `lane_page`.
+    /// The state of each message key that has messages in a subscription with order `key`. Key: namespace, queue, subscription, hash of the key (u64). Value: `row::Lane`. Since version 4, lanes are stored in pages. Key: namespace, queue, subscription, 2^64 - 1, the highest hash that the page covers. Value: see `lane_page`.
     Lane = 22,
     /// The messages of a key that are neither leased nor on offer. Key: as in [`Table::Lane`], position. No
     /// value.
     Queued = 23,
-    /// The messages that only the holder of their key may get, and may get now. Key: namespace, queue,
-    /// subscription, consumer, position. Value: hash of the key (u64).
+    /// The messages that are deliverable now, but only to the holder of their key. Key: namespace, queue, subscription, consumer, position. Value: hash of the key (u64).
     Next = 24,
     /// The runs that are parked, by the key of [`Table::Run`]. No value.
     ParkedRun = 25,
@@ -135,44 +140,35 @@ pub enum Table {
     Job = 28,
     /// The last message with an id. Key: namespace, queue, xxh3-128 of the id. Value: position (u64).
     MessageId = 29,
-    /// Where the latest message of a key is, in a queue that retains it, while it is stored. Key: namespace,
-    /// queue, xxh3-128 of the message's key. Value: its position (u64).
+    /// The latest stored message of each key, in a queue that retains only that. Key: namespace, queue, xxh3-128 of the message's key. Value: its position (u64).
     Latest = 30,
     /// How many messages of a chunk are the latest of their keys, if any. Key: as in [`Table::Chunk`]. Value:
     /// their number (u32).
     LatestIn = 31,
     /// The KV of namespaces. Key: namespace, key. Value: `row::Value`.
     Kv = 32,
-    /// Receipts of transactions that may still be asked for. Key: producer, number. Value:
-    /// `reply::Transacted`. Since version 3 also pages of short receipts. Key: producer, 2^64 - 1, number of
-    /// the page (u64). Value: `row::ReceiptPage`.
+    /// Transaction receipts that a retry may still need. Key: producer, number. Value: `reply::Transacted`. Since version 3 also pages of short receipts. Key: producer, 2^64 - 1, number of the page (u64). Value: `row::ReceiptPage`.
     Receipt = 33,
     /// Key: namespace, queue. Value: `row::Routes`. Absent if the queue has none.
     Routes = 34,
     /// The routes of a queue that begin with the same token. Key: namespace, hash of the token (u64), queue.
     /// Value: `row::Routed`.
     Route = 35,
-    /// Names that no queue has any more, and where the next one of that name goes on. Key: namespace, name.
-    /// Value: `row::Tombstone`. Absent if nothing was published or leased under it beyond the floors in
-    /// `row::Namespace`.
+    /// The names of deleted queues, with the numbers at which a new queue of that name continues. Key: namespace, name. Value: `row::Tombstone`. Absent if the queue's positions and tokens never passed the floors in `row::Namespace`.
     Tombstone = 36,
-    /// The same names in the order in which they were given up. Key: namespace, number (u64). Value: the
-    /// name.
+    /// The same names in order of deletion. Key: namespace, number (u64). Value: the name.
     TombstoneOrder = 37,
     /// Key: name. Value: `row::User`.
     User = 38,
-    /// What commands are held against. Key: id of a user. Value: `row::Caller`. The id 0 is anybody, and has
-    /// a row as soon as there are users.
+    /// The user revisions that commands are checked against. Key: id of a user. Value: `row::Caller`. Id 0 is the anonymous caller, and has a row as soon as there are users.
     Caller = 39,
-    /// Namespaces but for `default`. Key: name. Value: namespace (u32).
+    /// Namespaces other than `default`. Key: name. Value: namespace (u32).
     NamespaceName = 40,
-    /// Names that no namespace has any more, and where the next one of that name goes on. Key: name. Value:
-    /// `row::Ends`. Absent if there is nothing to go on from.
+    /// The names of deleted namespaces, with the numbers at which a new one of that name continues. Key: name. Value: `row::Ends`. Absent if there are no such numbers.
     NamespaceTombstone = 41,
-    /// Administrative acts, the last ones. Key: number (u64). Value: `command::Recorded`.
+    /// The most recent audit records. Key: number (u64). Value: `command::Recorded`.
     Act = 42,
-    /// What became of a queue's messages, the last of it. Key: namespace, queue, number (u64). Value:
-    /// `row::Traced`.
+    /// The most recent events of a queue's messages. Key: namespace, queue, number (u64). Value: `row::Traced`.
     Trace = 43,
     /// Key: namespace, queue, subscription. Value: `row::Forwarding`. Absent if it forwards nothing.
     Forward = 44,
@@ -214,9 +210,9 @@ pub enum Table {
     /// The first of those, for each tenant that is within its limits again. Key: as in [`Table::ReadyRun`].
     /// Value: tenant (u64).
     Unthrottled = 59,
-    /// Rate limits whose burst is not whole. Key: namespace, queue, seat, tenant (u64). Value: `row::Bucket`.
+    /// Rate limit buckets that are not full. Key: namespace, queue, seat, tenant (u64). Value: `row::Bucket`.
     Bucket = 60,
-    /// Finished messages. Key: namespace, queue, seat, xxh3-128 of the id. Value: `row::Status`.
+    /// Finished messages. Key: namespace, queue, status set (see `row::Sub`), xxh3-128 of the id. Value: `row::Status`.
     Status = 61,
     /// The namespaces in data shards. Key: name. Value: `command::Placement`.
     Placement = 62,
@@ -227,18 +223,13 @@ pub enum Table {
     TransitOrder = 64,
     /// Key: first number (u64). Value: `row::StoredParcel`.
     Parcel = 65,
-    /// Key: namespace, queue or 0, source partition (u32), cargo (1 byte), 1 if for exchanges (1 byte).
-    /// Value: `row::Relayed`.
+    /// How far each outbox of another partition has been received. Key: namespace, queue or 0, source partition (u32), cargo (1 byte). Value: `row::Relayed`.
     Relayed = 66,
-    /// What log queues know besides, and the producers of `Append` in any queue. Key: namespace, queue, kind
-    /// (1 byte), and more as `key::LogRow` describes.
+    /// The extra state of log queues, and the producers of `Append` in any queue. Key: namespace, queue, kind (1 byte), and more as `key::LogRow` describes.
     Log = 67,
-    /// How far partition 0 has taken the unplaced messages of another. Key: namespace, source partition
-    /// (u32), hash of the queue's name (u128). Value: the next number (u64). Without the hash, the value is
-    /// the source's `Relay::floor`, which stands for all rows at or below it.
+    /// How far partition 0 has received another partition's unplaced messages. Key: namespace, source partition (u32), hash of the queue's name (u128). Value: the next number (u64). Without the hash, the value is the source's `Relay::floor`, which replaces all rows at or below it.
     Passed = 68,
-    /// The parcels that this partition made of relayed ones. Key: namespace, source partition (u32), the
-    /// source's number (u64), the own number (u64). No value.
+    /// The parcels that this partition created from relayed ones. Key: namespace, source partition (u32), the source's number (u64), this partition's number (u64). No value.
     Onward = 69,
     /// Incomplete fan-ins, and the waiters with a timer for another partition. Key: namespace, hash of the
     /// name of their queue (u64), their KV key. No value.

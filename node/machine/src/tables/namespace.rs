@@ -17,13 +17,13 @@ pub(crate) struct Namespace {
     /// Length of keys and values of the KV.
     #[prost(uint64, tag = "4")]
     pub kv_bytes: u64,
-    /// Of the last write of the KV.
+    /// The version of the last KV write.
     #[prost(uint64, tag = "5")]
     pub last_version: u64,
     /// Rows in [`super::Table::Tombstone`].
     #[prost(uint64, tag = "6")]
     pub tombstones: u64,
-    /// The number of the name that was given up last.
+    /// The number of the most recent queue tombstone.
     #[prost(uint64, tag = "7")]
     pub last_former: u64,
     /// Names without a row in [`super::Table::Tombstone`] begin with this position; 0 means 1.
@@ -40,16 +40,15 @@ pub(crate) struct Namespace {
     /// Encoded size of the messages that are stored, those of deleted queues included until they are swept.
     #[prost(uint64, tag = "12")]
     pub bytes: u64,
-    /// Of the quotas; 0 means 1, of `default` before it was ever changed. A namespace that was deleted has
-    /// none.
+    /// The revision of the quotas. 0 means 1, for `default` before its first change. A deleted namespace has none.
     #[prost(uint64, tag = "13")]
     pub revision: u64,
     #[prost(message, optional, tag = "14")]
     pub quotas: Option<Quotas>,
-    /// The highest that a former name went on from.
+    /// The highest next position of any deleted queue.
     #[prost(uint64, tag = "15")]
     pub top_position: u64,
-    /// The same of tokens.
+    /// The same for tokens.
     #[prost(uint64, tag = "16")]
     pub top_token: u64,
     /// Exchanges that are not built in.
@@ -123,7 +122,7 @@ impl Namespace {
         }
     }
 
-    /// Where every name in it has ended by now.
+    /// The highest position, token and KV version that its deleted queues and its KV have reached.
     pub(crate) fn ends(&self) -> Ends {
         Ends {
             position: self.floor_position.max(self.top_position),
@@ -136,7 +135,7 @@ impl Namespace {
 /// See [`super::Table::Meta`].
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(crate) struct Namespaces {
-    /// Those that there are, but for `default`.
+    /// The number of namespaces, excluding `default`.
     #[prost(uint64, tag = "1")]
     pub count: u64,
     /// Rows in [`super::Table::NamespaceTombstone`].
@@ -150,17 +149,16 @@ pub(crate) struct Namespaces {
     pub placed: u64,
 }
 
-/// See [`super::Table::NamespaceTombstone`]: positions, tokens and versions of the KV that are not used
-/// again.
+/// See [`super::Table::NamespaceTombstone`]: where numbering continues, so that no position, token or KV version is reused.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(crate) struct Ends {
     /// Queues begin at this position or above; 0 means 1.
     #[prost(uint64, tag = "1")]
     pub position: u64,
-    /// The same of tokens.
+    /// The same for tokens.
     #[prost(uint64, tag = "2")]
     pub token: u64,
-    /// Of the last write of the KV.
+    /// The version of the last KV write.
     #[prost(uint64, tag = "3")]
     pub version: u64,
 }

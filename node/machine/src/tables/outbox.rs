@@ -7,7 +7,7 @@ use bytes::Bytes;
 pub(crate) struct Outbox {
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    /// The target as people read it: `queue name` or `exchange "name"`.
+    /// The target, formatted for display: `queue name` or `exchange "name"`.
     #[prost(string, tag = "2")]
     pub to: String,
     /// Number of its next row in [`super::Table::Pending`].
@@ -29,7 +29,7 @@ pub(crate) struct Outbox {
     pub waited_below: u64,
 }
 
-/// Keeps a body for those who refer to it. See [`super::Table::Pin`].
+/// A reference count that keeps a body stored. See [`super::Table::Pin`].
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Pin {
     /// Rows of pending copies, links and other pins that refer to the body.
@@ -38,10 +38,10 @@ pub(crate) struct Pin {
     /// The body's length, if it has no chunk. The last reference then deletes the body.
     #[prost(uint64, optional, tag = "2")]
     pub orphan_bytes: Option<u64>,
-    /// Of a shared body: its xxh3-64, through which the state's digest covers it.
+    /// For a shared body: its xxh3-64, through which the state's digest covers it.
     #[prost(fixed64, tag = "3")]
     pub hash: u64,
-    /// Of staged messages: the shared bodies that they refer to.
+    /// For staged messages: the shared bodies that they refer to.
     #[prost(uint64, repeated, tag = "4")]
     pub holds: Vec<u64>,
 }

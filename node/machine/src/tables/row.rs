@@ -25,7 +25,7 @@ pub(crate) use super::trace::{Event, Traced};
 pub(crate) use super::transit::{Partitioning, Relayed, StoredParcel, Transit, Via};
 pub(crate) use super::user::{Access, Caller, Heir, Owner, User};
 
-/// See [`super::Table::Meta`]: the next id of each kind. Zero means that none was given out yet.
+/// See [`super::Table::Meta`]: the last id issued of each kind; 0 if none was issued yet.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(crate) struct Ids {
     #[prost(uint64, tag = "1")]
@@ -44,10 +44,10 @@ pub(crate) struct Ids {
     pub last_namespace: u32,
     #[prost(uint64, tag = "8")]
     pub last_act: u64,
-    /// How often the cluster went on without most of its members.
+    /// How many times the cluster continued after losing its majority.
     #[prost(uint64, tag = "9")]
     pub data_loss_epoch: u64,
-    /// No number is given out below this: see [`crate::command::BeginEpoch`].
+    /// No number below this is issued: see [`crate::command::BeginEpoch`].
     #[prost(uint64, tag = "10")]
     pub numbers_from: u64,
     #[prost(uint64, tag = "11")]
@@ -61,10 +61,10 @@ pub(crate) struct Ids {
 /// See [`super::Table::Tombstone`].
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(crate) struct Tombstone {
-    /// Above every position that there was under the name.
+    /// Above every position ever used under this name.
     #[prost(uint64, tag = "1")]
     pub next_position: u64,
-    /// Above every token that there was under the name, whatever the subscription.
+    /// Above every token ever used under this name, in any subscription.
     #[prost(uint64, tag = "2")]
     pub next_token: u64,
     /// Its row in [`super::Table::TombstoneOrder`].
@@ -95,7 +95,7 @@ pub(crate) struct Value {
 pub(crate) struct Queue {
     #[prost(uint64, tag = "1")]
     pub created_at_ms: u64,
-    /// Of the next message that is published; starts above every position that there was under the name.
+    /// The position of the next message. It starts above every position ever used under this name.
     #[prost(uint64, tag = "2")]
     pub next_position: u64,
     /// Encoded size of all messages ever published.
@@ -109,22 +109,19 @@ pub(crate) struct Queue {
     pub last_sub: u32,
     #[prost(message, required, tag = "6")]
     pub settings: QueueSettings,
-    /// Of the settings; starts at 1.
+    /// The revision of the settings; starts at 1.
     #[prost(uint64, tag = "7")]
     pub revision: u64,
-    /// The first position that may be within the bounds of age, size and number that are set; what is stored
-    /// before it is needed by somebody. Grows as long as the bounds stay.
+    /// The first position that may be within the retention limits on age, size and count. Earlier chunks are stored only while they are still needed. It only grows while the limits are unchanged.
     #[prost(uint64, tag = "8")]
     pub kept_from: u64,
-    /// The time of its row in [`super::Table::Deadline`], at or before the oldest batch within the bounds is
-    /// too old; 0: it has none.
+    /// The time of its row in [`super::Table::Deadline`], no later than when the oldest retained batch expires; 0: it has none.
     #[prost(uint64, tag = "9")]
     pub retain_due_ms: u64,
     /// The highest that `kept_from` ever was.
     #[prost(uint64, tag = "10")]
     pub passed_to: u64,
-    /// Where the tokens of a new subscription begin: above all that deleted ones gave out, here and before
-    /// under the name.
+    /// The first token of a new subscription. It is above all that deleted subscriptions issued, in this queue or an earlier one of the same name.
     #[prost(uint64, tag = "11")]
     pub first_token: u64,
     /// The seats of the subscriptions, in the order of `subs`.
@@ -136,7 +133,7 @@ pub(crate) struct Queue {
     /// Bytes of the values of its trace.
     #[prost(uint64, tag = "14")]
     pub traced_bytes: u64,
-    /// Positions that no message ever had, ascending: one stretch for each loss of data that it went through.
+    /// Ranges of positions that were never used, ascending: one for each data loss.
     #[prost(message, repeated, tag = "15")]
     pub skipped: Vec<Skipped>,
     /// The positions up to this one belong to deleted queues; 0: there are none.
@@ -169,7 +166,7 @@ pub(crate) struct Queue {
     /// Size of its rows in [`super::Table::Status`].
     #[prost(uint64, tag = "25")]
     pub status_bytes: u64,
-    /// The headers that tell its waiting dead letters apart. The list only grows while it has outboxes.
+    /// The headers that classify its waiting dead letters. The list only grows while it has outboxes.
     #[prost(string, repeated, tag = "26")]
     pub class_headers: Vec<String>,
     /// The [`Sub::status_set`] of each subscription that keeps statuses.
@@ -183,7 +180,7 @@ pub(crate) struct Queue {
     /// Set if it is a log queue.
     #[prost(message, optional, tag = "30")]
     pub log: Option<Log>,
-    /// What compression has saved of `bytes_published`.
+    /// The bytes that compression saved out of `bytes_published`.
     #[prost(uint64, tag = "31")]
     pub bytes_saved: u64,
     /// Counts every purge since version 7, for the waiters without a timer.
@@ -195,7 +192,7 @@ pub(crate) struct Queue {
     pub may_replace_lost: bool,
 }
 
-/// Positions that were left out.
+/// A range of positions that were skipped after a data loss.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(crate) struct Skipped {
     #[prost(uint64, tag = "1")]
@@ -227,13 +224,13 @@ impl Queue {
             .saturating_sub(skipped)
     }
 
-    /// The subscription that has a seat.
+    /// The id of the subscription with this seat.
     pub(crate) fn seated(&self, seat: u32) -> Option<u32> {
         let at = self.seats.iter().position(|one| *one == seat)?;
         self.subs.get(at).copied()
     }
 
-    /// A subscription's number is not used any more.
+    /// Removes a subscription id and its seat.
     pub(crate) fn forget(&mut self, sub: u32) {
         if let Some(at) = self.subs.iter().position(|one| *one == sub) {
             self.subs.remove(at);
@@ -241,7 +238,7 @@ impl Queue {
         }
     }
 
-    /// A batch that ends here is beyond the bounds of age, size and number, and so is everything before it.
+    /// Records that everything below `end` is outside the retention limits on age, size and count.
     pub(crate) fn pass(&mut self, end: u64) {
         self.kept_from = self.kept_from.max(end);
         self.passed_to = self.passed_to.max(end);
@@ -258,7 +255,7 @@ pub(crate) struct Routes {
 /// See [`super::Table::Route`].
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Routed {
-    /// Of the queue.
+    /// The queue's name.
     #[prost(string, tag = "1")]
     pub name: String,
     #[prost(string, repeated, tag = "2")]
@@ -288,13 +285,13 @@ pub(crate) struct Run {
     pub time_ms: u64,
     #[prost(uint32, tag = "7")]
     pub priority: u32,
-    /// They were parked, by themselves or with their key when their time came: they expire no more.
+    /// They no longer expire, because they were parked, directly or with their key when they were due to expire.
     #[prost(bool, tag = "8")]
     pub kept: bool,
     /// Some of them may have a row in [`super::Table::Failures`].
     #[prost(bool, tag = "9")]
     pub noted: bool,
-    /// How many consumers died with them in hand, one after the other.
+    /// How many consumers in a row died while holding them.
     #[prost(uint32, tag = "10")]
     pub deaths: u32,
     /// How often they were leased since version 5, up to 2.
@@ -308,7 +305,7 @@ pub(crate) struct Run {
 /// See [`super::Table::Lane`].
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Lane {
-    /// Who holds messages of the key, while somebody does.
+    /// The consumer that holds messages of the key, if any.
     #[prost(uint64, tag = "1")]
     pub holder: u64,
     /// Positions of those messages, ascending.
@@ -323,7 +320,7 @@ pub(crate) struct Lane {
     /// Those of them in waiting runs; the others retry or are blocked.
     #[prost(uint64, tag = "5")]
     pub waiting: u64,
-    /// Parked.
+    /// The key is parked.
     #[prost(bool, tag = "6")]
     pub parked: bool,
     /// Position of its row in [`super::Table::Next`]; 0: none.
@@ -357,16 +354,16 @@ pub(crate) struct Job {
     /// Messages that it has redriven or discarded.
     #[prost(uint64, tag = "8")]
     pub done: u64,
-    /// Where it goes on among the parked runs.
+    /// The position at which it continues among the parked runs.
     #[prost(uint64, tag = "9")]
     pub next_position: u64,
-    /// The queue's next position when it was asked for.
+    /// The queue's next position when the job was requested.
     #[prost(uint64, tag = "10")]
     pub end: u64,
     /// The time of its row in [`super::Table::Deadline`].
     #[prost(uint64, tag = "11")]
     pub due_ms: u64,
-    /// It has been through the parked runs, and is at this key now.
+    /// Set once it has finished the parked runs: the key that it has reached.
     #[prost(uint64, optional, tag = "12")]
     pub lane: Option<u64>,
 }
@@ -388,14 +385,13 @@ pub(crate) struct Producer {
     pub ttl_ms: u64,
     #[prost(uint64, tag = "7")]
     pub used_at_ms: u64,
-    /// Time of its row in [`super::Table::Deadline`]: at or before `used_at_ms + ttl_ms`, since a publish
-    /// leaves it.
+    /// The time of its row in [`super::Table::Deadline`]. It may be before `used_at_ms + ttl_ms`, since a publish does not move it.
     #[prost(uint64, tag = "8")]
     pub idle_check_ms: u64,
-    /// Who opened it last. It alone may resume.
+    /// The client that opened it last, which is the only one that may resume it.
     #[prost(bytes = "bytes", tag = "9")]
     pub holder: Bytes,
-    /// It has the receipts of its transactions up to here.
+    /// The producer has received the receipts of its transactions up to this number.
     #[prost(uint64, tag = "10")]
     pub transactions_acked: u64,
     /// Some of its receipts may be in pages. Since version 3.

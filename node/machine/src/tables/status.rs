@@ -9,7 +9,7 @@ use super::{EventKind, Failure};
 pub(crate) struct Status {
     #[prost(uint64, tag = "1")]
     pub position: u64,
-    /// How it left.
+    /// How it left the subscription.
     #[prost(enumeration = "EventKind", tag = "2")]
     pub outcome: i32,
     #[prost(uint32, tag = "3")]
@@ -26,7 +26,7 @@ pub(crate) struct Status {
     pub progress: Bytes,
     #[prost(bytes = "bytes", tag = "9")]
     pub result: Bytes,
-    /// Of a waiter's timer: the number under which the message that replaced it is relayed. Since version 7.
+    /// For a waiter's timer: the number under which the message that replaced it is relayed. Since version 7.
     #[prost(uint64, tag = "10")]
     pub relayed_as: u64,
 }

@@ -14,7 +14,7 @@ pub(crate) struct Sub {
     /// The first position that was never leased.
     #[prost(uint64, tag = "2")]
     pub cursor: u64,
-    /// Of the next lease; starts at the queue's `first_token`.
+    /// The token of the next lease; starts at the queue's `first_token`.
     #[prost(uint64, tag = "3")]
     pub next_token: u64,
     /// Messages in leased runs.
@@ -38,7 +38,7 @@ pub(crate) struct Sub {
     /// The consumer that was served last: the next one is served first.
     #[prost(uint64, tag = "10")]
     pub last_served: u64,
-    /// Of settings and filter; starts at 1.
+    /// The revision of the settings and filter; starts at 1.
     #[prost(uint64, tag = "11")]
     pub revision: u64,
     #[prost(bool, tag = "12")]
@@ -46,7 +46,7 @@ pub(crate) struct Sub {
     /// It has a row in [`super::Table::Filter`].
     #[prost(bool, tag = "13")]
     pub filtered: bool,
-    /// The first position that it has not looked at; 0: it has seen everything.
+    /// The first position that it has not scanned; 0: it has scanned everything.
     #[prost(uint64, tag = "14")]
     pub unseen_from: u64,
     /// Messages in delayed runs.
@@ -63,17 +63,16 @@ pub(crate) struct Sub {
     pub queued_parked: u64,
     #[prost(message, required, tag = "19")]
     pub counts: Counts,
-    /// The number that it had first. Its consumers are listed under it, so that they stay where they are when
-    /// it gets another.
+    /// The subscription's first id. Its consumers are listed under the seat, so that those rows stay in place when it gets a new id.
     #[prost(uint32, tag = "20")]
     pub seat: u32,
-    /// Messages in ready runs that go out alone; not in order `total`.
+    /// Suspected poison messages in ready runs, which are delivered alone. Not counted in order `total`.
     #[prost(uint64, tag = "21")]
     pub suspects: u64,
     /// When it was paused, if it is.
     #[prost(uint64, tag = "22")]
     pub paused_ms: u64,
-    /// Since when nobody is attached, if nobody is.
+    /// When the last consumer left, if none is attached.
     #[prost(uint64, tag = "23")]
     pub left_ms: u64,
     /// It has a row in [`super::Table::Forward`].
@@ -112,20 +111,18 @@ pub(crate) struct Sub {
     /// Its limits have changed, so the throttled runs return to the others before anything is delivered.
     #[prost(bool, tag = "35")]
     pub is_rethrottling: bool,
-    /// Stands for the subscription in the keys of its statuses; 0 if it keeps none. These count down from the
-    /// largest number, so that a set is swept like a subscription and never meets one.
+    /// Replaces the subscription id in the keys of its statuses; 0 if it keeps none. These count down from the largest id, so that a set is swept like a subscription but never collides with one.
     #[prost(uint32, tag = "36")]
     pub status_set: u32,
 }
 
-/// What became of a subscription's messages since it began or was moved last.
+/// Totals by outcome of a subscription's messages, since its creation or last seek.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct Counts {
     /// Messages that were acknowledged.
     #[prost(uint64, tag = "1")]
     pub acknowledged: u64,
-    /// Attempts that failed: their lease ended, or their consumer asked for another attempt or for the
-    /// message to be parked.
+    /// Attempts that failed: the lease expired, or the consumer asked to retry or park the message.
     #[prost(uint64, tag = "2")]
     pub failed: u64,
     /// Messages that expired.
@@ -134,7 +131,7 @@ pub struct Counts {
     /// Messages that were discarded.
     #[prost(uint64, tag = "4")]
     pub discarded: u64,
-    /// Messages that were dropped because the queue was full, or retained them no longer.
+    /// Messages that were dropped by a queue limit or by retention.
     #[prost(uint64, tag = "5")]
     pub dropped: u64,
     /// Copies that its forward rules published.
@@ -151,7 +148,7 @@ impl Sub {
         self.consumers.saturating_sub(self.passive)
     }
 
-    /// Accounts for a consumer's change of role. One that comes or goes counts as shared.
+    /// Updates the counters for a consumer's change of role. Use `Shared` as the other role for one that attaches or detaches.
     pub(crate) fn change_role(&mut self, from: Role, to: Role) {
         self.passive = (self.passive + u32::from(to == Role::Passive))
             .saturating_sub((from == Role::Passive).into());
@@ -171,22 +168,22 @@ impl Sub {
         self.keep_status_ms != 0 || self.limits.is_some()
     }
 
-    /// Messages in ready runs that need not go out alone.
+    /// Messages in ready runs that are not suspects.
     pub(crate) fn in_company(&self) -> u64 {
         self.returned.saturating_sub(self.suspects)
     }
 
-    /// Messages that are not done; those that it has not looked at yet included.
+    /// Messages that are not done, including those not scanned yet.
     pub(crate) fn length(&self, queue: &Queue) -> u64 {
         self.in_runs() + queue.published_from(self.cursor)
     }
 
-    /// Those that have rows.
+    /// The unfinished messages below the cursor.
     pub(crate) fn in_runs(&self) -> u64 {
         self.leased + self.returned + self.retrying + self.delayed + self.parked + self.queued
     }
 
-    /// The position after the last that it has looked at, if the queue ends before `tail`.
+    /// The position after the last scanned message. `tail` is the queue's next position.
     pub(crate) fn seen_end(&self, tail: u64) -> u64 {
         if self.unseen_from == 0 {
             tail

@@ -8,7 +8,7 @@ use crate::command::{Binding, Exchange, QueueOptions};
 pub(crate) struct Options {
     #[prost(message, required, tag = "1")]
     pub options: QueueOptions,
-    /// Of the queue.
+    /// The queue's name.
     #[prost(string, tag = "2")]
     pub name: String,
     /// Dead letters are published on behalf of this user.

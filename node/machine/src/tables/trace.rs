@@ -1,19 +1,19 @@
 //! Row types for message traces.
 
-/// What became of messages at one time. See [`super::Table::Trace`].
+/// The events at one point in time. See [`super::Table::Trace`].
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Traced {
     /// By replicated time.
     #[prost(uint64, tag = "1")]
     pub time_ms: u64,
-    /// The queue's next position then: nothing here is about that one, or a later one.
+    /// The queue's next position at that time. All events are about earlier positions.
     #[prost(uint64, tag = "2")]
     pub next_position: u64,
     #[prost(message, repeated, tag = "3")]
     pub events: Vec<Event>,
 }
 
-/// What became of messages at consecutive positions.
+/// One event for messages at consecutive positions.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Event {
     #[prost(enumeration = "EventKind", tag = "1")]
@@ -22,21 +22,21 @@ pub(crate) struct Event {
     pub first_position: u64,
     #[prost(uint64, tag = "3")]
     pub count: u64,
-    /// Of the subscription; 0: it is about the queue.
+    /// The subscription's seat; 0 if the event is about the whole queue.
     #[prost(uint32, tag = "4")]
     pub seat: u32,
-    /// Who holds or held them; 0: it is about no lease.
+    /// The consumer that holds or held them; 0 if the event involves no lease.
     #[prost(uint64, tag = "5")]
     pub consumer: u64,
-    /// Of the lease of the first.
+    /// The lease token of the first message.
     #[prost(uint64, tag = "6")]
     pub first_token: u64,
     #[prost(uint32, tag = "7")]
     pub attempt: u32,
-    /// Of the producer session, or the consumer's for people.
+    /// The producer session's name, or the consumer's label.
     #[prost(string, tag = "8")]
     pub name: String,
-    /// Whose command it was.
+    /// The user whose command caused it.
     #[prost(string, tag = "9")]
     pub user: String,
     /// Why they failed.
@@ -44,50 +44,50 @@ pub(crate) struct Event {
     pub reason: String,
 }
 
-/// What can become of a message.
+/// The kinds of event in a message's lifecycle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum EventKind {
-    /// Nothing that this program knows.
+    /// Unknown to this version.
     Unspecified = 0,
     /// It was published.
     Published = 1,
-    /// A consumer got it.
+    /// It was leased to a consumer.
     Leased = 2,
     /// It is done.
     Acknowledged = 3,
-    /// Its consumer could not do it.
+    /// Its consumer reported a failure.
     Failed = 4,
-    /// Its lease ended by time, which is a failure.
+    /// Its lease expired, which counts as a failure.
     LeaseExpired = 5,
-    /// Its consumer gave it back, or ended.
+    /// Its consumer released it, or detached.
     Released = 6,
-    /// Its lease was taken away, since a message before it in its order went back.
+    /// Its lease was revoked, because a message ordered before it was returned.
     Revoked = 7,
     /// It was parked.
     Parked = 8,
-    /// It was parked, and is to be tried again.
+    /// It was redriven after being parked.
     Redriven = 9,
-    /// It was discarded: somebody asked for that, or it had failed too often.
+    /// It was discarded on request, or because it had failed too often.
     Discarded = 10,
-    /// Its time to live was over.
+    /// Its time to live expired.
     Expired = 11,
-    /// The queue was full, or retained it no longer.
+    /// It was dropped by a queue limit or by retention.
     Dropped = 12,
     /// It was cancelled before it was due.
     Cancelled = 13,
     /// The subscription was moved to it, or to a message before it.
     Sought = 14,
-    /// The queue was emptied, but for what consumers held.
+    /// The queue was purged, except for leased messages.
     Purged = 15,
     /// A copy was published to another queue.
     Forwarded = 16,
-    /// A copy was to be published to another queue, which did not take it.
+    /// The target queue did not accept a forwarded copy.
     NotForwarded = 17,
 }
 
 impl Event {
-    /// Whether it goes on where another one ends, and says the same.
+    /// Whether it directly follows `last` and is otherwise equal, so that the two can be merged.
     pub(crate) fn continues(&self, last: &Self) -> bool {
         let token = if last.first_token == 0 {
             0

@@ -18,7 +18,7 @@ pub(crate) struct Partitioning {
     /// The partition that this row belongs to.
     #[prost(uint32, tag = "4")]
     pub own: u32,
-    /// Gets the next batch whose messages name no partition, key or id.
+    /// The partition that gets the next batch whose messages name no partition, key or id.
     #[prost(uint32, tag = "5")]
     pub turn: u32,
     /// See [`crate::command::Definition::origin`].
@@ -71,17 +71,16 @@ pub(crate) struct StoredParcel {
     /// Its key in [`super::Table::Transit`].
     #[prost(bytes = "bytes", tag = "3")]
     pub outbox: Bytes,
-    /// Of a definition: it goes to the partitions from 1 up to this one, exclusive. One that is returned
-    /// goes to partition 0.
+    /// For a definition: it goes to the partitions `1..targets_end`. One that is returned goes to partition 0.
     #[prost(uint32, tag = "4")]
     pub targets_end: u32,
-    /// Of a definition: its queue.
+    /// For a definition: its queue.
     #[prost(string, tag = "5")]
     pub queue: String,
-    /// The relayed parcel that it was made of. Since version 7.
+    /// The relayed parcel that it came from. Since version 7.
     #[prost(message, optional, tag = "6")]
     pub via: Option<Via>,
-    /// Of a join: see [`super::Table::Tagged`]. Since version 7.
+    /// For a join: see [`super::Table::Tagged`]. Since version 7.
     #[prost(fixed64, repeated, tag = "7")]
     pub tags: Vec<u64>,
 }
@@ -95,7 +94,7 @@ pub(crate) struct Via {
     pub number: u64,
 }
 
-/// How far a partition has taken one outbox of another. See [`super::Table::Relayed`].
+/// How far a partition has received one outbox of another. See [`super::Table::Relayed`].
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub(crate) struct Relayed {
     /// It has everything below this number.

@@ -7,7 +7,7 @@ use crate::command;
 /// See [`super::Table::User`].
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct User {
-    /// Another user of the same name has another one.
+    /// It differs if a user is recreated under the same name.
     #[prost(uint64, tag = "1")]
     pub id: u64,
     /// Grows with every change.
@@ -31,7 +31,7 @@ pub(crate) struct Caller {
 pub(crate) struct Access {
     #[prost(uint64, tag = "1")]
     pub users: u64,
-    /// Those of them that may do everything.
+    /// The number of cluster administrators.
     #[prost(uint64, tag = "2")]
     pub admins: u64,
 }
@@ -41,7 +41,7 @@ pub(crate) struct Access {
 pub(crate) struct Owner {
     #[prost(uint64, tag = "1")]
     pub user: u64,
-    /// Name of the namespace, as grants have it.
+    /// The namespace's name, as used in grants.
     #[prost(string, tag = "2")]
     pub namespace: String,
     /// Users who declared the same binding or dead-letter exchange before, the latest first. The permissions

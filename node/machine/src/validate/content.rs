@@ -15,15 +15,13 @@ use crate::limits::{
 use crate::message::{Header, Message, attributes};
 use crate::reply::Refusal;
 
-/// A message that is not longer has so few fields that taking it apart costs little, whatever they are.
+/// A message up to this size has too few fields to be costly to decode, so they are not counted first.
 const UNCOUNTED_BYTES_MAX: usize = 4096;
-/// Fields of a message besides the headers that count.
+/// The maximum number of fields in a message, besides the headers that count against `HEADERS_MAX`.
 const FIELDS_MAX: usize =
     16 + FORWARD_HEADERS.len() + SCHEDULE_HEADERS.len() + PACKED_HEADERS.len() + ROUTING_KEYS_MAX;
 
-/// Takes in a message as it was encoded by its producer: whether it can be read, and keeps to the limits.
-/// Returns its attributes. Asked once, when a publish is admitted: the machine takes encoded messages as they
-/// are. `now_ms` is replicated time, asked for if it matters.
+/// Checks that a producer's encoded message can be decoded and is within the limits, and returns its attributes. Called once, when a publish is admitted: the state machine trusts encoded messages. `now_ms` returns replicated time, and is called only if needed.
 ///
 /// # Errors
 /// A refusal that names the field and its limit.
@@ -49,7 +47,7 @@ pub fn admit(encoded: &Bytes, now_ms: impl FnOnce() -> u64) -> Result<u32, Refus
     Ok(attributes(&message))
 }
 
-/// Whether a message may be put off until then: as long as by a delay.
+/// Checks that a delivery time is no further ahead than the longest delay.
 pub(crate) fn deliver_at(deliver_at_ms: u64, now_ms: u64) -> Result<(), Refusal> {
     Refusal::unless_at_most(
         "deliver_at_ms",
@@ -59,8 +57,7 @@ pub(crate) fn deliver_at(deliver_at_ms: u64, now_ms: u64) -> Result<(), Refusal>
     )
 }
 
-/// Counts the fields of an encoded message without taking it apart: two bytes are an empty header, which
-/// takes thirty times as much when it is decoded.
+/// Counts the fields of an encoded message without decoding it. An empty header takes two bytes, but thirty times as much once decoded.
 fn count_fields(mut encoded: &[u8]) -> Result<usize, prost::DecodeError> {
     let mut fields = 0;
     while !encoded.is_empty() {
@@ -76,7 +73,7 @@ fn count_fields(mut encoded: &[u8]) -> Result<usize, prost::DecodeError> {
     Ok(fields)
 }
 
-/// Whether a message keeps to the limits; the refusal names the field and its limit.
+/// Checks a message against the limits. The refusal names the field and its limit.
 fn check(message: &Message) -> Result<(), Refusal> {
     Refusal::unless_at_most("id", message.id.len(), MESSAGE_ID_BYTES_MAX, "bytes")?;
     Refusal::unless_at_most("key", message.key.len(), MESSAGE_KEY_BYTES_MAX, "bytes")?;
@@ -193,7 +190,7 @@ mod tests {
         };
         let most = HEADERS_MAX as u64;
         assert_eq!(over(refused(&of(HEADERS_MAX + 1))), (most + 1, most));
-        // Eight million empty headers are 16 MiB, and would be half a GiB.
+        // Eight million empty headers take 16 MiB encoded, and would take half a GiB decoded.
         let many = Bytes::from([0x22, 0].repeat(8 << 20));
         assert_eq!(over(refused(&many)).0, 8 << 20);
         let torn = many.slice(..many.len() - 1);

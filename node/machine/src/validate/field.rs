@@ -11,7 +11,7 @@ pub(super) fn invalid(field: &'static str, problem: impl Into<Problem>) -> Resul
     })
 }
 
-/// No more than so much of something.
+/// Refuses a value above `limit`.
 pub(super) fn at_most(
     field: &'static str,
     given: u64,
@@ -40,7 +40,7 @@ pub(crate) fn sub(
     Name::or_default(field, name).map(drop)
 }
 
-/// A message is named by its position or by its id.
+/// Checks a message reference, which is either a position or an id.
 pub(super) fn message(position: u64, id: &str) -> Result<(), Refusal> {
     if position != 0 && !id.is_empty() {
         return invalid("id", "position and id are mutually exclusive");
@@ -48,7 +48,7 @@ pub(super) fn message(position: u64, id: &str) -> Result<(), Refusal> {
     at_most("id", id.len() as u64, MESSAGE_ID_BYTES_MAX as u64, "bytes")
 }
 
-/// A value of an enumeration.
+/// Refuses a value that is not a variant of the enum `T`.
 pub(super) fn known<T: TryFrom<i32>>(field: &'static str, value: i32) -> Result<(), Refusal> {
     T::try_from(value)
         .map(drop)

@@ -21,7 +21,7 @@ pub(crate) fn publish(command: &Publish) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// There are messages, not too many, and their lengths are those of the bytes.
+/// Checks the number of messages, and that their lengths add up to the size of the batch.
 pub(super) fn batch(lengths: &[u32], messages: &Bytes) -> Result<(), Refusal> {
     if !(1..=PUBLISH_MESSAGES_MAX).contains(&lengths.len()) {
         let problem = format!(
@@ -53,8 +53,7 @@ pub(super) fn plain_size(lengths: &[u32], messages: &Bytes) -> Result<u64, Refus
     Ok(bytes)
 }
 
-/// How many ranges and reasons there are. The ranges are judged one by one when they are carried out: some
-/// may be refused, and others not.
+/// Checks only the counts and the reasons. Each range is checked when it is applied, since it can be refused individually.
 pub(crate) fn settle(command: &Settle) -> Result<(), Refusal> {
     ranges("ranges", command.ranges.iter())?;
     reasons(&command.reasons)
@@ -74,7 +73,7 @@ pub(super) fn ranges<'a>(
     at_most(field, messages, SETTLE_MESSAGES_MAX, "messages")
 }
 
-/// Reasons that ranges may name: no more than there may be ranges.
+/// Checks the length of each reason, and that there are no more reasons than there may be ranges.
 pub(super) fn reasons(reasons: &[String]) -> Result<(), Refusal> {
     at_most(
         "reasons",

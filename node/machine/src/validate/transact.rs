@@ -126,7 +126,7 @@ fn reports(
     })
 }
 
-/// Whether it is of a size that can be carried out.
+/// Checks the number and size of a transaction's parts.
 fn counts(command: &Transact) -> Result<(), Refusal> {
     let Transact {
         require,

@@ -4,17 +4,17 @@ use super::{Key, QueueId, SubId};
 use crate::names::{Name, UserName};
 use crate::tables::Table;
 
-/// How many users there are.
+/// The user counters.
 pub(crate) fn access() -> Key {
     Key::table(Table::Meta).u8(5)
 }
 
-/// How many namespaces there are.
+/// The namespace counters.
 pub(crate) fn namespaces() -> Key {
     Key::table(Table::Meta).u8(6)
 }
 
-/// How far the catalogue is.
+/// The catalogue's sync progress.
 pub(crate) fn catalogue() -> Key {
     Key::table(Table::Meta).u8(8)
 }
@@ -55,7 +55,7 @@ pub(crate) fn trace(id: QueueId, number: u64) -> Key {
     Key::table(Table::Trace).queue(id).u64(number)
 }
 
-/// The former names of a namespace that was deleted.
+/// Schedules a sweep of the queue tombstones of a deleted namespace.
 pub(crate) fn garbage_namespace(namespace: u32) -> Key {
     all_garbage_namespaces().u32(namespace)
 }
@@ -65,7 +65,7 @@ pub(crate) fn all_garbage_namespaces() -> Key {
     Key::table(Table::Garbage).u8(11)
 }
 
-/// What points to the messages of a chunk that was deleted.
+/// Schedules a sweep of the id index rows that point into a deleted chunk.
 pub(crate) fn garbage_ids(id: QueueId, first_position: u64) -> Key {
     all_garbage_ids(id).u64(first_position)
 }
@@ -86,17 +86,17 @@ pub(crate) fn queue_of_superseded(key: &[u8]) -> Option<QueueId> {
     fields.u64().and_then(|_| fields.queue()).ok()
 }
 
-/// A trace that may have less from now on.
+/// Schedules trimming of a trace that is over its size limit.
 pub(crate) fn garbage_trace(id: QueueId) -> Key {
     Key::table(Table::Garbage).u8(12).queue(id)
 }
 
-/// What a subscription forwards.
+/// A subscription's forward rules.
 pub(crate) fn forward(id: SubId) -> Key {
     Key::table(Table::Forward).sub(id)
 }
 
-/// Messages that are to be forwarded. `number`: of the first of them, counted from the first that waits.
+/// Messages waiting to be forwarded. `number` is that of the first, counted from the oldest waiting message.
 pub(crate) fn unsent(number: u64) -> Key {
     all_unsent().u64(number)
 }
@@ -106,7 +106,7 @@ pub(crate) fn all_unsent() -> Key {
     Key::table(Table::Garbage).u8(14)
 }
 
-/// The body of a chunk that was deleted before messages of it were forwarded.
+/// Marks the body of a chunk that was deleted before its messages were forwarded.
 pub(crate) fn garbage_body(id: QueueId, first_position: u64) -> Key {
     garbage_bodies(id).u64(first_position)
 }

@@ -28,7 +28,7 @@ pub(crate) enum Due {
 }
 
 impl Due {
-    /// As whoever follows the log in other words knows it.
+    /// The corresponding kind of work step, as the reference model sees it.
     pub(crate) fn kind(self) -> Kind {
         match self {
             Due::Lease => Kind::Lease,

@@ -1,4 +1,4 @@
-//! Row keys for the options of a subscription, and for the tenants, buckets and statuses that they bring.
+//! Row keys for a subscription's options, and for the tenants, buckets and statuses that depend on them.
 
 use super::{Due, Key, SubId, Table};
 use crate::store::StoreError;

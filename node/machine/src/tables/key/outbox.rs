@@ -50,7 +50,7 @@ pub(crate) fn link(id: QueueId, first_position: u64) -> Key {
 }
 
 impl QueueId {
-    /// Holds what belongs to no single queue of a namespace. No queue has this id.
+    /// The pseudo-queue for rows that belong to no single queue of a namespace. No real queue has this id.
     pub(crate) fn shared(namespace: u32) -> Self {
         Self {
             namespace,

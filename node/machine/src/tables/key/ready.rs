@@ -2,7 +2,7 @@
 
 use super::{Key, SubId, Table};
 
-/// In the place of 255 for a priority: what goes out alone stands apart.
+/// Replaces 255 as the base of the priority byte for suspected poison messages, so that they sort in a separate range.
 const SUSPECTS: u8 = 127;
 
 pub(crate) fn ready_run(id: SubId, priority: u8, first_position: u64) -> Key {
@@ -12,7 +12,7 @@ pub(crate) fn ready_run(id: SubId, priority: u8, first_position: u64) -> Key {
         .u64(first_position)
 }
 
-/// One that goes out alone.
+/// A ready run of suspected poison messages, which are delivered alone.
 pub(crate) fn suspect_run(id: SubId, priority: u8, first_position: u64) -> Key {
     Key::table(Table::ReadyRun)
         .sub(id)
@@ -20,12 +20,12 @@ pub(crate) fn suspect_run(id: SubId, priority: u8, first_position: u64) -> Key {
         .u64(first_position)
 }
 
-/// Where those begin that need not go out alone.
+/// The start of the ready runs that are not suspects.
 pub(crate) fn ready_in_company(id: SubId) -> Key {
     Key::table(Table::ReadyRun).sub(id).u8(SUSPECTS + 1)
 }
 
-/// The end of a key of any of these indexes: the rank and the first position. Such ends sort alike in all.
+/// The suffix of a key in any of these indexes: the priority byte and the first position. Suffixes sort the same way in all of them.
 pub(crate) fn turn_of(key: &[u8]) -> &[u8] {
     &key[key.len().saturating_sub(1 + size_of::<u64>())..]
 }
