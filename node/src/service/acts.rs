@@ -22,14 +22,20 @@ impl Service {
         limit: u32,
     ) -> Result<Acts, QueryError> {
         let limit = bounded("limit", limit, PAGE_MAX, PAGE_MAX)?;
-        let look = |state: &quorate_storage::state::StateReader<'_>| {
+        let lookup = |state: &quorate_storage::state::StateReader<'_>| {
             read::acts(state, since_ms, user, from, limit)
         };
-        Ok(self.query(context, [Need::Admin], look).await?.0)
+        Ok(self.query(context, [Need::Admin], lookup).await?.0)
     }
 
     /// Writes an audit record for an action that is not a command. The action has already happened, so a failure here is only logged. A subject longer than any valid name is not recorded, just as an invalid command is not.
-    pub(super) async fn note(&self, context: &Context, act: Act, subject: String, done: bool) {
+    pub(super) async fn record_audit(
+        &self,
+        context: &Context,
+        act: Act,
+        subject: String,
+        done: bool,
+    ) {
         if subject.len() > NODE_NAME_BYTES_MAX {
             return;
         }

@@ -20,9 +20,9 @@ pub struct Limits {
 }
 
 /// Requests of this size or more are admitted only a few at a time, which limits how long small requests wait behind them on a slow disk.
-const LONG_BYTES_MIN: usize = 1024 * 1024;
+const LARGE_REQUEST_BYTES_MIN: usize = 1024 * 1024;
 /// The maximum bytes of large requests in flight: two of the maximum size.
-const LONG_BYTES_MAX: usize = 2 * REQUEST_BYTES_MAX;
+const LARGE_IN_FLIGHT_BYTES_MAX: usize = 2 * REQUEST_BYTES_MAX;
 
 /// Equal byte budgets for admitted and for waiting requests. Each namespace has a fair share of both.
 #[derive(Clone)]
@@ -41,20 +41,23 @@ impl Budget {
     fn wait(&self, owner: &Arc<str>, bytes: usize) -> Result<quorate_budget::Permit, Overload> {
         self.waiting
             .share(Arc::clone(owner))
-            .try_acquire(counted(bytes))
+            .try_acquire(charged_bytes(bytes))
             .ok_or(Overload::Waiting)
     }
 
     async fn take(&self, owner: Arc<str>, bytes: usize) -> Hold {
         Hold::new(
-            self.admitted.share(owner).acquire(counted(bytes)).await,
+            self.admitted
+                .share(owner)
+                .acquire(charged_bytes(bytes))
+                .await,
             bytes,
         )
     }
 }
 
 /// Even a tiny request uses some memory.
-fn counted(bytes: usize) -> usize {
+fn charged_bytes(bytes: usize) -> usize {
     if planted(Bug::AdmissionUnbounded) {
         0
     } else {
@@ -80,7 +83,7 @@ impl Admission {
         Self {
             messages: Budget::new(limits.unanswered_bytes_max),
             commands: Budget::new(limits.unanswered_bytes_max),
-            long: Arc::new(Semaphore::new(LONG_BYTES_MAX)),
+            long: Arc::new(Semaphore::new(LARGE_IN_FLIGHT_BYTES_MAX)),
             voters: None,
         }
     }
@@ -93,8 +96,8 @@ impl Admission {
         let owner = owner.into();
         let _waits = self.messages.wait(&owner, bytes)?;
         // Acquired first, so that a waiting large request holds no budget that a small one needs.
-        let long = match u32::try_from(bytes.min(LONG_BYTES_MAX)) {
-            Ok(long) if bytes >= LONG_BYTES_MIN && !planted(Bug::AdmissionUnbounded) => {
+        let long = match u32::try_from(bytes.min(LARGE_IN_FLIGHT_BYTES_MAX)) {
+            Ok(long) if bytes >= LARGE_REQUEST_BYTES_MIN && !planted(Bug::AdmissionUnbounded) => {
                 self.long.clone().acquire_many_owned(long).await.ok()
             }
             _ => None,
@@ -116,7 +119,7 @@ impl Admission {
     #[must_use]
     pub fn of_shard(&self, refusal: watch::Receiver<Option<Shortage>>) -> Self {
         Self {
-            long: Arc::new(Semaphore::new(LONG_BYTES_MAX)),
+            long: Arc::new(Semaphore::new(LARGE_IN_FLIGHT_BYTES_MAX)),
             voters: Some(refusal),
             ..self.clone()
         }
@@ -208,7 +211,7 @@ mod tests {
         };
         let first = admission.room("shop", REQUEST_BYTES_MAX).await;
         let second = admission.room("shop", REQUEST_BYTES_MAX).await;
-        assert!(waits(LONG_BYTES_MIN).await && !waits(LONG_BYTES_MIN - 1).await);
+        assert!(waits(LARGE_REQUEST_BYTES_MIN).await && !waits(LARGE_REQUEST_BYTES_MIN - 1).await);
         drop(first);
         assert!(!waits(REQUEST_BYTES_MAX).await && waits(usize::MAX).await);
         drop(second);
@@ -278,7 +281,7 @@ mod tests {
             waiting: false,
         };
         assert!(admission.check_space("n1", room).is_ok());
-        let (says, refusal) = watch::channel(None);
+        let (sender, refusal) = watch::channel(None);
         let admission = admission.of_shard(refusal);
         assert!(admission.check_space("n1", room).is_ok());
         let report = Report {
@@ -290,16 +293,19 @@ mod tests {
             name: "n2".into(),
             report,
         }];
-        says.send_replace(Some(Shortage { nodes, voters: 3 }));
-        let told = admission
+        sender.send_replace(Some(Shortage { nodes, voters: 3 }));
+        let description = admission
             .check_space("n1", room)
             .expect_err("a refusal")
             .describe();
-        assert_eq!((told.reason, told.reason.retry()), (Reason::NoSpace, true));
+        assert_eq!(
+            (description.reason, description.reason.retry()),
+            (Reason::NoSpace, true)
+        );
         assert!(
-            told.message.contains("n2 has 12 MiB free"),
+            description.message.contains("n2 has 12 MiB free"),
             "{}",
-            told.message
+            description.message
         );
         let facts = [
             ("nodes", "n2"),
@@ -307,10 +313,10 @@ mod tests {
             ("reserve_bytes", "67108864"),
         ];
         assert_eq!(
-            told.details,
+            description.details,
             facts.map(|(name, value)| (name, value.to_owned()))
         );
-        says.send_replace(None);
+        sender.send_replace(None);
         assert!(admission.check_space("n1", room).is_ok());
     }
 }

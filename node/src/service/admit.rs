@@ -109,7 +109,7 @@ impl Service {
             }
             let served = self.served(id);
             if served.is_none() && target != Target::Node {
-                return Err(self.elsewhere(id).await.into());
+                return Err(self.redirect_error(id).await.into());
             }
             let data_shard = served
                 .as_ref()
@@ -134,7 +134,7 @@ impl Service {
             context.is_legacy = matches!(target, Target::NamespaceIn(_, None));
             self.check_version(&context).await?;
             if is_rate_limited {
-                self.let_ask(&context).await?;
+                self.throttle_request(&context).await?;
             }
             Ok(context)
         })
@@ -156,7 +156,7 @@ impl Service {
         }
         let context = first.in_namespace(&or_default(namespace));
         self.check_version(&context).await?;
-        self.let_ask(&context).await?;
+        self.throttle_request(&context).await?;
         Ok(context)
     }
 
@@ -187,7 +187,7 @@ impl Service {
     }
 
     /// The redirect or error for a shard of which this node has no replica.
-    pub(super) async fn elsewhere(&self, id: ShardId) -> Unavailable {
+    pub(super) async fn redirect_error(&self, id: ShardId) -> Unavailable {
         match id == FIRST || self.0.directory.catalogue().layout.shard(id).is_some() {
             true => self.0.directory.redirect(id).await,
             false => Unavailable::UnknownShard(id),

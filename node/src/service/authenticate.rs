@@ -20,7 +20,7 @@ use super::{Context, Service};
 use crate::shards::{FIRST, Shard};
 
 /// How often to check whether the user of an open stream has changed.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// One check for all streams with the same user, revision and expiry, so that idle streams cost nothing.
 #[derive(Default)]
@@ -30,11 +30,11 @@ pub(super) struct Watches(Mutex<BTreeMap<WatchKey, Weak<CancellationToken>>>);
 type WatchKey = (usize, (u64, u64, u64));
 
 /// The result of looking up credentials.
-enum Found {
-    Is(Principal),
+enum Lookup {
+    Authenticated(Principal),
     /// Authenticated if the password matches.
-    If(Option<UserInfo>, Secret),
-    Nobody(Unauthenticated),
+    NeedsPassword(Option<UserInfo>, Secret),
+    Rejected(Unauthenticated),
     /// Not known until the JWT issuer's keys are fetched.
     KeysPending,
 }
@@ -94,7 +94,7 @@ impl Service {
         if !has_catalogue {
             return Err(Unavailable::Forming.into());
         }
-        let look = || {
+        let lookup = || {
             let catalogue = directory.catalogue();
             let found = self.look_up(
                 Users::<StateReader<'_>>::Copy(&catalogue),
@@ -103,12 +103,12 @@ impl Service {
             );
             found.map(|found| (found, catalogue.revision))
         };
-        let (found, revision) = look()?;
-        let mut decided = self.decide(found).await?;
+        let (found, revision) = lookup()?;
+        let mut decided = self.finish_authentication(found).await?;
         if decided.is_err() && *credentials != Credentials::None {
             directory.await_current().await;
             if directory.catalogue().revision != revision {
-                decided = self.decide(look()?.0).await?;
+                decided = self.finish_authentication(lookup()?.0).await?;
             }
         }
         if matches!(decided, Err(Unauthenticated::Wrong)) {
@@ -125,7 +125,7 @@ impl Service {
     ) -> Result<Principal, AdmitError> {
         let now_ms = shard.time.likely_ms();
         let first = self.look_up(Users::State(&shard.state().read()), credentials, now_ms)?;
-        match self.decide(first).await? {
+        match self.finish_authentication(first).await? {
             Ok(principal) => return Ok(principal),
             Err(why) => {
                 shard.check_leader()?;
@@ -139,7 +139,7 @@ impl Service {
             .read(|state| self.look_up(Users::State(state), credentials, now_ms))
             .await?
             .0?;
-        let decided = self.decide(again).await?;
+        let decided = self.finish_authentication(again).await?;
         if matches!(decided, Err(Unauthenticated::Wrong)) {
             self.0.meters.failed_login();
         }
@@ -187,7 +187,7 @@ impl Service {
                 .clone()
                 .run_until_cancelled_owned(async move {
                     loop {
-                        tokio::time::sleep(LOOK_INTERVAL).await;
+                        tokio::time::sleep(CHECK_INTERVAL).await;
                         let has_changed =
                             !service.is_current(&context) && !planted(Bug::StreamsOutliveAccess);
                         let mut all = service.0.access_watches.0.lock();
@@ -224,51 +224,53 @@ impl Service {
         users: Users<'_, impl Read>,
         credentials: &Credentials,
         now_ms: u64,
-    ) -> Result<Found, ReadError> {
+    ) -> Result<Lookup, ReadError> {
         if !users.exist()? {
             return Ok(match (&self.0.proofs.first_token, credentials) {
-                (None, _) => Found::Is(Principal::Anyone),
+                (None, _) => Lookup::Authenticated(Principal::Anyone),
                 (Some(first), Credentials::Token(given)) if given.has_hash(first) => {
-                    Found::Is(Principal::Anyone)
+                    Lookup::Authenticated(Principal::Anyone)
                 }
-                (Some(_), Credentials::None) => Found::Nobody(Unauthenticated::Missing),
-                (Some(_), _) => Found::Nobody(Unauthenticated::Wrong),
+                (Some(_), Credentials::None) => Lookup::Rejected(Unauthenticated::Missing),
+                (Some(_), _) => Lookup::Rejected(Unauthenticated::Wrong),
             });
         }
         let user = |name: &str| users.find(name);
         Ok(match credentials {
-            Credentials::None => Found::Nobody(Unauthenticated::Missing),
+            Credentials::None => Lookup::Rejected(Unauthenticated::Missing),
             Credentials::Certificate(name) => match user(name)? {
-                Some(info) => Found::Is(Principal::user(info, Proof::Certificate, 0)),
-                None => Found::Nobody(Unauthenticated::Missing),
+                Some(info) => Lookup::Authenticated(Principal::user(info, Proof::Certificate, 0)),
+                None => Lookup::Rejected(Unauthenticated::Missing),
             },
             Credentials::Scram(name, key) => {
                 let found = user(name)?
                     .filter(|info| info.user.scram.iter().any(|it| it.stored_key == key));
-                found.map_or(Found::Nobody(Unauthenticated::Wrong), |info| {
-                    Found::Is(Principal::user(info, Proof::Password, 0))
+                found.map_or(Lookup::Rejected(Unauthenticated::Wrong), |info| {
+                    Lookup::Authenticated(Principal::user(info, Proof::Password, 0))
                 })
             }
-            Credentials::Unreadable => Found::Nobody(Unauthenticated::Wrong),
-            Credentials::Password(name, password) => Found::If(user(name)?, password.clone()),
+            Credentials::Unreadable => Lookup::Rejected(Unauthenticated::Wrong),
+            Credentials::Password(name, password) => {
+                Lookup::NeedsPassword(user(name)?, password.clone())
+            }
             Credentials::Token(given) if jwt::is_one(given) => {
                 let Some(jwt) = &self.0.proofs.jwt else {
-                    return Ok(Found::Nobody(Unauthenticated::Wrong));
+                    return Ok(Lookup::Rejected(Unauthenticated::Wrong));
                 };
                 let (shown, issuer) = match jwt.shown(given, now_ms) {
                     Ok(shown) => (shown, jwt.issuer()),
                     Err(jwt::Rejected::Invalid) => {
-                        return Ok(Found::Nobody(Unauthenticated::Wrong));
+                        return Ok(Lookup::Rejected(Unauthenticated::Wrong));
                     }
-                    Err(jwt::Rejected::KeysPending) => return Ok(Found::KeysPending),
+                    Err(jwt::Rejected::KeysPending) => return Ok(Lookup::KeysPending),
                 };
                 match user(&shown.user)? {
-                    Some(info) => Found::Is(Principal::user(
+                    Some(info) => Lookup::Authenticated(Principal::user(
                         info,
                         Proof::Token(issuer.to_owned()),
                         shown.until_ms,
                     )),
-                    None => Found::Nobody(Unauthenticated::Wrong),
+                    None => Lookup::Rejected(Unauthenticated::Wrong),
                 }
             }
             Credentials::Token(given) => {
@@ -280,23 +282,26 @@ impl Service {
                 let found = info
                     .and_then(|info| Some((info.user.tokens.iter().find(is_it)?.clone(), info)));
                 match found {
-                    Some((token, info)) => Found::Is(Principal::user(
+                    Some((token, info)) => Lookup::Authenticated(Principal::user(
                         info,
                         Proof::Token(token.name),
                         token.expires_ms,
                     )),
-                    None => Found::Nobody(Unauthenticated::Wrong),
+                    None => Lookup::Rejected(Unauthenticated::Wrong),
                 }
             }
         })
     }
 
-    async fn decide(&self, found: Found) -> Result<Result<Principal, Unauthenticated>, AdmitError> {
+    async fn finish_authentication(
+        &self,
+        found: Lookup,
+    ) -> Result<Result<Principal, Unauthenticated>, AdmitError> {
         let (info, password) = match found {
-            Found::Is(principal) => return Ok(Ok(principal)),
-            Found::Nobody(why) => return Ok(Err(why)),
-            Found::KeysPending => return Err(Overload::JwtKeys.into()),
-            Found::If(info, password) => (info, password),
+            Lookup::Authenticated(principal) => return Ok(Ok(principal)),
+            Lookup::Rejected(why) => return Ok(Err(why)),
+            Lookup::KeysPending => return Err(Overload::JwtKeys.into()),
+            Lookup::NeedsPassword(info, password) => (info, password),
         };
         let info = info.filter(|info| !info.user.password.is_empty());
         let caller = info.as_ref().map_or_else(Caller::default, |info| Caller {

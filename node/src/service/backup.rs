@@ -21,9 +21,9 @@ const PIECE_BYTES: usize = 64 << 10;
 /// How many chunks are buffered for the client.
 const PIECES_AHEAD: usize = 8;
 /// A backup is aborted if the client reads nothing for this long.
-pub(super) const TAKEN_WITHIN: Duration = Duration::from_secs(60);
+pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often to check whether a backup must be aborted.
-const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 pub(super) type Pieces = mpsc::Sender<Result<Bytes, QueryError>>;
 
@@ -63,7 +63,7 @@ impl Service {
         let sending = Box::pin(send(pieces.clone()));
         self.0.streams.spawn(async move {
             // Reserve a slot for the error: a stream that ends without one means that the backup is complete.
-            let Ok(last_word) = pieces.try_reserve() else {
+            let Ok(error_slot) = pieces.try_reserve() else {
                 return;
             };
             let sent = tokio::select! {
@@ -73,7 +73,7 @@ impl Service {
                 sent = sending => sent,
             };
             if let Err(why) = sent {
-                last_word.send(Err(why));
+                error_slot.send(Err(why));
             }
         });
         ReceiverStream::new(taken)
@@ -86,7 +86,7 @@ impl Service {
         pieces: &Pieces,
     ) -> Result<(), QueryError> {
         let first = self.shard(context)?;
-        self.note(context, Act::BackUpCluster, self.me()?.name.clone(), true)
+        self.record_audit(context, Act::BackUpCluster, self.me()?.name.clone(), true)
             .await;
         if self
             .0
@@ -99,16 +99,16 @@ impl Service {
             let sending = async {
                 let backup = Backup::of(first.state(), self.me()?.cluster_id)
                     .await
-                    .map_err(failed)?;
+                    .map_err(to_query_error)?;
                 send_snapshot(backup, &mut throttle, pieces).await
             };
-            return unless_in_the_way(first, sending).await;
+            return abort_if_space_needed(first, sending).await;
         }
-        let parts = self.cut(first).await?;
+        let parts = self.open_consistent_cut(first).await?;
         let all: Vec<_> = parts.iter().map(|part| part.steps.clone()).collect();
         let keep_alive = async {
             loop {
-                tokio::time::sleep(TAKEN_WITHIN / 4).await;
+                tokio::time::sleep(READ_TIMEOUT / 4).await;
                 all.iter().for_each(|steps| _ = steps.try_send(false));
             }
         };
@@ -134,7 +134,7 @@ impl Service {
     }
 }
 
-fn failed(e: quorate_storage::Error) -> QueryError {
+fn to_query_error(e: quorate_storage::Error) -> QueryError {
     QueryError::Internal(e.to_string())
 }
 
@@ -143,20 +143,20 @@ pub(super) async fn send_snapshot(
     throttle: &mut Throttle,
     pieces: &Pieces,
 ) -> Result<(), QueryError> {
-    while let Some(bytes) = backup.next().await.map_err(failed)? {
+    while let Some(bytes) = backup.next().await.map_err(to_query_error)? {
         send(bytes, throttle, pieces).await?;
     }
     Ok(())
 }
 
-pub(super) async fn unless_in_the_way(
+pub(super) async fn abort_if_space_needed(
     shard: &Shard,
     sending: impl Future<Output = Result<(), QueryError>>,
 ) -> Result<(), QueryError> {
     tokio::select! {
         biased;
         sent = sending => sent,
-        () = in_the_way(shard) => Err(Overload::BackupInTheWay.into()),
+        () = await_space_needed(shard) => Err(Overload::BackupInTheWay.into()),
     }
 }
 
@@ -169,7 +169,7 @@ async fn send(
         let piece = bytes.split_to(bytes.len().min(PIECE_BYTES));
         throttle.pass(piece.len() as u64).await;
         pieces
-            .send_timeout(Ok(piece), TAKEN_WITHIN)
+            .send_timeout(Ok(piece), READ_TIMEOUT)
             .await
             .map_err(|_| Overload::Untaken)?;
     }
@@ -177,12 +177,12 @@ async fn send(
 }
 
 /// Returns when the node needs the disk space that a backup pins. A backup that started with little space continues until a write blocks, because the operator may need it to recover.
-async fn in_the_way(shard: &Shard) {
+async fn await_space_needed(shard: &Shard) {
     let log = shard.replica.log();
     let state = shard.state();
     let is_short = || log.room().is_short() || state.room().is_short();
     let was_short = is_short();
     while !(state.is_held_up() || log.room().waiting || is_short() && !was_short) {
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        tokio::time::sleep(SPACE_CHECK_INTERVAL).await;
     }
 }

@@ -18,14 +18,14 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::Service;
-use super::backup::{Pieces, TAKEN_WITHIN, unless_in_the_way};
+use super::backup::{Pieces, READ_TIMEOUT, abort_if_space_needed};
 use super::describe::Describe as _;
 use super::error::{Overload, QueryError, Unavailable};
 use super::served::Served;
 use crate::shards::{FIRST, Shard, ShardId};
 
 /// How long a backup waits for a shard to have a leader.
-const LEADER_WITHIN: Duration = Duration::from_secs(5);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 const LEADER_POLL: Duration = Duration::from_millis(250);
 /// The longest pause of a shard's incoming relays.
 const PAUSE_MAX: Duration = Duration::from_secs(15);
@@ -60,7 +60,7 @@ impl Part {
 impl Service {
     /// The parts of all shards, with their snapshots open. Shard 0 comes last, so that its catalogue knows
     /// every user and namespace of the others.
-    pub(super) async fn cut(&self, first: &Shard) -> Result<Vec<Part>, QueryError> {
+    pub(super) async fn open_consistent_cut(&self, first: &Shard) -> Result<Vec<Part>, QueryError> {
         let shards = || {
             let catalogue = self.0.directory.catalogue_with(first);
             let served = catalogue
@@ -97,7 +97,7 @@ impl Service {
     }
 
     async fn paused_part(&self, id: ShardId) -> Result<Part, QueryError> {
-        let deadline = Instant::now() + LEADER_WITHIN;
+        let deadline = Instant::now() + LEADER_TIMEOUT;
         loop {
             let begun = async {
                 let (steps, taken) = mpsc::channel(2);
@@ -144,7 +144,7 @@ impl Service {
             )
             .await;
             let backup = opened.map_err(|_| Unavailable::ShardDown(id))??;
-            unless_in_the_way(&served.shard, async {
+            abort_if_space_needed(&served.shard, async {
                 confirm_and_wait(&pieces, &mut steps).await?;
                 super::backup::send_snapshot(backup, &mut quorate_raft::Throttle::new(0), &pieces)
                     .await
@@ -197,7 +197,7 @@ async fn confirm_and_wait(
         .await
         .map_err(|_| Overload::Untaken)?;
     loop {
-        match timeout(TAKEN_WITHIN, steps.next()).await {
+        match timeout(READ_TIMEOUT, steps.next()).await {
             Ok(Some(true)) => return Ok(()),
             Ok(Some(false)) => {}
             Ok(None) | Err(_) => return Err(Overload::Untaken.into()),

@@ -134,10 +134,14 @@ impl Service {
         if !directory.is_caught_up() && membership.members.iter().any(has_no_address) {
             return Err(Unavailable::Forming);
         }
-        Ok(self.ask_all(me, &membership).await)
+        Ok(self.fetch_all_statuses(me, &membership).await)
     }
 
-    pub(super) async fn ask_all(&self, me: &Me, membership: &Membership) -> Vec<NodeStatus> {
+    pub(super) async fn fetch_all_statuses(
+        &self,
+        me: &Me,
+        membership: &Membership,
+    ) -> Vec<NodeStatus> {
         let catalogue = self.0.directory.catalogue();
         let shard = self.0.directory.replica(me.shard);
         let now_ms = |shard: &Shard| {
@@ -151,13 +155,13 @@ impl Service {
                 .as_ref()
                 .map_or_else(|| self.0.directory.now_ms(), now_ms);
             let asked_at = tokio::time::Instant::now();
-            let answer = self.ask(me, *id, &peer.peer_addr).await;
+            let answer = self.fetch_replica_statuses(me, *id, &peer.peer_addr).await;
             let answered_ms = asked_ms.saturating_add(asked_at.elapsed().as_millis() as u64);
             let replicas = answer.inspect_err(|why| {
                 tracing::debug!("failed to get the status of {}: {why}", peer.name)
             });
             let first = replicas.as_ref().ok().and_then(|all| all.first());
-            let said_ms = first.map(|one| one.clock_ms).filter(|ms| *ms > 0);
+            let reported_ms = first.map(|one| one.clock_ms).filter(|ms| *ms > 0);
             NodeStatus {
                 id: *id,
                 name: peer.name.clone(),
@@ -167,7 +171,9 @@ impl Service {
                     .layout
                     .node(&peer.name)
                     .is_some_and(|node| node.is_data_node),
-                clock_ahead_ms: said_ms.map_or(0, |said| ahead(said, asked_ms, answered_ms)),
+                clock_ahead_ms: reported_ms.map_or(0, |reported| {
+                    clock_offset_ms(reported, asked_ms, answered_ms)
+                }),
                 replicas: replicas.ok(),
             }
         });
@@ -195,7 +201,7 @@ impl Service {
             Err(e) => Err(e),
         };
         if matches!(done, Ok(()) | Err(RemoveMemberError::Refused(_))) {
-            self.note(context, Act::RemoveMember, name, done.is_ok())
+            self.record_audit(context, Act::RemoveMember, name, done.is_ok())
                 .await;
         }
         done
@@ -266,7 +272,7 @@ impl Service {
         let done = done.map_err(|e| RaiseVersionError::of(e, |leader| shard.not_leader(leader)));
         if matches!(done, Ok(_) | Err(RaiseVersionError::Refused(_))) {
             let subject = done.as_ref().map_or(to, |active| *active).to_string();
-            self.note(context, Act::RaiseVersion, subject, done.is_ok())
+            self.record_audit(context, Act::RaiseVersion, subject, done.is_ok())
                 .await;
         }
         if done.is_ok() && self.has_data_shards() {
@@ -275,7 +281,12 @@ impl Service {
         done
     }
 
-    async fn ask(&self, me: &Me, id: u64, peer_addr: &str) -> Result<Vec<ReplicaStatus>, String> {
+    async fn fetch_replica_statuses(
+        &self,
+        me: &Me,
+        id: u64,
+        peer_addr: &str,
+    ) -> Result<Vec<ReplicaStatus>, String> {
         if id == me.node_id {
             let status = |shard: &Shard| {
                 shard
@@ -291,12 +302,12 @@ impl Service {
 }
 
 /// How far a remote clock reading lies after the response's local time (positive) or before the request's (negative); 0 if it lies between them.
-fn ahead(said_ms: u64, asked_ms: u64, answered_ms: u64) -> i64 {
+fn clock_offset_ms(reported_ms: u64, asked_ms: u64, answered_ms: u64) -> i64 {
     let difference =
         |one: u64, other: u64| i64::try_from(i128::from(one) - i128::from(other)).unwrap_or(0);
     match (
-        difference(said_ms, answered_ms),
-        difference(said_ms, asked_ms),
+        difference(reported_ms, answered_ms),
+        difference(reported_ms, asked_ms),
     ) {
         (late @ 1.., _) => late,
         (_, early @ ..0) => early,

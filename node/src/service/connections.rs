@@ -49,7 +49,7 @@ impl Service {
             return Ok(Vec::new());
         }
         let (of_namespace, of_user) = self.connections_max(context);
-        let take = |whose: String, max| self.0.connections.take(whose, connection, max);
+        let take = |owner: String, max| self.0.connections.take(owner, connection, max);
         let quota = Refusal::QuotaReached {
             what: "connections",
             limit: of_namespace,
@@ -72,30 +72,30 @@ impl Service {
 
 /// Stream counts by owner (a user or namespace) and connection.
 #[derive(Default)]
-pub(super) struct Shares(Mutex<BTreeMap<String, BTreeMap<ConnectionId, usize>>>);
+pub(super) struct StreamCounts(Mutex<BTreeMap<String, BTreeMap<ConnectionId, usize>>>);
 
 /// A stream that is counted until it is dropped.
 pub struct Share {
-    all: Arc<Shares>,
-    whose: String,
+    all: Arc<StreamCounts>,
+    owner: String,
     connection: ConnectionId,
 }
 
-impl Shares {
+impl StreamCounts {
     /// Counts a stream; `None` if its connection would exceed `max`.
-    fn take(self: &Arc<Self>, whose: String, connection: ConnectionId, max: u64) -> Option<Share> {
+    fn take(self: &Arc<Self>, owner: String, connection: ConnectionId, max: u64) -> Option<Share> {
         let mut all = self.0.lock();
-        let connections = all.entry(whose.clone()).or_default();
+        let connections = all.entry(owner.clone()).or_default();
         if !connections.contains_key(&connection) && connections.len() as u64 >= max {
             if connections.is_empty() {
-                all.remove(&whose);
+                all.remove(&owner);
             }
             return None;
         }
         *connections.entry(connection).or_default() += 1;
         Some(Share {
             all: Arc::clone(self),
-            whose,
+            owner,
             connection,
         })
     }
@@ -104,7 +104,7 @@ impl Shares {
 impl Drop for Share {
     fn drop(&mut self) {
         let mut all = self.all.0.lock();
-        let Some(connections) = all.get_mut(&self.whose) else {
+        let Some(connections) = all.get_mut(&self.owner) else {
             return;
         };
         if let Some(streams) = connections.get_mut(&self.connection) {
@@ -114,7 +114,7 @@ impl Drop for Share {
             }
         }
         if connections.is_empty() {
-            all.remove(&self.whose);
+            all.remove(&self.owner);
         }
     }
 }
@@ -125,7 +125,7 @@ mod tests {
 
     #[test]
     fn per_user_connection_limit_counts_streams_on_one_connection_once() {
-        let all = Arc::new(Shares::default());
+        let all = Arc::new(StreamCounts::default());
         let take = |connection, max| all.take("ada".into(), ("clients", connection), max);
         let first = take(1, 2);
         let again = take(1, 2);

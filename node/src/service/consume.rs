@@ -21,7 +21,7 @@ use quorate_simpoint::{Bug, buggify, planted};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use gone::Gone;
+use gone::RevokedLeases;
 pub use messages::{Delivery, Event, Request};
 
 use super::error::{CommandError, ConsumeError, Overload, Unavailable};
@@ -51,7 +51,7 @@ pub type ConsumerEnded<E> = Ended<ConsumeError, E>;
 pub type Events<E> = Ready<Result<Event, ConsumerEnded<E>>>;
 
 /// A request that is queued for its response, in request order.
-enum InOrder<E> {
+enum QueuedRequest<E> {
     /// A settle, with the client's request id and the time at which it was read. The sooner that time is taken, the better the client can estimate this node's clock.
     Settle(u64, (u64, Instant), Vec<Pending>, Traced),
     /// An empty settle, which only asks for the time.
@@ -65,14 +65,14 @@ enum InOrder<E> {
 }
 
 /// Why a stream ends while its session remains.
-enum Cut<E> {
+enum StreamEnd<E> {
     /// The client disconnected.
     ByClient,
     /// The reason is sent to the client.
     Because(ConsumerEnded<E>),
 }
 
-impl<E, C: Into<ConsumeError>> From<C> for Cut<E> {
+impl<E, C: Into<ConsumeError>> From<C> for StreamEnd<E> {
     fn from(why: C) -> Self {
         Self::Because(Ended::Service(why.into()))
     }
@@ -165,20 +165,20 @@ impl<E> Session<E> {
         attached: Attached,
         requests: impl Stream<Item = Result<Request, E>> + Unpin,
     ) {
-        let news = self
-            .shard
-            .hub
-            .open(self.consumer, self.generation, self.session_timeout);
+        let notifications =
+            self.shard
+                .hub
+                .open(self.consumer, self.generation, self.session_timeout);
         let (ordered, in_order) = mpsc::channel(REQUESTS_UNANSWERED_MAX);
-        let mut write = std::pin::pin!(self.write(attached, news, in_order));
+        let mut write = std::pin::pin!(self.write(attached, notifications, in_order));
         let (ended, is_leaving) = tokio::select! {
             biased;
             ended = &mut write => (ended, false),
             why = self.shard.lost_leadership() => (Err(why.into()), true),
             why = self.service.access_changed(&self.context) => (Err(why.into()), false),
             () = self.service.0.stopping.cancelled() => (Err(Unavailable::ShuttingDown.into()), true),
-            () = self.events.closed() => (Err(Cut::ByClient), false),
-            cut = self.read(requests, ordered) => (Err(cut), false),
+            () = self.events.closed() => (Err(StreamEnd::ByClient), false),
+            end = self.read(requests, ordered) => (Err(end), false),
         };
         // The reader has been dropped, so the writer ends after the last response. The client resends unread settles to the next leader, but cannot learn there the outcome of those proposed here.
         if is_leaving
@@ -189,9 +189,9 @@ impl<E> Session<E> {
         {
             return;
         }
-        if let Err(cut) = ended {
+        if let Err(end) = ended {
             self.shard.hub.lost(self.consumer, self.generation);
-            if let Cut::Because(why) = cut {
+            if let StreamEnd::Because(why) = end {
                 // The client may be gone.
                 let _ = self.events.send((Err(why), None)).await;
             }
@@ -202,13 +202,13 @@ impl<E> Session<E> {
     async fn read(
         &self,
         mut requests: impl Stream<Item = Result<Request, E>> + Unpin,
-        ordered: mpsc::Sender<InOrder<E>>,
-    ) -> Cut<E> {
+        ordered: mpsc::Sender<QueuedRequest<E>>,
+    ) -> StreamEnd<E> {
         loop {
             let request = match requests.next().await {
                 Some(Ok(request)) => request,
-                Some(Err(e)) => return Cut::Because(Ended::Requests(e)),
-                None => return Cut::ByClient,
+                Some(Err(e)) => return StreamEnd::Because(Ended::Requests(e)),
+                None => return StreamEnd::ByClient,
             };
             if buggify("node/consume/stop_reading") {
                 return Unavailable::NoQuorum.into();
@@ -218,10 +218,10 @@ impl<E> Session<E> {
                 return std::future::pending().await;
             };
             let item = self
-                .take(request)
+                .submit_request(request)
                 .await
-                .unwrap_or_else(|e| InOrder::Fails(Ended::Service(e.into())));
-            let last = matches!(item, InOrder::Detach(_) | InOrder::Fails(_));
+                .unwrap_or_else(|e| QueuedRequest::Fails(Ended::Service(e.into())));
+            let last = matches!(item, QueuedRequest::Detach(_) | QueuedRequest::Fails(_));
             place.send(item);
             if last {
                 return std::future::pending().await; // the writer ends the stream
@@ -229,12 +229,12 @@ impl<E> Session<E> {
         }
     }
 
-    async fn take(&self, request: Request) -> Result<InOrder<E>, CommandError> {
+    async fn submit_request(&self, request: Request) -> Result<QueuedRequest<E>, CommandError> {
         let consumer = self.consumer;
         let generation = self.generation;
         Ok(match request {
             Request::Settle { id, ranges, .. } if ranges.is_empty() => {
-                InOrder::Time(id, self.shard.time.now_ms())
+                QueuedRequest::Time(id, self.shard.time.now_ms())
             }
             Request::Settle {
                 id,
@@ -263,7 +263,7 @@ impl<E> Session<E> {
                             .await?,
                     );
                 }
-                InOrder::Settle(id, began, pending, traced)
+                QueuedRequest::Settle(id, began, pending, traced)
             }
             Request::Credit(credit) => {
                 let command = Credit {
@@ -278,7 +278,7 @@ impl<E> Session<E> {
                 } else {
                     Urgency::AtOnce
                 };
-                InOrder::Credit(
+                QueuedRequest::Credit(
                     credit,
                     self.service
                         .submit_when(urgency, &self.context, command)
@@ -291,7 +291,7 @@ impl<E> Session<E> {
                     generation,
                     died: false,
                 };
-                InOrder::Detach(self.service.submit(&self.context, command).await?)
+                QueuedRequest::Detach(self.service.submit(&self.context, command).await?)
             }
         })
     }
@@ -300,9 +300,9 @@ impl<E> Session<E> {
     async fn write(
         &self,
         attached: Attached,
-        mut news: mpsc::Receiver<Notification>,
-        mut in_order: mpsc::Receiver<InOrder<E>>,
-    ) -> Result<(), Cut<E>> {
+        mut notifications: mpsc::Receiver<Notification>,
+        mut in_order: mpsc::Receiver<QueuedRequest<E>>,
+    ) -> Result<(), StreamEnd<E>> {
         let resumed = attached.resumed;
         let settings = attached.settings;
         let now_ms = self.now_ms;
@@ -318,46 +318,46 @@ impl<E> Session<E> {
             return Err(ConsumeError::SessionEnded.into()); // it ended before the stream opened, so no notification will come
         }
         for lease in &held.leases {
-            self.deliver(*lease, settings.auto_ack, &Gone::default())
+            self.deliver(*lease, settings.auto_ack, &RevokedLeases::default())
                 .await?;
         }
         if resumed && planted(Bug::TwoHolders) {
             for lease in self.held(self.consumer - 1)?.leases {
-                self.deliver(lease, settings.auto_ack, &Gone::default())
+                self.deliver(lease, settings.auto_ack, &RevokedLeases::default())
                     .await?;
             }
         }
-        let mut gone = Gone::default();
+        let mut revoked = RevokedLeases::default();
         loop {
             tokio::select! {
                 biased;
                 item = in_order.recv() => match item {
                     Some(item) => {
-                        if self.answer(item, &mut gone).await? {
+                        if self.answer(item, &mut revoked).await? {
                             return Ok(());
                         }
                     }
-                    None => return Err(Cut::ByClient),
+                    None => return Err(StreamEnd::ByClient),
                 },
-                item = news.recv() => match item {
+                item = notifications.recv() => match item {
                     Some(Notification::Assigned(lease)) if lease.first_token < held.next_token => {}
-                    Some(Notification::Assigned(lease)) => self.deliver(lease, settings.auto_ack, &gone).await?,
+                    Some(Notification::Assigned(lease)) => self.deliver(lease, settings.auto_ack, &revoked).await?,
                     // Skip a revocation that happened before the state was read: `held` already reflects it and what followed.
                     Some(Notification::Revoked(lease)) if !held.may_hold(lease.first_token) => {}
                     Some(Notification::Revoked(lease)) => {
-                        gone.told(&lease);
+                        revoked.forget(&lease);
                         self.send(Event::Revoked(lease)).await?;
                     }
                     Some(Notification::Ended) => {
                         // If this stream sent the detach, respond to that first.
                         while let Ok(item) = in_order.try_recv() {
-                            if self.answer(item, &mut gone).await? {
+                            if self.answer(item, &mut revoked).await? {
                                 return Ok(());
                             }
                         }
                         return Err(ConsumeError::SessionEnded.into());
                     }
-                    None => return Err(self.why_unheard()),
+                    None => return Err(self.hub_close_reason()),
                 },
             }
         }
@@ -368,7 +368,7 @@ impl<E> Session<E> {
     }
 
     /// The hub dropped this stream: another attach, a new leader, or a consumer that does not read.
-    fn why_unheard(&self) -> Cut<E> {
+    fn hub_close_reason(&self) -> StreamEnd<E> {
         match self.shard.check_leader() {
             Err(why) => why.into(),
             Ok(()) if self.shard.hub.is_current(self.consumer, self.generation) => {
@@ -379,7 +379,12 @@ impl<E> Session<E> {
     }
 
     /// Sends a lease's messages, in events of bounded size.
-    async fn deliver(&self, lease: Lease, auto_ack: bool, gone: &Gone) -> Result<(), Cut<E>> {
+    async fn deliver(
+        &self,
+        lease: Lease,
+        auto_ack: bool,
+        revoked: &RevokedLeases,
+    ) -> Result<(), StreamEnd<E>> {
         let mut rest = lease;
         while rest.count > 0 {
             let event_bytes = if buggify("node/consume/small_frame") {
@@ -408,7 +413,7 @@ impl<E> Session<E> {
                 Vec::new()
             };
             let is_ours = |position: u64, token: u64| {
-                !gone.has(token)
+                !revoked.contains(token)
                     && !refused.iter().any(|part| {
                         (part.first_position..part.first_position + u64::from(part.count))
                             .contains(&position)
@@ -472,7 +477,7 @@ impl<E> Session<E> {
     }
 
     /// Acknowledges messages before they are sent, in as many settles as needed. Returns the rejected ranges, which now belong to another consumer and must not be sent.
-    async fn acknowledge(&self, lease: &Lease) -> Result<Vec<NotSettled>, Cut<E>> {
+    async fn acknowledge(&self, lease: &Lease) -> Result<Vec<NotSettled>, StreamEnd<E>> {
         let mut refused = Vec::new();
         for begin in (0..u64::from(lease.count)).step_by(SETTLE_MESSAGES_MAX as usize) {
             let range = SettleRange {
@@ -495,9 +500,13 @@ impl<E> Session<E> {
     }
 
     /// Answers a request. True if it ended the session.
-    async fn answer(&self, item: InOrder<E>, gone: &mut Gone) -> Result<bool, Cut<E>> {
+    async fn answer(
+        &self,
+        item: QueuedRequest<E>,
+        revoked: &mut RevokedLeases,
+    ) -> Result<bool, StreamEnd<E>> {
         let (event, ends) = match item {
-            InOrder::Time(id, now_ms) => (
+            QueuedRequest::Time(id, now_ms) => (
                 Event::Settled {
                     id,
                     settled: Settled::default(),
@@ -505,7 +514,7 @@ impl<E> Session<E> {
                 },
                 false,
             ),
-            InOrder::Settle(id, ..) if planted(Bug::SettleAnsweredEarly) => (
+            QueuedRequest::Settle(id, ..) if planted(Bug::SettleAnsweredEarly) => (
                 Event::Settled {
                     id,
                     settled: Settled::default(),
@@ -513,13 +522,13 @@ impl<E> Session<E> {
                 },
                 false,
             ),
-            InOrder::Settle(id, (now_ms, since), pending, traced) => {
+            QueuedRequest::Settle(id, (now_ms, since), pending, traced) => {
                 let mut settled = Settled::default();
                 for part in pending {
                     settled.append(reply::<Settle>(&self.shard, part.answer().await)?);
                 }
                 self.service.0.tracer.settled(&self.context, traced, since);
-                gone.add(&settled.revoked);
+                revoked.add(&settled.revoked);
                 (
                     Event::Settled {
                         id,
@@ -529,15 +538,15 @@ impl<E> Session<E> {
                     false,
                 )
             }
-            InOrder::Credit(credit, pending) => {
+            QueuedRequest::Credit(credit, pending) => {
                 reply::<Credit>(&self.shard, pending.answer().await)?;
                 (Event::Credit(credit), false)
             }
-            InOrder::Detach(pending) => {
+            QueuedRequest::Detach(pending) => {
                 reply::<Detach>(&self.shard, pending.answer().await)?;
                 (Event::Detached, true)
             }
-            InOrder::Fails(why) => return Err(Cut::Because(why)),
+            QueuedRequest::Fails(why) => return Err(StreamEnd::Because(why)),
         };
         if buggify("node/consume/lose_answer") {
             return Err(CommandError::Unknown.into());
@@ -546,14 +555,14 @@ impl<E> Session<E> {
         Ok(ends)
     }
 
-    async fn send(&self, event: Event) -> Result<(), Cut<E>> {
+    async fn send(&self, event: Event) -> Result<(), StreamEnd<E>> {
         self.send_with(None, event).await
     }
 
-    async fn send_with(&self, permit: Option<Permit>, event: Event) -> Result<(), Cut<E>> {
+    async fn send_with(&self, permit: Option<Permit>, event: Event) -> Result<(), StreamEnd<E>> {
         self.events
             .send((Ok(event), permit))
             .await
-            .map_err(|_| Cut::ByClient)
+            .map_err(|_| StreamEnd::ByClient)
     }
 }

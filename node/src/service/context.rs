@@ -19,7 +19,7 @@ pub struct Context {
     /// `None` for a node-level request to a data node.
     served: Option<Arc<Served>>,
     /// The service has checked the permissions for the commands itself.
-    is_vouched: bool,
+    is_preauthorized: bool,
     /// Whether auditable commands are recorded in the audit log.
     is_audited: bool,
     /// The client knows neither shards nor partitions.
@@ -36,7 +36,7 @@ impl Context {
             principal,
             namespace,
             served,
-            is_vouched: false,
+            is_preauthorized: false,
             is_audited: true,
             is_legacy: false,
         }
@@ -51,9 +51,9 @@ impl Context {
     }
 
     /// For commands on reserved keys, which no grant covers. They still fail if the user changes first.
-    pub(super) fn vouched(&self, is_audited: bool) -> Self {
+    pub(super) fn preauthorized(&self, is_audited: bool) -> Self {
         Self {
-            is_vouched: true,
+            is_preauthorized: true,
             is_audited,
             ..self.clone()
         }
@@ -79,7 +79,7 @@ impl Context {
     }
 
     /// Converts an error to one that the client understands. An older client takes any unknown reason to mean that nothing happened.
-    pub(super) fn told(&self, error: CommandError) -> CommandError {
+    pub(super) fn to_client_error(&self, error: CommandError) -> CommandError {
         match error {
             CommandError::InTransit(_) if self.is_legacy => CommandError::Unknown,
             CommandError::Refused(Refusal::PartitionRequired { queue, .. }) if self.is_legacy => {
@@ -89,7 +89,7 @@ impl Context {
         }
     }
 
-    pub(super) fn told_of_query(&self, error: QueryError) -> QueryError {
+    pub(super) fn to_client_query_error(&self, error: QueryError) -> QueryError {
         match error {
             QueryError::Refused(Refusal::PartitionRequired { queue, .. }) if self.is_legacy => {
                 Unavailable::Partitioned(queue).into()
@@ -123,7 +123,7 @@ impl Context {
     }
 
     pub(super) fn permit_command(&self, op: &Op) -> Result<(), Denied> {
-        if self.is_vouched {
+        if self.is_preauthorized {
             Ok(())
         } else {
             self.principal.permit_command(&self.namespace, op)

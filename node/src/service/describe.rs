@@ -18,7 +18,7 @@ use super::reason::Reason;
 use crate::cluster::{RaiseError, RemoveError};
 
 /// The maximum length of an error message or detail. They are sent in size-limited headers, and may quote a name of any length.
-const TOLD_BYTES_MAX: usize = 1024;
+const TEXT_BYTES_MAX: usize = 1024;
 
 /// Structured error details, as name-value pairs.
 pub type Details = Vec<(&'static str, String)>;
@@ -41,7 +41,7 @@ impl Description {
     pub fn new(reason: Reason, message: impl Into<String>) -> Self {
         Self {
             reason,
-            message: cut(message.into(), TOLD_BYTES_MAX),
+            message: truncate(message.into(), TEXT_BYTES_MAX),
             action: reason.action(),
             details: Vec::new(),
         }
@@ -62,7 +62,7 @@ impl Description {
 }
 
 /// Truncates a text to `bytes_max` bytes, and appends an ellipsis if it was longer.
-pub(super) fn cut(mut text: String, bytes_max: usize) -> String {
+pub(super) fn truncate(mut text: String, bytes_max: usize) -> String {
     if text.len() > bytes_max {
         text.truncate(text.floor_char_boundary(bytes_max));
         text.push('…');
@@ -114,7 +114,7 @@ impl Describe for Unavailable {
 }
 
 /// The hint for rate limit errors.
-const SLOWER: &str = "retry after one second, at a lower rate";
+const SLOW_DOWN_HINT: &str = "retry after one second, at a lower rate";
 
 impl Describe for Overload {
     fn describe(&self) -> Description {
@@ -140,8 +140,10 @@ impl Describe for Overload {
                 of("the token cannot be verified until the issuer's keys (JWKS) are fetched")
                     .action("retry; if this persists, check that the nodes can reach --jwt-keys")
             }
-            Self::NamespaceRate => of("namespace publish rate limit exceeded").action(SLOWER),
-            Self::UserRate => of("user request rate limit exceeded").action(SLOWER),
+            Self::NamespaceRate => {
+                of("namespace publish rate limit exceeded").action(SLOW_DOWN_HINT)
+            }
+            Self::UserRate => of("user request rate limit exceeded").action(SLOW_DOWN_HINT),
             Self::UserConnections => {
                 of("user connection limit reached for producers and consumers")
                     .action("share connections between producers and consumers")
@@ -316,7 +318,7 @@ impl Describe for RemoveError {
         let of = |reason| Description::new(reason, self.to_string());
         match self {
             Self::UnknownMember(name) => {
-                let name = cut(name.clone(), NODE_NAME_BYTES_MAX);
+                let name = truncate(name.clone(), NODE_NAME_BYTES_MAX);
                 let message = Self::UnknownMember(name.clone()).to_string();
                 Description::new(Reason::UnknownMember, message).with([("member", &name)])
             }
@@ -371,8 +373,8 @@ fn busy(why: &str) -> Description {
         .action("wait for the current membership change to finish, then retry")
 }
 
-pub(super) fn facts<const N: usize>(facts: [(&'static str, &dyn Display); N]) -> Details {
-    facts
-        .map(|(name, value)| (name, cut(value.to_string(), TOLD_BYTES_MAX)))
+pub(super) fn facts<const N: usize>(pairs: [(&'static str, &dyn Display); N]) -> Details {
+    pairs
+        .map(|(name, value)| (name, truncate(value.to_string(), TEXT_BYTES_MAX)))
         .into()
 }

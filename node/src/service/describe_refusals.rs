@@ -7,24 +7,24 @@ use super::reason::Reason;
 
 impl Describe for Refusal {
     fn describe(&self) -> Description {
-        let told = Description::new(reason(self), self.to_string());
-        let told = match self {
-            Self::LagReached { .. } => told
+        let description = Description::new(reason(self), self.to_string());
+        let description = match self {
+            Self::LagReached { .. } => description
                 .action("start a consumer, seek or delete the subscription, or raise its max_lag"),
             Self::StepsHeldUp { .. } => {
-                told.action("retry when the shard is back; see `quorate shard list`")
+                description.action("retry when the shard is back; see `quorate shard list`")
             }
             Self::BehindStep => {
-                told.action("retry later; `quorate queue show` says what is blocked")
+                description.action("retry later; `quorate queue show` says what is blocked")
             }
             Self::PreconditionFailed {
                 part: Part::Settle, ..
-            } => told.action(Reason::StaleLease.action()),
-            _ => told,
+            } => description.action(Reason::StaleLease.action()),
+            _ => description,
         };
         Description {
             details: details(self),
-            ..told
+            ..description
         }
     }
 }
@@ -82,7 +82,7 @@ fn reason(refusal: &Refusal) -> Reason {
 
 fn details(refusal: &Refusal) -> Details {
     match refusal {
-        Refusal::Invalid { field, problem } => of_invalid(field, problem),
+        Refusal::Invalid { field, problem } => invalid_details(field, problem),
         Refusal::UnknownNamespace(name) | Refusal::NamespaceExists(name) => {
             facts([("namespace", name)])
         }
@@ -142,7 +142,7 @@ fn details(refusal: &Refusal) -> Details {
             holds,
             more,
             limit,
-        } => of_lag(subscription, *holds, *more, *limit),
+        } => lag_details(subscription, *holds, *more, *limit),
         Refusal::TransitFull {
             partition,
             messages,
@@ -159,7 +159,9 @@ fn details(refusal: &Refusal) -> Details {
         } => facts([("queue", queue), ("partitions", partitions)]),
         Refusal::TooFewPartitions(partitions) => facts([("partitions", partitions)]),
         Refusal::Unroutable(subject) => facts([("subject", subject)]),
-        Refusal::PreconditionFailed { part, nth, found } => of_precondition(*part, *nth, *found),
+        Refusal::PreconditionFailed { part, nth, found } => {
+            precondition_details(*part, *nth, *found)
+        }
         Refusal::LimitReached { what, limit } => facts([("what", what), ("limit", limit)]),
         Refusal::ProducerTaken { epoch } => facts([("current", epoch)]),
         Refusal::SequenceGap { given, last } => facts([("given", given), ("last", last)]),
@@ -175,7 +177,7 @@ fn details(refusal: &Refusal) -> Details {
     }
 }
 
-fn of_lag(subscription: &str, holds: u64, more: u64, limit: u64) -> Details {
+fn lag_details(subscription: &str, holds: u64, more: u64, limit: u64) -> Details {
     facts([
         ("subscription", &subscription),
         ("what", &"messages"),
@@ -185,7 +187,7 @@ fn of_lag(subscription: &str, holds: u64, more: u64, limit: u64) -> Details {
     ])
 }
 
-fn of_invalid(field: &'static str, problem: &Problem) -> Details {
+fn invalid_details(field: &'static str, problem: &Problem) -> Details {
     match problem {
         Problem::Over {
             found,
@@ -202,7 +204,7 @@ fn of_invalid(field: &'static str, problem: &Problem) -> Details {
     }
 }
 
-fn of_precondition(part: Part, nth: u32, found: Found) -> Details {
+fn precondition_details(part: Part, nth: u32, found: Found) -> Details {
     let part = match part {
         Part::Require => "require",
         Part::Settle => "settle",

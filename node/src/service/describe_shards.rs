@@ -2,7 +2,7 @@
 
 use quorate_machine::limits::NODE_NAME_BYTES_MAX;
 
-use super::describe::{Describe, Description, cut};
+use super::describe::{Describe, Description, truncate};
 use super::error::{CatalogueError, CommandError, LeadError, Unfit};
 use super::reason::Reason;
 use crate::shards::{FIRST, ShardId};
@@ -76,10 +76,11 @@ impl Describe for CatalogueError {
             }
             Self::UnknownNode(name) => LeadError::UnknownMember(name.clone()).describe(),
             Self::UnknownShard(id) => unknown_shard(*id),
-            Self::Unfit { name, problem } => {
-                LeadError::Unfit(Unfit::new(&cut(name.clone(), NODE_NAME_BYTES_MAX), problem))
-                    .describe()
-            }
+            Self::Unfit { name, problem } => LeadError::Unfit(Unfit::new(
+                &truncate(name.clone(), NODE_NAME_BYTES_MAX),
+                problem,
+            ))
+            .describe(),
             Self::Busy(why) => Description::new(Reason::Overloaded, why)
                 .action("check `quorate shard list`, then retry"),
             Self::Lagging(shards) => {

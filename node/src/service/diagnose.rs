@@ -11,7 +11,7 @@ use super::process::Process;
 use super::{Context, Service};
 
 /// Queue metrics are omitted after this timeout, so that a stuck node still reports.
-const QUEUES_WITHIN: Duration = Duration::from_millis(500);
+const QUEUES_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A node's report.
 pub struct Diagnosis {
@@ -44,7 +44,7 @@ impl Service {
     ) -> Result<Diagnosis, QueryError> {
         context.permit(Need::Admin)?;
         let me = self.me()?;
-        let samples = match tokio::time::timeout(QUEUES_WITHIN, self.metrics(Some(who))).await {
+        let samples = match tokio::time::timeout(QUEUES_TIMEOUT, self.metrics(Some(who))).await {
             Ok(Ok(samples)) => samples,
             Ok(Err(_)) | Err(_) => self.metrics(None).await.unwrap_or_default(),
         };

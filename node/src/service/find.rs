@@ -94,7 +94,7 @@ impl Service {
         search: Search,
         has_parked: bool,
     ) -> Result<Matches, QueryError> {
-        let cut = |message: &mut Message| {
+        let shorten = |message: &mut Message| {
             let text = str::from_utf8(&message.body);
             message.body.truncate(text.map_or(BODY_BYTES_MAX, |text| {
                 text.floor_char_boundary(BODY_BYTES_MAX)
@@ -104,7 +104,7 @@ impl Service {
         let (status, _) = self
             .message_status(context, source, &search.text, 0)
             .await?;
-        let mut found = self.search(context, &search, MATCHES_MAX, cut).await?;
+        let mut found = self.search(context, &search, MATCHES_MAX, shorten).await?;
         if found.next != 0 && found.messages.len() >= MATCHES_MAX as usize {
             // Newer substring matches must not crowd out whole-word matches.
             let whole = Search {
@@ -112,7 +112,7 @@ impl Service {
                 ..search.clone()
             };
             found.messages.extend(
-                self.search(context, &whole, MATCHES_MAX, cut)
+                self.search(context, &whole, MATCHES_MAX, shorten)
                     .await?
                     .messages,
             );
@@ -124,7 +124,7 @@ impl Service {
                 ..search.clone()
             };
             found.messages.extend(
-                self.search(context, &parked, MATCHES_MAX, cut)
+                self.search(context, &parked, MATCHES_MAX, shorten)
                     .await?
                     .messages,
             );

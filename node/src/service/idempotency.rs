@@ -171,7 +171,8 @@ impl Service {
             delete: false,
             ttl_ms: once.window_ms,
         });
-        self.commit(&context.vouched(false), transaction).await
+        self.commit(&context.preauthorized(false), transaction)
+            .await
     }
 
     /// Receipts are never acknowledged, so a full session is left to expire and a new one is opened.
@@ -195,7 +196,9 @@ impl Service {
             holder: Bytes::copy_from_slice(&id),
             ..OpenProducer::default()
         };
-        let opened = self.open_producer(&context.vouched(false), open).await?;
+        let opened = self
+            .open_producer(&context.preauthorized(false), open)
+            .await?;
         sessions.insert(context.namespace().into(), (opened, 1));
         Ok((opened, 1))
     }
@@ -206,7 +209,7 @@ impl Service {
         once: &Idempotency,
         key: String,
     ) -> Result<Option<Transacted>, CommandError> {
-        let look = |state: &StateReader<'_>| {
+        let lookup = |state: &StateReader<'_>| {
             let entry = read::kv(state, context.namespace(), &[key])?.pop();
             let Some(record) = entry.and_then(|entry| Record::decode(entry.value).ok()) else {
                 return Ok(None);
@@ -216,7 +219,7 @@ impl Service {
                 record.fingerprint,
             )))
         };
-        match self.query(context, [Need::Nothing], look).await?.0 {
+        match self.query(context, [Need::Nothing], lookup).await?.0 {
             None => Ok(None),
             Some((_, fingerprint)) if fingerprint != once.fingerprint[..16] => {
                 Err(invalid("was already used for a different request"))
@@ -232,7 +235,7 @@ impl Service {
     }
 }
 
-/// The command is vouched for because of its record, so the caller's own parts are authorized here.
+/// The command is preauthorized because of its record, so the caller's own parts are authorized here.
 fn check(
     context: &Context,
     transaction: &Transaction,

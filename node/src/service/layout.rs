@@ -85,7 +85,7 @@ impl Service {
             });
             ShardInfo {
                 namespaces: visible.map(|it| it.name.clone()).collect(),
-                ..condition(entry, &accounts)
+                ..shard_info(entry, &accounts)
             }
         };
         let mut shards: Vec<ShardInfo> = [&first]
@@ -93,7 +93,7 @@ impl Service {
             .chain(&layout.shards)
             .map(info)
             .collect();
-        let view = view(&layout, &shards, &accounts, &self.0.directory);
+        let view = planner_view(&layout, &shards, &accounts, &self.0.directory);
         let mut blocked = view.blocked(&layout);
         for shard in &mut shards {
             shard.blocked = blocked
@@ -195,13 +195,13 @@ impl Service {
     ) -> Result<(), CommandError> {
         self.query(context, [Need::Admin], |_| Ok(())).await?;
         Box::pin(change).await?;
-        self.note(context, act, subject, true).await;
+        self.record_audit(context, act, subject, true).await;
         self.0.directory.await_spread(self.shard(context)?).await;
         Ok(())
     }
 }
 
-fn condition(entry: &ShardEntry, accounts: &[NodeStatus]) -> ShardInfo {
+fn shard_info(entry: &ShardEntry, accounts: &[NodeStatus]) -> ShardInfo {
     let replicas: Vec<(&NodeStatus, &ReplicaStatus)> = accounts
         .iter()
         .filter(|node| entry.uses(&node.name))
@@ -266,7 +266,7 @@ fn condition(entry: &ShardEntry, accounts: &[NodeStatus]) -> ShardInfo {
 }
 
 /// What the planner would see, if no node counts as lost.
-fn view(
+fn planner_view(
     layout: &Layout,
     shards: &[ShardInfo],
     accounts: &[NodeStatus],

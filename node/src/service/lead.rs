@@ -56,7 +56,9 @@ impl Service {
                 .replica
                 .successor()
                 .and_then(|id| membership.members.iter().find(|m| m.id == id)),
-            name => Some(named(&membership, name).map_err(|_| self.no_member(context, name))?),
+            name => {
+                Some(find_member(&membership, name).map_err(|_| self.no_member(context, name))?)
+            }
         };
         let Some(Member { id, peer }) = successor else {
             return Err(
@@ -108,14 +110,15 @@ impl Service {
         context.permit(Need::Admin)?;
         let me = self.me()?;
         let membership = self.nodes();
-        let Member { id, peer } = named(&membership, name)?;
+        let Member { id, peer } = find_member(&membership, name)?;
         if *id == me.node_id {
             self.0.directory.peer_api().drain_all(drained).await;
             return Ok(());
         }
         let to = (*id, peer.peer_addr.as_str());
-        let told = ask_to_drain(&self.0.transport, me, to, drained, DRAIN_TIMEOUT).await;
-        told.map_err(|why| Unfit::new(name, &format!("did not confirm the request: {why}")).into())
+        let result = ask_to_drain(&self.0.transport, me, to, drained, DRAIN_TIMEOUT).await;
+        result
+            .map_err(|why| Unfit::new(name, &format!("did not confirm the request: {why}")).into())
     }
 }
 
@@ -136,7 +139,7 @@ fn why_unfit(leader: &Replica, id: u64) -> Option<&'static str> {
 }
 
 /// Finds a member by name. If a replacement shares its name with a lost member, returns the newer one.
-pub(super) fn named<'a>(
+pub(super) fn find_member<'a>(
     membership: &'a Membership,
     name: &'a str,
 ) -> Result<&'a Member, LeadError> {

@@ -42,7 +42,7 @@ impl Service {
         }
         let shard = self.shard(context)?;
         let since = Instant::now();
-        let look = |state: &StateReader<'_>| -> Result<Vec<_>, ReadError> {
+        let lookup = |state: &StateReader<'_>| -> Result<Vec<_>, ReadError> {
             let holder = |one: &Range| {
                 read::holder(
                     state,
@@ -54,12 +54,12 @@ impl Service {
             leases.iter().map(holder).collect()
         };
         // The command validates a lease that is found. Only "not found" needs a linearizable read.
-        let found = look(&shard.state().read())
+        let found = lookup(&shard.state().read())
             .ok()
             .filter(|all| all.iter().all(Option::is_some));
         let holders = match found {
             Some(holders) => holders,
-            None => self.query(context, [need], look).await?.0,
+            None => self.query(context, [need], lookup).await?.0,
         };
         let traced = self.0.tracer.settling(context, source.0, source.1, &leases);
         let mut by_holder: BTreeMap<u64, Vec<Range>> = BTreeMap::new();

@@ -12,7 +12,7 @@ use super::{Context, Service, or_default};
 use crate::shards::ShardId;
 
 /// Short enough to respond within one second, after which clients retry a call.
-const OUTAGE_LOOK_INTERVAL: Duration = Duration::from_millis(400);
+const OUTAGE_CHECK_INTERVAL: Duration = Duration::from_millis(400);
 
 impl Service {
     /// The shard of a namespace, and the client address of its leader if that is known.
@@ -49,7 +49,7 @@ impl Service {
     ) -> Result<(), CommandError> {
         let outage = async {
             loop {
-                tokio::time::sleep(OUTAGE_LOOK_INTERVAL).await;
+                tokio::time::sleep(OUTAGE_CHECK_INTERVAL).await;
                 let count = read::partitions(
                     &self.shard(context)?.state().read(),
                     context.namespace(),

@@ -107,13 +107,13 @@ pub use served::Chores;
 /// The maximum number of concurrent backups per node. Each one keeps pages and records from being reused.
 const BACKUPS_MAX: usize = 2;
 /// A data node counts as connected for this long after a response from the leader of shard 0.
-const CONFIRMED_WITHIN: std::time::Duration = std::time::Duration::from_secs(3);
+const CONFIRMATION_TTL: std::time::Duration = std::time::Duration::from_secs(3);
 
 /// The node's API. Until the node is a member, it has no shard and rejects every request. Clones share the same state.
 #[derive(Clone)]
-pub struct Service(Arc<Shared>);
+pub struct Service(Arc<ServiceState>);
 
-struct Shared {
+struct ServiceState {
     /// The node has an identity, and has started the replicas that it had.
     is_member: AtomicBool,
     process: OnceLock<Arc<dyn process::Process>>,
@@ -125,7 +125,7 @@ struct Shared {
     proofs: Proofs,
     rate_limiter: RateLimiter,
     send_budget: SendBudget,
-    connections: Arc<connections::Shares>,
+    connections: Arc<connections::StreamCounts>,
     stopping: CancellationToken,
     meters: Arc<Meters>,
     tracer: Arc<Tracer>,
@@ -163,7 +163,7 @@ impl Service {
         traces: Option<Arc<dyn Traces>>,
         stopping: CancellationToken,
     ) -> Self {
-        let shared = Shared {
+        let state = ServiceState {
             is_member: AtomicBool::new(false),
             process: OnceLock::new(),
             directory,
@@ -183,7 +183,7 @@ impl Service {
             backups: Arc::new(Semaphore::new(BACKUPS_MAX)),
             streams: TaskTracker::new(),
         };
-        Self(Arc::new(shared))
+        Self(Arc::new(state))
     }
 
     /// The node's request counters and histograms.
@@ -211,7 +211,7 @@ impl Service {
         let directory = &self.0.directory;
         let all = self.all_served();
         let is_confirmed =
-            directory.is_data_node() && directory.is_confirmed_within(CONFIRMED_WITHIN);
+            directory.is_data_node() && directory.is_confirmed_within(CONFIRMATION_TTL);
         let any = |holds: fn(&Shard) -> bool| all.iter().any(|served| holds(&served.shard));
         let is_drained =
             directory.peer_api().is_drained() || any(|shard| shard.replica.is_drained());
@@ -269,7 +269,7 @@ impl Service {
         command: C,
     ) -> Result<C::Reply, CommandError> {
         let command = check(context, command.into())?;
-        typed::<C>(self.propose_any(context, command, None).await?)
+        typed_reply::<C>(self.propose_any(context, command, None).await?)
     }
 
     /// Like `propose`, for a command that is already checked and has its admission permit.
@@ -277,20 +277,20 @@ impl Service {
         &self,
         context: &Context,
         command: Measured,
-        room: Permit,
+        permit: Permit,
     ) -> Result<C::Reply, CommandError> {
-        typed::<C>(self.propose_any(context, command, Some(room)).await?)
+        typed_reply::<C>(self.propose_any(context, command, Some(permit)).await?)
     }
 
     fn propose_any<'a>(
         &'a self,
         context: &'a Context,
         command: Measured,
-        room: Option<Permit>,
+        permit: Option<Permit>,
     ) -> BoxFuture<'a, Result<Reply, CommandError>> {
         Box::pin(async move {
-            let room = match room {
-                Some(room) => room,
+            let permit = match permit {
+                Some(permit) => permit,
                 None => {
                     self.0
                         .admission
@@ -319,9 +319,9 @@ impl Service {
                 .op()
                 .and_then(Op::defines)
                 .map(|(_, queue)| queue.to_owned());
-            let pending = shard.take(command, Urgency::AtOnce, room).await?;
+            let pending = shard.take(command, Urgency::AtOnce, permit).await?;
             let answer = pending.answer().await.map_err(|e| shard.not_done(e))?;
-            let reply = answer.map_err(|refusal| context.told(refusal.into()))?;
+            let reply = answer.map_err(|refusal| context.to_client_error(refusal.into()))?;
             if let Some(queue) = defines {
                 self.await_defined(context, &queue).await?;
             }
@@ -345,12 +345,12 @@ impl Service {
         command: impl Into<Op>,
     ) -> Result<Pending, CommandError> {
         let command = check(context, command.into())?;
-        let room = self
+        let permit = self
             .0
             .admission
             .command_permit(context.owner(), cost(&command))
             .await?;
-        Ok(self.shard(context)?.take(command, urgency, room).await?)
+        Ok(self.shard(context)?.take(command, urgency, permit).await?)
     }
 
     /// Whether entries of a format version may be proposed.
@@ -365,19 +365,19 @@ impl Service {
         &self,
         context: &Context,
         needs: impl IntoIterator<Item = Need<'n>>,
-        look: impl FnOnce(&StateReader<'_>) -> Result<T, ReadError>,
+        lookup: impl FnOnce(&StateReader<'_>) -> Result<T, ReadError>,
     ) -> Result<(T, u64), QueryError> {
         needs
             .into_iter()
             .try_for_each(|need| context.permit(need))?;
-        let look_if_current = |state: &StateReader<'_>| match context.principal().is_current(state)
-        {
-            Ok(true) => look(state).map(Some),
-            Ok(false) => Ok(None),
-            Err(e) => Err(e.into()),
-        };
-        let (found, applied_index) = self.shard(context)?.read(look_if_current).await?;
-        let found = found.map_err(|e| context.told_of_query(e.into()))?;
+        let lookup_if_current =
+            |state: &StateReader<'_>| match context.principal().is_current(state) {
+                Ok(true) => lookup(state).map(Some),
+                Ok(false) => Ok(None),
+                Err(e) => Err(e.into()),
+            };
+        let (found, applied_index) = self.shard(context)?.read(lookup_if_current).await?;
+        let found = found.map_err(|e| context.to_client_query_error(e.into()))?;
         Ok((found.ok_or(Unavailable::AccessChanged)?, applied_index))
     }
 }
@@ -413,18 +413,18 @@ fn cost(command: &Measured) -> usize {
 
 /// Extracts a command's typed reply from the result of its proposal.
 fn reply<C: Ask>(shard: &Shard, answer: proposal::Answer) -> Result<C::Reply, CommandError> {
-    typed::<C>(answer.map_err(|e| shard.not_done(e))??)
+    typed_reply::<C>(answer.map_err(|e| shard.not_done(e))??)
 }
 
-fn typed<C: Ask>(reply: Reply) -> Result<C::Reply, CommandError> {
+fn typed_reply<C: Ask>(reply: Reply) -> Result<C::Reply, CommandError> {
     C::reply(reply).ok_or_else(|| {
         CommandError::Internal("unexpected reply type from the state machine".into())
     })
 }
 
 /// Validates a count from a request: 0 means the default, and a value above the limit is rejected.
-fn bounded(field: &'static str, given: u32, default: u32, most: u32) -> Result<u32, Refusal> {
-    Refusal::unless_at_most(field, given, most, "")?;
+fn bounded(field: &'static str, given: u32, default: u32, limit: u32) -> Result<u32, Refusal> {
+    Refusal::unless_at_most(field, given, limit, "")?;
     Ok(if given == 0 { default } else { given })
 }
 

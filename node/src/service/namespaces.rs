@@ -10,7 +10,7 @@ use quorate_terms::partitions::bind;
 
 use super::access::Need;
 use super::error::{CommandError, QueryError};
-use super::partitions::AT_ONCE;
+use super::partitions::CONCURRENCY_MAX;
 use super::{Context, Service, bounded};
 use crate::shards::{FIRST, ShardId};
 
@@ -73,7 +73,7 @@ impl Listed {
 }
 
 impl NewQuotas {
-    fn over(self, old: Quotas) -> Quotas {
+    fn merged_with(self, old: Quotas) -> Quotas {
         let idempotency_keys = self.idempotency_keys.unwrap_or(old.idempotency_keys);
         Quotas {
             keys: self.keys.unwrap_or(old.keys),
@@ -95,8 +95,8 @@ impl Service {
         quotas: NewQuotas,
         partitions: u32,
     ) -> Result<ShardId, CommandError> {
-        check_plain(&name)?;
-        let quotas = quotas.over(Quotas::default());
+        reject_partition_name(&name)?;
+        let quotas = quotas.merged_with(Quotas::default());
         match bounded("partitions", partitions, 0, 1)? {
             0 => self
                 .propose(
@@ -124,7 +124,7 @@ impl Service {
         quotas: NewQuotas,
         revision: u64,
     ) -> Result<u64, CommandError> {
-        check_plain(name)?;
+        reject_partition_name(name)?;
         let result = self.put(context, name, Some(quotas), revision).await;
         // The revision may have changed by an earlier attempt that ended before the other partitions.
         let is_conflict = matches!(
@@ -148,7 +148,7 @@ impl Service {
             Some(placed) => placed.quotas,
             None => read::namespace(&state, name)?.quotas,
         };
-        Ok(quotas.over(current) == current)
+        Ok(quotas.merged_with(current) == current)
     }
 
     /// Deletes a namespace that has no queues and no keys.
@@ -160,14 +160,14 @@ impl Service {
         context: &Context,
         name: &str,
     ) -> Result<(), CommandError> {
-        check_plain(name)?;
-        let look = |state: &quorate_storage::state::StateReader<'_>| {
+        reject_partition_name(name)?;
+        let lookup = |state: &quorate_storage::state::StateReader<'_>| {
             Ok((
                 read::partition_shards(state, name)?,
                 read::placement(state, name)?,
             ))
         };
-        let ((partitions, placed), _) = self.query(context, [Need::Admin], look).await?;
+        let ((partitions, placed), _) = self.query(context, [Need::Admin], lookup).await?;
         if !partitions.is_empty() && name != "default" {
             // Delete no partition while any other is in use.
             let mut all = self.list_placed(placed.into_iter().collect()).await;
@@ -199,7 +199,7 @@ impl Service {
             .rev()
             .map(|partition| bind(name, partition))
             .collect();
-        for some in hidden.chunks(AT_ONCE) {
+        for some in hidden.chunks(CONCURRENCY_MAX) {
             try_join_all(some.iter().map(|name| self.put(context, name, quotas, 0))).await?;
         }
         Ok(())
@@ -227,12 +227,12 @@ impl Service {
                 }
                 Some(placed) => (placed.revision, placed.quotas),
                 None => self
-                    .look_at(context, Need::Admin, name)
+                    .read_namespace(context, Need::Admin, name)
                     .await
                     .map(|old| (old.revision, old.quotas))?,
             };
             let revision = if given == 0 { old_revision } else { given };
-            let quotas = quotas.map(|quotas| quotas.over(old_quotas));
+            let quotas = quotas.map(|quotas| quotas.merged_with(old_quotas));
             attempts += 1;
             let command = PutNamespace {
                 name: name.to_owned(),
@@ -256,7 +256,7 @@ impl Service {
     /// # Errors
     /// See [`QueryError`].
     pub async fn namespace(&self, context: &Context) -> Result<NamespaceInfo, QueryError> {
-        self.look_at(context, Need::Something, context.namespace())
+        self.read_namespace(context, Need::Something, context.namespace())
             .await
     }
 
@@ -274,7 +274,7 @@ impl Service {
         }
     }
 
-    async fn look_at(
+    async fn read_namespace(
         &self,
         context: &Context,
         need: Need<'_>,
@@ -348,10 +348,10 @@ impl Service {
         let mut found: Vec<NamespaceInfo> = Vec::new();
         let mut after: String = after.to_owned();
         loop {
-            let look = |state: &quorate_storage::state::StateReader<'_>| {
+            let lookup = |state: &quorate_storage::state::StateReader<'_>| {
                 read::namespaces(state, &after, 0)
             };
-            let ((page, more), _) = self.query(context, [Need::Nothing], look).await?;
+            let ((page, more), _) = self.query(context, [Need::Nothing], lookup).await?;
             let last = page.last().map(|info| info.name.clone());
             let principal = context.principal();
             found.extend(
@@ -372,7 +372,7 @@ impl Service {
 }
 
 /// Partitions are created, changed and deleted with their namespace.
-fn check_plain(name: &str) -> Result<(), Refusal> {
+fn reject_partition_name(name: &str) -> Result<(), Refusal> {
     if name.contains('@') {
         quorate_machine::check_name("name", name)
     } else {

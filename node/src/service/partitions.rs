@@ -22,9 +22,9 @@ use super::{Context, Service, bounded, check, or_default};
 use crate::shards::{FIRST, ShardId};
 
 /// A call that adds partitions starts no further step after this.
-const ADD_WITHIN: Duration = Duration::from_millis(700);
+const ADD_TIME_LIMIT: Duration = Duration::from_millis(700);
 /// How many partitions are changed concurrently.
-pub(super) const AT_ONCE: usize = 64;
+pub(super) const CONCURRENCY_MAX: usize = 64;
 
 impl Service {
     /// Creates a queue, which is partitioned if `partitions` is above 1. Returns it, and whether it is new.
@@ -41,7 +41,7 @@ impl Service {
             namespace: context.namespace().into(),
             ..create
         };
-        self.check_room_for_queue(context, &create.name)?;
+        self.check_disk_space_for_queue(context, &create.name)?;
         self.await_deletion(context, &create.name).await?;
         let CreateQueue {
             name,
@@ -141,8 +141,8 @@ impl Service {
         name: String,
         partitions: u32,
     ) -> Result<(), CommandError> {
-        let look = |state: &StateReader<'_>| read::partitions(state, context.namespace(), &name);
-        let (before, _) = self.query(context, [Need::Any(&name)], look).await?;
+        let lookup = |state: &StateReader<'_>| read::partitions(state, context.namespace(), &name);
+        let (before, _) = self.query(context, [Need::Any(&name)], lookup).await?;
         let command = PartitionQueue {
             partitions,
             remaps_keys: before != partitions,
@@ -160,7 +160,7 @@ impl Service {
         command: PartitionQueue,
     ) -> Result<(), CommandError> {
         let served = context.served()?;
-        let look = |state: &StateReader<'_>| {
+        let lookup = |state: &StateReader<'_>| {
             served.key_use.check(
                 &served.shard,
                 state,
@@ -172,7 +172,7 @@ impl Service {
         // Without the confirmation, the command is refused anyway or changes nothing.
         if command.remaps_keys
             && (2..=PARTITIONS_MAX).contains(&command.partitions)
-            && let (Some(refusal), _) = self.query(context, [Need::Any(&name)], look).await?
+            && let (Some(refusal), _) = self.query(context, [Need::Any(&name)], lookup).await?
         {
             return Err(refusal.into());
         }
@@ -198,9 +198,9 @@ impl Service {
         context: &Context,
         command: PartitionQueue,
     ) -> Result<Op, CommandError> {
-        let look = |state: &StateReader<'_>| read::partition_shards(state, context.namespace());
+        let lookup = |state: &StateReader<'_>| read::partition_shards(state, context.namespace());
         let (found, _) = self
-            .query(context, [Need::Any(&command.create.name)], look)
+            .query(context, [Need::Any(&command.create.name)], lookup)
             .await?;
         let lacks_partitions =
             (1..command.partitions.min(PARTITIONS_MAX)).any(|k| !found.contains_key(&k));
@@ -213,7 +213,7 @@ impl Service {
 
     /// The partition count for a new producer; 0 if the queue is not partitioned or the caller may not see it. It is also 0 while a change of the queue has not reached every partition: relayed messages wait for that, but direct ones would not.
     pub fn partitions_hint(&self, context: &Context, queue: &str) -> u32 {
-        let look = |shard: &crate::shards::Shard| {
+        let lookup = |shard: &crate::shards::Shard| {
             let state = shard.state().read();
             let is_settled = read::defining(&state, context.namespace(), queue)?.is_none();
             read::partitions(&state, context.namespace(), queue)
@@ -223,7 +223,7 @@ impl Service {
         self.shard(context)
             .ok()
             .filter(|_| is_visible)
-            .and_then(|shard| look(shard).ok())
+            .and_then(|shard| lookup(shard).ok())
             .unwrap_or(0)
     }
 
@@ -240,11 +240,11 @@ impl Service {
     ) -> Result<u32, CommandError> {
         context.permit(Need::Admin)?;
         let name = or_default(name.into());
-        let deadline = Instant::now() + ADD_WITHIN;
+        let deadline = Instant::now() + ADD_TIME_LIMIT;
         quorate_machine::check_name("name", &name)?;
         let wanted = bounded("partitions", partitions, 1, PARTITIONS_MAX)? as usize;
         let distinct = bounded("shards", shards, SHARDS_MAX, SHARDS_MAX)? as usize;
-        let look = |state: &StateReader<'_>| {
+        let lookup = |state: &StateReader<'_>| {
             let (first, quotas) = match read::placement(state, &name)? {
                 Some(placed) if placed.is_closing => {
                     return Err(Refusal::UnknownNamespace(name.clone()).into());
@@ -261,7 +261,7 @@ impl Service {
             ))
         };
         loop {
-            let ((have, quotas), _) = self.query(context, [Need::Admin], look).await?;
+            let ((have, quotas), _) = self.query(context, [Need::Admin], lookup).await?;
             if have.len() >= wanted || Instant::now() >= deadline {
                 if self.has_data_shards() {
                     self.0.directory.await_spread(self.shard(context)?).await;
@@ -281,7 +281,7 @@ impl Service {
                         .filter(|shard| seen.insert(**shard))
                         .take(distinct),
                 );
-                let missing = (have.len()..wanted).take(AT_ONCE);
+                let missing = (have.len()..wanted).take(CONCURRENCY_MAX);
                 try_join_all(missing.map(|k| add(k, *shards[k % shards.len()]))).await?;
             }
         }

@@ -37,7 +37,7 @@ const BATCHES_UNANSWERED_MAX: usize = 256;
 /// The memory overhead of an in-flight message, in addition to its own bytes.
 const MESSAGE_BYTES: usize = 64;
 /// How many batches skip the precheck after a queue was found to have no limits.
-const BATCHES_UNLOOKED_MAX: u32 = 64;
+const BATCHES_UNCHECKED_MAX: u32 = 64;
 /// How many responses are buffered for the client.
 const ANSWERS_WAITING_MAX: usize = 64;
 
@@ -74,7 +74,7 @@ pub type ProducerEnded<E> = Ended<CommandError, E>;
 pub type Answers<E> = ReceiverStream<Result<Answer, ProducerEnded<E>>>;
 
 /// A batch that is queued for its response, in request order.
-struct InOrder<E> {
+struct QueuedBatch<E> {
     first_seq: u64,
     count: u32,
     outcome: BatchOutcome<E>,
@@ -99,12 +99,12 @@ struct Session {
     context: Context,
     opened: ProducerOpened,
     sequence: Arc<Sequence>,
-    looked: Looked,
+    last_check: LimitCheck,
 }
 
 /// Remembers that the target queue had no limits when it was last checked.
 #[derive(Default)]
-struct Looked {
+struct LimitCheck {
     queue: String,
     /// How many more batches skip the check.
     batches_left: u32,
@@ -154,7 +154,7 @@ impl Service {
             context: context.clone(),
             opened,
             sequence: sequence.clone(),
-            looked: Looked::default(),
+            last_check: LimitCheck::default(),
         };
         let (answers, stream) = mpsc::channel(ANSWERS_WAITING_MAX);
         let (ordered, in_order) = mpsc::channel(BATCHES_UNANSWERED_MAX);
@@ -184,14 +184,14 @@ impl Session {
     async fn read<E>(
         mut self,
         mut batches: impl Stream<Item = Result<Batch, E>> + Unpin,
-        ordered: mpsc::Sender<InOrder<E>>,
+        ordered: mpsc::Sender<QueuedBatch<E>>,
     ) {
         while let Some(next) = batches.next().await {
             let item = match next {
                 Ok(batch) => self.admit(batch).await,
                 Err(e) => {
                     let outcome = BatchOutcome::NotTaken(Ended::Requests(e));
-                    InOrder {
+                    QueuedBatch {
                         first_seq: 0,
                         count: 0,
                         outcome,
@@ -208,16 +208,20 @@ impl Session {
     }
 
     /// Checks a batch and submits it, in request order.
-    async fn admit<E>(&mut self, batch: Batch) -> InOrder<E> {
+    async fn admit<E>(&mut self, batch: Batch) -> QueuedBatch<E> {
         let since = Instant::now();
         let first_seq = batch.first_seq;
         let count = u32::try_from(batch.messages.len()).unwrap_or(u32::MAX);
-        let traced = self.service.0.tracer.look(&batch.queue, &batch.messages);
+        let traced = self
+            .service
+            .0
+            .tracer
+            .find_traced(&batch.queue, &batch.messages);
         let outcome = match self.sequence.refusal(first_seq) {
             Some(refusal) if !batch.close => BatchOutcome::Refused(refusal.into()),
             _ => self.offer(batch).await,
         };
-        InOrder {
+        QueuedBatch {
             first_seq,
             count,
             outcome,
@@ -235,7 +239,7 @@ impl Session {
             .iter()
             .map(|encoded| encoded.len() + MESSAGE_BYTES)
             .sum();
-        let room = match async {
+        let permit = match async {
             self.context
                 .served()?
                 .admission
@@ -244,7 +248,7 @@ impl Session {
         }
         .await
         {
-            Ok(room) => room,
+            Ok(permit) => permit,
             Err(e) => return BatchOutcome::NotTaken(e.into()),
         };
         if buggify("node/produce/not_taken") {
@@ -259,7 +263,7 @@ impl Session {
             Ok(Some(refusal)) => return BatchOutcome::Refused(refusal.into()),
             Err(e) => return BatchOutcome::NotTaken(e.into()),
         }
-        match self.shard.take(command, Urgency::AtOnce, room).await {
+        match self.shard.take(command, Urgency::AtOnce, permit).await {
             Ok(pending) => {
                 self.sequence.proposed(first_seq, count);
                 BatchOutcome::Pending(pending)
@@ -274,23 +278,26 @@ impl Session {
             return Ok(None);
         };
         let refused = self.sequence.refused();
-        let looked = &mut self.looked;
-        if looked.queue == *queue && looked.batches_left > 0 && looked.refused == refused {
-            looked.batches_left -= 1;
+        let last_check = &mut self.last_check;
+        if last_check.queue == *queue
+            && last_check.batches_left > 0
+            && last_check.refused == refused
+        {
+            last_check.batches_left -= 1;
             return Ok(None);
         }
         let is_limited = is_limited(&self.shard.state().read(), self.context.namespace(), queue);
-        if is_limited? == Some(false) && looked.refused == refused {
-            *looked = Looked {
+        if is_limited? == Some(false) && last_check.refused == refused {
+            *last_check = LimitCheck {
                 queue: queue.clone(),
-                batches_left: BATCHES_UNLOOKED_MAX,
+                batches_left: BATCHES_UNCHECKED_MAX,
                 refused,
             };
             return Ok(None);
         }
-        *looked = Looked {
+        *last_check = LimitCheck {
             refused,
-            ..Looked::default()
+            ..LimitCheck::default()
         };
         Ok(self.shard.precheck(command).await?)
     }
@@ -309,8 +316,8 @@ impl Session {
             }
             .into());
         }
-        if takes_room(&batch, self.opened.last_seq) {
-            self.service.check_room(&self.shard)?;
+        if needs_disk_space(&batch, self.opened.last_seq) {
+            self.service.check_disk_space(&self.shard)?;
         }
         self.context
             .principal()
@@ -374,7 +381,7 @@ pub(super) fn pack(messages: &[Bytes], shard: &Shard) -> Result<(Vec<u32>, Bytes
 }
 
 /// Whether the batch has messages beyond `last_seq`, the last one stored when the session was opened. A resent batch needs no disk space, and must still get its receipt.
-fn takes_room(batch: &Batch, last_seq: u64) -> bool {
+fn needs_disk_space(batch: &Batch, last_seq: u64) -> bool {
     let end = batch.first_seq.saturating_add(batch.messages.len() as u64);
     batch.first_seq == 0 || end > last_seq.saturating_add(1)
 }
@@ -385,10 +392,10 @@ async fn answer_in_order<E>(
     context: &Context,
     shard: &Shard,
     sequence: &Sequence,
-    mut in_order: mpsc::Receiver<InOrder<E>>,
+    mut in_order: mpsc::Receiver<QueuedBatch<E>>,
     answers: &mpsc::Sender<Result<Answer, ProducerEnded<E>>>,
 ) -> Option<ProducerEnded<E>> {
-    while let Some(InOrder {
+    while let Some(QueuedBatch {
         first_seq,
         count,
         outcome,
@@ -477,7 +484,7 @@ mod tests {
                 messages: vec![Bytes::new(); 2],
                 ..Batch::default()
             };
-            assert_eq!(takes_room(&batch, 10), takes, "{first_seq}");
+            assert_eq!(needs_disk_space(&batch, 10), takes, "{first_seq}");
         }
     }
 }

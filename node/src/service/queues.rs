@@ -115,12 +115,12 @@ impl Service {
         let mut applied_index = 0;
         let shard = self.shard(context)?;
         loop {
-            let look = |state: &StateReader<'_>| {
+            let lookup = |state: &StateReader<'_>| {
                 let (found, more) = read::queues(state, context.namespace(), &after, limit)?;
                 let found = found.into_iter().map(|queue| with_age(queue, state, shard));
                 Ok((found.collect::<Result<Vec<_>, ReadError>>()?, more))
             };
-            let ((found, more), index) = self.query(context, [Need::Nothing], look).await?;
+            let ((found, more), index) = self.query(context, [Need::Nothing], lookup).await?;
             after = found.last().map_or(after, |last| last.name.clone());
             applied_index = index.max(applied_index);
             seen.extend(
@@ -147,9 +147,9 @@ impl Service {
     ) -> Result<(QueueInfo, u64), QueryError> {
         let namespace = context.namespace();
         let shard = self.shard(context)?;
-        let look =
+        let lookup =
             |state: &StateReader<'_>| with_age(read::queue(state, namespace, name)?, state, shard);
-        self.query(context, [Need::Any(name)], look).await
+        self.query(context, [Need::Any(name)], lookup).await
     }
 
     /// Warnings about a queue's forward rules and routes, and the visible queues that forward to it.
@@ -161,14 +161,14 @@ impl Service {
         context: &Context,
         name: &str,
     ) -> Result<(Vec<String>, Vec<String>), QueryError> {
-        let look = |state: &StateReader<'_>| {
+        let lookup = |state: &StateReader<'_>| {
             let namespace = context.namespace();
             Ok((
                 read::warnings(state, namespace, name)?,
                 read::forwarded_from(state, namespace, name)?,
             ))
         };
-        let ((warnings, mut sources), _) = self.query(context, [Need::Any(name)], look).await?;
+        let ((warnings, mut sources), _) = self.query(context, [Need::Any(name)], lookup).await?;
         sources.retain(|source| context.permit(Need::Any(source)).is_ok());
         let warnings = warnings.iter().map(|warning| describe(name, warning));
         Ok((
@@ -288,10 +288,10 @@ impl Service {
         from: u64,
     ) -> Result<(Trace, u64), QueryError> {
         let need = Need::To(Permission::Peek, Subject::Queue(queue));
-        let look = |state: &StateReader<'_>| {
+        let lookup = |state: &StateReader<'_>| {
             read::trace(state, context.namespace(), queue, position, from)
         };
-        self.query(context, [need], look).await
+        self.query(context, [need], lookup).await
     }
 
     /// A subscription's statistics; an empty name means `default`.
@@ -307,7 +307,7 @@ impl Service {
         let subscription = or_default(subscription);
         let shard = self.shard(context)?;
         self.query(context, [Need::Any(queue)], |state| {
-            aged(
+            with_current_age(
                 read::stat(state, context.namespace(), queue, &subscription)?,
                 state,
                 shard,
@@ -397,13 +397,17 @@ fn with_age(
 ) -> Result<QueueInfo, ReadError> {
     queue.stat = queue
         .stat
-        .map(|stat| aged(stat, state, shard))
+        .map(|stat| with_current_age(stat, state, shard))
         .transpose()?;
     Ok(queue)
 }
 
 /// Adds the time since the last entry to the ages in `stat`. In an idle shard no entry advances the state's clock, but messages still age.
-pub(super) fn aged(stat: Stat, state: &impl Read, shard: &Shard) -> Result<Stat, ReadError> {
+pub(super) fn with_current_age(
+    stat: Stat,
+    state: &impl Read,
+    shard: &Shard,
+) -> Result<Stat, ReadError> {
     let unstamped_ms = shard.time.now_ms().saturating_sub(read::now_ms(state)?);
     Ok(stat.older_by(unstamped_ms.min(UNSTAMPED_MS_MAX)))
 }

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 /// How much unused allowance can be spent as a burst.
 const BURST: Duration = Duration::from_secs(1);
 /// How often a namespace's quota is read again.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 /// Borrowers are refused only beyond this debt, because some clients do not retry.
 const DEBT_MAX: Duration = Duration::from_secs(3600);
 /// The debt limit for an amount that costs more than the longest pause.
@@ -21,7 +21,7 @@ const LARGE_DEBT_MAX: Duration = Duration::from_secs(300);
 /// Each such span of debt adds one more multiple of its cost to a borrower's pause.
 const PRICE_STEP: Duration = Duration::from_secs(10);
 /// Above this many entries, idle ones are evicted.
-const REMEMBERED: usize = 1024;
+const ENTRIES_MAX: usize = 1024;
 
 /// Per-user limits on one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,14 +35,14 @@ pub struct UserLimits {
 /// Tracks the rate limit usage of each namespace and user.
 pub struct RateLimiter {
     user: UserLimits,
-    namespaces: Mutex<BTreeMap<String, Used>>,
-    users: Mutex<BTreeMap<String, Used>>,
+    namespaces: Mutex<BTreeMap<String, Usage>>,
+    users: Mutex<BTreeMap<String, Usage>>,
 }
 
 #[derive(Clone, Copy)]
-struct Used {
+struct Usage {
     per_second: u64,
-    looked_at: Instant,
+    refreshed_at: Instant,
     /// The time at which all usage so far is paid off.
     until: Instant,
     /// The time at which the borrowers' debt is paid off.
@@ -53,12 +53,12 @@ struct Used {
     cheap_until: Instant,
 }
 
-impl Used {
+impl Usage {
     fn new(per_second: u64, now: Instant) -> Self {
         let until = now.checked_sub(BURST).unwrap_or(now);
         Self {
             per_second,
-            looked_at: until,
+            refreshed_at: until,
             until,
             borrowed_until: until,
             share_until: until,
@@ -131,40 +131,40 @@ fn paid_at(before: Instant, cost: Duration, now: Instant) -> Instant {
 }
 
 fn take(
-    all: &Mutex<BTreeMap<String, Used>>,
-    whose: &str,
+    all: &Mutex<BTreeMap<String, Usage>>,
+    key: &str,
     amount: u64,
     per_second: impl FnOnce() -> Option<u64>,
 ) -> Result<(), Duration> {
-    update(all, whose, per_second, |used, now| used.take(amount, now))
+    update(all, key, per_second, |usage, now| usage.take(amount, now))
 }
 
 fn update<T>(
-    all: &Mutex<BTreeMap<String, Used>>,
-    whose: &str,
+    all: &Mutex<BTreeMap<String, Usage>>,
+    key: &str,
     per_second: impl FnOnce() -> Option<u64>,
-    change: impl FnOnce(&mut Used, Instant) -> T,
+    change: impl FnOnce(&mut Usage, Instant) -> T,
 ) -> T {
     let now = Instant::now();
     let mut all = all.lock();
-    let used = match all.get_mut(whose) {
-        Some(used) => used,
+    let usage = match all.get_mut(key) {
+        Some(usage) => usage,
         None => {
-            if all.len() >= REMEMBERED {
-                all.retain(|_, used| now < used.until.max(used.looked_at) + BURST);
+            if all.len() >= ENTRIES_MAX {
+                all.retain(|_, usage| now < usage.until.max(usage.refreshed_at) + BURST);
             }
-            all.entry(whose.to_owned())
-                .or_insert_with(|| Used::new(0, now))
+            all.entry(key.to_owned())
+                .or_insert_with(|| Usage::new(0, now))
         }
     };
-    if now >= used.looked_at + LOOK_INTERVAL {
+    if now >= usage.refreshed_at + REFRESH_INTERVAL {
         // A rate change cancels the debt.
-        if let Some(changed) = per_second().filter(|rate| *rate != used.per_second) {
-            *used = Used::new(changed, now);
+        if let Some(changed) = per_second().filter(|rate| *rate != usage.per_second) {
+            *usage = Usage::new(changed, now);
         }
-        used.looked_at = now;
+        usage.refreshed_at = now;
     }
-    change(used, now)
+    change(usage, now)
 }
 
 impl RateLimiter {
@@ -206,8 +206,8 @@ impl RateLimiter {
         quota: impl FnOnce() -> Option<u64>,
         pause_max: Duration,
     ) -> Result<Duration, Duration> {
-        update(&self.namespaces, namespace, quota, |used, now| {
-            used.borrow(messages, now, pause_max)
+        update(&self.namespaces, namespace, quota, |usage, now| {
+            usage.borrow(messages, now, pause_max)
         })
     }
 
@@ -218,7 +218,7 @@ impl RateLimiter {
     pub fn ask(&self, user: &str) -> Result<(), Duration> {
         match self.user.requests_per_second {
             0 => Ok(()),
-            most => take(&self.users, user, 1, || Some(most)),
+            rate => take(&self.users, user, 1, || Some(rate)),
         }
     }
 }
@@ -257,17 +257,20 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn others_keep_half_of_the_rate_until_a_debt_is_paid() {
         let began = Instant::now();
-        let mut used = Used::new(10, began);
-        assert_eq!(used.borrow(400, began, PAUSE_MAX), Ok(PAUSE_MAX));
-        let waits =
-            (0..10_000).map(|step| used.take(1, began + step * Duration::from_millis(10)).err());
+        let mut usage = Usage::new(10, began);
+        assert_eq!(usage.borrow(400, began, PAUSE_MAX), Ok(PAUSE_MAX));
+        let waits = (0..10_000).map(|step| {
+            usage
+                .take(1, began + step * Duration::from_millis(10))
+                .err()
+        });
         assert!(
             waits
                 .flatten()
                 .all(|wait| wait <= Duration::from_millis(200))
         );
         assert!(
-            used.until <= began + Duration::from_secs(101),
+            usage.until <= began + Duration::from_secs(101),
             "the debt is paid"
         );
     }
@@ -275,15 +278,15 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn bulk_borrower_is_refused_while_a_small_one_pauses_briefly() {
         let now = Instant::now();
-        let mut used = Used::new(100, now);
+        let mut usage = Usage::new(100, now);
         assert_eq!(
             (0..9)
-                .filter(|_| used.borrow(10_000, now, PAUSE_MAX).is_ok())
+                .filter(|_| usage.borrow(10_000, now, PAUSE_MAX).is_ok())
                 .count(),
             4
         );
         assert_eq!(
-            used.borrow(1, now, PAUSE_MAX),
+            usage.borrow(1, now, PAUSE_MAX),
             Ok(Duration::from_millis(10))
         );
     }
@@ -291,11 +294,11 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn many_borrowers_that_pause_keep_the_rate_without_a_refusal() {
         let began = Instant::now();
-        let mut used = Used::new(100, began);
+        let mut usage = Usage::new(100, began);
         let mut turns = [began; 20];
         for _ in 0..100_000 {
             turns.sort_unstable();
-            turns[0] += used.borrow(10, turns[0], PAUSE_MAX).expect("it is taken");
+            turns[0] += usage.borrow(10, turns[0], PAUSE_MAX).expect("it is taken");
         }
         assert!((9500..=10_000).contains(&(turns[0] - began).as_secs()));
     }
@@ -304,7 +307,7 @@ mod tests {
     async fn changing_the_rate_cancels_the_debt() {
         let all = Mutex::default();
         assert!(take(&all, "a", 1000, || Some(1)).is_ok());
-        tokio::time::advance(LOOK_INTERVAL).await;
+        tokio::time::advance(REFRESH_INTERVAL).await;
         assert!(take(&all, "a", 1, || Some(1000)).is_ok());
     }
 
@@ -315,6 +318,6 @@ mod tests {
             let _ = take(&all, &at.to_string(), 1, || Some(9));
             tokio::time::advance(Duration::from_millis(10)).await;
         }
-        assert!(all.lock().len() <= REMEMBERED, "{}", all.lock().len());
+        assert!(all.lock().len() <= ENTRIES_MAX, "{}", all.lock().len());
     }
 }

@@ -14,7 +14,7 @@ use crate::shards::Shard;
 /// How many pages are buffered for the client.
 const PARTS_WAITING_MAX: usize = 1;
 /// A reader that follows a busy queue polls it at most this often, so that messages arrive in batches.
-const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A read request.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -63,10 +63,10 @@ impl Service {
         count: u64,
     ) -> Result<Page, QueryError> {
         let need = Need::To(Permission::Peek, Subject::Queue(queue));
-        let look = self.query(context, [need], |state| {
+        let lookup = self.query(context, [need], |state| {
             read::messages(state, context.namespace(), queue, start, count)
         });
-        Ok(look.await?.0)
+        Ok(lookup.await?.0)
     }
 
     /// Reads messages. Ends when all are read, or the leadership is lost, or the node stops.
@@ -160,14 +160,14 @@ impl Reader {
             .hub
             .watch_queue(quorate_terms::partitions::split(&self.namespace).0, queue)
             .ok_or(Overload::Watches)?;
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         loop {
             let changed = watch.changed(); // before the read, so that no change is missed
             let now = self.read(position, 0)?;
             if now.end > position || now.queue != queue {
                 return Ok(());
             }
-            futures::join!(changed, tokio::time::sleep(LOOK_INTERVAL));
+            futures::join!(changed, tokio::time::sleep(POLL_INTERVAL));
         }
     }
 

@@ -131,7 +131,7 @@ impl Service {
         };
         let shard = self.shard(context)?.clone();
         let command = check(context, attach.into())?;
-        let room = self
+        let permit = self
             .0
             .admission
             .command_permit(context.owner(), cost(&command))
@@ -142,7 +142,7 @@ impl Service {
         // A task, so that the session is cleaned up if the caller goes away, even during the attach.
         self.0.streams.spawn(async move {
             match service
-                .propose_with::<Attach>(&context, command, room)
+                .propose_with::<Attach>(&context, command, permit)
                 .await
             {
                 Ok(attached) => {
@@ -171,7 +171,7 @@ impl Call {
             generation,
             ..
         } = self.attached;
-        let news = self.shard.hub.open(
+        let notifications = self.shard.hub.open(
             consumer,
             generation,
             Duration::from_millis(SESSION_TIMEOUT_MS_MIN),
@@ -179,7 +179,7 @@ impl Call {
         let result = tokio::select! {
             biased;
             () = reply.closed() => Err(CommandError::Unknown),
-            result = Box::pin(self.receive(news, deadline, lease_ms)) => result,
+            result = Box::pin(self.receive(notifications, deadline, lease_ms)) => result,
             why = self.shard.lost_leadership() => Err(why.into()),
             why = self.service.access_changed(&self.context) => Err(why.into()),
             () = self.service.0.stopping.cancelled() => Err(Unavailable::ShuttingDown.into()),
@@ -204,7 +204,7 @@ impl Call {
 
     async fn receive(
         &self,
-        mut news: mpsc::Receiver<Notification>,
+        mut notifications: mpsc::Receiver<Notification>,
         deadline: Instant,
         lease_ms: u64,
     ) -> Result<(Received, Encoded), CommandError> {
@@ -221,7 +221,7 @@ impl Call {
             ..
         } = self.attached;
         if self.held()?.is_empty()
-            && tokio::time::timeout_at(deadline, news.recv())
+            && tokio::time::timeout_at(deadline, notifications.recv())
                 .await
                 .is_err()
         {

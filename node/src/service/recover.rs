@@ -88,7 +88,7 @@ impl Service {
         {
             return Ok(());
         }
-        if let Some(why) = unfit(chosen, &survivors) {
+        if let Some(why) = why_unfit(chosen, &survivors) {
             return Err(Unfit::new(name, &why).into());
         }
         let me = self.shard(context)?.replica.me();
@@ -97,13 +97,14 @@ impl Service {
             return Ok(());
         }
         let to = (chosen.id, chosen.peer_addr.as_str());
-        let told = ask_to_recover(&self.0.transport, me, to, ASK_TIMEOUT).await;
-        told.map_err(|why| Unfit::new(name, &format!("did not confirm the request: {why}")).into())
+        let result = ask_to_recover(&self.0.transport, me, to, ASK_TIMEOUT).await;
+        result
+            .map_err(|why| Unfit::new(name, &format!("did not confirm the request: {why}")).into())
     }
 }
 
 /// Why the cluster must not be recovered from this member.
-fn unfit(chosen: &Survivor, all: &[Survivor]) -> Option<String> {
+fn why_unfit(chosen: &Survivor, all: &[Survivor]) -> Option<String> {
     let voters = all.iter().filter(|one| one.voter);
     let count = voters.clone().count();
     let answering = voters.filter(|one| one.tail.is_some()).count();
@@ -131,7 +132,7 @@ mod tests {
 
     #[test]
     fn forced_recovery_requires_the_longest_log_and_a_lost_majority() {
-        let judge = |tails: &[Option<(u64, u64)>], chosen: usize| {
+        let problem = |tails: &[Option<(u64, u64)>], chosen: usize| {
             let all: Vec<Survivor> = (1..)
                 .zip(tails)
                 .map(|(id, tail)| Survivor {
@@ -142,19 +143,19 @@ mod tests {
                     tail: *tail,
                 })
                 .collect();
-            unfit(&all[chosen], &all).unwrap_or_default()
+            why_unfit(&all[chosen], &all).unwrap_or_default()
         };
-        assert_eq!(judge(&[Some((1, 9)), None, None], 0), "");
-        assert_eq!(judge(&[Some((1, 9)), None, None], 1), "is unreachable");
-        assert!(judge(&[Some((1, 9)), Some((1, 9)), None], 0).contains("2 of 3"));
+        assert_eq!(problem(&[Some((1, 9)), None, None], 0), "");
+        assert_eq!(problem(&[Some((1, 9)), None, None], 1), "is unreachable");
+        assert!(problem(&[Some((1, 9)), Some((1, 9)), None], 0).contains("2 of 3"));
         let two_of_five = [Some((1, 9)), Some((2, 3)), None, None, None];
         assert!(
-            judge(&two_of_five, 0).contains("shorter log than n2"),
+            problem(&two_of_five, 0).contains("shorter log than n2"),
             "the term counts first"
         );
-        assert_eq!(judge(&two_of_five, 1), "");
+        assert_eq!(problem(&two_of_five, 1), "");
         assert_eq!(
-            judge(&[None, Some((2, 3)), Some((2, 3)), None, None], 2),
+            problem(&[None, Some((2, 3)), Some((2, 3)), None, None], 2),
             "",
             "either of two"
         );

@@ -42,14 +42,14 @@ impl Service {
     ) -> Result<Transacted, CommandError> {
         let turn = context.served()?.turns.of(context.namespace());
         loop {
-            let room = context
+            let permit = context
                 .served()?
                 .admission
                 .room(context.owner(), cost)
                 .await?;
             let _turn = turn.lock().await;
             match self
-                .propose_with::<Transact>(context, command.clone(), room)
+                .propose_with::<Transact>(context, command.clone(), permit)
                 .await
             {
                 Err(CommandError::Refused(Refusal::Postponed)) => {}

@@ -237,7 +237,7 @@ impl Service {
         mut each: impl FnMut(Peeked, Message) -> bool,
     ) -> Result<u64, QueryError> {
         check_filter(search.selector.filter.as_ref())?;
-        let look = |state: &StateReader<'_>| {
+        let lookup = |state: &StateReader<'_>| {
             read::stat(
                 state,
                 context.namespace(),
@@ -249,7 +249,7 @@ impl Service {
             .query(
                 context,
                 [Need::To(Permission::Peek, Subject::Queue(&search.queue))],
-                look,
+                lookup,
             )
             .await?;
         let bounds = [search.selector.to_position, search.resume]
@@ -295,7 +295,7 @@ impl Service {
         limit: u32,
     ) -> Result<(Vec<Peeked>, u64), QueryError> {
         let is_wanted = |state| search.states.is_empty() || search.states.contains(&state);
-        let look = |state: &StateReader<'_>| {
+        let lookup = |state: &StateReader<'_>| {
             read::peek_where(
                 state,
                 context.namespace(),
@@ -308,7 +308,7 @@ impl Service {
             .query(
                 context,
                 [Need::To(Permission::Peek, Subject::Queue(&search.queue))],
-                look,
+                lookup,
             )
             .await?
             .0)

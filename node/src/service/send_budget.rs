@@ -27,7 +27,7 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Stalled clients are disconnected well before this.
 const STUCK_AFTER: Duration = Duration::from_secs(90);
 /// How often waiting responses check for stalled clients.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Larger responses have their own budget, so that a few of them cannot block small ones.
 const SHORT_BYTES_MAX: usize = 512 * 1024;
 /// The budget for small responses, in bytes.
@@ -39,14 +39,14 @@ pub(crate) const LEAST_BYTES: usize = 64 * 1024;
 
 /// A node's memory budget for unread responses. Clones share it.
 #[derive(Clone)]
-pub struct SendBudget(Arc<Shared>);
+pub struct SendBudget(Arc<BudgetState>);
 
-struct Shared {
+struct BudgetState {
     short: Budget,
     long: Budget,
     began: Instant,
     /// When the last check for stalled clients ran.
-    looked_ms: AtomicU64,
+    checked_ms: AtomicU64,
     clients: Mutex<Clients>,
     /// The last period in which responses have waited, and none of them got memory.
     starved: Mutex<Option<Range<Instant>>>,
@@ -80,11 +80,11 @@ pub struct Taker {
 
 impl Default for SendBudget {
     fn default() -> Self {
-        Self(Arc::new(Shared {
+        Self(Arc::new(BudgetState {
             short: Budget::new(SHORT_BUDGET_BYTES),
             long: Budget::new(LONG_BUDGET_BYTES),
             began: Instant::now(),
-            looked_ms: AtomicU64::new(0),
+            checked_ms: AtomicU64::new(0),
             clients: Mutex::default(),
             starved: Mutex::default(),
         }))
@@ -97,7 +97,10 @@ impl SendBudget {
     /// # Errors
     /// The budget is exhausted, because clients are not reading their responses.
     pub fn try_acquire(&self, owner: &str, bytes: usize) -> Result<Permit, Overload> {
-        match self.of(owner, bytes).try_acquire(bytes.max(LEAST_BYTES)) {
+        match self
+            .share_for(owner, bytes)
+            .try_acquire(bytes.max(LEAST_BYTES))
+        {
             Some(permit) => Ok(Permit::new(permit, bytes)),
             None => {
                 self.disconnect_idle();
@@ -107,8 +110,8 @@ impl SendBudget {
     }
 
     /// Reserves `bytes`, waiting until they are available.
-    async fn room(&self, owner: &str, bytes: usize) -> Permit {
-        let share = self.of(owner, bytes);
+    async fn acquire(&self, owner: &str, bytes: usize) -> Permit {
+        let share = self.share_for(owner, bytes);
         let mut permit = std::pin::pin!(share.acquire(bytes.max(LEAST_BYTES)));
         loop {
             tokio::select! {
@@ -117,7 +120,7 @@ impl SendBudget {
                     *self.0.starved.lock() = None;
                     return Permit::new(permit, bytes);
                 }
-                () = tokio::time::sleep(LOOK_INTERVAL) => self.disconnect_idle(),
+                () = tokio::time::sleep(STALL_CHECK_INTERVAL) => self.disconnect_idle(),
             }
             let since = self.starved_since().unwrap_or_else(Instant::now);
             *self.0.starved.lock() = Some(since..Instant::now());
@@ -129,7 +132,7 @@ impl SendBudget {
             .starved
             .lock()
             .as_ref()
-            .filter(|it| it.end.elapsed() < 5 * LOOK_INTERVAL)
+            .filter(|it| it.end.elapsed() < 5 * STALL_CHECK_INTERVAL)
             .map(|it| it.start)
     }
 
@@ -153,18 +156,18 @@ impl SendBudget {
         owner: &str,
         mut make: impl FnMut() -> Result<(T, usize), E>,
     ) -> Result<(T, Option<Permit>), E> {
-        let mut room: Option<(Permit, usize)> = None;
+        let mut permit: Option<(Permit, usize)> = None;
         loop {
             let (made, bytes) = make()?;
-            let waited = room.take().filter(|(_, enough)| bytes <= *enough);
-            if let Some((room, _)) = waited {
-                return Ok((made, Some(room)));
+            let waited = permit.take().filter(|(_, enough)| bytes <= *enough);
+            if let Some((permit, _)) = waited {
+                return Ok((made, Some(permit)));
             }
-            if let Ok(room) = self.try_acquire(owner, bytes) {
-                return Ok((made, Some(room)));
+            if let Ok(permit) = self.try_acquire(owner, bytes) {
+                return Ok((made, Some(permit)));
             }
             drop(made);
-            room = Some((self.room(owner, bytes).await, bytes));
+            permit = Some((self.acquire(owner, bytes).await, bytes));
         }
     }
 
@@ -187,7 +190,7 @@ impl SendBudget {
         }
     }
 
-    fn of(&self, owner: &str, bytes: usize) -> Share {
+    fn share_for(&self, owner: &str, bytes: usize) -> Share {
         if bytes > SHORT_BYTES_MAX {
             &self.0.long
         } else {
@@ -203,11 +206,13 @@ impl SendBudget {
     /// Disconnects stalled clients. This scans all calls, so it is rate-limited, however many responses are waiting.
     fn disconnect_idle(&self) {
         let now_ms = self.now_ms();
-        let looked_ms = self.0.looked_ms.load(Ordering::Relaxed);
-        if looked_ms != 0 && now_ms.saturating_sub(looked_ms) < LOOK_INTERVAL.as_millis() as u64 {
+        let checked_ms = self.0.checked_ms.load(Ordering::Relaxed);
+        if checked_ms != 0
+            && now_ms.saturating_sub(checked_ms) < STALL_CHECK_INTERVAL.as_millis() as u64
+        {
             return;
         }
-        self.0.looked_ms.store(now_ms, Ordering::Relaxed);
+        self.0.checked_ms.store(now_ms, Ordering::Relaxed);
         let is_idle = |call: &&Arc<Call>| {
             let handed_ms = call.handed_ms.load(Ordering::Relaxed);
             handed_ms != 0 && now_ms.saturating_sub(handed_ms) >= WAIT_TIMEOUT.as_millis() as u64
@@ -283,8 +288,8 @@ impl<T> Stream for Ready<T> {
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<T>> {
         self.last = None;
         let next = ready!(self.items.poll_recv(cx));
-        Poll::Ready(next.map(|(item, room)| {
-            self.last = room;
+        Poll::Ready(next.map(|(item, permit)| {
+            self.last = permit;
             item
         }))
     }
@@ -331,7 +336,7 @@ mod tests {
     async fn budget_is_stuck_while_no_waiting_response_gets_memory() {
         let send_budget = SendBudget::default();
         let held = all(&send_budget, LONG);
-        let mut next = std::pin::pin!(send_budget.room("shop", LONG));
+        let mut next = std::pin::pin!(send_budget.acquire("shop", LONG));
         for is_stuck in [false, false, false, true] {
             assert!(waits(next.as_mut()).await);
             assert_eq!(send_budget.is_stuck(), is_stuck);
@@ -344,8 +349,8 @@ mod tests {
     async fn response_waiting_for_memory_budget_holds_no_data() {
         let send_budget = SendBudget::default();
         let (sender, mut ready) = Ready::new(1);
-        let mut rooms = all(&send_budget, LONG);
-        sender.send(((), rooms.pop())).await.expect("it is open");
+        let mut permits = all(&send_budget, LONG);
+        sender.send(((), permits.pop())).await.expect("it is open");
         let made = RefCell::new(Vec::new());
         let make = || {
             let item = Arc::new(());
@@ -367,8 +372,8 @@ mod tests {
         );
         assert_eq!(kept(), [0]);
         assert!(futures::poll!(ready.next()).is_pending());
-        let (_item, room) = second.await.expect("it is made");
-        assert!(room.is_some());
+        let (_item, permit) = second.await.expect("it is made");
+        assert!(permit.is_some());
         assert_eq!(kept(), [0, 1], "it was made again");
     }
 
@@ -388,22 +393,26 @@ mod tests {
         tokio::time::advance(100 * WAIT_TIMEOUT).await;
         slow.0.handed();
         let gone = |of: &(Taker, Arc<AtomicBool>)| of.1.load(Ordering::Relaxed);
-        let mut rooms = all(&send_budget, LONG);
+        let mut permits = all(&send_budget, LONG);
         assert!(gone(&idle) && !gone(&slow) && !gone(&done));
-        let mut waits = std::pin::pin!(send_budget.room("shop", LONG));
+        let mut waits = std::pin::pin!(send_budget.acquire("shop", LONG));
         assert!(
-            tokio::time::timeout(WAIT_TIMEOUT - LOOK_INTERVAL, &mut waits)
+            tokio::time::timeout(WAIT_TIMEOUT - STALL_CHECK_INTERVAL, &mut waits)
                 .await
                 .is_err()
         );
         assert!(!gone(&slow));
         assert!(
-            tokio::time::timeout(2 * LOOK_INTERVAL, &mut waits)
+            tokio::time::timeout(2 * STALL_CHECK_INTERVAL, &mut waits)
                 .await
                 .is_err()
         );
         assert!(gone(&slow) && !gone(&done));
-        rooms.pop();
-        assert!(tokio::time::timeout(LOOK_INTERVAL, waits).await.is_ok());
+        permits.pop();
+        assert!(
+            tokio::time::timeout(STALL_CHECK_INTERVAL, waits)
+                .await
+                .is_ok()
+        );
     }
 }

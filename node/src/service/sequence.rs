@@ -16,26 +16,26 @@ struct Inner {
     /// The last sequence number that responses have confirmed as stored.
     stored: u64,
     /// The first and last sequence numbers of each in-flight batch, in order.
-    under_way: VecDeque<(u64, u64)>,
+    in_flight: VecDeque<(u64, u64)>,
     /// The last stored sequence number if all in-flight batches succeed.
-    hoped: u64,
+    expected_last: u64,
     /// The number of rejected batches.
     refused: u64,
     /// Set once the session has ended or is fenced, which is permanent.
-    over: Option<Refusal>,
+    final_refusal: Option<Refusal>,
 }
 
 impl Sequence {
     /// Starts tracking a session that has stored everything up to `stored`.
     pub fn new(stored: u64) -> Self {
-        let under_way = VecDeque::new();
-        let over = None;
+        let in_flight = VecDeque::new();
+        let final_refusal = None;
         Self(Mutex::new(Inner {
             stored,
-            under_way,
-            hoped: stored,
+            in_flight,
+            expected_last: stored,
             refused: 0,
-            over,
+            final_refusal,
         }))
     }
 
@@ -44,12 +44,12 @@ impl Sequence {
         let inner = self.0.lock();
         let gap = Refusal::SequenceGap {
             given: first_seq,
-            last: inner.hoped,
+            last: inner.expected_last,
         };
         inner
-            .over
+            .final_refusal
             .clone()
-            .or_else(|| (first_seq > inner.hoped.saturating_add(1)).then_some(gap))
+            .or_else(|| (first_seq > inner.expected_last.saturating_add(1)).then_some(gap))
     }
 
     /// Records a proposed batch; one without messages ends the session.
@@ -60,14 +60,14 @@ impl Sequence {
         } else {
             (first_seq, first_seq.saturating_add(count - 1))
         };
-        inner.under_way.push_back(batch);
-        inner.hoped = continued(inner.hoped, batch);
+        inner.in_flight.push_back(batch);
+        inner.expected_last = last_after_batch(inner.expected_last, batch);
     }
 
     /// Records the reply to the oldest in-flight batch.
     pub fn answered(&self, answer: &Result<Reply, Refusal>) {
         let mut inner = self.0.lock();
-        let Some(batch) = inner.under_way.pop_front() else {
+        let Some(batch) = inner.in_flight.pop_front() else {
             return;
         };
         match answer {
@@ -77,14 +77,14 @@ impl Sequence {
                     refusal,
                     Refusal::UnknownProducer | Refusal::ProducerFenced { .. }
                 ) {
-                    inner.over = Some(refusal.clone());
+                    inner.final_refusal = Some(refusal.clone());
                 }
                 inner.refused += 1;
-                inner.hoped = inner
-                    .under_way
+                inner.expected_last = inner
+                    .in_flight
                     .iter()
                     .copied()
-                    .fold(inner.stored, continued);
+                    .fold(inner.stored, last_after_batch);
             }
         }
     }
@@ -96,7 +96,7 @@ impl Sequence {
 }
 
 /// The last stored sequence number after a batch, assuming that only a gap can get it rejected.
-fn continued(last: u64, (first, end): (u64, u64)) -> u64 {
+fn last_after_batch(last: u64, (first, end): (u64, u64)) -> u64 {
     if first.saturating_sub(1) <= last {
         last.max(end)
     } else {

@@ -16,8 +16,8 @@ pub(super) struct Served {
     pub(super) shard: Shard,
     pub(super) members: Members,
     pub(super) admission: Admission,
-    pub(super) schedules: schedules::Shared,
-    pub(super) rates: rates::Shared,
+    pub(super) schedules: schedules::SchedulerState,
+    pub(super) rates: rates::RateHistory,
     pub(super) lanes: publish::Lanes,
     pub(super) turns: routed::Turns,
     pub(super) relays: relay::Relays,
@@ -49,8 +49,8 @@ impl Service {
             admission: self.0.admission.of_shard(shard.replica.refusal()),
             shard,
             members,
-            schedules: schedules::Shared::default(),
-            rates: rates::Shared::default(),
+            schedules: schedules::SchedulerState::default(),
+            rates: rates::RateHistory::default(),
             lanes: publish::Lanes::default(),
             turns: routed::Turns::default(),
             relays: relay::Relays::default(),
@@ -63,16 +63,19 @@ impl Service {
             .served
             .write()
             .insert(served.shard.id(), served.clone());
-        self.run_for(&served, schedules::keep(self.clone(), served.clone()));
+        self.run_for(
+            &served,
+            schedules::publish_while_leader(self.clone(), served.clone()),
+        );
         self.run_for(&served, self.clone().keep_relaying(served.clone()));
         if chores.samples_rates {
-            self.run_for(&served, rates::keep(served.clone()));
+            self.run_for(&served, rates::sample_while_leader(served.clone()));
         }
         if chores.compact_above_bytes > 0 {
             self.run_for(
                 &served,
                 self.clone()
-                    .keep_compact(served.clone(), chores.compact_above_bytes),
+                    .compact_periodically(served.clone(), chores.compact_above_bytes),
             );
         }
     }

@@ -35,7 +35,7 @@ pub struct Range {
 pub(super) fn settle(consumer: u64, ranges: Vec<Range>, mut reasons: Reasons) -> command::Settle {
     let ranges = ranges
         .into_iter()
-        .map(|range| with_number(range, &mut reasons))
+        .map(|range| to_command_range(range, &mut reasons))
         .collect();
     command::Settle {
         consumer,
@@ -70,18 +70,18 @@ pub(super) fn split(mut ranges: Vec<Range>) -> Result<Vec<Vec<Range>>, Refusal> 
 fn parts(ranges: Vec<Range>) -> Vec<Vec<Range>> {
     let mut parts = Vec::new();
     let mut part = Vec::new();
-    let mut room = SETTLE_MESSAGES_MAX as u32;
+    let mut remaining = SETTLE_MESSAGES_MAX as u32;
     for mut rest in ranges {
         loop {
-            let count = rest.count.min(room);
+            let count = rest.count.min(remaining);
             part.push(Range {
                 count,
                 ..rest.clone()
             });
-            room -= count;
-            if room == 0 || part.len() == SETTLE_RANGES_MAX {
+            remaining -= count;
+            if remaining == 0 || part.len() == SETTLE_RANGES_MAX {
                 parts.push(std::mem::take(&mut part));
-                room = SETTLE_MESSAGES_MAX as u32;
+                remaining = SETTLE_MESSAGES_MAX as u32;
             }
             rest.first_position = rest.first_position.saturating_add(count.into());
             rest.first_token = rest.first_token.saturating_add(count.into());
@@ -109,7 +109,7 @@ pub(super) fn at_most(field: &'static str, found: usize, limit: usize) -> Result
 }
 
 /// Converts a range to its command form, replacing its reason with the reason's number.
-pub(super) fn with_number(range: Range, reasons: &mut Reasons) -> command::SettleRange {
+pub(super) fn to_command_range(range: Range, reasons: &mut Reasons) -> command::SettleRange {
     let Range {
         first_position,
         count,

@@ -17,10 +17,10 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(1);
 impl Service {
     /// Waits until the rate limits allow a batch of `messages`, which applies backpressure to a stream.
     pub(super) async fn enforce_rate_limit(&self, context: &Context, messages: u64) {
-        while let Err((_, wait)) = self.use_request(context) {
+        while let Err((_, wait)) = self.charge_request(context) {
             tokio::time::sleep(wait).await;
         }
-        while let Err((_, wait)) = self.use_messages(context, messages) {
+        while let Err((_, wait)) = self.charge_messages(context, messages) {
             tokio::time::sleep(wait).await;
         }
     }
@@ -29,20 +29,20 @@ impl Service {
     ///
     /// # Errors
     /// The wait would exceed `WAIT_TIMEOUT`.
-    pub(super) async fn let_ask(&self, context: &Context) -> Result<(), Overload> {
-        soon(|| self.use_request(context)).await
+    pub(super) async fn throttle_request(&self, context: &Context) -> Result<(), Overload> {
+        wait_briefly(|| self.charge_request(context)).await
     }
 
     /// Charges a call's messages to the namespace's rate limit, waiting briefly if necessary.
     ///
     /// # Errors
     /// The wait would exceed `WAIT_TIMEOUT`.
-    pub(super) async fn let_publish(
+    pub(super) async fn throttle_publish(
         &self,
         context: &Context,
         messages: u64,
     ) -> Result<(), Overload> {
-        soon(|| self.use_messages(context, messages)).await
+        wait_briefly(|| self.charge_messages(context, messages)).await
     }
 
     /// Counts messages against the rate limit, and returns how long their publisher has to pause.
@@ -80,7 +80,7 @@ impl Service {
         Some(read::namespace(&state, context.namespace()).ok()?.quotas)
     }
 
-    fn use_request(&self, context: &Context) -> Result<(), (Overload, Duration)> {
+    fn charge_request(&self, context: &Context) -> Result<(), (Overload, Duration)> {
         let Principal::User(user) = context.principal() else {
             return Ok(());
         };
@@ -90,7 +90,11 @@ impl Service {
             .map_err(|wait| (Overload::UserRate, wait))
     }
 
-    fn use_messages(&self, context: &Context, messages: u64) -> Result<(), (Overload, Duration)> {
+    fn charge_messages(
+        &self,
+        context: &Context,
+        messages: u64,
+    ) -> Result<(), (Overload, Duration)> {
         if messages == 0 {
             return Ok(());
         }
@@ -103,7 +107,7 @@ impl Service {
     }
 }
 
-async fn soon(take: impl Fn() -> Result<(), (Overload, Duration)>) -> Result<(), Overload> {
+async fn wait_briefly(take: impl Fn() -> Result<(), (Overload, Duration)>) -> Result<(), Overload> {
     let begun = Instant::now();
     while let Err((why, wait)) = take() {
         if begun.elapsed() + wait > WAIT_TIMEOUT {

@@ -12,7 +12,7 @@ use crate::shards::Shard;
 
 impl Service {
     /// Fails if this node leads the shard and it lacks disk space for new data.
-    pub(super) fn check_room(&self, shard: &Shard) -> Result<(), CommandError> {
+    pub(super) fn check_disk_space(&self, shard: &Shard) -> Result<(), CommandError> {
         if !shard.leadership.borrow().mine {
             return Ok(()); // the proposal will redirect to the leader
         }
@@ -33,15 +33,15 @@ impl Service {
         mut ranges: impl Iterator<Item = &'a Range>,
     ) -> Reasons {
         let mut reasons = Reasons::new(
-            ranges.all(|range| range.reason.is_empty()) || self.check_room(shard).is_ok(),
+            ranges.all(|range| range.reason.is_empty()) || self.check_disk_space(shard).is_ok(),
         );
         reasons.keeps_stacks =
             shard.replica.written_version() >= quorate_machine::versions::OUTBOXES;
         reasons
     }
 
-    /// [`Self::check_room`] before creating a queue. An existing queue skips the check, because consumers may start by creating their queue.
-    pub(super) fn check_room_for_queue(
+    /// [`Self::check_disk_space`] before creating a queue. An existing queue skips the check, because consumers may start by creating their queue.
+    pub(super) fn check_disk_space_for_queue(
         &self,
         context: &Context,
         name: &str,
@@ -49,12 +49,12 @@ impl Service {
         let shard = self.shard(context)?;
         match read::queue(&shard.state().read(), context.namespace(), name) {
             Ok(_) => Ok(()),
-            Err(_) => self.check_room(shard),
+            Err(_) => self.check_disk_space(shard),
         }
     }
 
-    /// [`Self::check_room`] before creating a subscription.
-    pub(super) fn check_room_for_sub(
+    /// [`Self::check_disk_space`] before creating a subscription.
+    pub(super) fn check_disk_space_for_sub(
         &self,
         context: &Context,
         queue: &str,
@@ -68,7 +68,7 @@ impl Service {
             name,
         ) {
             Ok(_) => Ok(()),
-            Err(_) => self.check_room(shard),
+            Err(_) => self.check_disk_space(shard),
         }
     }
 }

@@ -47,7 +47,7 @@ impl Service {
                     .ok_or(Overload::Watches)
             })
             .transpose()?;
-        let look = |state: &StateReader<'_>| {
+        let lookup = |state: &StateReader<'_>| {
             let namespace = context.namespace();
             if wait_ms > 0
                 && read::sub_options(state, namespace, source.0, source.1)?.keep_status_ms == 0
@@ -69,7 +69,7 @@ impl Service {
                 .query(
                     context,
                     [Need::To(Permission::Peek, Subject::Queue(source.0))],
-                    look,
+                    lookup,
                 )
                 .await?;
             let state = found

@@ -10,7 +10,7 @@ use quorate_storage::state::StateReader;
 
 use super::access::Need;
 use super::error::{CommandError, QueryError};
-use super::queues::{DeliveryRules, aged};
+use super::queues::{DeliveryRules, with_current_age};
 use super::{Context, Service};
 
 impl Service {
@@ -23,7 +23,7 @@ impl Service {
         context: &Context,
         command: CreateSub,
     ) -> Result<SubCreated, CommandError> {
-        self.check_room_for_sub(context, &command.queue, &command.name)?;
+        self.check_disk_space_for_sub(context, &command.queue, &command.name)?;
         let CreateSub {
             queue,
             name,
@@ -78,14 +78,14 @@ impl Service {
         queue: &str,
     ) -> Result<(Vec<SubInfo>, u64), QueryError> {
         let shard = self.shard(context)?;
-        let look = |state: &StateReader<'_>| {
+        let lookup = |state: &StateReader<'_>| {
             let mut found = read::subs(state, context.namespace(), queue)?;
             for sub in &mut found {
-                sub.stat = aged(sub.stat, state, shard)?;
+                sub.stat = with_current_age(sub.stat, state, shard)?;
             }
             Ok(found)
         };
-        self.query(context, [Need::Any(queue)], look).await
+        self.query(context, [Need::Any(queue)], lookup).await
     }
 
     /// Changes a subscription's settings. Returns their revision.
@@ -168,10 +168,10 @@ impl Service {
         queue: &str,
         subscription: &str,
     ) -> Result<(Vec<Obstacle>, u64), QueryError> {
-        let look = self.query(context, [Need::Any(queue)], |state| {
+        let lookup = self.query(context, [Need::Any(queue)], |state| {
             read::explain(state, context.namespace(), queue, subscription)
         });
-        let ((mut obstacles, _), applied_index) = look.await?;
+        let ((mut obstacles, _), applied_index) = lookup.await?;
         // Keys and header values are part of their messages.
         let may = |permission| {
             context
@@ -212,10 +212,10 @@ impl Service {
         queue: &str,
         subscription: &str,
     ) -> Result<(Vec<ConsumerInfo>, u64), QueryError> {
-        let look = |state: &StateReader<'_>| {
+        let lookup = |state: &StateReader<'_>| {
             read::consumers_of(state, context.namespace(), queue, subscription)
         };
-        self.query(context, [Need::Any(queue)], look).await
+        self.query(context, [Need::Any(queue)], lookup).await
     }
 
     /// Redrives or discards parked messages.

@@ -20,7 +20,7 @@ impl Service {
         mut command: DeclareQueue,
     ) -> Result<(), CommandError> {
         command.create.namespace = context.namespace().into();
-        self.check_room_for_queue(context, &command.create.name)?;
+        self.check_disk_space_for_queue(context, &command.create.name)?;
         self.await_deletion(context, &command.create.name).await?;
         self.propose(context, command).await
     }
@@ -73,7 +73,7 @@ impl Service {
         exchange: Exchange,
         replace: bool,
     ) -> Result<(), CommandError> {
-        self.check_room(self.shard(context)?)?;
+        self.check_disk_space(self.shard(context)?)?;
         self.propose(
             context,
             DeclareExchange {
@@ -150,7 +150,7 @@ impl Service {
         binding
             .labels
             .sort_by(|a, b| (&a.name, &a.value).cmp(&(&b.name, &b.value)));
-        if !remove && let Err(full) = self.check_room(self.shard(context)?) {
+        if !remove && let Err(full) = self.check_disk_space(self.shard(context)?) {
             let which = if binding.to_exchange {
                 Bindings::From(&binding.source)
             } else {

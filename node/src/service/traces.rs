@@ -81,7 +81,7 @@ impl Tracer {
     }
 
     /// Finds the traced messages in a batch for `queue`.
-    pub(super) fn look(&self, queue: &str, messages: &[Bytes]) -> Traced {
+    pub(super) fn find_traced(&self, queue: &str, messages: &[Bytes]) -> Traced {
         if self.collector.is_none() {
             return Traced::default();
         }
@@ -202,7 +202,7 @@ impl Tracer {
                 .collect();
             for lease in found {
                 let parent = held.remove(&lease).unwrap_or_default();
-                messages.push((lease.3, parent, in_a_word(range.outcome)));
+                messages.push((lease.3, parent, outcome_name(range.outcome)));
             }
         }
         Traced {
@@ -260,7 +260,7 @@ fn position_of(mut nth: u64, at: &[PositionRun]) -> u64 {
     0
 }
 
-fn in_a_word(outcome: Outcome) -> &'static str {
+fn outcome_name(outcome: Outcome) -> &'static str {
     match outcome {
         Outcome::Ack => "ack",
         Outcome::Retry => "retry",

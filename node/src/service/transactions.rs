@@ -17,7 +17,7 @@ use super::error::CommandError;
 use super::kv::check_key;
 use super::produce::pack;
 use super::relay::CALL_WAIT;
-use super::settle::{Range, Reasons, at_most, with_number};
+use super::settle::{Range, Reasons, at_most, to_command_range};
 use super::traces::Traced;
 use super::{Context, Service, check};
 use crate::shards::Shard;
@@ -180,7 +180,7 @@ impl Transaction {
     }
 
     /// Acks and deletes need no disk space, so they keep working when the disk is full.
-    fn takes_room(&self) -> bool {
+    fn needs_disk_space(&self) -> bool {
         !self.publish.is_empty() || !self.joins.is_empty() || self.put.iter().any(|put| !put.delete)
     }
 
@@ -201,7 +201,7 @@ impl Transaction {
             .filter(|_| shard.replica.written_version() >= OUTBOXES)
             .collect();
         let settle = self.settle.into_iter().map(|(queue, subscription, range)| {
-            let range = with_number(range, &mut reasons);
+            let range = to_command_range(range, &mut reasons);
             SettleLease {
                 queue,
                 subscription,
@@ -309,7 +309,7 @@ impl Service {
             .iter()
             .filter(|join| !join.queue.is_empty())
             .count();
-        self.let_publish(
+        self.throttle_publish(
             context,
             (transaction.counts().messages + continuations) as u64,
         )
@@ -344,7 +344,7 @@ impl Service {
             false => Default::default(),
         };
         let cost = transaction.cost();
-        let room = context
+        let permit = context
             .served()?
             .admission
             .room(context.owner(), cost)
@@ -355,15 +355,15 @@ impl Service {
                 || read::sub_options(&shard.state().read(), context.namespace(), queue, sub);
             range.report.is_some() && options().is_ok_and(|options| options.keep_status_ms != 0)
         };
-        if transaction.takes_room() || transaction.settle.iter().any(keeps_report) {
-            self.check_room(shard)?;
+        if transaction.needs_disk_space() || transaction.settle.iter().any(keeps_report) {
+            self.check_disk_space(shard)?;
         }
         let since = Instant::now();
         let tracer = &self.0.tracer;
         let stored: Vec<Traced> = transaction
             .publish
             .iter()
-            .map(|(queue, messages)| tracer.look(queue, messages))
+            .map(|(queue, messages)| tracer.find_traced(queue, messages))
             .collect();
         let settled = transaction
             .settle
@@ -393,7 +393,8 @@ impl Service {
         }
         let again = is_routed.then(|| command.clone());
         let mut done = match (
-            self.propose_with::<Transact>(context, command, room).await,
+            self.propose_with::<Transact>(context, command, permit)
+                .await,
             again,
         ) {
             (Err(CommandError::Refused(Refusal::Postponed)), Some(command)) => {

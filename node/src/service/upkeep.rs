@@ -8,14 +8,14 @@ use quorate_raft::{Member, ReplicaStatus, SoFar, Upkeep, Work, ask_for_upkeep};
 use super::access::{Need, Principal};
 use super::cluster::NodeStatus;
 use super::error::{LeadError, Unfit};
-use super::lead::named;
+use super::lead::find_member;
 use super::served::Served;
 use super::{Context, Service};
 
 /// How long to wait for a member's progress report.
 const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often the leader looks for a member with too many free pages.
-const LOOK_INTERVAL: Duration = Duration::from_secs(5);
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// How long the leader waits after a failed compaction.
 const FAILED_PAUSE: Duration = Duration::from_secs(600);
 
@@ -35,7 +35,7 @@ impl Service {
         let me = shard.replica.me();
         let membership = shard.replica.membership();
         let Member { id, peer } =
-            named(&membership, name).map_err(|_| self.no_member(context, name))?;
+            find_member(&membership, name).map_err(|_| self.no_member(context, name))?;
         let so_far = match *id == me.node_id {
             true => shard.replica.upkeep(upkeep).await,
             false => {
@@ -53,10 +53,10 @@ impl Service {
     }
 
     /// While this node leads, compacts members that have more than `above_bytes` of free pages, one at a time.
-    pub(super) async fn keep_compact(self, served: Arc<Served>, above_bytes: u64) {
+    pub(super) async fn compact_periodically(self, served: Arc<Served>, above_bytes: u64) {
         let context = Context::new(Principal::Node, String::new(), Some(served));
         loop {
-            tokio::time::sleep(LOOK_INTERVAL).await;
+            tokio::time::sleep(CHECK_INTERVAL).await;
             if let Err(LeadError::Unfit(why)) = self.compact_one(&context, above_bytes).await {
                 tracing::warn!("automatic compaction failed: {why}");
                 tokio::time::sleep(FAILED_PAUSE).await;
@@ -68,7 +68,7 @@ impl Service {
         let shard = self.shard(context)?;
         shard.check_leader()?;
         let mut accounts = self
-            .ask_all(shard.replica.me(), &shard.replica.membership())
+            .fetch_all_statuses(shard.replica.me(), &shard.replica.membership())
             .await;
         accounts
             .iter_mut()

@@ -85,7 +85,7 @@ impl Service {
             .await
             .map(drop);
         // Creating the first user revokes anonymous access.
-        self.spread(context, done, *context.principal() == Principal::Anyone)
+        self.await_propagation(context, done, *context.principal() == Principal::Anyone)
             .await
     }
 
@@ -128,7 +128,7 @@ impl Service {
             Ok(())
         };
         let done = self.change_user(context, name, changed).await;
-        self.spread(context, done, password.is_some() || !less.is_empty())
+        self.await_propagation(context, done, password.is_some() || !less.is_empty())
             .await
     }
 
@@ -150,7 +150,8 @@ impl Service {
             )
             .await
         };
-        self.spread(context, delete.await.map(drop), true).await
+        self.await_propagation(context, delete.await.map(drop), true)
+            .await
     }
 
     /// Users by name, and whether there are more.
@@ -208,7 +209,7 @@ impl Service {
             });
             Ok(())
         };
-        self.spread(
+        self.await_propagation(
             context,
             self.change_user(context, user, changed).await,
             false,
@@ -242,7 +243,7 @@ impl Service {
                 Err(Refusal::UnknownToken(name.to_owned()))
             }
         };
-        self.spread(
+        self.await_propagation(
             context,
             self.change_user(context, user, changed).await,
             true,
@@ -265,9 +266,9 @@ impl Service {
             user.tokens.retain(|token| token.name != *name);
             Ok(())
         };
-        self.spread(
+        self.await_propagation(
             context,
-            self.change_user(&context.vouched(true), &me.name, changed)
+            self.change_user(&context.preauthorized(true), &me.name, changed)
                 .await,
             true,
         )
@@ -404,7 +405,7 @@ impl Service {
     }
 
     /// Waits until a change of a user has reached the nodes, and a revocation every data shard.
-    pub(super) async fn spread(
+    pub(super) async fn await_propagation(
         &self,
         context: &Context,
         done: Result<(), CommandError>,
@@ -456,7 +457,7 @@ impl Service {
     }
 }
 
-fn is_for_the_same(a: &Grant, b: &Grant) -> bool {
+fn is_same_resource(a: &Grant, b: &Grant) -> bool {
     (&a.namespace, a.resource, &a.pattern) == (&b.namespace, b.resource, &b.pattern)
 }
 
@@ -478,7 +479,7 @@ fn check_size(change: &Change) -> Result<(), Refusal> {
 
 /// Adds a grant, merging it into an existing one for the same resource.
 fn grant(grants: &mut Vec<Grant>, more: Grant) {
-    match grants.iter_mut().find(|one| is_for_the_same(one, &more)) {
+    match grants.iter_mut().find(|one| is_same_resource(one, &more)) {
         Some(one) => {
             one.permissions.extend(more.permissions);
             one.permissions.sort_unstable();
@@ -489,7 +490,7 @@ fn grant(grants: &mut Vec<Grant>, more: Grant) {
 }
 
 fn revoke(grants: &mut Vec<Grant>, less: &Grant) {
-    for one in grants.iter_mut().filter(|one| is_for_the_same(one, less)) {
+    for one in grants.iter_mut().filter(|one| is_same_resource(one, less)) {
         one.permissions
             .retain(|permission| !less.permissions.contains(permission));
     }

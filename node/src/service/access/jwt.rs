@@ -19,7 +19,7 @@ use super::credentials::Secret;
 /// The tolerated skew of the issuer's clock, in seconds.
 const SKEW_SECONDS: u64 = 60;
 /// The maximum number of cached tokens.
-const KNOWN_MAX: usize = 4096;
+const CACHED_TOKENS_MAX: usize = 4096;
 /// Asymmetric algorithms only: with a symmetric one, anyone who can verify could also sign.
 const ALGORITHMS: [Algorithm; 9] = [
     Algorithm::ES256,
@@ -88,9 +88,9 @@ impl Fetched {
     }
 
     /// A token is invalid only if the keys were fetched after it was first used.
-    fn judge_unverified(&self, token: [u8; 32]) -> Rejected {
+    fn classify_unverified(&self, token: [u8; 32]) -> Rejected {
         let mut fetches = self.fetches.lock();
-        if fetches.waiting.len() >= KNOWN_MAX && !fetches.waiting.contains_key(&token) {
+        if fetches.waiting.len() >= CACHED_TOKENS_MAX && !fetches.waiting.contains_key(&token) {
             fetches.waiting.pop_first();
         }
         let begun = fetches.begun;
@@ -150,13 +150,13 @@ enum Source {
 pub struct Jwt {
     issuer: Issuer,
     keys: Source,
-    known: Mutex<Known>,
+    cache: Mutex<TokenCache>,
 }
 
 #[derive(Default)]
-struct Known {
+struct TokenCache {
     /// The keys that verified the cached tokens.
-    by: Option<Arc<JwkSet>>,
+    verified_by: Option<Arc<JwkSet>>,
     tokens: BTreeMap<[u8; 32], Shown>,
 }
 
@@ -208,7 +208,7 @@ impl Jwt {
         Ok(Self {
             issuer,
             keys,
-            known: Mutex::default(),
+            cache: Mutex::default(),
         })
     }
 
@@ -235,35 +235,43 @@ impl Jwt {
             Source::Url(fetched) => Arc::clone(&fetched.keys.lock()),
         };
         let hash = token.hash();
-        let mut known = self.known.lock();
-        if !known.by.as_ref().is_some_and(|by| Arc::ptr_eq(by, &keys)) {
-            *known = Known {
-                by: Some(Arc::clone(&keys)),
+        let mut cache = self.cache.lock();
+        if !cache
+            .verified_by
+            .as_ref()
+            .is_some_and(|verified_by| Arc::ptr_eq(verified_by, &keys))
+        {
+            *cache = TokenCache {
+                verified_by: Some(Arc::clone(&keys)),
                 tokens: BTreeMap::new(),
             };
         }
-        let shown = match known.tokens.get(&hash) {
+        let shown = match cache.tokens.get(&hash) {
             Some(shown) => shown.clone(),
             None => {
-                drop(known);
+                drop(cache);
                 let shown =
                     self.verify(token.expose(), &keys)
                         .map_err(|why| match (why, &self.keys) {
                             (Rejected::KeysPending, Source::Url(fetched)) => {
-                                fetched.judge_unverified(hash)
+                                fetched.classify_unverified(hash)
                             }
                             _ => Rejected::Invalid,
                         })?;
-                let mut known = self.known.lock();
-                if known.tokens.len() >= KNOWN_MAX {
-                    known.tokens.retain(|_, shown| now_ms < shown.until_ms);
+                let mut cache = self.cache.lock();
+                if cache.tokens.len() >= CACHED_TOKENS_MAX {
+                    cache.tokens.retain(|_, shown| now_ms < shown.until_ms);
                 }
-                if known.tokens.len() >= KNOWN_MAX {
-                    known.tokens.pop_first(); // the evicted token is verified again on its next use
+                if cache.tokens.len() >= CACHED_TOKENS_MAX {
+                    cache.tokens.pop_first(); // the evicted token is verified again on its next use
                 }
                 // Do not cache the result if the keys changed during verification.
-                if known.by.as_ref().is_some_and(|by| Arc::ptr_eq(by, &keys)) {
-                    known.tokens.insert(hash, shown.clone());
+                if cache
+                    .verified_by
+                    .as_ref()
+                    .is_some_and(|verified_by| Arc::ptr_eq(verified_by, &keys))
+                {
+                    cache.tokens.insert(hash, shown.clone());
                 }
                 shown
             }

@@ -16,8 +16,8 @@ fn key(id: &str) -> (EncodingKey, Value) {
     let pair = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).expect("a key");
     let point = pair.der_bytes()[1..].to_vec(); // skip the byte that marks the point as uncompressed
     let (x, y) = point.split_at(32);
-    let told = json!({ "kty": "EC", "crv": "P-256", "alg": "ES256", "kid": id, "x": base64(x), "y": base64(y) });
-    (EncodingKey::from_ec_der(&pair.serialize_der()), told)
+    let jwk = json!({ "kty": "EC", "crv": "P-256", "alg": "ES256", "kid": id, "x": base64(x), "y": base64(y) });
+    (EncodingKey::from_ec_der(&pair.serialize_der()), jwk)
 }
 
 fn signed(key: &EncodingKey, id: Option<&str>, claims: &Value) -> Secret {
@@ -90,9 +90,9 @@ fn jwt_with_an_unknown_key_id_is_declared_invalid_only_after_refetching_signing_
 #[tokio::test(start_paused = true)]
 async fn jwt_needs_a_valid_signature_issuer_audience_and_time() {
     let dir = std::env::temp_dir().join(format!("quorate-jwt-{}", std::process::id()));
-    let (first, told) = key("a");
+    let (first, jwk) = key("a");
     let (second, other) = key("b");
-    std::fs::write(&dir, json!({ "keys": [told] }).to_string()).expect("written");
+    std::fs::write(&dir, json!({ "keys": [jwk] }).to_string()).expect("written");
     let jwt = Jwt::new(issuer(Keys::File(dir.clone()))).expect("keys");
     let good = signed(&first, Some("a"), &claims(&[]));
     let user = |token: &Secret, now_ms| jwt.shown(token, now_ms).ok().map(|shown| shown.user);
@@ -155,7 +155,7 @@ async fn jwt_needs_a_valid_signature_issuer_audience_and_time() {
 
 #[test]
 fn signing_keys_are_cached_until_replaced_and_an_unknown_key_id_triggers_a_fetch() {
-    let (first, told) = key("a");
+    let (first, jwk) = key("a");
     let (second, other) = key("b");
     let keys = Keys::Url("https://sso/keys".into());
     let jwt = Jwt::new(issuer(keys)).expect("no file");
@@ -166,7 +166,7 @@ fn signing_keys_are_cached_until_replaced_and_an_unknown_key_id_triggers_a_fetch
         [(&first, "a"), (&second, "b")].map(|(key, id)| signed(key, Some(id), &claims(&[])));
     assert!(!holds(&of_a), "nothing was fetched yet");
     fetched
-        .replace(json!({ "keys": [told] }).to_string().as_bytes())
+        .replace(json!({ "keys": [jwk] }).to_string().as_bytes())
         .expect("a key");
     for nonsense in ["", "<html>", "{\"keys\":[]}"] {
         fetched.replace(nonsense.as_bytes()).expect_err("no keys");

@@ -19,23 +19,23 @@ use crate::service::blocking;
 const MEMORY_KIB: u32 = 19 * 1024;
 const PASSES: u32 = 2;
 /// Maximum concurrent password verifications.
-const LOOKS_MAX: usize = 1;
+const CONCURRENT_HASHES_MAX: usize = 1;
 /// The maximum number of pending hashes and verifications; more are rejected.
 const WAITING_MAX: usize = 64;
 /// The maximum number of cached passwords.
-const KNOWN_MAX: usize = 1024;
+const CACHED_MAX: usize = 1024;
 
 /// A user id, and a hash of the password under a key that is private to this process.
-type KnownPassword = (u64, [u8; 32]);
+type CacheKey = (u64, [u8; 32]);
 
 /// Hashes and verifies passwords.
 pub struct Passwords {
     runner: Arc<dyn DiskRunner>,
-    draw: Box<dyn Fn() -> [u8; 16] + Send + Sync>,
-    looks: Semaphore,
+    random_bytes: Box<dyn Fn() -> [u8; 16] + Send + Sync>,
+    running: Semaphore,
     waiting: Semaphore,
     /// For each password that was once correct: its last result, and the hash that it was verified against.
-    known: Mutex<BTreeMap<KnownPassword, (Option<String>, bool)>>,
+    cache: Mutex<BTreeMap<CacheKey, (Option<String>, bool)>>,
     key: [u8; 16],
 }
 
@@ -44,21 +44,21 @@ pub struct Passwords {
 pub struct Busy;
 
 impl Passwords {
-    /// `runner` runs each hash on its own thread; `draw` returns random bytes.
+    /// `runner` runs each hash on its own thread; `random_bytes` returns random bytes.
     pub fn new(
         runner: Arc<dyn DiskRunner>,
-        draw: impl Fn() -> [u8; 16] + Send + Sync + 'static,
+        random_bytes: impl Fn() -> [u8; 16] + Send + Sync + 'static,
     ) -> Self {
-        let looks = Semaphore::new(LOOKS_MAX);
+        let running = Semaphore::new(CONCURRENT_HASHES_MAX);
         let waiting = Semaphore::new(WAITING_MAX);
-        let known = Mutex::default();
-        let key = draw();
+        let cache = Mutex::default();
+        let key = random_bytes();
         Self {
             runner,
-            draw: Box::new(draw),
-            looks,
+            random_bytes: Box::new(random_bytes),
+            running,
             waiting,
-            known,
+            cache,
             key,
         }
     }
@@ -74,9 +74,9 @@ impl Passwords {
         password: &Secret,
     ) -> Result<bool, Busy> {
         let Self {
-            looks,
+            running,
             waiting,
-            known,
+            cache,
             key,
             ..
         } = self;
@@ -85,19 +85,19 @@ impl Passwords {
             .chain_update(password.expose())
             .finalize()
             .into();
-        let of = (caller.user, quick);
+        let cache_key = (caller.user, quick);
         let cached = || {
-            known
+            cache
                 .lock()
-                .get(&of)
+                .get(&cache_key)
                 .filter(|it| it.0 == hash)
                 .map(|it| it.1)
         };
         if let Some(is_right) = cached() {
             return Ok(is_right);
         }
-        let _waits = waiting.try_acquire().map_err(|_| Busy)?;
-        let _look = looks.acquire().await.map_err(|_| Busy)?;
+        let _waiting = waiting.try_acquire().map_err(|_| Busy)?;
+        let _running = running.acquire().await.map_err(|_| Busy)?;
         // When a user changes, all its connections authenticate again at once.
         if let Some(is_right) = cached() {
             return Ok(is_right);
@@ -110,18 +110,18 @@ impl Passwords {
                     .verify_password(password.expose().as_bytes(), &hash)
                     .is_ok()
             }),
-            None => hashed(&password, [0; 16]).is_none(),
+            None => argon2_hash(&password, [0; 16]).is_none(),
         });
         let Some(is_right) = is_right.await else {
             return Ok(false);
         };
-        let mut known = known.lock();
+        let mut cache = cache.lock();
         // Caching any other wrong password would reveal through timing which users exist.
-        if is_right || known.contains_key(&of) {
-            if known.len() >= KNOWN_MAX {
-                known.pop_first(); // evicts the oldest user, whose next login is hashed again
+        if is_right || cache.contains_key(&cache_key) {
+            if cache.len() >= CACHED_MAX {
+                cache.pop_first(); // evicts the oldest user, whose next login is hashed again
             }
-            known.insert(of, (verified, is_right));
+            cache.insert(cache_key, (verified, is_right));
         }
         Ok(is_right)
     }
@@ -131,11 +131,11 @@ impl Passwords {
     /// # Errors
     /// Too many password operations are pending.
     pub async fn hash(&self, password: Secret) -> Result<String, Busy> {
-        let _waits = self.waiting.try_acquire().map_err(|_| Busy)?;
-        let _look = self.looks.acquire().await.map_err(|_| Busy)?;
-        let salt = (self.draw)();
+        let _waiting = self.waiting.try_acquire().map_err(|_| Busy)?;
+        let _running = self.running.acquire().await.map_err(|_| Busy)?;
+        let salt = (self.random_bytes)();
         blocking::run(self.runner(), "quorate-password", move || {
-            hashed(&password, salt)
+            argon2_hash(&password, salt)
         })
         .await
         .flatten()
@@ -148,7 +148,7 @@ impl Passwords {
     }
 }
 
-fn hashed(password: &Secret, salt: [u8; 16]) -> Option<String> {
+fn argon2_hash(password: &Secret, salt: [u8; 16]) -> Option<String> {
     let params = Params::new(MEMORY_KIB, PASSES, 1, None).ok()?;
     let argon2 = Argon2::new(Algorithm::Argon2id, Version::V0x13, params);
     let hash: PasswordHash = argon2

@@ -87,7 +87,7 @@ impl Principal {
         })
     }
 
-    fn to(
+    fn permit_on(
         &self,
         namespace: &str,
         permission: Permission,
@@ -106,10 +106,10 @@ impl Principal {
         }
         match op.access() {
             Access::Queue(permission, queue) => {
-                self.to(namespace, permission, Subject::Queue(queue))
+                self.permit_on(namespace, permission, Subject::Queue(queue))
             }
             Access::AnyOn(queue) => self.permit(namespace, Need::Any(queue)),
-            Access::Namespace(permission) => self.to(namespace, permission, Subject::Some),
+            Access::Namespace(permission) => self.permit_on(namespace, permission, Subject::Some),
             Access::Messages(one) => {
                 self.permit_publish(namespace, &one.queue, &one.lengths, &one.messages)
             }
@@ -121,18 +121,18 @@ impl Principal {
         // A route gives the queue what others publish.
         let routes = |routes: &[String]| {
             routes.iter().try_for_each(|route| {
-                self.to(namespace, Permission::Consume, Subject::Subjects(route))
+                self.permit_on(namespace, Permission::Consume, Subject::Subjects(route))
             })
         };
         // A forward rule reads its queue and publishes to another on the user's behalf.
         let pass = |source: &str, target: Option<&str>| {
-            self.to(
+            self.permit_on(
                 namespace,
                 Permission::Publish,
                 target.map_or(Subject::Some, Subject::Queue),
             )?;
-            self.to(namespace, Permission::Consume, Subject::Queue(source))
-                .or_else(|_| self.to(namespace, Permission::Peek, Subject::Queue(source)))
+            self.permit_on(namespace, Permission::Consume, Subject::Queue(source))
+                .or_else(|_| self.permit_on(namespace, Permission::Peek, Subject::Queue(source)))
         };
         let forward = |source: &str, rules: &Forward| {
             rules.queues().try_for_each(|to| pass(source, Some(to)))
@@ -159,7 +159,7 @@ impl Principal {
             Op::DeclareExchange(one) if !one.exchange.alternate.is_empty() => {
                 pass(&one.name, Some(&one.exchange.alternate))
             }
-            Op::Bind(one) if !one.remove => self.to(
+            Op::Bind(one) if !one.remove => self.permit_on(
                 namespace,
                 Permission::Consume,
                 Subject::Queue(&one.binding.source),
@@ -180,7 +180,7 @@ impl Principal {
         messages: &Bytes,
     ) -> Result<(), Denied> {
         if !["", quorate_terms::routing::EXCHANGES].contains(&queue) {
-            return self.to(namespace, Permission::Publish, Subject::Queue(queue));
+            return self.permit_on(namespace, Permission::Publish, Subject::Queue(queue));
         }
         let mut from = 0;
         for length in lengths {
@@ -191,9 +191,10 @@ impl Principal {
                 .map(|_| messages.slice(from..end))
                 .unwrap_or_default();
             let message: Message = prost::Message::decode(encoded).unwrap_or_default();
-            let may = |name: &str| self.to(namespace, Permission::Publish, Subject::Queue(name));
+            let may =
+                |name: &str| self.permit_on(namespace, Permission::Publish, Subject::Queue(name));
             match &*message.exchange() {
-                _ if queue.is_empty() => self.to(
+                _ if queue.is_empty() => self.permit_on(
                     namespace,
                     Permission::Publish,
                     Subject::Subject(&message.subject),
@@ -213,28 +214,28 @@ impl Principal {
         for Require { condition } in &transaction.require {
             match condition {
                 Some(Condition::Version(one)) => {
-                    self.to(namespace, Permission::Peek, Subject::Key(&one.key))?
+                    self.permit_on(namespace, Permission::Peek, Subject::Key(&one.key))?
                 }
                 Some(Condition::Tail(one)) => {
-                    self.to(namespace, Permission::Peek, Subject::Queue(&one.queue))?
+                    self.permit_on(namespace, Permission::Peek, Subject::Queue(&one.queue))?
                 }
                 Some(Condition::LengthBelow(one)) => {
-                    self.to(namespace, Permission::Peek, Subject::Queue(&one.queue))?
+                    self.permit_on(namespace, Permission::Peek, Subject::Queue(&one.queue))?
                 }
                 Some(Condition::Held(one)) => {
-                    self.to(namespace, Permission::Consume, Subject::Queue(&one.queue))?
+                    self.permit_on(namespace, Permission::Consume, Subject::Queue(&one.queue))?
                 }
                 None => {}
             }
         }
         for lease in &transaction.settle {
-            self.to(namespace, Permission::Consume, Subject::Queue(&lease.queue))?;
+            self.permit_on(namespace, Permission::Consume, Subject::Queue(&lease.queue))?;
         }
         for cancel in &transaction.cancel {
-            self.to(namespace, Permission::Manage, Subject::Queue(&cancel.queue))?;
+            self.permit_on(namespace, Permission::Manage, Subject::Queue(&cancel.queue))?;
         }
         for parked in &transaction.take_parked {
-            self.to(
+            self.permit_on(
                 namespace,
                 Permission::Redrive,
                 Subject::Queue(&parked.queue),
@@ -250,18 +251,18 @@ impl Principal {
             self.permit_publish(namespace, queue, lengths, messages)?;
         }
         for put in &transaction.put {
-            self.to(namespace, Permission::Publish, Subject::Key(&put.key))?;
+            self.permit_on(namespace, Permission::Publish, Subject::Key(&put.key))?;
         }
         for join in &transaction.joins {
-            self.to(namespace, Permission::Publish, Subject::Key(&join.key))?;
+            self.permit_on(namespace, Permission::Publish, Subject::Key(&join.key))?;
             if !join.queue.is_empty() {
-                self.to(namespace, Permission::Publish, Subject::Queue(&join.queue))?;
+                self.permit_on(namespace, Permission::Publish, Subject::Queue(&join.queue))?;
             }
         }
         // Using up a session's next number would make its holder's transaction look like a repeat.
         match transaction.producer {
             0 => Ok(()),
-            _ => self.to(namespace, Permission::Publish, Subject::Some),
+            _ => self.permit_on(namespace, Permission::Publish, Subject::Some),
         }
     }
 }

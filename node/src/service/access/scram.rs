@@ -39,6 +39,6 @@ impl Service {
         };
         context.permit(Need::Self_(user))?;
         let done = self.change_user(context, user, change).await;
-        self.spread(context, done, true).await
+        self.await_propagation(context, done, true).await
     }
 }

@@ -51,7 +51,7 @@ impl Service {
         prefix: &str,
         after: &str,
     ) -> Result<LedgerPage, QueryError> {
-        self.look(context, |state: &StateReader<'_>| {
+        self.read_applied(context, |state: &StateReader<'_>| {
             let (entries, has_more) =
                 read::kv_keys(state, context.namespace(), prefix, after, PAGE_MAX)?;
             Ok(LedgerPage {
@@ -71,7 +71,7 @@ impl Service {
         context: &Context,
         key: &str,
     ) -> Result<Option<KvEntry>, QueryError> {
-        let (first, _) = self.look(context, |state| {
+        let (first, _) = self.read_applied(context, |state| {
             read::kv_keys(state, context.namespace(), key, "", 1)
         })?;
         Ok(first.into_iter().find(|entry| entry.key == key))
@@ -102,7 +102,7 @@ impl Service {
             quota_use,
         } = write;
         if needs_space {
-            self.check_room(&served.shard)?;
+            self.check_disk_space(&served.shard)?;
         }
         let require = |(key, version)| Require {
             condition: Some(Condition::Version(RequireVersion { key, version })),
@@ -122,7 +122,7 @@ impl Service {
                 None
             };
             self.submit(
-                &context.vouched(false),
+                &context.preauthorized(false),
                 Transact {
                     namespace,
                     require,
@@ -153,7 +153,7 @@ impl Service {
         let mut found = Vec::new();
         let mut after = String::new();
         loop {
-            let look = |state: &StateReader<'_>| {
+            let lookup = |state: &StateReader<'_>| {
                 let (page, more) = read::namespaces(state, &after, PAGE_MAX)?;
                 for one in page {
                     after = one.name;
@@ -163,7 +163,7 @@ impl Service {
                 }
                 Ok::<_, read::ReadError>(more)
             };
-            if !served.shard.read(look).await?.0? {
+            if !served.shard.read(lookup).await?.0? {
                 return Ok(found);
             }
         }

@@ -62,10 +62,10 @@ impl Service {
     }
 
     /// Reads what this node has applied. [`Self::catch_up`] before it makes that linearizable.
-    fn look<T>(
+    fn read_applied<T>(
         &self,
         context: &Context,
-        look: impl FnOnce(&StateReader<'_>) -> Result<T, ReadError>,
+        lookup: impl FnOnce(&StateReader<'_>) -> Result<T, ReadError>,
     ) -> Result<T, QueryError> {
         let state = self.shard(context)?.state().read();
         if !context
@@ -75,7 +75,7 @@ impl Service {
         {
             return Err(Unavailable::AccessChanged.into());
         }
-        Ok(look(&state)?)
+        Ok(lookup(&state)?)
     }
 
     /// A queue, as far as this node has applied the log.
@@ -84,7 +84,7 @@ impl Service {
     /// See [`QueryError`].
     pub fn log(&self, context: &Context, queue: &str) -> Result<LogInfo, QueryError> {
         context.permit(Need::Any(queue))?;
-        self.look(context, |state| {
+        self.read_applied(context, |state| {
             read::log(state, context.namespace(), queue)
         })
     }
@@ -99,7 +99,7 @@ impl Service {
         partition: u32,
     ) -> Result<Option<u64>, QueryError> {
         let directory = &self.0.directory;
-        let own = self.look(context, |state| Ok(read::numbers_from(state)?))?;
+        let own = self.read_applied(context, |state| Ok(read::numbers_from(state)?))?;
         let target = Target::Namespace(bind(context.namespace(), partition));
         let of_partition = directory.last_recovery(self.shard_for(&target));
         Ok(read::loss_time_ms(
@@ -116,7 +116,7 @@ impl Service {
         let mut all = Vec::new();
         let mut after = String::new();
         loop {
-            let (page, has_more) = self.look(context, |state| {
+            let (page, has_more) = self.read_applied(context, |state| {
                 read::logs(state, context.namespace(), &after)
             })?;
             after = page
@@ -146,7 +146,7 @@ impl Service {
     ) -> Result<Records, QueryError> {
         let may = |permission| context.permit(Need::To(permission, Subject::Queue(queue)));
         may(Permission::Consume).or_else(|denied| may(Permission::Peek).map_err(|_| denied))?;
-        self.look(context, |state| {
+        self.read_applied(context, |state| {
             read::records(state, context.namespace(), queue, wanted)
         })
     }
@@ -162,7 +162,7 @@ impl Service {
         time_ms: u64,
     ) -> Result<u64, QueryError> {
         context.permit(Need::Any(queue))?;
-        self.look(context, |state| {
+        self.read_applied(context, |state| {
             read::offset_at(state, context.namespace(), queue, time_ms)
         })
     }
@@ -181,7 +181,7 @@ impl Service {
         let mut all = Vec::<AppenderInfo>::new();
         while all.len() <= count_max {
             let after = all.last().map(|last| (last.producer, last.owner));
-            let page = self.look(context, |state| {
+            let page = self.read_applied(context, |state| {
                 read::appenders(state, context.namespace(), queue, after)
             })?;
             if page.is_empty() {
@@ -204,7 +204,7 @@ impl Service {
         subscription: &str,
     ) -> Result<u64, QueryError> {
         context.permit(Need::To(Permission::Consume, Subject::Queue(queue)))?;
-        self.look(context, |state| {
+        self.read_applied(context, |state| {
             Ok(read::stat(state, context.namespace(), queue, subscription)?.ready)
         })
     }
@@ -223,7 +223,7 @@ impl Service {
     /// See [`QueryError`].
     pub fn log_bytes(&self, context: &Context, queue: &str) -> Result<u64, QueryError> {
         context.permit(Need::Any(queue))?;
-        self.look(context, |state| {
+        self.read_applied(context, |state| {
             read::log_bytes(state, context.namespace(), queue)
         })
     }
@@ -239,7 +239,7 @@ impl Service {
         name: &str,
     ) -> Result<(Settings, [u64; 2]), QueryError> {
         context.permit(Need::Any(queue))?;
-        self.look(context, |state| {
+        self.read_applied(context, |state| {
             read::sub_identity(state, context.namespace(), queue, name)
         })
     }
@@ -305,9 +305,9 @@ impl Service {
         )?;
         let shard = served.shard.clone();
         let bytes = command.bytes();
-        self.check_room(&shard)?;
-        let room = served.admission.room(context.owner(), bytes).await?;
-        let pending = shard.take(command, Urgency::AtOnce, room).await?;
+        self.check_disk_space(&shard)?;
+        let permit = served.admission.room(context.owner(), bytes).await?;
+        let pending = shard.take(command, Urgency::AtOnce, permit).await?;
         let meters = self.meters();
         let since = tokio::time::Instant::now();
         Ok(Box::pin(async move {
@@ -355,7 +355,7 @@ impl Service {
         settings: LogSettings,
     ) -> Result<(), CommandError> {
         context.permit(Need::To(Permission::Manage, Subject::Queue(name)))?;
-        self.check_room_for_queue(context, name)?;
+        self.check_disk_space_for_queue(context, name)?;
         self.await_deletion(context, name).await?;
         if self.partition_shards(context).await?.len() < partitions as usize {
             return Err(Refusal::TooFewPartitions(partitions).into());
@@ -399,10 +399,10 @@ impl Service {
     /// # Errors
     /// See [`QueryError`].
     pub async fn partition_shards(&self, context: &Context) -> Result<Vec<u32>, QueryError> {
-        let look = |state: &StateReader<'_>| read::partition_shards(state, context.namespace());
+        let lookup = |state: &StateReader<'_>| read::partition_shards(state, context.namespace());
         Ok(super::partitions::without_gaps(
             context.shard(),
-            self.query(context, [Need::Something], look).await?.0,
+            self.query(context, [Need::Something], lookup).await?.0,
         ))
     }
 
@@ -466,7 +466,7 @@ impl Service {
             is_share_group,
             ..create
         };
-        match self.propose(&context.vouched(true), create).await {
+        match self.propose(&context.preauthorized(true), create).await {
             Err(CommandError::Refused(Refusal::SubscriptionExists(_))) => Ok(false),
             // It exists, and reaches the other partitions later.
             Err(CommandError::InTransit(_)) => Ok(true),
@@ -490,7 +490,7 @@ impl Service {
             queue: queue.into(),
             name: name.into(),
         };
-        match self.propose(&context.vouched(true), delete).await {
+        match self.propose(&context.preauthorized(true), delete).await {
             Err(CommandError::Refused(
                 Refusal::UnknownQueue(_) | Refusal::UnknownSubscription(_),
             )) => Ok(()),

@@ -173,8 +173,13 @@ impl Service {
     pub async fn record_abort(&self, context: &Context, id: &str) {
         let mut subject = format!("{}/{id}", context.owner());
         subject.truncate(subject.floor_char_boundary(NODE_NAME_BYTES_MAX));
-        self.note(&context.vouched(true), Act::AbortTransaction, subject, true)
-            .await;
+        self.record_audit(
+            &context.preauthorized(true),
+            Act::AbortTransaction,
+            subject,
+            true,
+        )
+        .await;
     }
 
     /// `None` if there is neither a gateway nor a transactional id.

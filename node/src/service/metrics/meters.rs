@@ -10,7 +10,7 @@ use quorate_terms::histogram::{Histogram, Meter};
 use crate::service::reason::Reason;
 
 /// Microseconds per second: meters record microseconds and are exported in seconds.
-pub(super) const US: f64 = 1e6;
+pub(super) const MICROS_PER_SECOND: f64 = 1e6;
 
 /// Counts what a node does for its clients.
 #[derive(Debug)]
@@ -154,7 +154,10 @@ impl Meters {
     }
 
     /// The publish latency (arrival to receipt) and the delivery latency (publish to first delivery).
-    pub(super) fn spreads(&self) -> (Histogram, Histogram) {
-        (self.took.spread(US), self.waited.spread(US))
+    pub(super) fn latency_histograms(&self) -> (Histogram, Histogram) {
+        (
+            self.took.spread(MICROS_PER_SECOND),
+            self.waited.spread(MICROS_PER_SECOND),
+        )
     }
 }

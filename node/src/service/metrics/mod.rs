@@ -27,11 +27,11 @@ impl Service {
         credentials: Option<&Credentials>,
     ) -> Result<Samples, Unauthenticated> {
         let mut samples = Samples::default();
-        self.figures_of_node(&mut samples);
+        self.collect_node_metrics(&mut samples);
         let Some(credentials) = credentials else {
             return Ok(samples);
         };
-        match self.figures_of_queues(credentials, &mut samples).await {
+        match self.collect_queue_metrics(credentials, &mut samples).await {
             // Operators may scrape without credentials, and get the node metrics only.
             Ok(()) | Err(AdmitError::Unauthenticated(Unauthenticated::Missing)) => Ok(samples),
             Err(AdmitError::Unauthenticated(wrong)) => Err(wrong),

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use quorate_terms::histogram::Histogram;
 
-use super::meters::US;
+use super::meters::MICROS_PER_SECOND;
 use super::samples::{Samples, Value};
 use super::table::{self as m, Metric};
 use crate::cluster::planner::{Cause, View};
@@ -12,7 +12,7 @@ use crate::service::Service;
 use crate::shards::Shard;
 
 impl Service {
-    pub(super) fn figures_of_node(&self, samples: &mut Samples) {
+    pub(super) fn collect_node_metrics(&self, samples: &mut Samples) {
         let (commit, versions) = self.0.gathered.build;
         samples.add(
             &m::BUILD,
@@ -34,7 +34,7 @@ impl Service {
         samples.add(&m::RUNTIME_TASKS, &[], runtime.num_alive_tasks() as u64);
         samples.add(&m::RUNTIME_QUEUE, &[], runtime.global_queue_depth() as u64);
         let meters = &self.0.meters;
-        let (took, waited) = meters.spreads();
+        let (took, waited) = meters.latency_histograms();
         samples.push(&m::PUBLISH, &[], Value::Histogram(took));
         samples.push(&m::DELIVERY, &[], Value::Histogram(waited));
         samples.add(&m::PUBLISHED, &[], meters.messages());
@@ -59,7 +59,7 @@ impl Service {
         }
         let logs = || all.iter().map(|served| served.shard.replica.log().meters());
         let synced = logs()
-            .map(|log| log.synced.spread(US))
+            .map(|log| log.synced.spread(MICROS_PER_SECOND))
             .reduce(Histogram::merged);
         let grouped = logs()
             .map(|log| log.grouped.spread(1.0))
@@ -69,19 +69,19 @@ impl Service {
                 .into_iter()
                 .for_each(|spread| samples.push(metric, &[], Value::Histogram(spread)));
         }
-        self.of_catalogue(samples);
+        self.collect_catalogue_metrics(samples);
         for shard in all.iter().map(|served| &served.shard) {
-            of_replica(shard, samples);
+            collect_replica_metrics(shard, samples);
             if shard.leadership.borrow().mine {
                 let is_short = shard.replica.refusal().borrow().is_some();
-                let is_refusing = is_short || self.check_room(shard).is_err();
+                let is_refusing = is_short || self.check_disk_space(shard).is_err();
                 samples.add(&m::REFUSING, &[&shard.id().to_string()], is_refusing.into());
-                of_members(shard, samples);
+                collect_member_metrics(shard, samples);
             }
         }
     }
 
-    fn of_catalogue(&self, samples: &mut Samples) {
+    fn collect_catalogue_metrics(&self, samples: &mut Samples) {
         let directory = &self.0.directory;
         let catalogue = self.0.directory.catalogue();
         samples.add(
@@ -144,7 +144,7 @@ impl Service {
     }
 }
 
-fn of_replica(shard: &Shard, samples: &mut Samples) {
+fn collect_replica_metrics(shard: &Shard, samples: &mut Samples) {
     let Ok(status) = shard.replica.status() else {
         return;
     }; // the replica has stopped
@@ -152,7 +152,7 @@ fn of_replica(shard: &Shard, samples: &mut Samples) {
     let report = status.report.unwrap_or_default();
     let (elections, leader_changes) = shard.replica.meters().leadership();
     let leads = shard.leadership.borrow().mine;
-    let figures: [(&'static Metric, u64); 18] = [
+    let values: [(&'static Metric, u64); 18] = [
         (&m::LEADER, leads.into()),
         (&m::TERM, status.term),
         (&m::ELECTIONS, elections),
@@ -173,26 +173,26 @@ fn of_replica(shard: &Shard, samples: &mut Samples) {
         (&m::RESERVE, report.reserve_bytes),
     ];
     let id = status.shard.to_string();
-    figures
+    values
         .into_iter()
         .for_each(|(metric, value)| samples.add(metric, &[&id], value));
-    let of_replica = shard.replica.meters();
+    let replica_meters = shard.replica.meters();
     samples.push(
         &m::APPLY,
         &[&id],
-        Value::Histogram(of_replica.applied.spread(US)),
+        Value::Histogram(replica_meters.applied.spread(MICROS_PER_SECOND)),
     );
     samples.push(
         &m::ENTRY,
         &[&id],
-        Value::Histogram(of_replica.entries.spread(1.0)),
+        Value::Histogram(replica_meters.entries.spread(1.0)),
     );
-    let (sent, installed) = of_replica.snapshots();
+    let (sent, installed) = replica_meters.snapshots();
     samples.add(&m::SNAPSHOTS, &[&id, "sent"], sent);
     samples.add(&m::SNAPSHOTS, &[&id, "installed"], installed);
 }
 
-fn of_members(shard: &Shard, samples: &mut Samples) {
+fn collect_member_metrics(shard: &Shard, samples: &mut Samples) {
     let id = shard.id().to_string();
     let membership = shard.replica.membership();
     let learners = membership.learners().count();

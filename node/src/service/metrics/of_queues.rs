@@ -17,11 +17,11 @@ use crate::service::{Context, Service, Target};
 use crate::shards::Shard;
 
 /// How long queue metrics are cached, so that frequent scrapes do not add load to the leader.
-const GOOD_FOR: Duration = Duration::from_secs(1);
+const CACHE_TTL: Duration = Duration::from_secs(1);
 const LAG_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A subscription's statistics, with its labels and queue settings.
-struct Standing {
+struct SubscriptionStats {
     labels: [String; 5],
     queue: QueueSettings,
     stat: Stat,
@@ -29,12 +29,12 @@ struct Standing {
 
 /// The statistics accumulated over all namespaces.
 #[derive(Default)]
-struct Found {
+struct Totals {
     queues: u64,
     producers: u64,
     consumers: u64,
     /// The longest subscriptions.
-    longest: Vec<Standing>,
+    longest: Vec<SubscriptionStats>,
     others: Others,
     namespaces: Vec<NamespaceInfo>,
 }
@@ -48,7 +48,7 @@ struct Others {
 }
 
 impl Service {
-    pub(super) async fn figures_of_queues(
+    pub(super) async fn collect_queue_metrics(
         &self,
         credentials: &Credentials,
         samples: &mut Samples,
@@ -67,7 +67,7 @@ impl Service {
         let mut last = self.0.gathered.last.lock().await;
         let known = last
             .take()
-            .filter(|(at, who, _)| at.elapsed() < GOOD_FOR && who == context.principal());
+            .filter(|(at, who, _)| at.elapsed() < CACHE_TTL && who == context.principal());
         let known = match known {
             Some(known) => known,
             None => {
@@ -92,7 +92,7 @@ impl Service {
     }
 
     async fn gather_queues(&self, context: &Context) -> Result<Samples, QueryError> {
-        let mut found = Found::default();
+        let mut found = Totals::default();
         let mut after = String::new();
         loop {
             let (namespaces, more) = self
@@ -101,7 +101,7 @@ impl Service {
             for namespace in &namespaces {
                 // One that was deleted since has no queues.
                 let _ = self
-                    .stand(&context.in_namespace(&namespace.name), &mut found)
+                    .gather_namespace(&context.in_namespace(&namespace.name), &mut found)
                     .await;
                 found.producers += namespace.producers;
                 found.consumers += namespace.consumers;
@@ -122,7 +122,7 @@ impl Service {
                 .filter(|it| it.keys > 0)
                 .map(|it| it.name.clone()),
         );
-        let mut samples = found.tell(&shard);
+        let mut samples = found.to_samples(&shard);
         // A shard that is down must not hold up the scrape.
         let _ =
             tokio::time::timeout(LAG_TIMEOUT, self.gather_lag(context, names, &mut samples)).await;
@@ -152,9 +152,13 @@ impl Service {
     }
 
     /// Collects the statistics of a namespace's queues.
-    async fn stand(&self, context: &Context, found: &mut Found) -> Result<(), QueryError> {
+    async fn gather_namespace(
+        &self,
+        context: &Context,
+        found: &mut Totals,
+    ) -> Result<(), QueryError> {
         let mut after = String::new();
-        let most = self.0.gathered.subscriptions_max;
+        let subscriptions_max = self.0.gathered.subscriptions_max;
         let of = context.shard().to_string();
         let shard = self.shard(context)?;
         let (namespace, own) = split(context.namespace());
@@ -177,7 +181,7 @@ impl Service {
                         subscription,
                         partition,
                     ];
-                    found.longest.push(Standing {
+                    found.longest.push(SubscriptionStats {
                         labels,
                         queue: queue.queue,
                         stat,
@@ -186,8 +190,8 @@ impl Service {
                 found.queues += u64::from(own == 0);
                 tokio::task::consume_budget().await;
             }
-            if found.longest.len() > 2 * most {
-                found.keep_longest(most);
+            if found.longest.len() > 2 * subscriptions_max {
+                found.keep_longest(subscriptions_max);
             }
             after = queues.last().map_or(after, |last| last.name.clone());
             if !more {
@@ -197,22 +201,25 @@ impl Service {
     }
 }
 
-impl Found {
-    fn keep_longest(&mut self, most: usize) {
-        let backlog = |of: &Standing| of.stat.length + of.stat.pending_copies;
+impl Totals {
+    fn keep_longest(&mut self, subscriptions_max: usize) {
+        let backlog = |of: &SubscriptionStats| of.stat.length + of.stat.pending_copies;
         self.longest.sort_by(|one, other| {
             backlog(other)
                 .cmp(&backlog(one))
                 .then_with(|| one.labels.cmp(&other.labels))
         });
-        for Standing { stat, .. } in self.longest.drain(most.min(self.longest.len())..) {
+        for SubscriptionStats { stat, .. } in self
+            .longest
+            .drain(subscriptions_max.min(self.longest.len())..)
+        {
             self.others.count += 1;
             self.others.length += stat.length;
             self.others.parked += stat.parked;
         }
     }
 
-    fn tell(&self, shard: &str) -> Samples {
+    fn to_samples(&self, shard: &str) -> Samples {
         let mut samples = Samples::default();
         let of_all = [
             (&m::QUEUES, self.queues),
@@ -255,12 +262,12 @@ impl Found {
         }
         self.longest
             .iter()
-            .for_each(|standing| standing.tell(&mut samples));
-        let queues = self.longest.iter().map(|standing| {
-            let [shard, namespace, queue, _, partition] = &standing.labels;
-            ([shard.as_str(), namespace, queue, partition], standing)
+            .for_each(|sub_stats| sub_stats.add_samples(&mut samples));
+        let queues = self.longest.iter().map(|sub_stats| {
+            let [shard, namespace, queue, _, partition] = &sub_stats.labels;
+            ([shard.as_str(), namespace, queue, partition], sub_stats)
         });
-        for (labels, Standing { queue, stat, .. }) in queues.collect::<BTreeMap<_, _>>() {
+        for (labels, SubscriptionStats { queue, stat, .. }) in queues.collect::<BTreeMap<_, _>>() {
             samples.add(&m::QUEUE_PUBLISHED, &labels, stat.published);
             samples.add(&m::QUEUE_PENDING_COPIES, &labels, stat.pending_copies);
             let limits = [
@@ -285,10 +292,10 @@ fn stats(shard: &Shard, namespace: &str, queue: &str) -> Result<Vec<(String, Sta
         .collect())
 }
 
-impl Standing {
-    fn tell(&self, samples: &mut Samples) {
+impl SubscriptionStats {
+    fn add_samples(&self, samples: &mut Samples) {
         let stat = &self.stat;
-        let figures: [(&'static Metric, u64); 16] = [
+        let values: [(&'static Metric, u64); 16] = [
             (&m::LENGTH, stat.length),
             (&m::QUEUE_READY, stat.ready),
             (&m::LEASED, stat.leased),
@@ -307,7 +314,7 @@ impl Standing {
             (&m::NOT_FORWARDED, stat.counts.not_forwarded),
         ];
         let labels = self.labels.each_ref().map(String::as_str);
-        figures
+        values
             .into_iter()
             .for_each(|(metric, value)| samples.add(metric, &labels, value));
     }

@@ -25,7 +25,7 @@ const SUBSCRIPTIONS_PER_INTERVAL: usize = 2000;
 const SUBSCRIPTIONS_MAX: usize = 100_000;
 
 #[derive(Default)]
-pub(super) struct Shared(Mutex<History>);
+pub(super) struct RateHistory(Mutex<History>);
 
 /// The rates of all subscriptions at one moment.
 pub struct CurrentRates {
@@ -80,7 +80,7 @@ impl Service {
 }
 
 /// Samples whenever this node leads the shard.
-pub(super) async fn keep(served: Arc<Served>) {
+pub(super) async fn sample_while_leader(served: Arc<Served>) {
     let shard = &served.shard;
     let mut leadership = served.shard.leadership.clone();
     while leadership.wait_for(|now| now.mine).await.is_ok() {
@@ -93,7 +93,7 @@ pub(super) async fn keep(served: Arc<Served>) {
     }
 }
 
-async fn sample_forever(rates: &Shared, shard: &Shard) {
+async fn sample_forever(rates: &RateHistory, shard: &Shard) {
     let mut counters = Vec::new();
     let mut read_at = None;
     loop {

@@ -131,7 +131,7 @@ impl Service {
         match span.filter(|_| !planted(Bug::ConfirmedBeforeRelay)) {
             Some(span) => Box::pin(context.served()?.arrived(span, patience))
                 .await
-                .map_err(|e| context.told(e)),
+                .map_err(|e| context.to_client_error(e)),
             None => Ok(()),
         }
     }

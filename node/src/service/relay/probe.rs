@@ -28,10 +28,10 @@ use crate::service::{Context, Service};
 use crate::shards::Shard;
 
 pub(super) const TIMEOUT: Duration = Duration::from_millis(500);
-const GOOD_FOR: Duration = Duration::from_secs(10);
+const CACHE_TTL: Duration = Duration::from_secs(10);
 /// The timeout for all probes about one name.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
-const AT_ONCE: usize = 16;
+const CONCURRENCY_MAX: usize = 16;
 const REMEMBERED_MAX: usize = 1024;
 // Refusal codes in a response's `next`. With any other value, `blocked` says why the message is invalid.
 /// The queue does not exist.
@@ -111,7 +111,7 @@ impl Service {
             .map(|((queue, messages), message)| self.probe_one(context, queue, messages, message))
             .collect();
         let subjects = futures::stream::iter(each)
-            .buffered(AT_ONCE)
+            .buffered(CONCURRENCY_MAX)
             .try_collect::<Vec<_>>();
         match futures::future::try_join(subjects, self.probe_exchanges(context, all)).await {
             Ok((subjects, exchanges)) => Ok((subjects.into_iter().flatten().collect(), exchanges)),
@@ -143,7 +143,7 @@ impl Service {
         };
         let (lengths, messages) = Publish::pack(&routed.iter().map(bodiless).collect::<Vec<_>>());
         let answer = self
-            .ask_first(
+            .probe_partition_zero(
                 context,
                 EXCHANGES,
                 Parcel {
@@ -172,7 +172,7 @@ impl Service {
             .map_err(|e| CommandError::Internal(e.to_string()))
     }
 
-    async fn ask_first(
+    async fn probe_partition_zero(
         &self,
         context: &Context,
         queue: &str,
@@ -207,7 +207,7 @@ impl Service {
         if cache
             .lock()
             .get(&key)
-            .is_some_and(|at| at.elapsed() < GOOD_FOR)
+            .is_some_and(|at| at.elapsed() < CACHE_TTL)
         {
             return Ok(None);
         }
@@ -217,14 +217,16 @@ impl Service {
             ..Parcel::default()
         };
         if queue.is_empty() {
-            let answer = self.ask_first(context, &queue, parcel).await?;
+            let answer = self.probe_partition_zero(context, &queue, parcel).await?;
             check(&answer, "")?;
             return Ok(Some(SubjectRoute {
                 subject: message.subject,
                 queues: answer.queues,
             }));
         }
-        if let Ok(Ok(answer)) = timeout(TIMEOUT, self.ask_first(context, &queue, parcel)).await {
+        if let Ok(Ok(answer)) =
+            timeout(TIMEOUT, self.probe_partition_zero(context, &queue, parcel)).await
+        {
             check(&answer, &queue)?;
         }
         let mut cache = cache.lock();
@@ -274,7 +276,7 @@ pub(super) async fn check_all(
     };
     let each = Vec::from_iter(checks.into_iter().map(limited));
     futures::stream::iter(each)
-        .buffer_unordered(AT_ONCE)
+        .buffer_unordered(CONCURRENCY_MAX)
         .try_collect()
         .await
 }

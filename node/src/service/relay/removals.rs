@@ -133,12 +133,12 @@ impl Service {
             .into_keys()
             .zip(answers)
             .map(|(id, answer)| (id, answer.map(|it| it.next)));
-        Ok(judge(question, first, &answers.collect())?)
+        Ok(check_answers(question, first, &answers.collect())?)
     }
 }
 
 /// Decides from the shards' responses whether a request may proceed. An outage is reported as backpressure, so it does not use up a message's attempts.
-fn judge(
+fn check_answers(
     question: &Join,
     first: ShardId,
     answers: &BTreeMap<ShardId, Result<u64, Silence>>,
@@ -152,7 +152,7 @@ fn judge(
     let is_down = |shard: &ShardId| answers[shard] == Err(Silence::Down);
     if answers
         .values()
-        .any(|answer| matches!(answer, Ok(probe::IN_TRANSIT) | Err(Silence::Passing)))
+        .any(|answer| matches!(answer, Ok(probe::IN_TRANSIT) | Err(Silence::Transient)))
     {
         return if is_down(&first) {
             held_up(first)

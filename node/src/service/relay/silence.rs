@@ -11,13 +11,13 @@ use crate::shards::ShardId;
 /// A shard that is down is not asked for this long, so that its outage does not slow every step.
 const SKIPPED_FOR: Duration = Duration::from_secs(2);
 /// After this long, a silent shard counts as down even if a majority of its nodes is up.
-const PASSING_MAX: Duration = Duration::from_secs(10);
+const TRANSIENT_MAX: Duration = Duration::from_secs(10);
 
 /// Why a shard has not answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Silence {
     /// It should answer again soon.
-    Passing,
+    Transient,
     Down,
 }
 
@@ -56,10 +56,10 @@ impl SilentShards {
         let mut all = self.0.lock();
         let first = all
             .get(&shard)
-            .filter(|it| last - it.last < PASSING_MAX)
+            .filter(|it| last - it.last < TRANSIENT_MAX)
             .map_or(last, |it| it.first);
-        let silence = if has_majority && last - first < PASSING_MAX {
-            Silence::Passing
+        let silence = if has_majority && last - first < TRANSIENT_MAX {
+            Silence::Transient
         } else {
             Silence::Down
         };
@@ -83,12 +83,12 @@ mod tests {
     async fn shard_is_skipped_at_once_without_a_majority_and_otherwise_only_after_a_while() {
         let shards = SilentShards::default();
         assert_eq!(shards.failed(1, false), Silence::Down);
-        for expected in [Silence::Passing, Silence::Passing, Silence::Down] {
+        for expected in [Silence::Transient, Silence::Transient, Silence::Down] {
             assert_eq!(shards.failed(2, true), expected);
             assert_eq!(shards.is_skipped(2), expected == Silence::Down);
-            tokio::time::advance(PASSING_MAX / 2).await;
+            tokio::time::advance(TRANSIENT_MAX / 2).await;
         }
         shards.answered(2);
-        assert_eq!(shards.failed(2, true), Silence::Passing);
+        assert_eq!(shards.failed(2, true), Silence::Transient);
     }
 }

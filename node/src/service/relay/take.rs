@@ -89,7 +89,7 @@ impl Service {
         let shard = &served.shard;
         // Deleting a queue has to work on a full disk.
         if command.cargo() != Cargo::Definitions {
-            self.check_room(shard)?;
+            self.check_disk_space(shard)?;
         }
         if shard.replica.written_version() < JOINS {
             command.floor = 0;
@@ -101,13 +101,13 @@ impl Service {
             ..command.clone()
         };
         let command = Measured::of(Op::Relay(command))?;
-        let room = served
+        let permit = served
             .admission
             .room(split(&outbox.namespace).0, command.bytes())
             .await?;
         let proposed = {
             let _open = served.relays.gate.read().await;
-            shard.take(command, Urgency::AtOnce, room).await?
+            shard.take(command, Urgency::AtOnce, permit).await?
         };
         let Reply::Relayed {
             next,

@@ -30,7 +30,7 @@ use super::transactions::Transaction;
 use super::{Context, Service};
 use crate::shards::Shard;
 pub(super) use access::permit_key;
-pub(super) use publish::keep;
+pub(super) use publish::publish_while_leader;
 use row::{Row, check_message, write};
 use timetable::Timetable;
 
@@ -67,7 +67,7 @@ type Failures = BTreeMap<(String, String), (u64, String)>;
 
 /// What the API and the leader's task share.
 #[derive(Default)]
-pub(super) struct Shared {
+pub(super) struct SchedulerState {
     changed: Notify,
     /// The failures from the task's last round.
     failures: Mutex<Failures>,
@@ -163,7 +163,7 @@ impl Service {
                 done => {
                     done?;
                     return Ok(self
-                        .shown(shard, context, &name, row)
+                        .to_schedule(shard, context, &name, row)
                         .map_err(QueryError::from)?);
                 }
             }
@@ -263,7 +263,7 @@ impl Service {
         let shown = found.into_iter().map(|KvEntry { key, value, .. }| {
             let row = Row::decode(value).unwrap_or_default(); // it was decoded above
             let may_read = access::may_read(context, &row);
-            let shown = self.shown(shard, context, &key[SCHEDULE_PREFIX.len()..], row)?;
+            let shown = self.to_schedule(shard, context, &key[SCHEDULE_PREFIX.len()..], row)?;
             Ok(if may_read {
                 shown
             } else {
@@ -277,7 +277,7 @@ impl Service {
     }
 
     /// A stored schedule with the reason why it cannot publish, if there is one.
-    fn shown(
+    fn to_schedule(
         &self,
         shard: &Shard,
         context: &Context,
@@ -332,11 +332,11 @@ impl Service {
         queue: Option<&str>,
     ) -> Result<(Option<Row>, u64), CommandError> {
         let keys = [format!("{SCHEDULE_PREFIX}{name}")];
-        let look = |state: &StateReader<'_>| read::kv(state, context.namespace(), &keys);
+        let lookup = |state: &StateReader<'_>| read::kv(state, context.namespace(), &keys);
         let needed = queue.map_or(Need::Something, |queue| {
             Need::To(Permission::Publish, Subject::Queue(queue))
         });
-        let (mut found, _) = self.query(context, [needed], look).await?;
+        let (mut found, _) = self.query(context, [needed], lookup).await?;
         let Some(KvEntry {
             key,
             version,
@@ -357,8 +357,11 @@ impl Service {
         context: &Context,
         change: Transaction,
     ) -> Result<(), CommandError> {
-        self.commit(&context.vouched(has_owners(self.shard(context)?)), change)
-            .await?;
+        self.commit(
+            &context.preauthorized(has_owners(self.shard(context)?)),
+            change,
+        )
+        .await?;
         context.served()?.schedules.changed.notify_one();
         Ok(())
     }

@@ -40,12 +40,12 @@ struct Due {
 }
 
 /// Publishes what is due whenever this node leads the shard.
-pub(in crate::service) async fn keep(service: Service, served: Arc<Served>) {
+pub(in crate::service) async fn publish_while_leader(service: Service, served: Arc<Served>) {
     let shard = &served.shard;
     let mut leadership = served.shard.leadership.clone();
     let set_late = |count| served.schedules.late.store(count, Ordering::Relaxed);
     while leadership.wait_for(|now| now.mine).await.is_ok() {
-        let mut round = all(&service, &served).await;
+        let mut round = publish_all_due(&service, &served).await;
         if let Ok(round) = &mut round {
             *served.schedules.failures.lock() = std::mem::take(&mut round.failures);
         }
@@ -69,7 +69,7 @@ pub(in crate::service) async fn keep(service: Service, served: Arc<Served>) {
             biased;
             _ = leadership.changed() => set_late(0),
             () = served.schedules.changed.notified() => {}
-            () = passed(shard, next_ms) => {}
+            () = sleep_until_ms(shard, next_ms) => {}
         }
     }
 }
@@ -84,17 +84,17 @@ impl Service {
         let Some(served) = self.served(shard) else {
             return Ok(None);
         };
-        match all(self, &served).await? {
+        match publish_all_due(self, &served).await? {
             Round {
                 due: 0, next_ms, ..
             } => Ok(next_ms),
-            _ => Ok(all(self, &served).await?.next_ms),
+            _ => Ok(publish_all_due(self, &served).await?.next_ms),
         }
     }
 }
 
 /// Sleeps until `at_ms` by the shard's clock; forever if it is `None`.
-async fn passed(shard: &Shard, at_ms: Option<u64>) {
+async fn sleep_until_ms(shard: &Shard, at_ms: Option<u64>) {
     let Some(at_ms) = at_ms else {
         return std::future::pending().await;
     };
@@ -119,14 +119,14 @@ struct Round {
 }
 
 /// Publishes what is due. There is never more than a page of schedules in memory.
-async fn all(service: &Service, served: &Arc<Served>) -> Result<Round, ReadError> {
+async fn publish_all_due(service: &Service, served: &Arc<Served>) -> Result<Round, ReadError> {
     let shard = &served.shard;
     let mut round = Round::default();
     let mut after = String::new();
     loop {
         let (namespaces, more) = read::namespaces(&shard.state().read(), &after, PAGE_MAX)?;
         for namespace in &namespaces {
-            all_of(&namespace.name, service, served, &mut round).await?;
+            publish_due_in(&namespace.name, service, served, &mut round).await?;
         }
         match namespaces.last() {
             Some(last) if more => after.clone_from(&last.name),
@@ -135,7 +135,7 @@ async fn all(service: &Service, served: &Arc<Served>) -> Result<Round, ReadError
     }
 }
 
-async fn all_of(
+async fn publish_due_in(
     namespace: &str,
     service: &Service,
     served: &Arc<Served>,
@@ -240,8 +240,8 @@ async fn publish(
         Err(why) => why,
         Ok(_) if service.is_stopping() => return false,
         Ok(publisher) => {
-            let context =
-                Context::new(publisher, namespace.clone(), Some(served.clone())).vouched(false);
+            let context = Context::new(publisher, namespace.clone(), Some(served.clone()))
+                .preauthorized(false);
             match service.commit(&context, change).await {
                 Ok(_) => {
                     due_ms.inspect(|_| service.0.meters.scheduled());
