@@ -99,20 +99,20 @@ pub fn decode<U: Message + Parts + Default>(message: bytes::Bytes) -> Result<U, 
 
 /// Rejects a message with more than `U::MAX` parts. Malformed input is left to the decoder.
 fn check<U: Parts>(message: &[u8]) -> Result<(), Status> {
-    let most = U::MAX;
+    let limit = U::MAX;
     // Each field takes at least two bytes.
-    if message.len() <= 2 * most || count(message, U::DEPTH, most) <= most {
+    if message.len() <= 2 * limit || count(message, U::DEPTH, limit) <= limit {
         return Ok(());
     }
     Err(Status::invalid_argument(format!(
-        "the request has more than {most} fields"
+        "the request has more than {limit} fields"
     )))
 }
 
 /// Counts fields down to `depth`, and stops once there are more than `limit`.
-fn count(mut message: &[u8], depth: usize, most: usize) -> usize {
+fn count(mut message: &[u8], depth: usize, limit: usize) -> usize {
     let mut parts = 0;
-    while !message.is_empty() && parts <= most {
+    while !message.is_empty() && parts <= limit {
         let Ok((tag, wire_type)) = decode_key(&mut message) else {
             break;
         };
@@ -132,7 +132,7 @@ fn count(mut message: &[u8], depth: usize, most: usize) -> usize {
             break;
         };
         if depth > 1 {
-            parts += count(inner, depth - 1, most.saturating_sub(parts));
+            parts += count(inner, depth - 1, limit.saturating_sub(parts));
         }
         message = &message[inner.len()..];
     }
@@ -171,7 +171,7 @@ mod tests {
     }
 
     /// A transaction with every list at the server's limit.
-    fn largest() -> v1::TransactRequest {
+    fn largest_request() -> v1::TransactRequest {
         let name = || "q".repeat(128);
         let range = v1::SettleRange {
             first_position: 1 << 40,
@@ -251,7 +251,7 @@ mod tests {
 
     #[test]
     fn request_within_limits_is_decoded() {
-        let largest = largest().encode_to_vec();
+        let largest = largest_request().encode_to_vec();
         assert!(decodes::<v1::TransactRequest>(&largest));
         assert!(
             count(&largest, 2, usize::MAX) * 2 < REQUEST_PARTS_MAX,

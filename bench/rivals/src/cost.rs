@@ -19,13 +19,13 @@ impl Sample {
     pub fn take(servers: &[i32]) -> Result<Self> {
         let mut used = 0.0;
         for pid in servers {
-            used += process(&pid.to_string())?;
+            used += process_cpu_seconds(&pid.to_string())?;
         }
         Ok(Self {
             at: Instant::now(),
             servers: used,
-            own: process("self")?,
-            machine: machine()?,
+            own: process_cpu_seconds("self")?,
+            machine: machine_cpu_seconds()?,
         })
     }
 
@@ -51,7 +51,7 @@ fn round(value: f64) -> f64 {
 }
 
 /// User and system time of a process.
-fn process(pid: &str) -> Result<f64> {
+fn process_cpu_seconds(pid: &str) -> Result<f64> {
     let path = format!("/proc/{pid}/stat");
     let text = fs::read_to_string(&path).with_context(|| format!("{path}: is the server gone?"))?;
     // The program name is in parentheses and may contain anything, including parentheses.
@@ -59,12 +59,12 @@ fn process(pid: &str) -> Result<f64> {
         .rsplit_once(')')
         .map(|(_, rest)| rest)
         .unwrap_or_default();
-    ticks(fields.split_whitespace().skip(11).take(2))
+    ticks_to_seconds(fields.split_whitespace().skip(11).take(2))
         .with_context(|| format!("{path} reads {text:?}"))
 }
 
 /// Busy time of all processors: user, nice, system, irq and softirq.
-fn machine() -> Result<f64> {
+fn machine_cpu_seconds() -> Result<f64> {
     let text = fs::read_to_string("/proc/stat").context("/proc/stat")?;
     let fields: Vec<&str> = text
         .lines()
@@ -78,10 +78,10 @@ fn machine() -> Result<f64> {
         .iter()
         .enumerate()
         .filter(|(index, _)| ![3, 4].contains(index));
-    ticks(busy.map(|(_, field)| *field)).context("/proc/stat")
+    ticks_to_seconds(busy.map(|(_, field)| *field)).context("/proc/stat")
 }
 
-fn ticks<'a>(fields: impl Iterator<Item = &'a str>) -> Result<f64> {
+fn ticks_to_seconds<'a>(fields: impl Iterator<Item = &'a str>) -> Result<f64> {
     let mut sum = 0;
     for field in fields {
         sum += field.parse::<u64>()?;
@@ -97,7 +97,7 @@ mod tests {
     fn busy_loop_is_measured_as_cpu_time() {
         let before = Sample::take(&[]).unwrap();
         let mut x = 1_u64;
-        while process("self").unwrap() < before.own + 0.05 {
+        while process_cpu_seconds("self").unwrap() < before.own + 0.05 {
             x = x.wrapping_mul(3);
         }
         assert!(x != 0);

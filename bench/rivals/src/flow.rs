@@ -13,7 +13,7 @@ use crate::cost::Sample;
 /// How long to wait for a broker's message count to reach what it confirmed. Some update it late.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often to poll the count.
-const LOOK: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The pause between building a backlog and draining it.
 const PAUSE: Duration = Duration::from_secs(1);
 
@@ -117,7 +117,7 @@ pub async fn stored<C: Cluster>(cluster: &C, node: usize, confirmed: u64) -> Res
         if stored >= confirmed || began.elapsed() >= COUNT_TIMEOUT {
             return Ok(stored);
         }
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -44,7 +44,7 @@ pub async fn run<C: Cluster>(
         tally: Tally::default(),
     };
     publisher
-        .work(|publisher| publisher.began.elapsed() >= BEFORE)
+        .publish_until(|publisher| publisher.began.elapsed() >= BEFORE)
         .await;
     ensure!(
         !publisher.confirmed.is_empty(),
@@ -53,7 +53,9 @@ pub async fn run<C: Cluster>(
     kill_process(victim, signal).with_context(|| format!("killing process {pid}"))?;
     let killed = Instant::now();
     publisher
-        .work(|publisher| publisher.goes_again(killed) || killed.elapsed() >= RECOVERY_MAX)
+        .publish_until(|publisher| {
+            publisher.has_recovered(killed) || killed.elapsed() >= RECOVERY_MAX
+        })
         .await;
     let recovered = publisher
         .confirmed
@@ -96,8 +98,8 @@ struct OneInFlight<P> {
 }
 
 impl<P: Producer> OneInFlight<P> {
-    async fn work(&mut self, over: impl Fn(&Self) -> bool) {
-        while !over(self) {
+    async fn publish_until(&mut self, is_done: impl Fn(&Self) -> bool) {
+        while !is_done(self) {
             let payload = Payload {
                 producer: 0,
                 seq: self.sent,
@@ -121,7 +123,7 @@ impl<P: Producer> OneInFlight<P> {
     }
 
     /// Whether confirmations came for a while after the longest gap so far.
-    fn goes_again(&self, killed: Instant) -> bool {
+    fn has_recovered(&self, killed: Instant) -> bool {
         let (Some(last), Some(end)) = (self.confirmed.last(), self.end_of_gap(killed)) else {
             return false;
         };
@@ -130,15 +132,15 @@ impl<P: Producer> OneInFlight<P> {
 
     /// The longest interval between consecutive confirmations that ends after the kill.
     fn gap(&self, killed: Instant) -> Duration {
-        self.longest(killed)
+        self.longest_gap(killed)
             .map_or(Duration::ZERO, |(before, after)| after - before)
     }
 
     fn end_of_gap(&self, killed: Instant) -> Option<Instant> {
-        self.longest(killed).map(|(_, after)| after)
+        self.longest_gap(killed).map(|(_, after)| after)
     }
 
-    fn longest(&self, killed: Instant) -> Option<(Instant, Instant)> {
+    fn longest_gap(&self, killed: Instant) -> Option<(Instant, Instant)> {
         let after_kill = self.confirmed.partition_point(|at| *at <= killed).max(1);
         let pairs = self.confirmed[after_kill - 1..]
             .windows(2)

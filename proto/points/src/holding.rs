@@ -53,7 +53,7 @@ impl Holding {
         #[cfg(feature = "simulation")]
         {
             let bytes = bytes as u64;
-            let host = crate::probe::look(|probe| probe.holds(component, bytes));
+            let host = crate::probe::with_probe(|probe| probe.holds(component, bytes));
             Self {
                 of: host.map(|host| (component, host, bytes)),
             }
@@ -67,7 +67,7 @@ impl Holding {
 impl Drop for Holding {
     fn drop(&mut self) {
         if let Some((component, host, bytes)) = self.of {
-            crate::probe::look(|probe| probe.lets_go(component, host, bytes));
+            crate::probe::with_probe(|probe| probe.lets_go(component, host, bytes));
         }
     }
 }

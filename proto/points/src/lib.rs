@@ -53,7 +53,7 @@ pub struct Applied<'a> {
 #[cfg_attr(not(feature = "simulation"), allow(unused_variables))]
 pub fn buggify(site: &'static str) -> bool {
     #[cfg(feature = "simulation")]
-    return probe::ask(|probe| probe.buggify(site));
+    return probe::probe_flag(|probe| probe.buggify(site));
     #[cfg(not(feature = "simulation"))]
     false
 }
@@ -63,7 +63,7 @@ pub fn buggify(site: &'static str) -> bool {
 #[cfg_attr(not(feature = "simulation"), allow(unused_variables))]
 pub fn planted(bug: Bug) -> bool {
     #[cfg(feature = "simulation")]
-    return probe::ask(|probe| probe.planted(bug));
+    return probe::probe_flag(|probe| probe.planted(bug));
     #[cfg(not(feature = "simulation"))]
     false
 }
@@ -72,7 +72,7 @@ pub fn planted(bug: Bug) -> bool {
 #[inline(always)]
 pub fn local_clock_ms() -> u64 {
     #[cfg(feature = "simulation")]
-    return probe::look(|probe| probe.local_clock_ms()).unwrap_or_default();
+    return probe::with_probe(|probe| probe.local_clock_ms()).unwrap_or_default();
     #[cfg(not(feature = "simulation"))]
     0
 }
@@ -81,7 +81,7 @@ pub fn local_clock_ms() -> u64 {
 #[inline(always)]
 pub fn entry_rows(production: u64) -> u64 {
     #[cfg(feature = "simulation")]
-    return probe::look(|probe| probe.entry_rows())
+    return probe::with_probe(|probe| probe.entry_rows())
         .flatten()
         .unwrap_or(production);
     #[cfg(not(feature = "simulation"))]
@@ -93,14 +93,14 @@ pub fn entry_rows(production: u64) -> u64 {
 #[cfg_attr(not(feature = "simulation"), allow(unused_variables))]
 pub fn touched(rows: u64, bytes: usize) {
     #[cfg(feature = "simulation")]
-    probe::look(|probe| probe.touched(rows, bytes));
+    probe::with_probe(|probe| probe.touched(rows, bytes));
 }
 
 /// How many rows were touched on this thread since the last [`spend`]; 0 outside a simulation.
 #[inline(always)]
 pub fn rows_touched() -> u64 {
     #[cfg(feature = "simulation")]
-    return probe::look(|probe| probe.rows_touched()).unwrap_or_default();
+    return probe::with_probe(|probe| probe.rows_touched()).unwrap_or_default();
     #[cfg(not(feature = "simulation"))]
     0
 }
@@ -109,7 +109,7 @@ pub fn rows_touched() -> u64 {
 #[inline(always)]
 pub fn spend() -> std::time::Duration {
     #[cfg(feature = "simulation")]
-    return probe::look(|probe| probe.spend()).unwrap_or_default();
+    return probe::with_probe(|probe| probe.spend()).unwrap_or_default();
     #[cfg(not(feature = "simulation"))]
     std::time::Duration::ZERO
 }
@@ -119,7 +119,7 @@ pub fn spend() -> std::time::Duration {
 #[cfg_attr(not(feature = "simulation"), allow(unused_variables))]
 pub fn applied(what: Applied<'_>) {
     #[cfg(feature = "simulation")]
-    probe::look(|probe| probe.applied(what));
+    probe::with_probe(|probe| probe.applied(what));
 }
 
 #[cfg(all(test, not(feature = "simulation")))]

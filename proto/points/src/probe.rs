@@ -60,17 +60,17 @@ pub fn install(probe: Rc<dyn Probe>) -> Scope {
     Scope(())
 }
 
-pub(crate) fn look<T>(question: impl FnOnce(&dyn Probe) -> T) -> Option<T> {
+pub(crate) fn with_probe<T>(query: impl FnOnce(&dyn Probe) -> T) -> Option<T> {
     // `try_with`, because destructors may call hooks while the thread exits.
     let probe = PROBE
         .try_with(|slot| slot.borrow().clone())
         .ok()
         .flatten()?;
-    Some(question(&*probe))
+    Some(query(&*probe))
 }
 
-pub(crate) fn ask(question: impl FnOnce(&dyn Probe) -> bool) -> bool {
-    look(question).unwrap_or(false)
+pub(crate) fn probe_flag(query: impl FnOnce(&dyn Probe) -> bool) -> bool {
+    with_probe(query).unwrap_or(false)
 }
 
 #[cfg(test)]

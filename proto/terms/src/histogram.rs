@@ -3,14 +3,14 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The number of buckets with an upper bound. One more holds all larger values.
-const CLASSES: usize = 16;
+const BUCKETS: usize = 16;
 
 /// Records values in buckets. Thread-safe.
 #[derive(Debug)]
 pub struct Meter {
     /// Upper bound of the first bucket.
     first: u64,
-    counts: [AtomicU64; CLASSES + 1],
+    counts: [AtomicU64; BUCKETS + 1],
     sum: AtomicU64,
 }
 
@@ -46,7 +46,7 @@ impl Meter {
     pub const fn new(first: u64) -> Self {
         Self {
             first,
-            counts: [const { AtomicU64::new(0) }; CLASSES + 1],
+            counts: [const { AtomicU64::new(0) }; BUCKETS + 1],
             sum: AtomicU64::new(0),
         }
     }
@@ -61,7 +61,7 @@ impl Meter {
         let doublings = (value.saturating_sub(1) / self.first)
             .checked_ilog2()
             .map_or(0, |log| log as usize + 1);
-        self.counts[doublings.min(CLASSES)].fetch_add(times, Ordering::Relaxed);
+        self.counts[doublings.min(BUCKETS)].fetch_add(times, Ordering::Relaxed);
         self.sum
             .fetch_add(value.saturating_mul(times), Ordering::Relaxed);
     }
@@ -78,7 +78,7 @@ impl Meter {
             .map(|count| count.load(Ordering::Relaxed))
             .collect();
         let bound = |class: usize| match class {
-            CLASSES => f64::INFINITY,
+            BUCKETS => f64::INFINITY,
             class => (self.first << class) as f64 / unit,
         };
         Histogram {

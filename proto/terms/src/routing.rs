@@ -81,10 +81,11 @@ pub const ON_REJECT_LABEL: &str = "x-quorate-on-reject";
 
 /// Whether these labels ask to park rejected messages. A queue's own argument prevails over its policy's.
 pub fn parks_rejects<'a>(labels: impl Iterator<Item = (&'a str, &'a str)>) -> bool {
-    let said = labels.filter(|(name, _)| {
+    let settings = labels.filter(|(name, _)| {
         name.strip_prefix(AMQP_POLICY_PREFIX).unwrap_or(name) == ON_REJECT_LABEL
     });
-    said.max_by_key(|(name, _)| *name == ON_REJECT_LABEL)
+    settings
+        .max_by_key(|(name, _)| *name == ON_REJECT_LABEL)
         .is_some_and(|(_, value)| value == "park")
 }
 

@@ -115,7 +115,7 @@ fn parts(descriptors: &FileDescriptorSet) -> String {
         };
         format!(
             "impl Parts for {} {{ const MAX: usize = {most};{depth} }}\n",
-            in_rust(&name)
+            rust_path(&name)
         )
     };
     most.into_iter().map(line).collect()
@@ -136,8 +136,8 @@ fn unary(descriptors: &FileDescriptorSet) -> String {
                 .filter(|m| !m.client_streaming() && !m.server_streaming())
             {
                 let path = format!("/{}.{}/{}", file.package(), service.name(), method.name());
-                let request = in_rust(method.input_type());
-                let answer = in_rust(method.output_type());
+                let request = rust_path(method.input_type());
+                let answer = rust_path(method.output_type());
                 code += &format!(
                     "impl Unary for {request} {{ const PATH: &str = {path:?}; type Answer = {answer}; }}\n"
                 );
@@ -154,7 +154,7 @@ fn is_deprecated(service: &ServiceDescriptorProto) -> bool {
         .is_some_and(|options| options.deprecated())
 }
 
-fn in_rust(message: &str) -> String {
+fn rust_path(message: &str) -> String {
     message.replacen(".quorate", "crate", 1).replace('.', "::")
 }
 

@@ -13,7 +13,7 @@ use std::path::Path;
 const TEXT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/descriptors.txt");
 const CODE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/generated");
 
-fn writes() -> bool {
+fn is_update_requested() -> bool {
     std::env::var("QUORATE_GOLDEN").as_deref() == Ok("write")
 }
 
@@ -29,7 +29,7 @@ fn wire_schema_matches_the_recorded_descriptors() {
         gone.is_empty(),
         "released clients and nodes depend on these: {gone:#?}"
     );
-    if writes() {
+    if is_update_requested() {
         fs::write(TEXT, &wire).expect("the file can be written");
     }
     assert!(
@@ -40,7 +40,7 @@ fn wire_schema_matches_the_recorded_descriptors() {
 
 #[test]
 fn generated_code_matches_the_proto_files() {
-    if writes() {
+    if is_update_requested() {
         code::generate(Path::new(CODE)).expect("the code can be written");
     }
     let fresh = tempfile::tempdir().expect("a directory");

@@ -24,23 +24,23 @@ pub fn text(descriptors: &FileDescriptorSet) -> String {
         }
         file.message_type
             .iter()
-            .for_each(|message| of_message(package, message, &mut lines));
+            .for_each(|message| render_message(package, message, &mut lines));
         file.enum_type
             .iter()
-            .for_each(|values| of_enum(package, values, &mut lines));
+            .for_each(|values| render_enum(package, values, &mut lines));
     }
     lines.sort();
     lines.into_iter().map(|line| line + "\n").collect()
 }
 
-fn of_message(within: &str, message: &DescriptorProto, lines: &mut Vec<String>) {
+fn render_message(within: &str, message: &DescriptorProto, lines: &mut Vec<String>) {
     let name = format!("{within}.{}", message.name());
     // Map entries are nested messages, so they need no special handling.
     for field in &message.field {
         lines.push(format!(
             "field {name} {:>4} {}",
             field.number(),
-            of_field(field)
+            render_field(field)
         ));
     }
     for range in &message.reserved_range {
@@ -53,14 +53,14 @@ fn of_message(within: &str, message: &DescriptorProto, lines: &mut Vec<String>) 
     message
         .nested_type
         .iter()
-        .for_each(|nested| of_message(&name, nested, lines));
+        .for_each(|nested| render_message(&name, nested, lines));
     message
         .enum_type
         .iter()
-        .for_each(|values| of_enum(&name, values, lines));
+        .for_each(|values| render_enum(&name, values, lines));
 }
 
-fn of_field(field: &FieldDescriptorProto) -> String {
+fn render_field(field: &FieldDescriptorProto) -> String {
     let kind = match field.r#type() {
         Type::Message | Type::Enum => field.type_name().to_owned(),
         plain => plain
@@ -86,7 +86,7 @@ fn of_field(field: &FieldDescriptorProto) -> String {
     format!("{} {label}{presence}{choice}{kind}", field.name())
 }
 
-fn of_enum(within: &str, values: &EnumDescriptorProto, lines: &mut Vec<String>) {
+fn render_enum(within: &str, values: &EnumDescriptorProto, lines: &mut Vec<String>) {
     for value in &values.value {
         lines.push(format!(
             "value {within}.{} {:>4} {}",

@@ -14,7 +14,7 @@ use crate::accepted::Accepted;
 use crate::ahead::Ahead;
 use crate::files::{self, Error, Identity};
 use crate::live::Live;
-use crate::members::FromMembers;
+use crate::members::MemberClientVerifier;
 use crate::names;
 use crate::{HTTP_2, VERSIONS, provider};
 
@@ -89,7 +89,7 @@ impl Acceptor {
         let make = move || {
             let verifier = client_ca
                 .as_deref()
-                .map(|ca| signed_by(ca, certificate))
+                .map(|ca| client_verifier(ca, certificate))
                 .transpose()?;
             config(&identity, verifier, protocol)
         };
@@ -107,9 +107,9 @@ impl Acceptor {
         let read = [identity.cert.clone(), identity.key.clone(), ca.clone()];
         let of = cluster.clone();
         let make = move || {
-            let verifier = FromMembers {
+            let verifier = MemberClientVerifier {
                 cluster: of.clone(),
-                chain: signed_by(&ca, Certificate::Required)?,
+                chain: client_verifier(&ca, Certificate::Required)?,
             };
             config(&identity, Some(Arc::new(verifier)), HTTP_2)
         };
@@ -140,7 +140,10 @@ enum Certificate {
     Optional,
 }
 
-fn signed_by(ca: &Path, certificate: Certificate) -> Result<Arc<dyn ClientCertVerifier>, Error> {
+fn client_verifier(
+    ca: &Path,
+    certificate: Certificate,
+) -> Result<Arc<dyn ClientCertVerifier>, Error> {
     let roots = Arc::new(files::roots(ca)?);
     let builder = WebPkiClientVerifier::builder_with_provider(roots, provider());
     let builder = match certificate {

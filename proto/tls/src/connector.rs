@@ -15,11 +15,11 @@ use tokio_rustls::client::TlsStream;
 use crate::ahead::Ahead;
 use crate::files::{self, Error, Identity};
 use crate::live::Live;
-use crate::members::ToMembers;
+use crate::members::MemberServerVerifier;
 use crate::{HTTP_2, VERSIONS, provider};
 
 /// The limit on encrypted bytes buffered for one write call. Servers use a quarter of it, since they may have many peers that do not read.
-const WRITTEN_BYTES: usize = 256 * 1024;
+const WRITE_BUFFER_BYTES: usize = 256 * 1024;
 
 /// Makes encrypted connections.
 pub struct Connector(Live<ClientConfig>);
@@ -41,7 +41,7 @@ impl Connector {
         let make = move || {
             let (roots, path) = match &ca {
                 Some(ca) => (files::roots(ca)?, ca.as_path()),
-                None => (of_the_system()?, Path::new("")),
+                None => (system_roots()?, Path::new("")),
             };
             let verifier =
                 WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider()).build();
@@ -59,7 +59,7 @@ impl Connector {
         let make = move || {
             let roots = files::roots(&ca)?;
             let algorithms = provider().signature_verification_algorithms;
-            let verifier = ToMembers {
+            let verifier = MemberServerVerifier {
                 cluster: cluster.clone(),
                 roots,
                 algorithms,
@@ -82,12 +82,15 @@ impl Connector {
         let mut stream = TlsConnector::from(self.0.get())
             .connect(name, Ahead::new(io))
             .await?;
-        stream.get_mut().1.set_buffer_limit(Some(WRITTEN_BYTES));
+        stream
+            .get_mut()
+            .1
+            .set_buffer_limit(Some(WRITE_BUFFER_BYTES));
         Ok(stream)
     }
 }
 
-fn of_the_system() -> Result<RootCertStore, Error> {
+fn system_roots() -> Result<RootCertStore, Error> {
     let found = rustls_native_certs::load_native_certs();
     let mut roots = RootCertStore::empty();
     let (taken, _) = roots.add_parsable_certificates(found.certs);

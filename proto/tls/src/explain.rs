@@ -26,11 +26,11 @@ pub fn explain(error: &(dyn Error + 'static)) -> Option<&'static str> {
         .and_then(|inner| inner.downcast_ref())
         .or_else(|| error.downcast_ref())
     {
-        Some(rustls::Error::InvalidCertificate(problem)) => of_server(problem),
+        Some(rustls::Error::InvalidCertificate(problem)) => explain_server_certificate(problem),
         Some(rustls::Error::InvalidMessage(_)) => Some("the server does not use TLS: try http://"),
         _ => {
-            let said = error.to_string();
-            let (_, alert) = said.split_once("received fatal alert: ")?;
+            let text = error.to_string();
+            let (_, alert) = text.split_once("received fatal alert: ")?;
             ALERTS
                 .iter()
                 .find(|(name, _)| alert.starts_with(name))
@@ -39,7 +39,7 @@ pub fn explain(error: &(dyn Error + 'static)) -> Option<&'static str> {
     }
 }
 
-fn of_server(problem: &CertificateError) -> Option<&'static str> {
+fn explain_server_certificate(problem: &CertificateError) -> Option<&'static str> {
     match problem {
         // `BadSignature` means that a different CA with the same name signed it.
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {

@@ -9,7 +9,7 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 /// The permission bits for users other than the owner and the group.
-const MODE_OF_OTHERS: u32 = 0o007;
+const WORLD_PERMISSIONS: u32 = 0o007;
 
 /// Far above the largest bundle of CA certificates.
 const FILE_BYTES_MAX: u64 = 4 << 20;
@@ -92,7 +92,7 @@ fn check_mode(path: &Path) -> Result<(), Error> {
         .map_err(|e| Error::of(path, e))?
         .permissions()
         .mode();
-    match mode & MODE_OF_OTHERS {
+    match mode & WORLD_PERMISSIONS {
         0 => Ok(()),
         _ => Err(Error::of(
             path,

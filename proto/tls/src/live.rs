@@ -11,23 +11,23 @@ use tokio::time::Instant;
 use crate::files::Error;
 
 /// The minimum interval between checks for changed files. They are checked only when the value is requested.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-type Make<T> = Box<dyn Fn() -> Result<T, Error> + Send + Sync>;
+type Loader<T> = Box<dyn Fn() -> Result<T, Error> + Send + Sync>;
 
 /// A value that is loaded from files, and reloaded when they change.
 pub struct Live<T> {
     /// Describes the files in log messages.
     what: &'static str,
     files: Vec<PathBuf>,
-    make: Make<T>,
-    made: Mutex<Made<T>>,
+    load: Loader<T>,
+    loaded: Mutex<Loaded<T>>,
 }
 
-struct Made<T> {
+struct Loaded<T> {
     value: Arc<T>,
     of: Vec<Stamp>,
-    looked_at: Instant,
+    checked_at: Instant,
     /// Why the last reload failed. It is logged once.
     problem: Option<Error>,
 }
@@ -48,38 +48,38 @@ impl<T> Live<T> {
     pub fn new<'a>(
         what: &'static str,
         files: impl IntoIterator<Item = &'a Path>,
-        make: impl Fn() -> Result<T, Error> + Send + Sync + 'static,
+        load: impl Fn() -> Result<T, Error> + Send + Sync + 'static,
     ) -> Result<Self, Error> {
         let files: Vec<PathBuf> = files.into_iter().map(Path::to_path_buf).collect();
         let of = files.iter().map(stamp).collect();
-        let made = Made {
-            value: Arc::new(make()?),
+        let loaded = Loaded {
+            value: Arc::new(load()?),
             of,
-            looked_at: Instant::now(),
+            checked_at: Instant::now(),
             problem: None,
         };
         Ok(Self {
             what,
             files,
-            make: Box::new(make),
-            made: Mutex::new(made),
+            load: Box::new(load),
+            loaded: Mutex::new(loaded),
         })
     }
 
     /// The current value, or the last good one while the files cannot be used.
     pub fn get(&self) -> Arc<T> {
-        let mut made = self.made.lock();
-        if made.looked_at.elapsed() >= LOOK_INTERVAL {
-            made.looked_at = Instant::now();
+        let mut loaded = self.loaded.lock();
+        if loaded.checked_at.elapsed() >= CHECK_INTERVAL {
+            loaded.checked_at = Instant::now();
             let now: Vec<Stamp> = self.files.iter().map(stamp).collect();
             // Always retry after a failure, since a fix such as chmod does not change the stamps.
-            if now != made.of || made.problem.is_some() {
-                made.of = now;
-                let known = made.problem.take();
-                match (self.make)() {
+            if now != loaded.of || loaded.problem.is_some() {
+                loaded.of = now;
+                let known = loaded.problem.take();
+                match (self.load)() {
                     Ok(value) => {
                         tracing::info!("{} reloaded after a file change", self.what);
-                        made.value = Arc::new(value);
+                        loaded.value = Arc::new(value);
                     }
                     Err(e) => {
                         if known.as_ref() != Some(&e) {
@@ -88,12 +88,12 @@ impl<T> Live<T> {
                                 self.what
                             );
                         }
-                        made.problem = Some(e);
+                        loaded.problem = Some(e);
                     }
                 }
             }
         }
-        Arc::clone(&made.value)
+        Arc::clone(&loaded.value)
     }
 }
 
@@ -111,7 +111,7 @@ mod tests {
         std::fs::write(&file, "new").unwrap();
         for (mode, wanted) in [(0o644, ""), (0o600, "new")] {
             std::fs::set_permissions(&file, std::fs::Permissions::from_mode(mode)).unwrap();
-            tokio::time::advance(LOOK_INTERVAL).await;
+            tokio::time::advance(CHECK_INTERVAL).await;
             assert_eq!(*live.get(), wanted);
         }
     }
@@ -129,10 +129,10 @@ mod tests {
         let live = Live::new("a number", [path.as_path()], number).expect("a number");
         std::fs::write(&path, "eight").expect("written");
         assert_eq!(*live.get(), 7, "not looked at yet");
-        tokio::time::advance(LOOK_INTERVAL).await;
+        tokio::time::advance(CHECK_INTERVAL).await;
         assert_eq!(*live.get(), 7, "what is there is no number");
         std::fs::write(&path, "88").expect("written");
-        tokio::time::advance(LOOK_INTERVAL).await;
+        tokio::time::advance(CHECK_INTERVAL).await;
         assert_eq!(*live.get(), 88);
     }
 }

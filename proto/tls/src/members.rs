@@ -30,13 +30,13 @@ fn check(cluster: &str, certificate: &CertificateDer<'_>) -> Result<(), Error> {
 /// Verifies that a connecting peer is a member.
 #[derive(Debug)]
 #[cfg_attr(not(feature = "server"), allow(dead_code))]
-pub(crate) struct FromMembers {
+pub(crate) struct MemberClientVerifier {
     pub(crate) cluster: String,
     /// Verifies the certificate's issuer and validity period.
     pub(crate) chain: Arc<dyn ClientCertVerifier>,
 }
 
-impl ClientCertVerifier for FromMembers {
+impl ClientCertVerifier for MemberClientVerifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         self.chain.root_hint_subjects()
     }
@@ -80,13 +80,13 @@ impl ClientCertVerifier for FromMembers {
 
 /// Verifies that a server is a member. It ignores the address, since a pod gets a new one at each start.
 #[derive(Debug)]
-pub(crate) struct ToMembers {
+pub(crate) struct MemberServerVerifier {
     pub(crate) cluster: String,
     pub(crate) roots: RootCertStore,
     pub(crate) algorithms: WebPkiSupportedAlgorithms,
 }
 
-impl ServerCertVerifier for ToMembers {
+impl ServerCertVerifier for MemberServerVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,

@@ -55,12 +55,15 @@ impl Authority {
 }
 
 /// Performs a handshake and echoes one byte.
-async fn meet(acceptor: &Acceptor, connector: &Connector) -> Result<(), String> {
-    user_at(acceptor, connector).await.map(drop)
+async fn try_handshake(acceptor: &Acceptor, connector: &Connector) -> Result<(), String> {
+    handshake_user(acceptor, connector).await.map(drop)
 }
 
 /// Performs a handshake, echoes one byte, and returns the user that the server saw.
-async fn user_at(acceptor: &Acceptor, connector: &Connector) -> Result<Option<String>, String> {
+async fn handshake_user(
+    acceptor: &Acceptor,
+    connector: &Connector,
+) -> Result<Option<String>, String> {
     let (here, there) = tokio::io::duplex(64 * 1024);
     let serves = async {
         let mut io = acceptor.accept(there).await?;
@@ -94,7 +97,7 @@ async fn members_accept_only_peers_from_their_own_cluster() {
         Connector::to_members(identity.clone(), ca(), SHOP.into()).expect("files")
     };
     assert_eq!(
-        meet(&acceptor, &as_member(&member(&own, "n2", SHOP, 2999))).await,
+        try_handshake(&acceptor, &as_member(&member(&own, "n2", SHOP, 2999))).await,
         Ok(())
     );
     for (who, identity) in [
@@ -113,19 +116,21 @@ async fn members_accept_only_peers_from_their_own_cluster() {
         ),
     ] {
         assert!(
-            meet(&acceptor, &as_member(&identity)).await.is_err(),
+            try_handshake(&acceptor, &as_member(&identity))
+                .await
+                .is_err(),
             "{who} is let in"
         );
         // A member must not accept such a certificate from a server either.
         let served = Acceptor::for_clients(identity, None, SHOP.into(), HTTP_2).expect("files");
         assert!(
-            meet(&served, &as_member(&n1)).await.is_err(),
+            try_handshake(&served, &as_member(&n1)).await.is_err(),
             "{who} is taken for a member"
         );
     }
     let nobody = Connector::to_servers(Some(ca()), None).expect("files");
     assert!(
-        meet(&acceptor, &nobody).await.is_err(),
+        try_handshake(&acceptor, &nobody).await.is_err(),
         "who has no certificate is let in"
     );
 }
@@ -142,29 +147,29 @@ async fn client_handshake_fails_unless_every_required_certificate_is_valid() {
     let client = |ca: &Authority, identity| {
         Connector::to_servers(Some(ca.0.clone()), identity).expect("files")
     };
-    assert_eq!(meet(&open, &client(&own, None)).await, Ok(()));
+    assert_eq!(try_handshake(&open, &client(&own, None)).await, Ok(()));
     assert!(
-        meet(&open, &client(&other, None)).await.is_err(),
+        try_handshake(&open, &client(&other, None)).await.is_err(),
         "a server that nobody vouches for"
     );
     assert!(
-        meet(&closed, &client(&own, None)).await.is_err(),
+        try_handshake(&closed, &client(&own, None)).await.is_err(),
         "without a certificate"
     );
     assert!(
-        meet(&closed, &client(&own, Some(other.issue("app", None, 2999))))
+        try_handshake(&closed, &client(&own, Some(other.issue("app", None, 2999))))
             .await
             .is_err(),
         "by another"
     );
     assert!(
-        meet(&closed, &client(&own, Some(own.issue("old", None, 2020))))
+        try_handshake(&closed, &client(&own, Some(own.issue("old", None, 2020))))
             .await
             .is_err(),
         "an expired one"
     );
     assert_eq!(
-        meet(&closed, &client(&own, Some(own.issue("app", None, 2999)))).await,
+        try_handshake(&closed, &client(&own, Some(own.issue("app", None, 2999)))).await,
         Ok(())
     );
 }
@@ -185,7 +190,7 @@ async fn user_certificate_is_valid_only_for_its_own_cluster() {
         let identity = own.issue("app", uri.clone(), 2999);
         let client = Connector::to_servers(Some(own.0.clone()), Some(identity)).expect("files");
         assert_eq!(
-            user_at(&acceptor, &client).await,
+            handshake_user(&acceptor, &client).await,
             Ok(user.map(str::to_owned)),
             "{uri:?}"
         );

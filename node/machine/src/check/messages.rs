@@ -15,7 +15,7 @@ use crate::tables::row::{self, Queue};
 use crate::tables::{QueueId, SubId, Table, key};
 
 /// Checks that each row of the message id index points to the last message with that id, which is either stored or listed for sweeping.
-fn ids(store: &impl Read, id: QueueId) -> Result<(), String> {
+fn check_id_index(store: &impl Read, id: QueueId) -> Result<(), String> {
     let mut last = BTreeMap::new();
     for (key, value) in scan(store, &key::of_queue(Table::Chunk, id))? {
         let chunk = Chunk::decode(&key, value).map_err(failed)?;
@@ -125,7 +125,7 @@ pub(super) fn check(
         }
         check_needed(store, view, id, queue, &chunk)?;
     }
-    ids(store, id)?;
+    check_id_index(store, id)?;
     retain::check(store, view, id, queue)?;
     ensure(end <= queue.next_position, || {
         format!("{id:?} has messages past its last position")
@@ -140,7 +140,7 @@ fn check_needed(
     queue: &Queue,
     chunk: &Chunk,
 ) -> Result<(), String> {
-    let kept = retained(store, queue, id, chunk)?;
+    let kept = is_retained(store, queue, id, chunk)?;
     let end = chunk.end();
     let swept = |key: &key::Key| store.get(key).map(|row| row.is_some()).map_err(failed);
     let mut needed =
@@ -173,7 +173,12 @@ fn check_needed(
 }
 
 /// Whether the queue's retention limits keep a chunk.
-fn retained(store: &impl Read, queue: &Queue, id: QueueId, chunk: &Chunk) -> Result<bool, String> {
+fn is_retained(
+    store: &impl Read,
+    queue: &Queue,
+    id: QueueId,
+    chunk: &Chunk,
+) -> Result<bool, String> {
     let bounds = queue.settings.retain;
     let latest = store
         .get(&key::latest_in(id, chunk.first))

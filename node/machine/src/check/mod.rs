@@ -60,7 +60,7 @@ pub fn check(store: &impl Read) -> Result<(), String> {
         view.expected
             .insert(key::deadline_job(job.due_ms, id).to_vec());
     }
-    indexes(store, &view)?;
+    check_indexes(store, &view)?;
     let digest = crate::read::digest(store).map_err(failed)?;
     let recount = crate::digest::recount(store).map_err(failed)?;
     ensure(digest == recount, || {
@@ -69,7 +69,7 @@ pub fn check(store: &impl Read) -> Result<(), String> {
 }
 
 /// Checks that the index tables hold the expected rows, plus only rows that a sweep or tick has yet to remove.
-fn indexes(store: &impl Read, view: &View) -> Result<(), String> {
+fn check_indexes(store: &impl Read, view: &View) -> Result<(), String> {
     let mut found = BTreeSet::new();
     for table in [
         Table::ReadyRun,

@@ -79,8 +79,8 @@ pub(super) fn check(store: &impl Read) -> Result<(), String> {
         ensure(known.insert(id) && id <= ids.last_namespace, || {
             format!("namespace id {id} is duplicated or unallocated")
         })?;
-        let is_former = tombstones.iter().any(|(former, _)| former[1..] == key[1..]);
-        ensure(!is_former, || {
+        let has_tombstone = tombstones.iter().any(|(former, _)| former[1..] == key[1..]);
+        ensure(!has_tombstone, || {
             format!("namespace {id} exists but is marked as deleted")
         })?;
     }

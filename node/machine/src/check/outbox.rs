@@ -86,7 +86,7 @@ pub(super) fn check(store: &impl Read, view: &mut View) -> Result<(), String> {
 fn count_shared(store: &impl Read, pins: &mut BTreeMap<(QueueId, u64), u64>) -> Result<(), String> {
     for (key, value) in scan(store, &key::all(Table::Link))? {
         let link: Link = row::decode(&key, value).map_err(failed)?;
-        let (queue, first) = place_of(&key)?;
+        let (queue, first) = parse_body_key(&key)?;
         let body = shared::read(store, queue.namespace, link.shared).map_err(failed)?;
         let has_rest = store
             .get(&key::body(queue, first))
@@ -100,7 +100,7 @@ fn count_shared(store: &impl Read, pins: &mut BTreeMap<(QueueId, u64), u64>) -> 
             .or_default() += 1;
     }
     for (key, body) in scan(store, &key::all(Table::Body))? {
-        let (queue, id) = place_of(&key)?;
+        let (queue, id) = parse_body_key(&key)?;
         if queue != QueueId::shared(queue.namespace) {
             continue;
         }
@@ -118,7 +118,7 @@ fn count_shared(store: &impl Read, pins: &mut BTreeMap<(QueueId, u64), u64>) -> 
     Ok(())
 }
 
-fn place_of(key: &[u8]) -> Result<(QueueId, u64), String> {
+fn parse_body_key(key: &[u8]) -> Result<(QueueId, u64), String> {
     let mut fields = Fields::of(key);
     let first = fields.u64().map_err(failed)?;
     Ok((fields.queue().map_err(failed)?, first))
@@ -131,7 +131,7 @@ fn check_pins(
     let mut pinned: BTreeMap<u32, u64> = BTreeMap::new();
     for (key, value) in scan(store, &key::all(Table::Pin))? {
         let pin: Pin = row::decode(&key, value).map_err(failed)?;
-        let (queue, chunk) = place_of(&key)?;
+        let (queue, chunk) = parse_body_key(&key)?;
         let has = |key: Key| store.get(&key).map(|row| row.is_some()).map_err(failed);
         let is_orphan = !has(key::chunk(queue, chunk))? && !has(key::garbage_body(queue, chunk))?;
         ensure(

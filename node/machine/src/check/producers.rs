@@ -38,7 +38,7 @@ pub(super) fn check(store: &impl Read, view: &mut View) -> Result<(), String> {
         )?;
         view.expected
             .insert(key::deadline_producer(row.idle_check_ms, id).to_vec());
-        receipts(store, id, &row)?;
+        check_receipts(store, id, &row)?;
     }
     for (key, _) in scan(store, &key::all(Table::ProducerRun))? {
         let id = u64::from_be_bytes(
@@ -98,7 +98,7 @@ pub(super) fn check(store: &impl Read, view: &mut View) -> Result<(), String> {
 }
 
 /// Checks that the receipts cover every unacknowledged sequence number without gaps. Acknowledged ones may remain until the next publish.
-fn receipts(store: &impl Read, id: u64, row: &Producer) -> Result<(), String> {
+fn check_receipts(store: &impl Read, id: u64, row: &Producer) -> Result<(), String> {
     let mut next = None;
     for (key, value) in scan(store, &key::producer_runs(id))? {
         let first = key::last_u64(&key).map_err(failed)?;

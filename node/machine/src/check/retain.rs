@@ -19,16 +19,21 @@ pub(super) fn check(
     for (key, value) in scan(store, &key::of_queue(Table::Chunk, id))? {
         chunks.push(Chunk::decode(&key, value).map_err(failed)?);
     }
-    front(store, id, queue, &chunks)?;
+    check_retention_start(store, id, queue, &chunks)?;
     if queue.retain_due_ms != 0 {
         view.expected
             .insert(key::deadline_retain(queue.retain_due_ms, id).to_vec());
     }
-    latest(store, id, queue, &chunks)
+    check_latest_index(store, id, queue, &chunks)
 }
 
 /// Checks that the chunks before `kept_from` are outside the retention limits, that later ones are within them, and that a timer fires before the next one expires.
-fn front(store: &impl Read, id: QueueId, queue: &Queue, chunks: &[Chunk]) -> Result<(), String> {
+fn check_retention_start(
+    store: &impl Read,
+    id: QueueId,
+    queue: &Queue,
+    chunks: &[Chunk],
+) -> Result<(), String> {
     let swept = store
         .get(&key::garbage_retain(id))
         .map_err(failed)?
@@ -82,9 +87,9 @@ fn front(store: &impl Read, id: QueueId, queue: &Queue, chunks: &[Chunk]) -> Res
         let recheck_ms = size.map_or(0, |_| {
             now_ms.saturating_add(crate::limits::RETAIN_RECHECK_MS)
         });
-        let is_looked_at =
+        let has_timer =
             (1..=too_old_ms(queue, chunk, None).max(recheck_ms)).contains(&queue.retain_due_ms);
-        ensure(passed || bounds.for_ms == 0 || is_looked_at, || {
+        ensure(passed || bounds.for_ms == 0 || has_timer, || {
             what("has a missing or late retention timer")
         })?;
     }
@@ -95,7 +100,12 @@ fn front(store: &impl Read, id: QueueId, queue: &Queue, chunks: &[Chunk]) -> Res
 }
 
 /// Checks that each index row names the last stored message of its key, and that the counts per chunk match.
-fn latest(store: &impl Read, id: QueueId, queue: &Queue, chunks: &[Chunk]) -> Result<(), String> {
+fn check_latest_index(
+    store: &impl Read,
+    id: QueueId,
+    queue: &Queue,
+    chunks: &[Chunk],
+) -> Result<(), String> {
     let bounds = queue.settings.retain;
     let mut last: BTreeMap<u128, (u64, u64)> = BTreeMap::new();
     for chunk in chunks {

@@ -32,9 +32,10 @@ pub(super) fn check(store: &impl Read, view: &View) -> Result<(), String> {
         let row: Consumer = row::decode(key, value.clone()).map_err(failed)?;
         let sub = row.sub_id();
         let seat = row.seat_id();
-        let follows = || is_there(store, &key::following(seat));
+        let follows = || row_exists(store, &key::following(seat));
         let is_here = view.subs.get(&sub).is_some_and(|its| its.seat == seat.sub);
-        let comes = || is_there(store, &key::ending(seat)).and_then(|ends| Ok(ends || follows()?));
+        let comes =
+            || row_exists(store, &key::ending(seat)).and_then(|ends| Ok(ends || follows()?));
         ensure(is_here || comes()?, || {
             format!("consumer {id} has no subscription")
         })?;
@@ -44,11 +45,11 @@ pub(super) fn check(store: &impl Read, view: &View) -> Result<(), String> {
         ensure(named == Some(id), || {
             format!("the session index maps consumer {id} to {named:?}")
         })?;
-        let is_attached = is_there(store, &key::sub_consumer(seat, id))?;
+        let is_attached = row_exists(store, &key::sub_consumer(seat, id))?;
         ensure(is_attached, || {
             format!("consumer {id} is missing from consumer list {seat:?}")
         })?;
-        let waits = is_there(store, &key::waiting(sub, id))?;
+        let waits = row_exists(store, &key::waiting(sub, id))?;
         ensure(waits == (row.free() > 0), || {
             format!(
                 "consumer {id} has {} unused credit (prefetch), but its waiting flag is {waits}",
@@ -61,7 +62,7 @@ pub(super) fn check(store: &impl Read, view: &View) -> Result<(), String> {
         }
         let runs = runs::held(store, sub, id, 0, u64::MAX).map_err(failed)?;
         let held: u64 = runs.iter().map(|run| run.count).sum();
-        let may_be_swept = sweeps_early && is_there(store, &key::ending(seat))?;
+        let may_be_swept = sweeps_early && row_exists(store, &key::ending(seat))?;
         ensure(
             held == row.outstanding || may_be_swept && held < row.outstanding,
             || {
@@ -102,6 +103,6 @@ pub(super) fn check(store: &impl Read, view: &View) -> Result<(), String> {
     Ok(())
 }
 
-fn is_there(store: &impl Read, key: &key::Key) -> Result<bool, String> {
+fn row_exists(store: &impl Read, key: &key::Key) -> Result<bool, String> {
     Ok(store.get(key).map_err(failed)?.is_some())
 }

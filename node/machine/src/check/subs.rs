@@ -17,7 +17,7 @@ pub(super) fn check(store: &impl Read, view: &mut View, id: SubId) -> Result<(),
     ensure(sub.cursor <= tail, || {
         format!("{id:?}: the read position is past the end of the queue")
     })?;
-    disjoint(id, &sub, &runs)?;
+    check_disjoint(id, &sub, &runs)?;
     let sum = |of: fn(&State) -> bool| {
         runs.iter()
             .filter(|run| of(&run.state))
@@ -54,7 +54,7 @@ pub(super) fn check(store: &impl Read, view: &mut View, id: SubId) -> Result<(),
         )
     })?;
     let seen_end = sub.seen_end(tail);
-    let bytes = left_bytes(store, id, &runs, sub.cursor, seen_end)?;
+    let bytes = backlog_bytes(store, id, &runs, sub.cursor, seen_end)?;
     let kept = view.queues[&id.queue].bytes_published - sub.bytes_done;
     ensure(bytes == kept, || {
         format!("{id:?}: backlog byte counter is {kept}, expected {bytes}")
@@ -67,8 +67,8 @@ pub(super) fn check(store: &impl Read, view: &mut View, id: SubId) -> Result<(),
     ensure(bodies == sub.ready_body_bytes, || {
         format!("{id:?}: {sub:?} has {bodies} bytes of ready bodies")
     })?;
-    tokens(store, id, &sub, &runs)?;
-    settled_order(store, id, &sub, &runs, seen_end)?;
+    check_tokens(store, id, &sub, &runs)?;
+    check_assignment(store, id, &sub, &runs, seen_end)?;
     lanes::check(store, id, &sub, &runs)?;
     super::options::check_tenants(store, view, id, &sub, &runs)?;
     if sub.unseen_from != 0 {
@@ -86,7 +86,7 @@ pub(super) fn check(store: &impl Read, view: &mut View, id: SubId) -> Result<(),
     Ok(())
 }
 
-fn disjoint(id: SubId, sub: &Sub, runs: &[Run]) -> Result<(), String> {
+fn check_disjoint(id: SubId, sub: &Sub, runs: &[Run]) -> Result<(), String> {
     for pair in runs.windows(2) {
         let left = &pair[0];
         let right = &pair[1];
@@ -110,7 +110,7 @@ fn disjoint(id: SubId, sub: &Sub, runs: &[Run]) -> Result<(), String> {
 }
 
 /// The encoded size of all unfinished messages. Fails if one of them is not stored.
-fn left_bytes(
+fn backlog_bytes(
     store: &impl Read,
     id: SubId,
     runs: &[Run],
@@ -137,7 +137,7 @@ fn left_bytes(
 }
 
 /// Checks that lease tokens are unique and were issued, and that every holder is attached to this subscription (P4).
-fn tokens(store: &impl Read, id: SubId, sub: &Sub, runs: &[Run]) -> Result<(), String> {
+fn check_tokens(store: &impl Read, id: SubId, sub: &Sub, runs: &[Run]) -> Result<(), String> {
     let mut spans = Vec::new();
     for run in runs {
         let State::Leased {
@@ -175,7 +175,7 @@ fn tokens(store: &impl Read, id: SubId, sub: &Sub, runs: &[Run]) -> Result<(), S
 }
 
 /// Checks that every message that could be leased is, and that order `total` has a single holder (P3).
-fn settled_order(
+fn check_assignment(
     store: &impl Read,
     id: SubId,
     sub: &Sub,

@@ -96,15 +96,15 @@ impl Part<'_> {
 
 /// [`Bodies`] whose bytes are not joined yet, so that they are copied only into the entry.
 #[derive(Default)]
-pub(super) struct Taken {
+pub(super) struct GroupedBodies {
     places: Vec<u32>,
     parts: Vec<Bytes>,
     length: usize,
 }
 
-impl Taken {
+impl GroupedBodies {
     /// Moves the messages that can share a chunk out of their commands. Offsets fit in a `u32`, since an entry is far below 4 GiB.
-    pub(super) fn out_of<'a>(ops: impl Iterator<Item = &'a mut Op>) -> Self {
+    pub(super) fn extract<'a>(ops: impl Iterator<Item = &'a mut Op>) -> Self {
         let mut parts = parts(ops);
         let mut places = vec![0; parts.len()];
         let mut queues: BTreeMap<_, Vec<_>> = BTreeMap::new();

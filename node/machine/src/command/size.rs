@@ -4,7 +4,7 @@ use bytes::{Bytes, BytesMut};
 use prost::Message as _;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint};
 
-use super::bodies::Taken;
+use super::bodies::GroupedBodies;
 use super::{Batch, Command, Compression, Op};
 use crate::compression::{Policy, compress};
 use crate::limits::{COMMAND_BYTES_MAX, ENTRY_HEAD_BYTES_MAX};
@@ -97,9 +97,9 @@ impl Batch {
             commands: Vec::new(),
         };
         let bytes = |commands: &[Measured]| commands.iter().map(Measured::bytes).sum::<usize>();
-        let mut bodies = Taken::default();
+        let mut bodies = GroupedBodies::default();
         if format_version >= BATCHED && bytes(&commands) <= GROUPED_BYTES_MAX {
-            bodies = Taken::out_of(
+            bodies = GroupedBodies::extract(
                 commands
                     .iter_mut()
                     .filter_map(|sized| sized.command.op.as_mut()),

@@ -16,18 +16,23 @@ impl Op {
     /// # Errors
     /// [`Refusal::Invalid`], which says to finalize the upgrade.
     pub fn check_before_exchanges(&self) -> Result<(), Refusal> {
-        let with_rules =
-            |queue: &str, rules: &Forward| is_plain(queue) && rules.queues().all(is_plain);
+        let with_rules = |queue: &str, rules: &Forward| {
+            is_legacy_queue_name(queue) && rules.queues().all(is_legacy_queue_name)
+        };
         let is_known = match self {
             Op::DeclareQueue(_) | Op::RenewQueue(_) | Op::RemoveQueue(_) => false,
             Op::DeclareExchange(_) | Op::RemoveExchange(_) | Op::Bind(_) => false,
             Op::CreateQueue(one) => with_rules(&one.name, &one.forward),
             Op::CreateSub(one) => with_rules(&one.queue, &one.forward),
             Op::UpdateSub(one) => with_rules(&one.queue, &one.forward),
-            Op::Attach(one) => one.role == 0 && is_plain(&one.queue),
-            Op::Publish(one) => is_plain(&one.queue),
-            Op::Transact(one) => one.tolerance == 0 && queues(one).all(|queue| is_plain(queue)),
-            other => !matches!(other.access(), super::Access::Queue(_, queue) if !is_plain(queue)),
+            Op::Attach(one) => one.role == 0 && is_legacy_queue_name(&one.queue),
+            Op::Publish(one) => is_legacy_queue_name(&one.queue),
+            Op::Transact(one) => {
+                one.tolerance == 0 && named_queues(one).all(|queue| is_legacy_queue_name(queue))
+            }
+            other => {
+                !matches!(other.access(), super::Access::Queue(_, queue) if !is_legacy_queue_name(queue))
+            }
         };
         let problem = "exchanges, queue options and queue names beyond 128 characters of a-z A-Z 0-9 . _ - need \
                        format version 5: run `quorate cluster upgrade finalize`";
@@ -142,11 +147,11 @@ impl Op {
     }
 }
 
-fn is_plain(queue: &str) -> bool {
+fn is_legacy_queue_name(queue: &str) -> bool {
     queue.is_empty() || is_name(queue) && queue.len() <= NAME_BYTES_MAX
 }
 
-fn queues(transaction: &Transact) -> impl Iterator<Item = &String> {
+fn named_queues(transaction: &Transact) -> impl Iterator<Item = &String> {
     let required = transaction
         .require
         .iter()

@@ -129,8 +129,8 @@ impl Writer {
     /// Compresses messages for the next [`Writer::finish`], and returns their size without the heads.
     pub(super) fn compress(&mut self, plain: &[u8]) -> Option<usize> {
         // Enough for either codec.
-        let most = lz4_flex::block::get_maximum_output_size(plain.len()) + 128;
-        self.data.resize(most.max(self.data.len()), 0);
+        let capacity = lz4_flex::block::get_maximum_output_size(plain.len()) + 128;
+        self.data.resize(capacity.max(self.data.len()), 0);
         match &mut self.zstd {
             Some(zstd) => zstd.compress_to_buffer(plain, &mut self.data[..]).ok(),
             None => lz4_flex::block::compress_into(plain, &mut self.data).ok(),

@@ -47,7 +47,7 @@ impl Body {
         self.read(range, |offset, block| {
             let mut last = self.last.borrow_mut();
             let known = last.take().filter(|(at, _)| *at == offset);
-            let plain = known.map_or_else(|| whole(block), |(_, plain)| Ok(plain))?;
+            let plain = known.map_or_else(|| decompress_block(block), |(_, plain)| Ok(plain))?;
             Ok(last.insert((offset, plain)).1.clone())
         })
     }
@@ -59,7 +59,7 @@ impl Body {
         range: Range<usize>,
     ) -> Result<Bytes, StoreError> {
         self.read(range, |_, block| {
-            store.decompressed(block.stored, &|| whole(block))
+            store.decompressed(block.stored, &|| decompress_block(block))
         })
     }
 
@@ -95,7 +95,7 @@ impl Body {
     }
 }
 
-fn whole(block: Block<'_>) -> Result<Bytes, StoreError> {
+fn decompress_block(block: Block<'_>) -> Result<Bytes, StoreError> {
     let mut plain = Vec::new();
     block.decompress(&mut plain)?;
     Ok(plain.into())

@@ -67,9 +67,9 @@ pub(crate) fn limit_in(version: u32, limit: u64) -> u64 {
 pub(crate) fn rows_under(
     rows: &impl Read,
     prefix: &Key,
-    most: u64,
+    limit: u64,
 ) -> Result<Vec<(Vec<u8>, Bytes)>, StoreError> {
-    rows_between(rows, prefix.clone(), &prefix.end(), most)
+    rows_between(rows, prefix.clone(), &prefix.end(), limit)
 }
 
 /// The first `limit` rows of a range.
@@ -77,10 +77,10 @@ pub(crate) fn rows_between(
     rows: &impl Read,
     mut from: Key,
     end: &Key,
-    most: u64,
+    limit: u64,
 ) -> Result<Vec<(Vec<u8>, Bytes)>, StoreError> {
     let mut found = Vec::new();
-    while (found.len() as u64) < most
+    while (found.len() as u64) < limit
         && let Some((key, value)) = rows.first(&from, end)?
     {
         from = Key::read(&key)?.next();

@@ -44,7 +44,7 @@ impl Adapter {
         let priority = message.priority.min(match options.max_priority {
             _ if !settings.priorities || message.priority <= options.normal_priority => 0,
             0 => PRIORITY_MAX,
-            most => most,
+            limit => limit,
         });
         let ttl_ms = if settings.ttl_ms == 0 {
             message.ttl_ms

@@ -31,7 +31,7 @@ pub(crate) type Targets = Rc<[(String, QueueId)]>;
 /// Routes the messages of one command, with a bound on the work for all of them.
 pub(crate) struct Walk<'m> {
     namespace: u32,
-    begun: u64,
+    touched_at_start: u64,
     owners: Owners,
     ignores_owners: bool,
     has_met_stopped: bool,
@@ -49,7 +49,7 @@ impl<'m> Walk<'m> {
     pub(crate) fn new<S: Store>(tx: &Tx<'_, S>, namespace: u32) -> Self {
         Self {
             namespace,
-            begun: tx.rows.touched(),
+            touched_at_start: tx.rows.touched(),
             owners: Owners::of_topology(tx.version),
             ignores_owners: false,
             has_met_stopped: false,
@@ -138,7 +138,7 @@ impl<'m> Walk<'m> {
                 crate::lookup::find_queue(&tx.rows, namespace, valid)?.map(|id| (name, id)),
             );
         }
-        self.check(tx)?;
+        self.check_work_limit(tx)?;
         let targets = Targets::from(targets);
         if !by_headers {
             self.known.insert(address, Rc::clone(&targets));
@@ -197,10 +197,12 @@ impl<'m> Walk<'m> {
             }
             for key in keys {
                 for lookup in matching::candidates(kind, key) {
-                    let found = self.under(tx, &name, lookup)?;
-                    tx.rows.work(cost(tx.version, found, key));
-                    self.check(tx)?;
-                    for OwnedBinding { binding, .. } in self.under(tx, &name, lookup)? {
+                    let found = self.permitted_bindings(tx, &name, lookup)?;
+                    tx.rows.work(matching_cost(tx.version, found, key));
+                    self.check_work_limit(tx)?;
+                    for OwnedBinding { binding, .. } in
+                        self.permitted_bindings(tx, &name, lookup)?
+                    {
                         if matching::matches(kind, binding, key, &headers) {
                             if binding.to_exchange {
                                 &mut next
@@ -215,7 +217,7 @@ impl<'m> Walk<'m> {
             }
             if kind == ExchangeKind::Headers && self.is_dead_letter {
                 let rules = self
-                    .under(tx, &name, "")?
+                    .permitted_bindings(tx, &name, "")?
                     .iter()
                     .flat_map(|row| &row.binding.headers);
                 let names: BTreeSet<String> = rules.map(|rule| rule.name.clone()).collect();
@@ -238,7 +240,7 @@ impl<'m> Walk<'m> {
     }
 
     /// The bindings under a lookup key whose owners still have the permissions for them.
-    fn under<S: Store>(
+    fn permitted_bindings<S: Store>(
         &mut self,
         tx: &Tx<'_, S>,
         source: &str,
@@ -263,14 +265,14 @@ impl<'m> Walk<'m> {
         Ok(vacant.insert(found))
     }
 
-    fn check<S: Store>(&self, tx: &Tx<'_, S>) -> Result<(), Refusal> {
+    fn check_work_limit<S: Store>(&self, tx: &Tx<'_, S>) -> Result<(), Refusal> {
         let what = "bindings and exchanges visited to route one batch";
         let limit = if tx.version >= OUTBOXES {
             ROUTING_ROWS_MAX
         } else {
             COMMAND_ROWS_MAX
         };
-        if tx.rows.touched() - self.begun <= limit {
+        if tx.rows.touched() - self.touched_at_start <= limit {
             Ok(())
         } else {
             Err(Refusal::LimitReached { what, limit })
@@ -279,7 +281,7 @@ impl<'m> Walk<'m> {
 }
 
 /// The work of comparing a message with these bindings, in rows.
-fn cost(version: u32, bindings: &[OwnedBinding], key: &str) -> u64 {
+fn matching_cost(version: u32, bindings: &[OwnedBinding], key: &str) -> u64 {
     let of_keys = bindings
         .iter()
         .map(|row| (row.binding.key.len() * key.len() / 2048) as u64)

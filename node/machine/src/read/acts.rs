@@ -1,7 +1,7 @@
 //! Queries the audit log.
 
 use super::error::ReadError;
-use super::rows::first_not;
+use super::rows::partition_point;
 use crate::command::Recorded;
 use crate::limits::{PAGE_MAX, PEEK_ROWS_MAX};
 use crate::store::{Read, StoreError};
@@ -33,12 +33,12 @@ pub fn acts(
     let end = key::all(Table::Act).end();
     let mut at = key::act(from.max(first_since(store, since_ms)?));
     let mut found = Acts::default();
-    for looked in 0.. {
+    for rows_read in 0.. {
         let Some((row, value)) = store.first(&at, &end)? else {
             break;
         };
         let number = last_u64(&row)?;
-        if found.acts.len() == limit || looked == PEEK_ROWS_MAX {
+        if found.acts.len() == limit || rows_read == PEEK_ROWS_MAX {
             found.next = number;
             break;
         }
@@ -53,7 +53,7 @@ pub fn acts(
 
 /// The number of the first record at or after `since_ms`. Binary search works because numbers have no gaps and time never decreases.
 fn first_since(store: &impl Read, since_ms: u64) -> Result<u64, StoreError> {
-    first_not(store, &key::all(Table::Act), key::act, |act: &Recorded| {
+    partition_point(store, &key::all(Table::Act), key::act, |act: &Recorded| {
         act.time_ms < since_ms
     })
 }

@@ -87,13 +87,13 @@ pub fn catalogue(store: &impl Read) -> Result<Catalogue, StoreError> {
     Ok(Catalogue {
         revision: catalogue_progress(store)?.complete,
         layout: layout(store)?,
-        users: all(store, Table::User, user)?,
-        heirs: all(store, Table::Heir, heir)?,
-        placements: all(store, Table::Placement, |_, placement| Ok(placement))?,
+        users: read_table(store, Table::User, user)?,
+        heirs: read_table(store, Table::Heir, heir)?,
+        placements: read_table(store, Table::Placement, |_, placement| Ok(placement))?,
     })
 }
 
-fn all<R: Message + Default, T>(
+fn read_table<R: Message + Default, T>(
     store: &impl Read,
     table: Table,
     convert: impl Fn(&[u8], R) -> Result<T, StoreError>,

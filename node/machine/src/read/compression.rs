@@ -22,10 +22,10 @@ pub fn compression(
     messages: &Bytes,
 ) -> Compression {
     let (namespace, queue) = to;
-    find(store, namespace, queue, lengths, messages).unwrap_or(Compression::None)
+    find_setting(store, namespace, queue, lengths, messages).unwrap_or(Compression::None)
 }
 
-fn find(
+fn find_setting(
     store: &impl Read,
     namespace: &str,
     queue: &str,

@@ -48,7 +48,7 @@ pub fn consumers(store: &impl Read) -> Result<Vec<ConsumerInfo>, StoreError> {
         from = Key::read(&key)?.next();
         let row: Consumer = row::decode(&key, value)?;
         // A consumer of a deleted subscription counts as ended.
-        let Some(sub) = rows::place(store, &row)? else {
+        let Some(sub) = rows::current_sub(store, &row)? else {
             continue;
         };
         found.push(info(key::last_u64(&key)?, sub, row));
@@ -61,7 +61,7 @@ pub fn consumer(store: &impl Read, consumer: u64) -> Result<Option<ConsumerInfo>
     let Some(row) = row::get::<Consumer>(store, &key::consumer(consumer))? else {
         return Ok(None);
     };
-    Ok(rows::place(store, &row)?.map(|sub| info(consumer, sub, row)))
+    Ok(rows::current_sub(store, &row)?.map(|sub| info(consumer, sub, row)))
 }
 
 /// The consumers of a subscription, in the order in which they were first attached: in order `total` the

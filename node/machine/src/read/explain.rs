@@ -13,7 +13,7 @@ use crate::tables::row::{self, Consumer, Lane, Sub};
 use crate::tables::{QueueId, SubId, Table, chunk, key};
 
 /// The maximum number of keys and of consumers to examine.
-const LOOKED_AT: usize = 100;
+const EXAMINED_MAX: usize = 100;
 
 /// One reason why messages are not delivered. Times are replicated time in milliseconds, and consumers are identified by their labels.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -188,7 +188,7 @@ pub fn explain(
             since_ms: sub.paused_ms,
         });
     }
-    consumers(store, id, &sub, &mut found)?;
+    add_consumer_obstacles(store, id, &sub, &mut found)?;
     found.extend(super::limited::obstacles(store, id, &sub, stat.ready)?);
     found.extend(super::joins::obstacles(store, id.queue.namespace, queue)?);
     if stat.length == 0 && stat.unseen == 0 {
@@ -213,16 +213,16 @@ pub fn explain(
         });
     }
     if sub.is_total() {
-        found.extend(total(store, id, &sub, &stat)?);
+        found.extend(total_order_obstacle(store, id, &sub, &stat)?);
     } else if sub.is_keyed() {
-        keys(store, id, &mut found)?;
+        add_key_obstacles(store, id, &mut found)?;
     }
-    others(store, id, &stat, &mut found)?;
+    add_nonblocking_obstacles(store, id, &stat, &mut found)?;
     Ok((found, stat))
 }
 
 /// Adds the obstacles that come from missing, disconnected or saturated consumers.
-fn consumers(
+fn add_consumer_obstacles(
     store: &impl Read,
     id: SubId,
     sub: &Sub,
@@ -243,7 +243,7 @@ fn consumers(
     );
     let mut from = attached.clone();
     let mut away = 0;
-    for nth in 0..LOOKED_AT {
+    for nth in 0..EXAMINED_MAX {
         let Some((row_key, _)) = store.first(&from, &attached.end())? else {
             break;
         };
@@ -268,7 +268,7 @@ fn consumers(
 }
 
 /// Adds the retrying, parked and leased messages that block no others.
-fn others(
+fn add_nonblocking_obstacles(
     store: &impl Read,
     id: SubId,
     stat: &Stat,
@@ -317,7 +317,7 @@ fn holder(store: &impl Read, id: SubId, position: u64) -> Result<(String, u64), 
 }
 
 /// Order `total`: the obstacle at the first message in line that is not leased, if any.
-fn total(
+fn total_order_obstacle(
     store: &impl Read,
     id: SubId,
     sub: &Sub,
@@ -351,8 +351,12 @@ fn total(
     })
 }
 
-fn keys(store: &impl Read, id: SubId, found: &mut Vec<Obstacle>) -> Result<(), StoreError> {
-    for (hash, lane) in crate::subs::lanes::list(store, id, LOOKED_AT)? {
+fn add_key_obstacles(
+    store: &impl Read,
+    id: SubId,
+    found: &mut Vec<Obstacle>,
+) -> Result<(), StoreError> {
+    for (hash, lane) in crate::subs::lanes::list(store, id, EXAMINED_MAX)? {
         found.extend(lane_obstacle(store, id, hash, &lane)?);
     }
     Ok(())

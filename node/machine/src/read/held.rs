@@ -1,7 +1,7 @@
 //! Lists a consumer's leases, for the stream that resumes its session.
 
 use super::error::ReadError;
-use super::rows::{place, sub_row};
+use super::rows::{current_sub, sub_row};
 use crate::effect::Lease;
 use crate::lookup;
 use crate::store::{Read, StoreError};
@@ -35,7 +35,7 @@ pub fn held(store: &impl Read, consumer: u64) -> Result<Held, StoreError> {
     let Some(row) = row::get::<Consumer>(store, &key::consumer(consumer))? else {
         return Ok(Held::default());
     };
-    let Some(sub) = place(store, &row)? else {
+    let Some(sub) = current_sub(store, &row)? else {
         return Ok(Held::default());
     };
     let runs = runs::held(store, sub, consumer, 0, u64::MAX)?;

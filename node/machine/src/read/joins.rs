@@ -289,7 +289,7 @@ pub(super) fn obstacles(
         };
         let key = String::from_utf8_lossy(&place[all.len()..]);
         if let Found::Record(record) = joins::read(store, namespace, KvKey::stored(&key)?)? {
-            found.extend(fan_in(&key, &record));
+            found.extend(fan_in_obstacle(&key, &record));
         }
         from = Key::read(&place)?.next();
     }
@@ -307,7 +307,7 @@ pub(super) fn obstacles(
     Ok(found)
 }
 
-fn fan_in(key: &str, record: &Record) -> Option<Obstacle> {
+fn fan_in_obstacle(key: &str, record: &Record) -> Option<Obstacle> {
     let children = record.open_children()?;
     Some(Obstacle::FanIn {
         name: key.strip_prefix(FAN_IN_PREFIX)?.into(),

@@ -70,7 +70,7 @@ pub fn kv_keys(
     })?;
     let end = all.end();
     let mut from = all;
-    let next = rows::behind(&keys, after, KV_KEY_BYTES_MAX)?;
+    let next = rows::key_after(&keys, after, KV_KEY_BYTES_MAX)?;
     if next[..] > from[..] {
         from = next;
     }

@@ -244,14 +244,14 @@ pub fn records(
         .into());
     }
     let stop = base + if wanted.is_committed { stable } else { end };
-    let mut reading = Reading {
+    let mut builder = RecordsBuilder {
         wanted,
         base,
         stretches: Vec::new(),
         bytes: 0,
     };
-    let mut looked_at = 0;
-    while at < stop && looked_at < PEEK_ROWS_MAX as u64 {
+    let mut rows_read = 0;
+    while at < stop && rows_read < PEEK_ROWS_MAX as u64 {
         let Some(chunk) = chunk::at_or_after(store, id, at)?.filter(|chunk| chunk.first < stop)
         else {
             at = stop;
@@ -259,7 +259,7 @@ pub fn records(
         };
         let mut hidden = Hidden::of(store, id, row.log.is_some(), &chunk)?;
         hidden.is_aborted &= wanted.is_committed;
-        looked_at += if chunk.has_key_hashes() {
+        rows_read += if chunk.has_key_hashes() {
             chunk.count()
         } else {
             2
@@ -267,26 +267,26 @@ pub fn records(
         let is_early = row.log.is_some() && hidden.info.time_ms < wanted.from_time_ms;
         at = match hidden.is_aborted || is_early {
             true => chunk.end(),
-            false => reading.add(store, id, &chunk, &hidden, at.max(chunk.first))?,
+            false => builder.add(store, id, &chunk, &hidden, at.max(chunk.first))?,
         };
         if at < chunk.end() {
             break;
         }
     }
     Ok(Records {
-        stretches: reading.stretches,
+        stretches: builder.stretches,
         next: at - base,
     })
 }
 
-struct Reading {
+struct RecordsBuilder {
     wanted: Wanted,
     base: u64,
     stretches: Vec<Stretch>,
     bytes: usize,
 }
 
-impl Reading {
+impl RecordsBuilder {
     /// Adds as much of a chunk as fits, starting at position `at`. Returns the next position to read.
     fn add(
         &mut self,

@@ -116,7 +116,7 @@ pub fn messages(
         next: from,
         end,
     };
-    let mut filling = Filling {
+    let mut builder = PageBuilder {
         page,
         missing_end,
         skipped: row.skipped,
@@ -124,22 +124,22 @@ pub fn messages(
         bytes: 0,
         superseded: 0,
     };
-    filling.skip_to(trimmed_to.max(from));
-    while filling.page.next < end && (filling.page.messages.len() as u64) < count {
-        let at = filling.page.next;
+    builder.skip_to(trimmed_to.max(from));
+    while builder.page.next < end && (builder.page.messages.len() as u64) < count {
+        let at = builder.page.next;
         let chunk = chunk::at_or_after(store, id, at)?.filter(|chunk| chunk.first < end);
-        filling.skip_to(chunk.as_ref().map_or(end, |chunk| chunk.first));
+        builder.skip_to(chunk.as_ref().map_or(end, |chunk| chunk.first));
         if let Some(chunk) = chunk
-            && !filling.add(store, id, &chunk, &Hidden::of(store, id, is_log, &chunk)?)?
+            && !builder.add(store, id, &chunk, &Hidden::of(store, id, is_log, &chunk)?)?
         {
             break;
         }
     }
-    Ok(filling.page)
+    Ok(builder.page)
 }
 
 /// A page under construction, with the counters that limit it.
-struct Filling {
+struct PageBuilder {
     page: Page,
     /// Gaps from this position on are superseded messages, which do not count as missing.
     missing_end: u64,
@@ -150,7 +150,7 @@ struct Filling {
     superseded: usize,
 }
 
-impl Filling {
+impl PageBuilder {
     /// Advances to `position`, and records the gap as missing.
     fn skip_to(&mut self, position: u64) {
         let from = self.page.next;

@@ -60,7 +60,7 @@ pub fn namespaces(
         limit.min(PAGE_MAX)
     } as usize;
     let all = key::all(Table::NamespaceName);
-    let mut from = rows::behind(&all, after, NAME_BYTES_MAX + "@1023".len())?;
+    let mut from = rows::key_after(&all, after, NAME_BYTES_MAX + "@1023".len())?;
     let end = all.end();
     let default = Name::DEFAULT.as_str();
     let mut found = Vec::new();

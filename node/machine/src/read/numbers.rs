@@ -20,16 +20,16 @@ pub fn numbers_after_loss(store: &impl Read, wall_ms: u64) -> Result<u64, StoreE
     let of_ends = |ends: Ends| ends.position.max(ends.token).max(ends.version);
     let all: Namespaces = row::get(store, &key::namespaces())?.unwrap_or_default();
     note(all.floor.map_or(0, of_ends));
-    each(store, Table::NamespaceTombstone, |row: Ends| {
+    for_each_row(store, Table::NamespaceTombstone, |row: Ends| {
         note(of_ends(row))
     })?;
-    each(store, Table::Namespace, |row: Namespace| {
+    for_each_row(store, Table::Namespace, |row: Namespace| {
         note(of_ends(row.ends()))
     })?;
-    each(store, Table::Queue, |row: Queue| {
+    for_each_row(store, Table::Queue, |row: Queue| {
         note(row.next_position.max(row.first_token))
     })?;
-    each(store, Table::Sub, |row: Sub| note(row.next_token))?;
+    for_each_row(store, Table::Sub, |row: Sub| note(row.next_token))?;
     let by_clock = wall_ms.saturating_mul(NUMBERS_PER_MS);
     let clock_helps = by_clock > highest && wall_ms >= time::now_ms(store)?;
     Ok(if clock_helps {
@@ -49,7 +49,7 @@ pub fn numbers_from(store: &impl Read) -> Result<u64, StoreError> {
     Ok(row::get::<Ids>(store, &key::ids())?.map_or(0, |ids| ids.numbers_from))
 }
 
-fn each<T: prost::Message + Default>(
+fn for_each_row<T: prost::Message + Default>(
     store: &impl Read,
     table: Table,
     mut what: impl FnMut(T),

@@ -70,7 +70,7 @@ pub fn onward(
     parcels: &[u64],
 ) -> Result<Vec<Onward>, ReadError> {
     let namespace = lookup::namespace(store, &outbox.namespace)?;
-    let earlier = taken_before_joins(store, namespace, outbox)?;
+    let earlier = legacy_marker(store, namespace, outbox)?;
     let mut found = Vec::new();
     for parcel in parcels.iter().copied().take(ONWARD_QUESTION_MAX) {
         let all = key::onwards(
@@ -92,7 +92,7 @@ pub fn onward(
 }
 
 /// The outbox's marker from before version 7, while what it passed on is in transit.
-fn taken_before_joins(
+fn legacy_marker(
     store: &impl Read,
     namespace: u32,
     outbox: &Relay,

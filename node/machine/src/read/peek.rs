@@ -107,7 +107,7 @@ pub fn peek_where(
         if page.rows >= PEEK_ROWS_MAX {
             return Ok((page.found, at));
         }
-        let stretch = stretch(store, id, &sub, at, tail)?;
+        let stretch = stretch_at(store, id, &sub, at, tail)?;
         page.rows += 1;
         if is_wanted(stretch.state)
             && let Some(stopped_at) = page.add(store, &stretch)?
@@ -126,7 +126,7 @@ pub(super) fn unfinished(
     sub: &Sub,
     position: u64,
 ) -> Result<Option<Peeked>, StoreError> {
-    let stretch = stretch(store, id, sub, position, position + 1)?;
+    let stretch = stretch_at(store, id, sub, position, position + 1)?;
     let chunk = if stretch.state == State::Done {
         None
     } else {
@@ -134,7 +134,7 @@ pub(super) fn unfinished(
     };
     chunk
         .map(|chunk| {
-            peeked(
+            to_peeked(
                 store,
                 id,
                 &stretch,
@@ -147,7 +147,7 @@ pub(super) fn unfinished(
 }
 
 /// The longest stretch of one state that begins at `at`, which is below `tail`.
-fn stretch(
+fn stretch_at(
     store: &impl Read,
     id: SubId,
     sub: &Sub,
@@ -230,7 +230,7 @@ impl Page {
             self.bytes += bytes;
             let message = chunk.kept_message(body, at)?;
             let published_at_ms = chunk.published_at_ms();
-            self.found.push(peeked(
+            self.found.push(to_peeked(
                 store,
                 self.id,
                 stretch,
@@ -262,7 +262,7 @@ impl Page {
     }
 }
 
-fn peeked(
+fn to_peeked(
     store: &impl Read,
     id: SubId,
     stretch: &Stretch,

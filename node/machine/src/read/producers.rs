@@ -41,7 +41,7 @@ pub fn producers(
     } as usize;
     let all = key::producer_names(namespace);
     let end = all.end();
-    let mut from = rows::behind(&all, after, PRODUCER_NAME_BYTES_MAX)?;
+    let mut from = rows::key_after(&all, after, PRODUCER_NAME_BYTES_MAX)?;
     let mut found = Vec::new();
     while let Some((row, value)) = store.first(&from, &end)? {
         if found.len() == limit {

@@ -85,7 +85,7 @@ pub(super) fn page<T>(
     } as usize;
     let all = key::queue_names(namespace);
     let end = all.end();
-    let mut from = rows::behind(&all, after, QUEUE_NAME_BYTES_MAX)?;
+    let mut from = rows::key_after(&all, after, QUEUE_NAME_BYTES_MAX)?;
     let mut found = Vec::new();
     while let Some((key, value)) = store.first(&from, &end)? {
         if found.len() == limit {

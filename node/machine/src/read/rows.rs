@@ -31,7 +31,10 @@ pub(super) fn sub_row(store: &impl Read, id: SubId) -> Result<Sub, StoreError> {
 }
 
 /// The current id of a consumer's subscription; `None` if it was deleted, so the consumer is about to end.
-pub(super) fn place(store: &impl Read, consumer: &Consumer) -> Result<Option<SubId>, StoreError> {
+pub(super) fn current_sub(
+    store: &impl Read,
+    consumer: &Consumer,
+) -> Result<Option<SubId>, StoreError> {
     let sub = consumer.sub_id();
     let seat = consumer.seat_id();
     if store.get(&key::sub(sub))?.is_some() {
@@ -44,7 +47,7 @@ pub(super) fn place(store: &impl Read, consumer: &Consumer) -> Result<Option<Sub
 }
 
 /// The key at which a listing continues after the name `after`, or its start if that is empty.
-pub(super) fn behind(all: &Key, after: &str, bytes_max: usize) -> Result<Key, Refusal> {
+pub(super) fn key_after(all: &Key, after: &str, bytes_max: usize) -> Result<Key, Refusal> {
     let problem = || Problem::Over {
         found: after.len() as u64,
         limit: bytes_max as u64,
@@ -66,7 +69,7 @@ pub(super) fn behind(all: &Key, after: &str, bytes_max: usize) -> Result<Key, Re
 }
 
 /// Binary search for the number of the first row under `all` for which `is_true` fails. The numbers must have no gaps, and `is_true` must also fail for every later row.
-pub(super) fn first_not<T: Message + Default>(
+pub(super) fn partition_point<T: Message + Default>(
     store: &impl Read,
     all: &Key,
     key: impl Fn(u64) -> Key,

@@ -57,10 +57,10 @@ pub fn status(
     if let Some(position) = latest
         && let Some(message) = peek::unfinished(store, at, &sub, position)?
     {
-        let said: Failures = row::get(store, &key::failures(at, position))?.unwrap_or_default();
+        let reported: Failures = row::get(store, &key::failures(at, position))?.unwrap_or_default();
         return Ok(Some(Status {
             message,
-            progress: said.progress,
+            progress: reported.progress,
             finished: None,
         }));
     }
@@ -134,7 +134,7 @@ pub fn current_status(
             ..row::Status::default()
         };
         let Some(finished_at_ms) = then.cancelled_ms else {
-            return Ok(Some(delayed(of_row(row), then.due_ms)));
+            return Ok(Some(as_delayed(of_row(row), then.due_ms)));
         };
         if now_ms < finished_at_ms.saturating_add(sub.keep_status_ms) {
             return Ok(Some(of_row(row::Status {
@@ -167,10 +167,10 @@ pub fn current_status(
     }
     Ok(store
         .get(&key::parcel(kept.relayed_as))?
-        .map(|_| delayed(found, kept.finished_at_ms)))
+        .map(|_| as_delayed(found, kept.finished_at_ms)))
 }
 
-fn delayed(status: Status, due_at_ms: u64) -> Status {
+fn as_delayed(status: Status, due_at_ms: u64) -> Status {
     Status {
         message: Peeked {
             state: State::Delayed,

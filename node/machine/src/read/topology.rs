@@ -69,7 +69,7 @@ pub fn exchanges(
     }
     for (key, value) in rows_between(
         store,
-        rows::behind(&all, after, QUEUE_NAME_BYTES_MAX)?,
+        rows::key_after(&all, after, QUEUE_NAME_BYTES_MAX)?,
         &all.end(),
         BINDINGS_MAX,
     )? {

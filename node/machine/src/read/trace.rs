@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::error::ReadError;
-use super::rows::{first_not, queue_row, sub_row};
+use super::rows::{partition_point, queue_row, sub_row};
 use crate::limits::{PAGE_MAX, PEEK_ROWS_MAX, TRACE_READ_BYTES_MAX};
 use crate::lookup;
 use crate::reply::Refusal;
@@ -70,15 +70,15 @@ pub fn trace(
         names.insert(sub_row(store, sub)?.seat, name);
     }
     let end = key::of_queue(Table::Trace, id).end();
-    let mut at = key::trace(id, from.max(first_about(store, id, position)?));
+    let mut at = key::trace(id, from.max(first_row_for(store, id, position)?));
     let mut found = Trace::default();
     let mut bytes = 0;
-    for looked in 0.. {
+    for rows_read in 0.. {
         let Some((row, value)) = store.first(&at, &end)? else {
             break;
         };
         let is_enough = found.events.len() >= PAGE_MAX as usize || bytes >= TRACE_READ_BYTES_MAX;
-        if is_enough || looked == PEEK_ROWS_MAX {
+        if is_enough || rows_read == PEEK_ROWS_MAX {
             found.next = last_u64(&row)?;
             break;
         }
@@ -90,17 +90,22 @@ pub fn trace(
             (event.first_position..event.first_position.saturating_add(event.count))
                 .contains(&position)
         };
-        let told = events
+        let matching = events
             .into_iter()
             .filter(is_about)
-            .map(|event| tell(event, time_ms, position, &names));
-        found.events.extend(told);
+            .map(|event| to_trace_event(event, time_ms, position, &names));
+        found.events.extend(matching);
         at = Key::read(&row)?.next();
     }
     Ok(found)
 }
 
-fn tell(event: Event, time_ms: u64, position: u64, names: &BTreeMap<u32, String>) -> TraceEvent {
+fn to_trace_event(
+    event: Event,
+    time_ms: u64,
+    position: u64,
+    names: &BTreeMap<u32, String>,
+) -> TraceEvent {
     let token = if event.first_token == 0 {
         0
     } else {
@@ -122,9 +127,9 @@ fn tell(event: Event, time_ms: u64, position: u64, names: &BTreeMap<u32, String>
 }
 
 /// The number of the first row that can mention a position. Binary search works because numbers have no gaps and the queue's next position never decreases.
-fn first_about(store: &impl Read, id: QueueId, position: u64) -> Result<u64, StoreError> {
+fn first_row_for(store: &impl Read, id: QueueId, position: u64) -> Result<u64, StoreError> {
     let all = key::of_queue(Table::Trace, id);
-    first_not(
+    partition_point(
         store,
         &all,
         |number| key::trace(id, number),

@@ -114,7 +114,7 @@ pub fn waiting_from(
     };
     let is_deleted = row.queue_id != 0 && store.get(&key::queue(queue))?.is_none();
     let is_defining = row.cargo() == Cargo::Definitions;
-    let most = if is_defining {
+    let limit = if is_defining {
         DEFINITIONS_IN_TRANSIT_MAX as usize
     } else {
         RELAY_PARCELS_MAX
@@ -122,7 +122,7 @@ pub fn waiting_from(
     let all = key::transit_orders(&place);
     let mut from = key::transit_order(&place, first);
     let mut found = Vec::new();
-    while found.len() < most
+    while found.len() < limit
         && let Some((order, _)) = store.first(&from, &all.end())?
     {
         let StoredParcel {
@@ -130,7 +130,7 @@ pub fn waiting_from(
             targets_end,
             queue,
             ..
-        } = stored(store, key::last_u64(&order)?)?;
+        } = stored_parcel(store, key::last_u64(&order)?)?;
         let targets = match is_defining {
             true => u32::from(row.source == 0)..targets_end,
             false => row.target..row.target + u32::from(!is_deleted),
@@ -145,7 +145,7 @@ pub fn waiting_from(
     Ok(found)
 }
 
-fn stored(store: &impl Read, number: u64) -> Result<StoredParcel, StoreError> {
+fn stored_parcel(store: &impl Read, number: u64) -> Result<StoredParcel, StoreError> {
     row::get(store, &key::parcel(number))?
         .ok_or_else(|| StoreError(format!("the parcel {number} is missing")))
 }

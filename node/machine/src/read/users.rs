@@ -45,7 +45,7 @@ pub fn users(
         limit.min(PAGE_MAX)
     } as usize;
     let all = key::all(Table::User);
-    let mut from = rows::behind(&all, after, USER_NAME_BYTES_MAX)?;
+    let mut from = rows::key_after(&all, after, USER_NAME_BYTES_MAX)?;
     let end = all.end();
     let mut found = Vec::new();
     while let Some((row, value)) = store.first(&from, &end)? {

@@ -47,7 +47,7 @@ pub fn warnings(
     let mut found = BTreeSet::new();
     let mut owners = Owners::default();
     let mut left = PEEK_ROWS_MAX;
-    for rule in rules(store, &key::of_queue(Table::Forward, id), &mut left)? {
+    for rule in read_rules(store, &key::of_queue(Table::Forward, id), &mut left)? {
         for to in rule.rules.queues().collect::<BTreeSet<_>>() {
             let names = (rule.subscription.clone(), to.to_owned());
             if find(store, id.namespace, to)?.is_none() {
@@ -76,7 +76,7 @@ pub fn warnings(
             found.insert(Warning::RouteStopped(route));
         }
     }
-    found.extend(of_topology(store, namespace, queue, id)?);
+    found.extend(topology_warnings(store, namespace, queue, id)?);
     let all = key::of_queue(Table::Outbox, id);
     let mut from = key::of_queue(Table::Outbox, id);
     let mut blocked = BTreeMap::new();
@@ -104,7 +104,7 @@ pub fn warnings(
     Ok(found.into_iter().collect())
 }
 
-fn of_topology(
+fn topology_warnings(
     store: &impl Read,
     namespace: &str,
     queue: &str,
@@ -143,7 +143,7 @@ pub fn forwarded_from(
 ) -> Result<Vec<String>, ReadError> {
     let namespace = lookup::namespace(store, namespace)?;
     let mut found = BTreeSet::new();
-    for rule in rules(store, &key::forwards(namespace), &mut { PEEK_ROWS_MAX })? {
+    for rule in read_rules(store, &key::forwards(namespace), &mut { PEEK_ROWS_MAX })? {
         // The rules of a deleted queue stay until they are swept.
         if rule.rules.queues().any(|to| to == queue)
             && find(store, namespace, &rule.queue)?.is_some()
@@ -167,7 +167,7 @@ fn leads_to(
         let Some(id) = find(store, namespace, &queue)? else {
             continue;
         };
-        for rule in rules(store, &key::of_queue(Table::Forward, id), left)? {
+        for rule in read_rules(store, &key::of_queue(Table::Forward, id), left)? {
             next.extend(
                 rule.rules
                     .queues()
@@ -186,7 +186,11 @@ fn find(store: &impl Read, namespace: u32, name: &str) -> Result<Option<QueueId>
     lookup::find_queue(store, namespace, Name::stored(name)?)
 }
 
-fn rules(store: &impl Read, all: &Key, left: &mut usize) -> Result<Vec<Forwarding>, StoreError> {
+fn read_rules(
+    store: &impl Read,
+    all: &Key,
+    left: &mut usize,
+) -> Result<Vec<Forwarding>, StoreError> {
     let mut found = Vec::new();
     let mut from = all.clone();
     while *left > 0

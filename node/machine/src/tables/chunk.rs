@@ -76,7 +76,7 @@ pub(crate) struct Chunk {
 }
 
 /// The bytes per message of the optional arrays that `flags` selects.
-fn width_of(flags: u8) -> usize {
+fn columns_width(flags: u8) -> usize {
     COLUMNS
         .iter()
         .filter(|(flag, _)| flags & *flag as u8 != 0)
@@ -92,7 +92,7 @@ fn head_bytes(row: &[u8]) -> Option<usize> {
         (bits & COMPRESSED != 0, END_BYTES),
     ];
     Some(
-        saved_at(row[0])
+        saved_offset(row[0])
             + optional
                 .iter()
                 .filter(|(has, _)| *has)
@@ -101,7 +101,7 @@ fn head_bytes(row: &[u8]) -> Option<usize> {
     )
 }
 
-fn saved_at(flags: u8) -> usize {
+fn saved_offset(flags: u8) -> usize {
     HEAD_BYTES
         + if flags & SAME_EXPIRY == 0 {
             0
@@ -128,7 +128,7 @@ impl Chunk {
             | flag(!columns.key_hashes.is_empty(), KEY_HASHES.into())
             | flag(columns.forwarded, FORWARDED.into())
             | flag(columns.all_expire_ms != 0, SAME_EXPIRY.into());
-        let each = END_BYTES + width_of(flags);
+        let each = END_BYTES + columns_width(flags);
         let mut row =
             Vec::with_capacity(HEAD_BYTES + 2 * TIME_BYTES + END_BYTES + lengths.len() * each);
         row.put_u8(flags);
@@ -178,7 +178,7 @@ impl Chunk {
             ))
         };
         let head = head_bytes(&row).ok_or_else(bad)?;
-        let each = END_BYTES + width_of(row[0]);
+        let each = END_BYTES + columns_width(row[0]);
         if row.len() <= head || !(row.len() - head).is_multiple_of(each) {
             return Err(bad());
         }
@@ -239,7 +239,7 @@ impl Chunk {
             .compressed_bytes()
             .map_or(0, |stored| size.saturating_sub(stored));
         let before = if has_saved {
-            self.u64_at(saved_at(self.row[0]))
+            self.u64_at(saved_offset(self.row[0]))
         } else {
             0
         };
@@ -393,7 +393,7 @@ impl Chunk {
 
     /// A message that the caller may keep, such as in a client's send queue, without pinning much other memory.
     pub(crate) fn kept_message(&self, body: &Body, position: u64) -> Result<Bytes, StoreError> {
-        Ok(apart(
+        Ok(copy_if_short(
             body,
             self.stretch(body, position, position.saturating_add(1))?,
         ))
@@ -408,7 +408,7 @@ impl Chunk {
         to: u64,
     ) -> Result<Vec<Bytes>, StoreError> {
         let begin = self.offset(from);
-        let piece = apart(body, body.plain_cached(store, begin..self.offset(to))?);
+        let piece = copy_if_short(body, body.plain_cached(store, begin..self.offset(to))?);
         let message = |position| {
             let from = self.offset(position).checked_sub(begin)?;
             let to = self.offset(position + 1).checked_sub(begin)?;
@@ -428,7 +428,7 @@ impl Chunk {
 }
 
 /// Copies a short slice of a plain body, so that it does not pin the entry. Decompressed bytes already have their own buffer.
-fn apart(body: &Body, bytes: Bytes) -> Bytes {
+fn copy_if_short(body: &Body, bytes: Bytes) -> Bytes {
     if bytes.len() < COPY_BELOW_BYTES && !body.is_compressed() {
         Bytes::copy_from_slice(&bytes)
     } else {
@@ -498,17 +498,17 @@ pub(crate) fn count_until(
     if !enough(count)? {
         return Ok(count);
     }
-    let mut less = 0;
-    let mut most = count;
-    while most - less > 1 {
-        let half = less + (most - less) / 2;
-        if enough(half)? {
-            most = half
+    let mut low = 0;
+    let mut high = count;
+    while high - low > 1 {
+        let middle = low + (high - low) / 2;
+        if enough(middle)? {
+            high = middle
         } else {
-            less = half
+            low = middle
         }
     }
-    Ok(most)
+    Ok(high)
 }
 
 /// The first chunk that begins at `position` or later.

@@ -15,10 +15,10 @@ pub(super) fn invalid(field: &'static str, problem: impl Into<Problem>) -> Resul
 pub(super) fn at_most(
     field: &'static str,
     given: u64,
-    most: u64,
+    limit: u64,
     unit: &'static str,
 ) -> Result<(), Refusal> {
-    Refusal::unless_at_most(field, given, most, unit)
+    Refusal::unless_at_most(field, given, limit, unit)
 }
 
 pub(super) fn namespace(name: &str) -> Result<(), Refusal> {

@@ -36,8 +36,8 @@ pub(crate) fn join(join: &Join) -> Result<(), Refusal> {
         return invalid("key", "does not fit the kind of step");
     }
     if is_fan_in {
-        within("of", join.of, 1, CHILDREN_MAX)?;
-        within("index", join.index, 0, join.of - 1)?;
+        check_range("of", join.of, 1, CHILDREN_MAX)?;
+        check_range("index", join.index, 0, join.of - 1)?;
     }
     let bytes_max = match join.kind() {
         JoinKind::Signal if join.queue.is_empty() && join.message.is_empty() => return Ok(()),
@@ -65,7 +65,7 @@ pub(crate) fn join(join: &Join) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn within(field: &'static str, found: u32, min: u32, max: u32) -> Result<(), Refusal> {
+fn check_range(field: &'static str, found: u32, min: u32, max: u32) -> Result<(), Refusal> {
     if (min..=max).contains(&found) {
         return Ok(());
     }

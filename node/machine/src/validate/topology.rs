@@ -45,7 +45,7 @@ pub(crate) fn bind(
     check_queue_name("target", &binding.target)?;
     key("key", &binding.key)?;
     labels(&binding.labels)?;
-    pairs(
+    check_pair_sizes(
         "headers",
         binding
             .headers
@@ -67,7 +67,7 @@ fn key(field: &'static str, key: &str) -> Result<(), Refusal> {
 }
 
 fn labels(labels: &[Label]) -> Result<(), Refusal> {
-    pairs(
+    check_pair_sizes(
         "labels",
         labels
             .iter()
@@ -75,7 +75,10 @@ fn labels(labels: &[Label]) -> Result<(), Refusal> {
     )
 }
 
-fn pairs(field: &'static str, sizes: impl ExactSizeIterator<Item = usize>) -> Result<(), Refusal> {
+fn check_pair_sizes(
+    field: &'static str,
+    sizes: impl ExactSizeIterator<Item = usize>,
+) -> Result<(), Refusal> {
     Refusal::unless_at_most(field, sizes.len(), LABELS_MAX, "")?;
     Refusal::unless_at_most(field, sizes.sum(), LABEL_BYTES_MAX, "bytes including names")
 }

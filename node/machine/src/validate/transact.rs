@@ -23,7 +23,7 @@ pub(crate) fn transact(command: &Transact) -> Result<(), Refusal> {
         return invalid("seq", "must be at least 1");
     }
     super::field::known::<crate::command::Tolerance>("tolerance", command.tolerance)?;
-    counts(command)?;
+    check_counts(command)?;
     for part in &command.require {
         require(part)?;
     }
@@ -80,10 +80,10 @@ pub(crate) fn transact(command: &Transact) -> Result<(), Refusal> {
     }
     command.put.iter().try_for_each(put)?;
     command.joins.iter().try_for_each(super::join)?;
-    reports(command)
+    check_reports(command)
 }
 
-fn reports(
+fn check_reports(
     Transact {
         reports, settle, ..
     }: &Transact,
@@ -127,7 +127,7 @@ fn reports(
 }
 
 /// Checks the number and size of a transaction's parts.
-fn counts(command: &Transact) -> Result<(), Refusal> {
+fn check_counts(command: &Transact) -> Result<(), Refusal> {
     let Transact {
         require,
         settle,
