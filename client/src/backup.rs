@@ -7,7 +7,7 @@ use quorate_proto::v1;
 use tonic::Streaming;
 
 use crate::error::Error;
-use crate::status::{Verdict, judge};
+use crate::status::{Verdict, classify};
 
 /// A backup stream, in the format that `quorate cluster restore` reads. Dropping it cancels the backup.
 ///
@@ -48,9 +48,9 @@ impl Backup {
         let answers = self.answers.as_mut().map_err(|error| error.clone())?;
         let error = match tokio::time::timeout(self.timeout, answers.message()).await {
             Ok(Ok(answer)) => return Ok(answer.map(|answer| answer.data)),
-            Ok(Err(status)) => match judge(&status) {
-                Verdict::Certain(error) => error,
-                Verdict::Elsewhere { answer, .. } | Verdict::Again { answer, .. } => {
+            Ok(Err(status)) => match classify(&status) {
+                Verdict::Final(error) => error,
+                Verdict::Redirect { answer, .. } | Verdict::Retry { answer, .. } => {
                     Error::Interrupted(answer)
                 }
             },

@@ -15,7 +15,7 @@ use tonic::client::Grpc;
 use tonic::{Request, Status};
 
 use crate::connect::{Address, Channel, MESSAGE_BYTES_MAX};
-use crate::credentials::{Credentials, Given};
+use crate::credentials::{CredentialSource, Credentials};
 use crate::error::{Error, Reason};
 use crate::router::{ATTEMPT_FIRST, ATTEMPT_MAX, Failed};
 use crate::routes::{Router, Target};
@@ -84,30 +84,32 @@ impl Caller {
         let answer = self
             .at_leader(self.deadline(), Call::of(&request))
             .await
-            .map_err(Failed::of_change)?;
+            .map_err(Failed::into_write_error)?;
         decode(answer).map_err(Error::unknown)
     }
 
     /// [`Caller::change`] for a request that takes the server seconds.
     pub(crate) async fn change_slowly<Q: Unary>(&self, request: Q) -> Result<Q::Answer, Error> {
         let answer = self
-            .with_patience(self.deadline(), ATTEMPT_MAX, Call::of(&request))
+            .at_leader_with_timeout(self.deadline(), ATTEMPT_MAX, Call::of(&request))
             .await;
-        decode(answer.map_err(Failed::of_change)?).map_err(Error::unknown)
+        decode(answer.map_err(Failed::into_write_error)?).map_err(Error::unknown)
     }
 
     /// [`Caller::change`] for a request that registers `credentials`. If the response is lost, it checks whether they work. A retry cannot tell, because creating the first user locks out the unauthenticated creator.
     pub(crate) async fn register<Q: Unary>(
         &self,
         request: Q,
-        credentials: Option<Given>,
+        credentials: Option<CredentialSource>,
     ) -> Result<(), Error> {
         let Err(error) = self.change(request).await else {
             return Ok(());
         };
         let is_proof = match credentials {
             // The user may have had this password before.
-            Some(Given::Password(..)) => error.reason() == Some(&Reason::Unauthenticated),
+            Some(CredentialSource::Password(..)) => {
+                error.reason() == Some(&Reason::Unauthenticated)
+            }
             Some(_) => error.reason().is_some(),
             None => false,
         };
@@ -161,13 +163,15 @@ impl Caller {
     /// Asks every known node once. Those that fail or are too slow are left out.
     pub(crate) async fn read_everywhere<Q: Unary>(
         &self,
-        patience: Duration,
+        attempt_timeout: Duration,
         request: Q,
     ) -> Vec<(Address, Q::Answer)> {
         let call = Call::of(&request);
         let answers = self
             .router
-            .call_each(patience.min(self.timeout), |channel| call.send(channel))
+            .call_each(attempt_timeout.min(self.timeout), |channel| {
+                call.send(channel)
+            })
             .await;
         answers
             .into_iter()
@@ -177,19 +181,19 @@ impl Caller {
 
     // Boxed here and below, so that the call is compiled once and does not enlarge every future that awaits it.
     fn at_leader(&self, deadline: Instant, call: Call) -> BoxFuture<'_, Result<Bytes, Failed>> {
-        self.with_patience(deadline, ATTEMPT_FIRST, call)
+        self.at_leader_with_timeout(deadline, ATTEMPT_FIRST, call)
     }
 
-    fn with_patience(
+    fn at_leader_with_timeout(
         &self,
         deadline: Instant,
-        patience: Duration,
+        attempt_timeout: Duration,
         call: Call,
     ) -> BoxFuture<'_, Result<Bytes, Failed>> {
         Box::pin(async move {
             Ok(self
                 .router
-                .call_linked(deadline, patience, |channel, _| call.send(channel))
+                .call_linked(deadline, attempt_timeout, |channel, _| call.send(channel))
                 .await?
                 .value)
         })

@@ -14,7 +14,7 @@ use crate::connect::{Address, Connector, TcpConnector};
 use crate::consumer::Delivery;
 use crate::copying::Copying;
 use crate::core::Core;
-use crate::credentials::{Credentials, Given};
+use crate::credentials::{CredentialSource, Credentials};
 use crate::error::Error;
 use crate::kv::Kv;
 use crate::moving::Moving;
@@ -348,7 +348,7 @@ pub struct ClientBuilder {
     timeout: Duration,
     connector: Arc<dyn Connector>,
     tls: Option<Tls>,
-    credentials: Option<Given>,
+    credentials: Option<CredentialSource>,
     random: Arc<dyn Random>,
     tracer: Arc<dyn Tracer>,
 }
@@ -394,7 +394,7 @@ impl ClientBuilder {
     /// user is created.
     #[must_use]
     pub fn token(mut self, token: impl Into<String>) -> Self {
-        self.credentials = Some(Given::Token(token.into()));
+        self.credentials = Some(CredentialSource::Token(token.into()));
         self
     }
 
@@ -402,14 +402,14 @@ impl ClientBuilder {
     /// file is reloaded when it changes.
     #[must_use]
     pub fn token_file(mut self, path: impl Into<PathBuf>) -> Self {
-        self.credentials = Some(Given::TokenFile(path.into()));
+        self.credentials = Some(CredentialSource::TokenFile(path.into()));
         self
     }
 
     /// Authenticates with a user name and password. Use TLS to protect them.
     #[must_use]
     pub fn password(mut self, user: impl Into<String>, password: impl Into<String>) -> Self {
-        self.credentials = Some(Given::Password(user.into(), password.into()));
+        self.credentials = Some(CredentialSource::Password(user.into(), password.into()));
         self
     }
 

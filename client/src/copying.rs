@@ -30,10 +30,10 @@ const BATCH_BYTES: usize = 1024 * 1024;
 /// At most this many ranges of missed positions are kept.
 const MISSED_MAX: usize = 1000;
 /// Transactions per second when a rate limit is set.
-const BATCHES_A_SECOND: u32 = 10;
+const BATCHES_PER_SECOND: u32 = 10;
 
 /// A predicate on stored messages.
-type Test = Box<dyn FnMut(&StoredMessage) -> bool + Send>;
+type Predicate = Box<dyn FnMut(&StoredMessage) -> bool + Send>;
 
 /// Builder that copies a queue's stored messages, acknowledged or not, to another queue exactly once. The
 /// source queue is unchanged.
@@ -69,8 +69,8 @@ pub struct Copying {
     from: String,
     to: String,
     since: Option<SystemTime>,
-    is_one: Test,
-    goes_on: Test,
+    is_one: Predicate,
+    goes_on: Predicate,
     rate: Option<u32>,
     progress_key: String,
     copied: Copied,
@@ -113,7 +113,7 @@ struct Progress {
 }
 
 impl Progress {
-    fn of(&mut self, partition: u32) -> &mut u64 {
+    fn position_mut(&mut self, partition: u32) -> &mut u64 {
         let Some(index) = (partition as usize).checked_sub(1) else {
             return &mut self.position;
         };
@@ -192,7 +192,7 @@ impl Copying {
         &self.missed
     }
 
-    fn miss(&mut self, gaps: impl IntoIterator<Item = Range<u64>>) {
+    fn record_gaps(&mut self, gaps: impl IntoIterator<Item = Range<u64>>) {
         for gap in gaps {
             match self.missed.get_mut(MISSED_MAX - 1) {
                 Some(last) => last.end = gap.end,
@@ -259,8 +259,8 @@ impl Copying {
                 } => next.transpose()?,
             };
             match &next {
-                Some(stored) => self.miss(stored.missing.iter().cloned()),
-                None => self.miss(reader.missing()),
+                Some(stored) => self.record_gaps(stored.missing.iter().cloned()),
+                None => self.record_gaps(reader.missing()),
             }
             let Some(stored) = next.filter(|stored| (self.goes_on)(stored)) else {
                 break;
@@ -318,7 +318,7 @@ impl Run {
             ..Copied::default()
         };
         let batch_messages_max = copying.rate.map_or(BATCH_MESSAGES, |rate| {
-            usize::try_from(rate / BATCHES_A_SECOND)
+            usize::try_from(rate / BATCHES_PER_SECOND)
                 .unwrap_or(BATCH_MESSAGES)
                 .clamp(1, BATCH_MESSAGES)
         });
@@ -340,7 +340,7 @@ impl Run {
         self.partition = source.bound().unwrap_or(0);
         self.batch = Vec::new();
         self.batch_bytes = 0;
-        let start = match *self.progress.of(self.partition) {
+        let start = match *self.progress.position_mut(self.partition) {
             0 => copying.since.map_or(Start::Earliest, Start::Time),
             position => Start::Position(position + 1),
         };
@@ -365,7 +365,7 @@ impl Run {
             return Ok(());
         };
         let mut progress = self.progress.clone();
-        *progress.of(self.partition) = position;
+        *progress.position_mut(self.partition) = position;
         let key = &copying.progress_key;
         let mut transaction = Transaction::new(self.core.clone());
         if !planted(Bug::CopyUnguarded) {
@@ -374,7 +374,7 @@ impl Run {
         let count = self.batch.len() as u64;
         for stored in std::mem::take(&mut self.batch) {
             let content_type = stored.content_type.clone();
-            let (meta, body) = again(stored, self.has_priorities);
+            let (meta, body) = to_republish(stored, self.has_priorities);
             transaction = transaction.push(&copying.to, Ok(body), &content_type, meta);
         }
         self.batch_bytes = 0;
@@ -409,7 +409,7 @@ fn size(stored: &StoredMessage) -> usize {
 }
 
 /// Converts a stored message for republishing.
-fn again(stored: StoredMessage, has_priorities: bool) -> (Meta, Bytes) {
+fn to_republish(stored: StoredMessage, has_priorities: bool) -> (Meta, Bytes) {
     let published_at = published_at(&stored);
     let StoredMessage { mut meta, body, .. } = stored;
     if let Some(delay) = meta.delay.take() {
@@ -450,9 +450,9 @@ mod tests {
             deliver_at: due,
             ..meta
         };
-        assert_eq!(again(stored.clone(), true).0, expected);
+        assert_eq!(to_republish(stored.clone(), true).0, expected);
         assert_eq!(
-            again(stored, false).0,
+            to_republish(stored, false).0,
             Meta {
                 priority: 0,
                 ..expected

@@ -16,13 +16,13 @@ use crate::trace::Tracer;
 #[derive(Clone)]
 pub(crate) struct Core {
     pub(crate) calls: Caller,
-    shared: Arc<Shared>,
+    shared: Arc<NamespaceState>,
     pub(crate) tracer: Arc<dyn Tracer>,
 }
 
 /// Transaction sessions and partition counts, shared between a client and its partition-bound clients.
 #[derive(Default)]
-struct Shared {
+struct NamespaceState {
     /// The session that deduplicates the transactions of an unbound client.
     unbound: Session,
     /// The same for each partition, by namespace with partition suffix.

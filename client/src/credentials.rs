@@ -20,16 +20,16 @@ const READ_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The `authorization` header sent with each call. Clones share it.
 #[derive(Clone, Default)]
-pub(crate) struct Credentials(Option<Arc<Shared>>);
+pub(crate) struct Credentials(Option<Arc<AuthHeader>>);
 
-struct Shared {
+struct AuthHeader {
     file: Option<PathBuf>,
     value: Mutex<(Instant, MetadataValue<Ascii>)>,
 }
 
 /// The credentials that the application configured.
 #[derive(Clone)]
-pub(crate) enum Given {
+pub(crate) enum CredentialSource {
     Token(String),
     TokenFile(PathBuf),
     Password(String, String),
@@ -49,13 +49,15 @@ impl Credentials {
         }
     }
 
-    pub(crate) fn new(given: Option<Given>) -> Result<Self, Error> {
+    pub(crate) fn new(given: Option<CredentialSource>) -> Result<Self, Error> {
         let (value, file) = match given {
             None => return Ok(Self::default()),
-            Some(Given::Token(token)) => (bearer(&token)?, None),
+            Some(CredentialSource::Token(token)) => (bearer(&token)?, None),
             // A pipe can be read only once.
-            Some(Given::TokenFile(path)) => (read(&path)?, path.is_file().then_some(path)),
-            Some(Given::Password(name, password)) => (
+            Some(CredentialSource::TokenFile(path)) => {
+                (read(&path)?, path.is_file().then_some(path))
+            }
+            Some(CredentialSource::Password(name, password)) => (
                 header(&format!(
                     "Basic {}",
                     STANDARD.encode(format!("{name}:{password}"))
@@ -63,7 +65,7 @@ impl Credentials {
                 None,
             ),
         };
-        Ok(Self(Some(Arc::new(Shared {
+        Ok(Self(Some(Arc::new(AuthHeader {
             file,
             value: Mutex::new((Instant::now(), value)),
         }))))
@@ -115,7 +117,7 @@ fn header(value: &str) -> Result<MetadataValue<Ascii>, Error> {
 mod tests {
     use super::*;
 
-    fn told(credentials: &mut Credentials) -> Option<String> {
+    fn auth_header(credentials: &mut Credentials) -> Option<String> {
         let request = credentials.call(Request::new(())).unwrap();
         request
             .metadata()
@@ -133,33 +135,34 @@ mod tests {
             std::fs::set_permissions(&path, mode).unwrap();
         };
         write("one\n");
-        let mut credentials = Credentials::new(Some(Given::TokenFile(path.clone()))).unwrap();
-        assert_eq!(told(&mut credentials).as_deref(), Some("Bearer one"));
+        let mut credentials =
+            Credentials::new(Some(CredentialSource::TokenFile(path.clone()))).unwrap();
+        assert_eq!(auth_header(&mut credentials).as_deref(), Some("Bearer one"));
         write("two\n");
         tokio::time::advance(READ_INTERVAL).await;
-        assert_eq!(told(&mut credentials).as_deref(), Some("Bearer two"));
+        assert_eq!(auth_header(&mut credentials).as_deref(), Some("Bearer two"));
         write("");
         tokio::time::advance(READ_INTERVAL).await;
-        assert_eq!(told(&mut credentials).as_deref(), Some("Bearer two"));
+        assert_eq!(auth_header(&mut credentials).as_deref(), Some("Bearer two"));
         std::fs::remove_file(&path).unwrap();
         tokio::time::advance(READ_INTERVAL).await;
-        assert_eq!(told(&mut credentials).as_deref(), Some("Bearer two"));
-        assert!(Credentials::new(Some(Given::TokenFile(path))).is_err());
+        assert_eq!(auth_header(&mut credentials).as_deref(), Some("Bearer two"));
+        assert!(Credentials::new(Some(CredentialSource::TokenFile(path))).is_err());
     }
 
     #[tokio::test]
     async fn debug_output_of_credentials_omits_the_password() {
-        assert_eq!(told(&mut Credentials::default()), None);
-        let mut credentials = Credentials::new(Some(Given::Password(
+        assert_eq!(auth_header(&mut Credentials::default()), None);
+        let mut credentials = Credentials::new(Some(CredentialSource::Password(
             "Aladdin".into(),
             "open sesame".into(),
         )))
         .unwrap();
         assert_eq!(
-            told(&mut credentials).as_deref(),
+            auth_header(&mut credentials).as_deref(),
             Some("Basic QWxhZGRpbjpvcGVuIHNlc2FtZQ==")
         );
         assert!(!format!("{credentials:?}").contains("open"));
-        assert!(Credentials::new(Some(Given::Token("a\nb".into()))).is_err());
+        assert!(Credentials::new(Some(CredentialSource::Token("a\nb".into()))).is_err());
     }
 }

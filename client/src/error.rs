@@ -28,7 +28,11 @@ pub enum Error {
     #[error("{0}")]
     Config(String),
     /// No leader with a quorum was found. The request was not applied.
-    #[error("no leader found within {}: {}", seconds(waited), each(answers))]
+    #[error(
+        "no leader found within {}: {}",
+        format_duration(waited),
+        format_answers(answers)
+    )]
     NoLeader {
         /// Time spent searching for a leader.
         waited: Duration,
@@ -36,7 +40,7 @@ pub enum Error {
         answers: Vec<EndpointAnswer>,
     },
     /// The request timed out although a leader was available. It may or may not have been applied.
-    #[error("timed out after {}: {last}", seconds(waited))]
+    #[error("timed out after {}: {last}", format_duration(waited))]
     OutOfTime {
         /// Time spent on the request.
         waited: Duration,
@@ -63,7 +67,7 @@ pub enum Error {
     /// The request was sent but got no response, so it may or may not have been applied. For messages, reopen
     /// the producer session by name and check `last_seq`. If [`Error::is_committed`], it was applied, and
     /// only its arrival in another partition is unconfirmed.
-    #[error("{}", unconfirmed(cause))]
+    #[error("{}", describe_unknown(cause))]
     Unknown {
         /// The reason there was no response, or the error of a later attempt.
         cause: Box<Error>,
@@ -392,14 +396,14 @@ impl fmt::Display for Refusal {
     }
 }
 
-fn unconfirmed(cause: &Error) -> String {
+fn describe_unknown(cause: &Error) -> String {
     match cause.is_committed() {
         true => cause.to_string(),
         false => format!("outcome unknown, the request may or may not have been applied: {cause}"),
     }
 }
 
-fn seconds(duration: &Duration) -> String {
+fn format_duration(duration: &Duration) -> String {
     let ms = duration.as_millis();
     // Round to tenths from one second up.
     let ms = if ms < 1000 { ms } else { (ms + 50) / 100 * 100 };
@@ -410,7 +414,7 @@ fn seconds(duration: &Duration) -> String {
     }
 }
 
-fn each(answers: &[EndpointAnswer]) -> String {
+fn format_answers(answers: &[EndpointAnswer]) -> String {
     if answers.is_empty() {
         return "no endpoint responded before the timeout".into();
     }

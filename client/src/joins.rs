@@ -219,7 +219,7 @@ impl Transaction {
     /// # Errors
     /// As for [`Transaction::commit`].
     pub async fn commit_with_outcomes(mut self) -> Result<(Committed, Vec<StepOutcome>), Error> {
-        let done = self.run_for_jobs().await?;
+        let done = self.commit_for_jobs().await?;
         let outcomes = done
             .outcomes
             .iter()

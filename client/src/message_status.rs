@@ -13,7 +13,7 @@ use crate::answers::{MessageFailure, MessageState, PeekedMessage};
 use crate::calls::Caller;
 use crate::error::Error;
 use crate::kv::WAIT_MAX;
-use crate::partitioned::{each, patiently};
+use crate::partitioned::{each, retry_until_defined};
 
 /// The status of the latest message with a given id, in one subscription. A finished message has a status only for
 /// [`SubscriptionOptions::keep_status`](crate::SubscriptionOptions::keep_status).
@@ -196,7 +196,7 @@ async fn read_any(
     at_most: Duration,
 ) -> Result<Option<MessageStatus>, Error> {
     let read = |calls| read_one(calls, queue, subscription, id, Duration::ZERO);
-    let reads = each(calls, partitions).map(|calls| patiently(calls, read));
+    let reads = each(calls, partitions).map(|calls| retry_until_defined(calls, read));
     let found = try_join_all(reads).await?.into_iter().zip(0..);
     let found = found.filter_map(|(status, partition)| Some((status?, partition)));
     match found.max_by_key(|(status, _)| status.published_at_ms) {

@@ -201,7 +201,7 @@ impl Moving {
             &self.subscription
         };
         let reason = of.failures.last().map_or("", |failure| &failure.reason);
-        let told = [
+        let origin = [
             ("on", "moved".to_owned()),
             ("from", self.from.clone()),
             ("subscription", subscription.to_owned()),
@@ -213,13 +213,13 @@ impl Moving {
         let own = headers
             .into_iter()
             .filter(|(name, _)| !name.starts_with(FORWARD_HEADER_PREFIX));
-        let told = told.into_iter().filter(|(_, value)| !value.is_empty());
-        let told = told
+        let origin = origin.into_iter().filter(|(_, value)| !value.is_empty());
+        let origin = origin
             .map(|(what, value)| (format!("{FORWARD_HEADER_PREFIX}{what}"), Bytes::from(value)));
         let mut meta = Meta {
             key,
             subject,
-            headers: own.chain(told).collect(),
+            headers: own.chain(origin).collect(),
             priority,
             ..Meta::default()
         };

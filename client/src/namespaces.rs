@@ -319,7 +319,7 @@ impl Namespaces {
             revision,
             quotas,
             ..
-        } = self.wire(name).await?;
+        } = self.fetch(name).await?;
         let Some(old) = quotas.filter(|quotas| quotas.keys.is_some()) else {
             return Err(Error::Protocol(
                 "this server has no quotas on keys; upgrade it".into(),
@@ -412,7 +412,7 @@ impl Namespaces {
                 .calls
                 .read(v1::ListNamespacesRequest { after, limit: 0 })
                 .await?;
-            found.extend(page.namespaces.into_iter().map(details_in));
+            found.extend(page.namespaces.into_iter().map(details_from_wire));
             if !page.more {
                 return Ok(found);
             }
@@ -424,7 +424,7 @@ impl Namespaces {
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_NAMESPACE` or `PERMISSION_DENIED`; [`Error::NoLeader`].
     pub async fn show(&self, name: &str) -> Result<Namespace, Error> {
-        self.wire(name).await.map(namespace_in)
+        self.fetch(name).await.map(namespace_from_wire)
     }
 
     /// Like [`Namespaces::show`], with the namespace's shard and key usage.
@@ -432,10 +432,10 @@ impl Namespaces {
     /// # Errors
     /// Same as [`Namespaces::show`].
     pub async fn details(&self, name: &str) -> Result<NamespaceDetails, Error> {
-        self.wire(name).await.map(details_in)
+        self.fetch(name).await.map(details_from_wire)
     }
 
-    async fn wire(&self, name: &str) -> Result<v1::Namespace, Error> {
+    async fn fetch(&self, name: &str) -> Result<v1::Namespace, Error> {
         let shown = self
             .calls
             .in_namespace(name)
@@ -467,7 +467,7 @@ fn to_wire(quotas: Quotas) -> v1::Quotas {
     }
 }
 
-fn details_in(found: v1::Namespace) -> NamespaceDetails {
+fn details_from_wire(found: v1::Namespace) -> NamespaceDetails {
     let quotas = found.quotas.unwrap_or_default();
     let keys = KeyUsage {
         keys: found.keys,
@@ -480,11 +480,11 @@ fn details_in(found: v1::Namespace) -> NamespaceDetails {
         available: !found.unavailable,
         keys,
         partition_shards: found.partition_shards.clone(),
-        namespace: namespace_in(found),
+        namespace: namespace_from_wire(found),
     }
 }
 
-fn namespace_in(found: v1::Namespace) -> Namespace {
+fn namespace_from_wire(found: v1::Namespace) -> Namespace {
     let v1::Namespace {
         name,
         revision,

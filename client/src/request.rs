@@ -19,7 +19,7 @@ use crate::core::Core;
 use crate::error::Error;
 use crate::kv::{Kv, KvEntry};
 use crate::message::{Message, Meta};
-use crate::partitioned::{cross, destination};
+use crate::partitioned::{cross_partition_error, destination};
 use crate::queue::Queue;
 use crate::transaction::Transaction;
 
@@ -30,7 +30,7 @@ pub const REPLY_TO: &str = "quorate-reply-to";
 pub const REPLY_PARTITION: &str = "quorate-reply-partition";
 
 /// TTL of a reply: longer than any gap between the polls of a waiting requester.
-const KEPT: Duration = Duration::from_secs(60);
+const REPLY_TTL: Duration = Duration::from_secs(60);
 /// How long a partition may take to answer before further ones are asked.
 const PROBE_DELAY: Duration = Duration::from_millis(50);
 /// A TTL of 0 would mean none.
@@ -55,7 +55,7 @@ impl<T, C: Codec<T>> Queue<T, C> {
         message: impl Into<Message<T>>,
         at_most: Duration,
     ) -> Result<R, Error> {
-        self.ask(message.into(), at_most).await?.json()
+        self.request_entry(message.into(), at_most).await?.json()
     }
 
     /// Like [`Queue::request`], but returns the reply as raw bytes.
@@ -79,12 +79,12 @@ impl<T, C: Codec<T>> Queue<T, C> {
         message: impl Into<Message<T>>,
         at_most: Duration,
     ) -> Result<Bytes, Error> {
-        Ok(self.ask(message.into(), at_most).await?.value)
+        Ok(self.request_entry(message.into(), at_most).await?.value)
     }
 
     /// The partitions that can take a request, in the order of preference. Empty if the queue has none.
     async fn candidates(&self, meta: &Meta, end: Instant) -> Result<Vec<u32>, Error> {
-        let core = until(end, self.core());
+        let core = with_deadline(end, self.core());
         let partitions = core.counts().get(&core.calls, self.name()).await?;
         if partitions == 0 {
             return Ok(Vec::new());
@@ -114,7 +114,9 @@ impl<T, C: Codec<T>> Queue<T, C> {
             let mut meta = meta.clone();
             let partition = match full.take() {
                 None if candidates.len() <= 1 => candidates.pop(),
-                None => Some(take_reachable(&until(end, &core), &mut candidates, key).await?),
+                None => {
+                    Some(take_reachable(&with_deadline(end, &core), &mut candidates, key).await?)
+                }
                 Some(refusal) => {
                     match timeout_at(end, take_reachable(&core, &mut candidates, key)).await {
                         Ok(Ok(partition)) if Instant::now() + TTL_MIN < end => Some(partition),
@@ -133,7 +135,7 @@ impl<T, C: Codec<T>> Queue<T, C> {
             sent_bytes += body.len();
             let may_resend = !candidates.is_empty() && sent_bytes < RESENT_BYTES_MAX;
             // A later attempt would start the TTL again, for a caller that has stopped waiting.
-            let sender = until(end, &core);
+            let sender = with_deadline(end, &core);
             let transaction = Transaction::new(sender).push(
                 self.name(),
                 Ok(body.clone()),
@@ -149,20 +151,24 @@ impl<T, C: Codec<T>> Queue<T, C> {
                     core.counts().forget(self.name());
                     let why =
                         "the queue has just been partitioned, so this request cannot be answered";
-                    return Err(cross(why, "send the request again").unknown());
+                    return Err(cross_partition_error(why, "send the request again").unknown());
                 }
                 done => return done.map(|_| core),
             }
         }
     }
 
-    async fn ask(&self, message: Message<T>, at_most: Duration) -> Result<KvEntry, Error> {
+    async fn request_entry(
+        &self,
+        message: Message<T>,
+        at_most: Duration,
+    ) -> Result<KvEntry, Error> {
         let end = Instant::now() + at_most;
-        let mut drawn = [0; 16];
-        self.core().calls.router.random().fill(&mut drawn);
+        let mut random_id = [0; 16];
+        self.core().calls.router.random().fill(&mut random_id);
         let key = format!(
             "{REPLY_PREFIX}{}",
-            drawn.map(|byte| format!("{byte:02x}")).concat()
+            random_id.map(|byte| format!("{byte:02x}")).concat()
         );
         let Message { value, meta } = message.header(REPLY_TO, key.clone());
         let body = self.codec.encode(&value).map_err(Error::Encode)?;
@@ -180,7 +186,7 @@ impl<T, C: Codec<T>> Queue<T, C> {
 }
 
 /// Returns a client whose calls time out at `end`, or after [`PUBLISH_MIN`] if that is later.
-fn until(end: Instant, core: &Core) -> Core {
+fn with_deadline(end: Instant, core: &Core) -> Core {
     let left = end.saturating_duration_since(Instant::now());
     let mut limited = core.clone();
     limited.calls.timeout = core.calls.timeout.min(left.max(PUBLISH_MIN));
@@ -252,8 +258,8 @@ impl Transaction {
         };
         let there = delivery.reply_partition();
         let here = delivery.partition().unwrap_or(0);
-        if there != here && acked.spoilt.is_none() {
-            acked.spoilt = Some(cross(
+        if there != here && acked.build_error.is_none() {
+            acked.build_error = Some(cross_partition_error(
                 format!(
                     "the requester waits in partition {there}, but the request is in partition {here}"
                 ),
@@ -262,7 +268,7 @@ impl Transaction {
         }
         acked
             .require_absent(key)
-            .put_json_for(key, answer, Some(KEPT))
+            .put_json_for(key, answer, Some(REPLY_TTL))
     }
 }
 

@@ -20,7 +20,7 @@ use crate::connect::{Address, Channel};
 use crate::credentials::Credentials;
 use crate::error::{Error, Reason};
 use crate::random::Random;
-use crate::router::{ATTEMPT_FIRST, Failed, Lane, Leader, Led, Link, ShardRouter};
+use crate::router::{ATTEMPT_FIRST, Failed, Lane, Leader, LeaderResponse, Link, ShardRouter};
 
 /// Partitions that share a router, and so a connection.
 const PARTITIONS_PER_LANE: u32 = 32;
@@ -34,11 +34,11 @@ pub(crate) enum Target {
 
 /// Routes calls for one target. All routers of a [`crate::Client`] share what they have learned.
 pub(crate) struct Router {
-    shared: Arc<Shared>,
+    shared: Arc<RoutingTable>,
     target: Target,
 }
 
-struct Shared {
+struct RoutingTable {
     first: Arc<ShardRouter>,
     others: Mutex<BTreeMap<Lane, Arc<ShardRouter>>>,
     /// The namespaces that are known to be in other shards.
@@ -47,7 +47,7 @@ struct Shared {
 
 impl Router {
     pub(crate) fn new(first: ShardRouter, target: Target) -> Self {
-        let shared = Shared {
+        let shared = RoutingTable {
             first: Arc::new(first),
             others: Mutex::default(),
             homes: Mutex::default(),
@@ -87,7 +87,7 @@ impl Router {
         &self,
         deadline: Instant,
         attempt: F,
-    ) -> Result<Led<T>, Failed>
+    ) -> Result<LeaderResponse<T>, Failed>
     where
         F: Fn(Channel) -> Fut,
         Fut: Future<Output = Result<T, Status>>,
@@ -96,13 +96,13 @@ impl Router {
             .await
     }
 
-    /// [`Router::call`] for attempts that keep a stream open on their channel, or that need a custom first timeout, `patience`.
+    /// [`Router::call`] for attempts that keep a stream open on their channel, or that need a custom timeout for the first attempt.
     pub(crate) async fn call_linked<T, F, Fut>(
         &self,
         deadline: Instant,
-        patience: Duration,
+        attempt_timeout: Duration,
         attempt: F,
-    ) -> Result<Led<T>, Failed>
+    ) -> Result<LeaderResponse<T>, Failed>
     where
         F: Fn(Channel, Link) -> Fut,
         Fut: Future<Output = Result<T, Status>>,
@@ -110,15 +110,19 @@ impl Router {
         let mut backoff = None;
         let mut maybe_applied = false;
         loop {
-            let failed = match self.current().call(deadline, patience, &attempt).await {
+            let failed = match self
+                .current()
+                .call(deadline, attempt_timeout, &attempt)
+                .await
+            {
                 Ok(led) => {
-                    self.keep_learning();
+                    self.refresh_members_periodically();
                     return Ok(led);
                 }
                 Err(failed) => failed,
             };
             maybe_applied |= failed.maybe_applied;
-            if !self.learn(&failed.error) {
+            if !self.learn_shard(&failed.error) {
                 return Err(Failed {
                     maybe_applied,
                     ..failed
@@ -151,35 +155,37 @@ impl Router {
         self.current()
             .call_any(only, deadline, attempt)
             .await
-            .inspect(|_| self.keep_learning())
+            .inspect(|_| self.refresh_members_periodically())
     }
 
     /// See [`ShardRouter::call_each`].
     pub(crate) async fn call_each<T, F, Fut>(
         &self,
-        patience: Duration,
+        attempt_timeout: Duration,
         attempt: F,
     ) -> Vec<(Address, T)>
     where
         F: Fn(Channel) -> Fut,
         Fut: Future<Output = Result<T, Status>>,
     {
-        self.current().call_each(patience, attempt).await
+        self.current().call_each(attempt_timeout, attempt).await
     }
 
     /// See [`ShardRouter::lost`].
     pub(crate) fn lost(&self, leader: &Leader, now_at: Option<Address>, answer: String) {
-        self.of(leader.lane).lost(leader, now_at, answer);
+        self.router_for(leader.lane).lost(leader, now_at, answer);
     }
 
-    /// See [`ShardRouter::moved_from`].
-    pub(crate) async fn moved_from(&self, current: &Leader) -> bool {
-        self.of(current.lane).moved_from(current).await
+    /// See [`ShardRouter::leader_changed`].
+    pub(crate) async fn leader_changed(&self, current: &Leader) -> bool {
+        self.router_for(current.lane).leader_changed(current).await
     }
 
-    /// See [`ShardRouter::await_gone`].
-    pub(crate) async fn await_gone(&self, current: &Leader) {
-        self.of(current.lane).await_gone(current).await;
+    /// See [`ShardRouter::await_leader_change`].
+    pub(crate) async fn await_leader_change(&self, current: &Leader) {
+        self.router_for(current.lane)
+            .await_leader_change(current)
+            .await;
     }
 
     /// See [`ShardRouter::no_leader`].
@@ -188,13 +194,13 @@ impl Router {
     }
 
     /// Starts the member refresh. Call it only after a success, or a wrong password would be retried forever. New routers copy their addresses from the first, so that one is refreshed too.
-    fn keep_learning(&self) {
-        self.shared.first.keep_learning();
-        self.current().keep_learning();
+    fn refresh_members_periodically(&self) {
+        self.shared.first.refresh_members_periodically();
+        self.current().refresh_members_periodically();
     }
 
     fn current(&self) -> Arc<ShardRouter> {
-        self.of(match &self.target {
+        self.router_for(match &self.target {
             Target::Shard(id) => (*id, 0),
             Target::Namespace(name) => {
                 let home = self.shared.homes.lock().get(name).copied();
@@ -203,8 +209,8 @@ impl Router {
         })
     }
 
-    fn of(&self, lane: Lane) -> Arc<ShardRouter> {
-        let Shared { first, others, .. } = &*self.shared;
+    fn router_for(&self, lane: Lane) -> Arc<ShardRouter> {
+        let RoutingTable { first, others, .. } = &*self.shared;
         if lane == (0, 0) {
             return first.clone();
         }
@@ -213,7 +219,7 @@ impl Router {
     }
 
     /// Notes the shard that an error names for the namespace. Returns whether it names one.
-    fn learn(&self, error: &Error) -> bool {
+    fn learn_shard(&self, error: &Error) -> bool {
         let (Target::Namespace(name), Error::Refused(refusal)) = (&self.target, error) else {
             return false;
         };

@@ -129,7 +129,7 @@ impl Schedules {
             namespace: self.calls.namespace(),
             schedule: Some(schedule),
         };
-        schedule_in(
+        schedule_from_wire(
             self.calls
                 .change(request)
                 .await?
@@ -157,7 +157,11 @@ impl Schedules {
     /// # Errors
     /// [`Error::NoLeader`].
     pub async fn list(&self) -> Result<Vec<Schedule>, Error> {
-        self.all().await?.into_iter().map(schedule_in).collect()
+        self.all()
+            .await?
+            .into_iter()
+            .map(schedule_from_wire)
+            .collect()
     }
 
     /// The listed schedules that cannot publish, by name, each with the cause: a missing queue, an owner who
@@ -198,7 +202,7 @@ impl Schedules {
     }
 }
 
-fn schedule_in(schedule: v1::Schedule) -> Result<Schedule, Error> {
+fn schedule_from_wire(schedule: v1::Schedule) -> Result<Schedule, Error> {
     let v1::Schedule {
         name,
         cron,

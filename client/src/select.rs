@@ -108,7 +108,7 @@ impl Selector {
     }
 
     /// Whether a message matches, by the rules of the server.
-    pub(crate) fn takes(&self, position: u64, meta: &Meta) -> bool {
+    pub(crate) fn matches_message(&self, position: u64, meta: &Meta) -> bool {
         let is_filtered = self
             .filter
             .as_ref()

@@ -10,14 +10,14 @@ use crate::error::{Details, Error, Reason, Refusal, Unmet};
 #[derive(Debug)]
 pub(crate) enum Verdict {
     /// The error is final; retrying changes nothing.
-    Certain(Error),
+    Final(Error),
     /// Another node leads.
-    Elsewhere {
+    Redirect {
         leader: Option<Address>,
         answer: String,
     },
     /// Try again, here or elsewhere. `applied` says whether the request may have taken effect.
-    Again {
+    Retry {
         answer: String,
         applied: bool,
         busy: bool,
@@ -25,15 +25,15 @@ pub(crate) enum Verdict {
 }
 
 /// Classifies a gRPC status.
-pub(crate) fn judge(status: &Status) -> Verdict {
+pub(crate) fn classify(status: &Status) -> Verdict {
     let Some(refusal) = refusal_of(status) else {
-        return judge_bare(status);
+        return classify_transport_error(status);
     };
     let field = |name: &str| refusal.details.get(name).unwrap_or_default();
     if refusal.reason == Reason::NotLeader {
-        return elsewhere(field("leader_addr"), field("leader_name"));
+        return redirect_to(field("leader_addr"), field("leader_name"));
     }
-    judge_refusal(refusal)
+    classify_refusal(refusal)
 }
 
 /// The error of a request that is committed, while its messages have not reached their partition.
@@ -80,10 +80,10 @@ fn unmet(details: &Details) -> Option<Unmet> {
 }
 
 /// Classifies a refusal received inside a stream.
-pub(crate) fn judge_refusal(refusal: Refusal) -> Verdict {
+pub(crate) fn classify_refusal(refusal: Refusal) -> Verdict {
     let answer = || format!("returned {}: {refusal}", refusal.reason);
     match refusal.reason {
-        Reason::NotLeader => Verdict::Elsewhere {
+        Reason::NotLeader => Verdict::Redirect {
             leader: None,
             answer: "is not the leader".into(),
         },
@@ -92,49 +92,49 @@ pub(crate) fn judge_refusal(refusal: Refusal) -> Verdict {
                 .iter()
                 .any(|key| refusal.details.get(key).is_some()) =>
         {
-            Verdict::Again {
+            Verdict::Retry {
                 answer: answer(),
                 applied: false,
                 busy: false,
             }
         }
-        Reason::NoQuorum => Verdict::Again {
+        Reason::NoQuorum => Verdict::Retry {
             answer: "has no quorum: it cannot reach a majority".into(),
             applied: false,
             busy: false,
         },
-        Reason::Unknown => Verdict::Again {
+        Reason::Unknown => Verdict::Retry {
             answer: answer(),
             applied: true,
             busy: false,
         },
         // The node is healthy, and only waits for another partition.
-        Reason::InTransit => Verdict::Again {
+        Reason::InTransit => Verdict::Retry {
             answer: answer(),
             applied: true,
             busy: true,
         },
-        Reason::ShuttingDown => Verdict::Again {
+        Reason::ShuttingDown => Verdict::Retry {
             answer: "is shutting down".into(),
             applied: false,
             busy: false,
         },
         // Retry at the same node after a pause: it may not have applied the change yet.
-        Reason::AccessChanged => Verdict::Again {
+        Reason::AccessChanged => Verdict::Retry {
             answer: answer(),
             applied: false,
             busy: true,
         },
-        Reason::Overloaded => Verdict::Again {
+        Reason::Overloaded => Verdict::Retry {
             answer: answer(),
             applied: false,
             busy: true,
         },
-        _ => Verdict::Certain(Error::Refused(refusal)),
+        _ => Verdict::Final(Error::Refused(refusal)),
     }
 }
 
-/// Converts a refusal from a stream to a gRPC status. [`judge`] uses its reason, not its code.
+/// Converts a refusal from a stream to a gRPC status. [`classify`] uses its reason, not its code.
 pub(crate) fn status_of(refusal: quorate_proto::v1::Refusal) -> Status {
     let quorate_proto::v1::Refusal {
         reason,
@@ -167,7 +167,7 @@ pub(crate) fn refusal(refusal: Option<quorate_proto::v1::Refusal>) -> Refusal {
     }
 }
 
-fn elsewhere(leader_addr: &str, leader_name: &str) -> Verdict {
+fn redirect_to(leader_addr: &str, leader_name: &str) -> Verdict {
     let leader = Address::parse(leader_addr)
         .ok()
         .filter(|_| !leader_addr.is_empty());
@@ -178,11 +178,11 @@ fn elsewhere(leader_addr: &str, leader_name: &str) -> Verdict {
         Some(_) => format!("is not the leader; redirects to {leader_addr}"),
         None => "has no known leader".into(),
     };
-    Verdict::Elsewhere { leader, answer }
+    Verdict::Redirect { leader, answer }
 }
 
 /// Classifies a status without Quorate's details, which comes from the transport or from another kind of server.
-fn judge_bare(status: &Status) -> Verdict {
+fn classify_transport_error(status: &Status) -> Verdict {
     if status.message().contains("grpc-status header missing") {
         let answer = format!(
             "does not answer in gRPC; is it the HTTP port? ({})",
@@ -193,9 +193,9 @@ fn judge_bare(status: &Status) -> Verdict {
             status.code(),
             Code::Unavailable | Code::Unknown | Code::Internal
         ) {
-            return Verdict::Certain(Error::Protocol(format!("the endpoint {answer}")));
+            return Verdict::Final(Error::Protocol(format!("the endpoint {answer}")));
         }
-        return Verdict::Again {
+        return Verdict::Retry {
             answer,
             applied: true,
             busy: false,
@@ -203,7 +203,7 @@ fn judge_bare(status: &Status) -> Verdict {
     }
     match status.code() {
         Code::Unavailable | Code::Unknown | Code::Cancelled | Code::Internal | Code::Aborted => {
-            Verdict::Again {
+            Verdict::Retry {
                 answer: format!("is unreachable: {}", root_cause(status)),
                 applied: !never_connected(status),
                 busy: false,
@@ -211,20 +211,20 @@ fn judge_bare(status: &Status) -> Verdict {
         }
         // Either end closes a connection on which many streams were reset at once.
         Code::ResourceExhausted if status.message().starts_with("h2 protocol error") => {
-            Verdict::Again {
+            Verdict::Retry {
                 answer: format!("closed the connection: {}", root_cause(status)),
                 applied: true,
                 busy: true,
             }
         }
-        Code::DeadlineExceeded => Verdict::Again {
+        Code::DeadlineExceeded => Verdict::Retry {
             answer: "timed out".into(),
             applied: true,
             busy: false,
         },
         code => {
             let answer = format!("{code}: {}", status.message());
-            Verdict::Certain(Error::Protocol(answer.trim_end_matches(": ").to_owned()))
+            Verdict::Final(Error::Protocol(answer.trim_end_matches(": ").to_owned()))
         }
     }
 }
@@ -277,11 +277,11 @@ mod tests {
 
     #[test]
     fn not_leader_error_includes_the_leader() {
-        let verdict = judge(&status(
+        let verdict = classify(&status(
             "NOT_LEADER",
             &[("leader_addr", "n2:7400"), ("leader_name", "n2")],
         ));
-        let Verdict::Elsewhere {
+        let Verdict::Redirect {
             leader: Some(leader),
             answer,
         } = verdict
@@ -290,20 +290,20 @@ mod tests {
         };
         assert_eq!(leader.as_str(), "n2:7400");
         assert_eq!(answer, "is not the leader; redirects to n2 at n2:7400");
-        let verdict = judge(&status("NOT_LEADER", &[("leader_addr", "")]));
+        let verdict = classify(&status("NOT_LEADER", &[("leader_addr", "")]));
         assert!(
-            matches!(verdict, Verdict::Elsewhere { leader: None, .. }),
+            matches!(verdict, Verdict::Redirect { leader: None, .. }),
             "{verdict:?}"
         );
     }
 
     #[test]
     fn definite_rejections_include_a_suggested_action() {
-        let verdict = judge(&status(
+        let verdict = classify(&status(
             "UNKNOWN_QUEUE",
             &[("action", "create it"), ("retry", "false")],
         ));
-        let Verdict::Certain(error) = verdict else {
+        let Verdict::Final(error) = verdict else {
             panic!("{verdict:?}")
         };
         assert_eq!(error.reason(), Some(&Reason::UnknownQueue));
@@ -320,9 +320,9 @@ mod tests {
             ("OVERLOADED", false),
             ("ACCESS_CHANGED", false),
         ] {
-            let verdict = judge(&status(reason, &[]));
+            let verdict = classify(&status(reason, &[]));
             assert!(
-                matches!(verdict, Verdict::Again { applied: a, .. } if a == applied),
+                matches!(verdict, Verdict::Retry { applied: a, .. } if a == applied),
                 "{verdict:?}"
             );
         }
@@ -330,13 +330,13 @@ mod tests {
 
     #[test]
     fn http2_resource_exhausted_error_is_retried_as_overload() {
-        let verdict = judge(&Status::resource_exhausted(
+        let verdict = classify(&Status::resource_exhausted(
             "h2 protocol error: http2 error",
         ));
         assert!(
             matches!(
                 verdict,
-                Verdict::Again {
+                Verdict::Retry {
                     applied: true,
                     busy: true,
                     ..
@@ -349,8 +349,8 @@ mod tests {
     #[test]
     fn non_quorate_server_is_not_retried_forever() {
         assert!(matches!(
-            judge(&Status::unimplemented("no")),
-            Verdict::Certain(Error::Protocol(_))
+            classify(&Status::unimplemented("no")),
+            Verdict::Final(Error::Protocol(_))
         ));
     }
 }

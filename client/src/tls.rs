@@ -69,27 +69,27 @@ impl Tls {
 
     /// Wraps a connector in TLS.
     pub(crate) fn over(self, over: Arc<dyn Connector>) -> Result<Arc<dyn Connector>, Error> {
-        let shaking = quorate_tls::Connector::to_servers(self.ca, self.identity);
-        let shaking = shaking.map_err(|e| Error::Config(e.to_string()))?;
+        let handshaker = quorate_tls::Connector::to_servers(self.ca, self.identity);
+        let handshaker = handshaker.map_err(|e| Error::Config(e.to_string()))?;
         Ok(Arc::new(Encrypted {
             over,
-            shaking: Arc::new(shaking),
+            handshaker: Arc::new(handshaker),
         }))
     }
 }
 
 struct Encrypted {
     over: Arc<dyn Connector>,
-    shaking: Arc<quorate_tls::Connector>,
+    handshaker: Arc<quorate_tls::Connector>,
 }
 
 impl Connector for Encrypted {
     fn connect(&self, host: &str, port: u16) -> BoxFuture<'static, io::Result<BoxedIo>> {
         let connecting = self.over.connect(host, port);
-        let shaking = Arc::clone(&self.shaking);
+        let handshaker = Arc::clone(&self.handshaker);
         let host = host.to_owned();
         Box::pin(async move {
-            Ok(Box::new(shaking.connect(&host, connecting.await?).await?) as BoxedIo)
+            Ok(Box::new(handshaker.connect(&host, connecting.await?).await?) as BoxedIo)
         })
     }
 }

@@ -8,7 +8,7 @@ use quorate_proto::v1;
 use sha2::{Digest as _, Sha256};
 
 use crate::calls::Caller;
-use crate::credentials::Given;
+use crate::credentials::CredentialSource;
 use crate::error::Error;
 use crate::settings::millis;
 
@@ -239,11 +239,11 @@ impl Users {
         let token = user
             .token
             .as_ref()
-            .map(|(_, token)| Given::Token(token.as_str().into()));
+            .map(|(_, token)| CredentialSource::Token(token.as_str().into()));
         let password = user
             .password
             .clone()
-            .map(|password| Given::Password(name.into(), password));
+            .map(|password| CredentialSource::Password(name.into(), password));
         let request = v1::CreateUserRequest {
             name: name.to_owned(),
             password: user.password.unwrap_or_default(),
@@ -332,7 +332,7 @@ impl Users {
                 .calls
                 .read(v1::ListUsersRequest { after, limit: 0 })
                 .await?;
-            users.extend(page.users.into_iter().map(user_in));
+            users.extend(page.users.into_iter().map(user_from_wire));
             if !page.more {
                 return Ok(users);
             }
@@ -352,7 +352,7 @@ impl Users {
         token: &Token,
         ttl: Option<Duration>,
     ) -> Result<(), Error> {
-        let credentials = Some(Given::Token(token.as_str().into()));
+        let credentials = Some(CredentialSource::Token(token.as_str().into()));
         let user = user.to_owned();
         let token = Some(token.to_wire(name));
         let ttl_ms = millis("ttl", ttl)?;
@@ -396,7 +396,7 @@ impl Users {
             (false, true) => Proof::Password,
             (false, false) => Proof::Token(token),
         };
-        Ok(user.map(|user| (user_in(user), by)))
+        Ok(user.map(|user| (user_from_wire(user), by)))
     }
 
     /// Checks whether a user has a permission on the named queue, subject or key in the client's namespace.
@@ -538,7 +538,7 @@ impl fmt::Display for Resource {
     }
 }
 
-fn user_in(user: v1::User) -> User {
+fn user_from_wire(user: v1::User) -> User {
     let grant = |grant: v1::Grant| Grant {
         resource: match grant.resource() {
             v1::Resource::Unspecified => Resource::Queue,

@@ -174,7 +174,7 @@ impl QueueInfo {
             default_subscription: default_subscription.map(SubscriptionSettings::from_wire),
             created_at_ms,
             revision,
-            stat: stat.map(|stat| QueueStat::from_wire(stat).of(applied_index)),
+            stat: stat.map(|stat| QueueStat::from_wire(stat).with_applied_index(applied_index)),
         }
     }
 
@@ -260,7 +260,7 @@ impl QueueStat {
     }
 
     /// Sets the applied index, for responses that report it once for all their statistics.
-    pub(crate) fn of(self, applied_index: u64) -> Self {
+    pub(crate) fn with_applied_index(self, applied_index: u64) -> Self {
         Self {
             applied_index,
             ..self

@@ -295,10 +295,10 @@ impl SubscriptionInfo {
             stat,
             options: _,
         } = wire;
-        let stat = QueueStat::from_wire(stat.unwrap_or_default()).of(applied_index);
+        let stat = QueueStat::from_wire(stat.unwrap_or_default()).with_applied_index(applied_index);
         Self {
             name,
-            settings: told(settings),
+            settings: settings_from_wire(settings),
             revision,
             paused,
             stat,
@@ -309,14 +309,14 @@ impl SubscriptionInfo {
 impl CreatedSubscription {
     pub(crate) fn from_wire(wire: v1::CreateSubscriptionResponse) -> Self {
         Self {
-            settings: told(wire.settings),
+            settings: settings_from_wire(wire.settings),
             created: wire.created,
         }
     }
 }
 
 /// Missing settings mean that every setting is unset.
-fn told(settings: Option<v1::SubscriptionSettings>) -> SubscriptionSettings {
+fn settings_from_wire(settings: Option<v1::SubscriptionSettings>) -> SubscriptionSettings {
     settings.map_or_else(
         SubscriptionSettings::default,
         SubscriptionSettings::from_wire,

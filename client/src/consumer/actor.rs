@@ -16,26 +16,26 @@ use tonic::Status;
 
 use super::limit::{self, BufferLimit};
 use super::settle::{Item, Settles};
-use super::shared::Shared;
+use super::shared::SessionBuffer;
 use super::stream::{Opener, Stream};
 use crate::backoff::Backoff;
 use crate::error::{Error, Reason};
 use crate::inbox::close_and_take;
 use crate::partitioned::lacks_definition;
 use crate::silence::{SILENCE, Silence};
-use crate::status::{Verdict, judge};
+use crate::status::{Verdict, classify};
 
 /// How often to check deadlines and leader silence.
 const TICK: Duration = Duration::from_millis(100);
 /// Maximum commands read from the inbox at once.
-const COMMANDS_AT_ONCE: usize = 1024;
+const COMMAND_BATCH_MAX: usize = 1024;
 
 /// Maximum interval between clock syncs with the server, however long the lease is.
-const ASK_MAX: Duration = Duration::from_secs(10);
+const SYNC_INTERVAL_MAX: Duration = Duration::from_secs(10);
 
 /// Maximum age of the server time estimate; see [`super::lease_clock`].
-fn ask_interval(attached: &v1::Attached) -> Duration {
-    Duration::from_millis(attached.lease_ms).clamp(TICK, ASK_MAX)
+fn sync_interval(attached: &v1::Attached) -> Duration {
+    Duration::from_millis(attached.lease_ms).clamp(TICK, SYNC_INTERVAL_MAX)
 }
 
 /// A request from the consumer handle or one of its deliveries.
@@ -56,7 +56,7 @@ pub(super) enum Command {
 
 /// Why the actor stopped using a stream.
 enum End {
-    Again {
+    Reconnect {
         pause: bool,
     },
     Fatal(Error),
@@ -87,18 +87,18 @@ pub(super) struct Actor {
     opener: Opener,
     inbox: mpsc::UnboundedReceiver<Command>,
     taken: Vec<Command>,
-    shared: Arc<Shared>,
+    shared: Arc<SessionBuffer>,
     timeout: Duration,
     /// Whether to attach again after the cluster ends the session.
     restarts: bool,
     limit: Option<Arc<dyn BufferLimit>>,
-    todo: Todo,
+    todo: PendingRequests,
     backoff: Backoff,
 }
 
 /// Requests to send, and the callers waiting for them.
 #[derive(Default)]
-struct Todo {
+struct PendingRequests {
     settles: Settles,
     waiters: Vec<oneshot::Sender<()>>,
     retiring: Vec<oneshot::Sender<()>>,
@@ -112,12 +112,12 @@ impl Actor {
     pub(super) fn new(
         opener: Opener,
         inbox: mpsc::UnboundedReceiver<Command>,
-        shared: Arc<Shared>,
+        shared: Arc<SessionBuffer>,
         timeout: Duration,
         restarts: bool,
         limit: Option<Arc<dyn BufferLimit>>,
     ) -> Self {
-        let taken = Vec::with_capacity(COMMANDS_AT_ONCE);
+        let taken = Vec::with_capacity(COMMAND_BATCH_MAX);
         Self {
             opener,
             inbox,
@@ -126,7 +126,7 @@ impl Actor {
             timeout,
             restarts,
             limit,
-            todo: Todo::default(),
+            todo: PendingRequests::default(),
             backoff: Backoff::new(),
         }
     }
@@ -141,7 +141,7 @@ impl Actor {
         loop {
             let stream = match first.take() {
                 Some(stream) => stream,
-                None => match self.attach_again().await {
+                None => match self.reattach().await {
                     Ok(stream) => stream,
                     Err(error) => return self.end(&error, true).await,
                 },
@@ -151,12 +151,12 @@ impl Actor {
             self.todo.detach_sent = false;
             let end = self.drive(stream).await;
             self.shared.lost();
-            if planted(Bug::StopAfterLeaderLoss) && matches!(end, End::Again { .. }) {
+            if planted(Bug::StopAfterLeaderLoss) && matches!(end, End::Reconnect { .. }) {
                 return std::future::pending().await;
             }
             match end {
-                End::Again { pause: false } => {}
-                End::Again { pause: true } => {
+                End::Reconnect { pause: false } => {}
+                End::Reconnect { pause: true } => {
                     tokio::time::sleep(self.backoff.wait(self.opener.router.random())).await;
                 }
                 End::Fatal(error) => return self.end(&error, true).await,
@@ -166,14 +166,14 @@ impl Actor {
     }
 
     async fn drive(&mut self, mut stream: Stream) -> End {
-        let mut heard = Instant::now();
+        let mut read_at = Instant::now();
         let mut silence = Silence::new();
         let mut tick = tokio::time::interval(TICK);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut probe: Fuse<BoxFuture<'static, bool>> = Fuse::terminated();
         let mut watch: Fuse<BoxFuture<'static, ()>> = Fuse::terminated();
         let idle = tokio::time::sleep(SILENCE);
-        let ask = ask_interval(&stream.attached);
+        let ask = sync_interval(&stream.attached);
         let sync = tokio::time::sleep(ask);
         tokio::pin!(idle, sync);
         while stream.mode == self.opener.mode() {
@@ -181,23 +181,24 @@ impl Actor {
             self.todo.wake();
             let send = self.todo.has_next();
             let is_awaited = self.todo.is_awaited();
-            let room = is_awaited || self.shared.has_room(self.opener.attach.credit);
+            let may_read = is_awaited || self.shared.has_capacity(self.opener.attach.credit);
             tokio::select! {
                 biased;
-                response = limit::read(&mut stream.responses, self.limit.as_deref(), is_awaited), if room => {
+                response = limit::read(&mut stream.responses, self.limit.as_deref(), is_awaited),
+                    if may_read => {
                     // A leader that responds is kept, however slow the link.
-                    (heard, probe, watch) = (Instant::now(), Fuse::terminated(), Fuse::terminated());
-                    silence.broken();
-                    if let Err(end) = self.take(&stream, response) {
+                    (read_at, probe, watch) = (Instant::now(), Fuse::terminated(), Fuse::terminated());
+                    silence.reset();
+                    if let Err(end) = self.on_response(&stream, response) {
                         return end;
                     }
                 }
-                count = self.inbox.recv_many(&mut self.taken, COMMANDS_AT_ONCE) => {
+                count = self.inbox.recv_many(&mut self.taken, COMMAND_BATCH_MAX) => {
                     if count == 0 {
                         return End::Over;
                     }
                     if !self.todo.settles.has_sent() {
-                        silence.broken(); // silence is timed from the first request
+                        silence.reset(); // silence is timed from the first request
                     }
                     self.todo.absorb(&mut self.taken, &mut self.opener.attach);
                 }
@@ -205,22 +206,22 @@ impl Actor {
                     let Ok(permit) = permit else {
                         // The request half is closed; the response half has the reason.
                         let last = tokio::time::timeout(SILENCE, stream.responses.message()).await;
-                        return self.ended(&stream, &last.unwrap_or(Ok(None)));
+                        return self.on_stream_end(&stream, &last.unwrap_or(Ok(None)));
                     };
                     permit.send(v1::ReceiveRequest { request: self.next() });
                 }
-                () = self.shared.room(), if !room => {}
+                () = self.shared.capacity_freed(), if !may_read => {}
                 moved = &mut probe => if moved {
                     break;
                 },
                 () = &mut watch => break,
                 () = &mut idle => {
-                    let is_silent = heard.elapsed() >= SILENCE;
+                    let is_silent = read_at.elapsed() >= SILENCE;
                     if is_silent && watch.is_terminated() {
                         watch = self.watch_leader(&stream);
                     }
-                    self.shared.nudge();
-                    idle.as_mut().reset(if is_silent { Instant::now() } else { heard } + SILENCE);
+                    self.shared.wake_if_overdue();
+                    idle.as_mut().reset(if is_silent { Instant::now() } else { read_at } + SILENCE);
                 }
                 () = &mut sync => sync.as_mut().reset(self.sync(ask)),
                 _ = tick.tick(), if !self.todo.is_idle() => {
@@ -228,22 +229,22 @@ impl Actor {
                         return End::Fatal(late);
                     }
                     let owes = self.todo.settles.has_sent() || self.todo.detach_sent;
-                    if owes && probe.is_terminated() && silence.doubts() {
+                    if owes && probe.is_terminated() && silence.is_check_due() {
                         let router = self.opener.router.clone();
                         let leader = stream.leader.clone();
-                        probe = async move { router.moved_from(&leader).await }.boxed().fuse();
+                        probe = async move { router.leader_changed(&leader).await }.boxed().fuse();
                     }
                 }
             }
         }
-        End::Again { pause: false }
+        End::Reconnect { pause: false }
     }
 
     /// Resolves when the leader of a silent stream has been replaced.
     fn watch_leader(&self, stream: &Stream) -> Fuse<BoxFuture<'static, ()>> {
         let router = self.opener.router.clone();
         let leader = stream.leader.clone();
-        async move { router.await_gone(&leader).await }
+        async move { router.await_leader_change(&leader).await }
             .boxed()
             .fuse()
     }
@@ -275,22 +276,22 @@ impl Actor {
     fn sync(&mut self, interval: Duration) -> Instant {
         let since = self.shared.unsynced_for();
         if since >= interval {
-            self.todo.settles.ask_for_time();
+            self.todo.settles.request_time();
         }
         Instant::now() + interval.saturating_sub(since).max(TICK)
     }
 
-    fn take(
+    fn on_response(
         &mut self,
         stream: &Stream,
         response: Result<Option<v1::ReceiveResponse>, Status>,
     ) -> Result<(), End> {
         if buggify("client/actor/attach_again") {
-            return Err(End::Again { pause: false });
+            return Err(End::Reconnect { pause: false });
         }
         let message = match response {
             Ok(Some(message)) => message.response,
-            other => return Err(self.ended(stream, &other)),
+            other => return Err(self.on_stream_end(stream, &other)),
         };
         self.backoff.reset();
         match message {
@@ -306,7 +307,7 @@ impl Actor {
             Some(Response::Detached(_)) => return Err(self.detached()),
             Some(Response::Attached(_)) | None => {
                 tracing::warn!("unexpected response on the consumer stream; reconnecting");
-                return Err(End::Again { pause: true });
+                return Err(End::Reconnect { pause: true });
             }
         }
         Ok(())
@@ -319,11 +320,11 @@ impl Actor {
                 End::Over
             }
             // The server ended the session, so start a new one with the same name.
-            None => End::Again { pause: true },
+            None => End::Reconnect { pause: true },
         }
     }
 
-    fn ended(
+    fn on_stream_end(
         &mut self,
         stream: &Stream,
         response: &Result<Option<v1::ReceiveResponse>, Status>,
@@ -333,10 +334,10 @@ impl Actor {
             // A stream that ends without `detached` does not confirm a detach.
             Ok(_) => {
                 router.lost(&stream.leader, None, "closed the stream".into());
-                End::Again { pause: true }
+                End::Reconnect { pause: true }
             }
-            Err(status) => match judge(status) {
-                Verdict::Certain(error) => match error.reason() {
+            Err(status) => match classify(status) {
+                Verdict::Final(error) => match error.reason() {
                     Some(Reason::UnknownConsumer) if self.todo.detach_sent => self.detached(),
                     Some(Reason::UnknownConsumer) if !self.restarts => End::Fatal(error),
                     // The session name is random, so only a late attempt of our own can have fenced it. An ended session restarts under the same name, without its leases.
@@ -344,24 +345,24 @@ impl Actor {
                         Reason::UnknownConsumer
                         | Reason::ConsumerFenced
                         | Reason::PartitionRequired,
-                    ) => End::Again { pause: true },
+                    ) => End::Reconnect { pause: true },
                     _ => End::Fatal(error),
                 },
-                Verdict::Elsewhere { leader, answer } => {
+                Verdict::Redirect { leader, answer } => {
                     let pause = leader.is_none();
                     router.lost(&stream.leader, leader, answer);
-                    End::Again { pause }
+                    End::Reconnect { pause }
                 }
-                Verdict::Again { answer, busy, .. } => {
+                Verdict::Retry { answer, busy, .. } => {
                     router.lost(&stream.leader, None, answer);
-                    End::Again { pause: busy }
+                    End::Reconnect { pause: busy }
                 }
             },
         }
     }
 
     /// Reattaches, retrying indefinitely.
-    async fn attach_again(&mut self) -> Result<Stream, Error> {
+    async fn reattach(&mut self) -> Result<Stream, Error> {
         let started = Instant::now();
         let mut tick = tokio::time::interval(TICK);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -381,7 +382,7 @@ impl Actor {
                         }
                         self.todo.wake();
                     }
-                    count = self.inbox.recv_many(&mut self.taken, COMMANDS_AT_ONCE) => {
+                    count = self.inbox.recv_many(&mut self.taken, COMMAND_BATCH_MAX) => {
                         if count == 0 {
                             return Err(Error::Closed("consumer"));
                         }
@@ -394,7 +395,7 @@ impl Actor {
                 Ok(stream) => return Ok(stream),
                 Err(error @ (Error::NoLeader { .. } | Error::OutOfTime { .. })) => {
                     tracing::warn!(%error, "consumer is disconnected; retrying");
-                    self.shared.trouble(error);
+                    self.shared.report_error(error);
                 }
                 // Partition 0 reports it if the subscription is really gone.
                 Err(error) if self.opener.is_added && lacks_definition(&error) => {
@@ -410,7 +411,7 @@ impl Actor {
     }
 
     /// Closes the inbox and fails all outstanding requests.
-    async fn end(&mut self, error: &Error, told: bool) {
+    async fn end(&mut self, error: &Error, report: bool) {
         close_and_take(&mut self.inbox, &mut self.taken).await;
         self.todo.absorb(&mut self.taken, &mut self.opener.attach);
         self.todo.settles.fail(error, &self.shared);
@@ -418,11 +419,11 @@ impl Actor {
         if let Some(detaching) = self.todo.detaching.take() {
             detaching.fail(error);
         }
-        self.shared.end(told.then(|| error.clone()));
+        self.shared.end(report.then(|| error.clone()));
     }
 }
 
-impl Todo {
+impl PendingRequests {
     fn absorb(&mut self, taken: &mut Vec<Command>, attach: &mut v1::Attach) {
         for command in taken.drain(..) {
             match command {
@@ -470,7 +471,7 @@ impl Todo {
     fn has_next(&self) -> bool {
         self.credit.is_some()
             || self.settles.has_waiting()
-            || self.settles.asks()
+            || self.settles.wants_time()
             || self.wants_detach()
     }
 
@@ -488,7 +489,7 @@ impl Todo {
         self.settles.is_empty() && self.detaching.is_none()
     }
 
-    fn expire(&mut self, error: &dyn Fn() -> Error, shared: &Shared) {
+    fn expire(&mut self, error: &dyn Fn() -> Error, shared: &SessionBuffer) {
         self.settles.expire(Instant::now(), error, shared);
     }
 

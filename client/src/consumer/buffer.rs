@@ -8,7 +8,7 @@ use quorate_simpoint::{Bug, Holding, planted};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::lease_clock::{Due, LeaseClock};
+use super::lease_clock::{LeaseClock, LeaseDeadline};
 use super::outcome::FailedSettle;
 use super::resent::Resent;
 use crate::error::Error;
@@ -16,9 +16,9 @@ use crate::partitioned::Load;
 
 /// A prefetched delivery that the application has not taken yet.
 #[derive(Debug)]
-pub(super) struct Waiting {
+pub(super) struct Prefetched {
     pub(super) delivery: v1::Delivery,
-    pub(super) due: Due,
+    pub(super) due: LeaseDeadline,
     /// When a lease extension was last requested.
     pub(super) extending: Option<Instant>,
     /// The message key in `key` order; otherwise empty.
@@ -29,17 +29,17 @@ pub(super) struct Waiting {
 /// A lease that the application holds.
 #[derive(Debug)]
 pub(super) struct Lease {
-    pub(super) hold: Hold,
+    pub(super) hold: LeaseState,
     pub(super) position: u64,
     pub(super) key: Bytes,
-    pub(super) due: Due,
+    pub(super) due: LeaseDeadline,
     /// A transaction has settled it.
     pub(super) is_committed: bool,
 }
 
 /// The state of a held lease, as reported by the server.
 #[derive(Debug)]
-pub(super) enum Hold {
+pub(super) enum LeaseState {
     Kept,
     /// Still held, with watchers to notify when it is lost.
     Watched(Vec<oneshot::Sender<()>>),
@@ -82,7 +82,7 @@ impl Returned {
 #[derive(Debug, Default)]
 pub(super) struct State {
     /// Prefetched deliveries.
-    pub(super) ready: VecDeque<Waiting>,
+    pub(super) ready: VecDeque<Prefetched>,
     /// Tokens that the application holds, or that are being settled.
     pub(super) held: BTreeMap<u64, Lease>,
     /// Held tokens that were redelivered on this stream.
@@ -96,7 +96,7 @@ pub(super) struct State {
     /// Likewise for held leases that have expired: the leases behind them are about to be revoked.
     overdue: BTreeMap<u64, Overdue>,
     /// No held lease expires before this time.
-    look_at: Option<Instant>,
+    next_expiry: Option<Instant>,
     /// Keys whose next message waits until the previous one has been processed. In `total` order, the empty key stands for all.
     pub(super) busy: BTreeSet<Bytes>,
     /// Estimate of the cluster time; `None` before the first attach.
@@ -119,7 +119,7 @@ pub(super) struct State {
 
 impl State {
     /// Returns the next delivery with a live lease, dropping expired ones on the way.
-    pub(super) fn pop(&mut self) -> Option<Waiting> {
+    pub(super) fn pop(&mut self) -> Option<Prefetched> {
         if self.ready.is_empty() {
             return None;
         }
@@ -127,17 +127,17 @@ impl State {
         if self.is_saturated(now) {
             return None;
         }
-        self.look_at_held(now);
+        self.check_held_expiry(now);
         self.returned
             .retain(|_, returned| returned.refused_until.is_none_or(|until| now < until));
         loop {
             // In `key` order, a blocked key must not block the others.
-            let looked_at = if self.order == v1::Order::Key {
+            let candidates = if self.order == v1::Order::Key {
                 self.ready.len()
             } else {
                 self.ready.len().min(1)
             };
-            let at = (0..looked_at).find(|at| !self.is_held_up(&self.ready[*at]))?;
+            let at = (0..candidates).find(|at| !self.is_blocked(&self.ready[*at]))?;
             let waiting = self.ready.remove(at)?;
             if self.auto_ack {
                 return Some(waiting);
@@ -145,11 +145,11 @@ impl State {
             if self.resent.is_committed(waiting.delivery.token) {
                 continue;
             }
-            if waiting.due.is_over(now) && !planted(Bug::OverHandedOut) {
-                self.drop_over(waiting);
+            if waiting.due.is_expired(now) && !planted(Bug::OverHandedOut) {
+                self.drop_expired(waiting);
                 continue;
             }
-            let Waiting {
+            let Prefetched {
                 delivery: v1::Delivery {
                     position, token, ..
                 },
@@ -158,14 +158,14 @@ impl State {
                 ..
             } = waiting;
             let lease = Lease {
-                hold: Hold::Kept,
+                hold: LeaseState::Kept,
                 position,
                 key: key.clone(),
                 due,
                 is_committed: false,
             };
             self.held.insert(token, lease);
-            self.look_no_later_than(due.early);
+            self.check_expiry_by(due.early);
             return Some(waiting);
         }
     }
@@ -184,7 +184,7 @@ impl State {
     }
 
     /// Whether an earlier message in the same order is being returned, has expired, or is being processed.
-    fn is_held_up(&self, waiting: &Waiting) -> bool {
+    fn is_blocked(&self, waiting: &Prefetched) -> bool {
         let behind =
             |position: u64, of: &Bytes| position < waiting.delivery.position && *of == waiting.key;
         let alone = self.order == v1::Order::Key && waiting.key.is_empty();
@@ -200,13 +200,13 @@ impl State {
     }
 
     /// Drops a message that another consumer may have by now. In an ordered subscription it also drops the messages behind it, which the server revokes with it.
-    fn drop_over(&mut self, waiting: Waiting) {
+    fn drop_expired(&mut self, waiting: Prefetched) {
         let v1::Delivery {
             position, token, ..
         } = waiting.delivery;
         self.lost_count += 1;
         self.dropped.push((position, token));
-        if self.is_ordered() && !self.is_alone(&waiting.key) {
+        if self.is_ordered() && !self.is_keyless(&waiting.key) {
             self.drop_behind(position, &waiting.key);
             self.returned
                 .insert(token, Returned::new(position, waiting.key));
@@ -217,7 +217,7 @@ impl State {
     pub(super) fn drop_untaken(&mut self) {
         let lost_count = self.lost_count;
         while let Some(waiting) = self.ready.pop_front() {
-            self.drop_over(waiting);
+            self.drop_expired(waiting);
         }
         self.lost_count = lost_count;
     }
@@ -225,7 +225,9 @@ impl State {
     /// The leases that count against the credit.
     fn in_use(&self, now: Instant) -> usize {
         let counts = |lease: &&Lease| {
-            !lease.is_committed && !matches!(lease.hold, Hold::Lost) && !lease.due.is_over(now)
+            !lease.is_committed
+                && !matches!(lease.hold, LeaseState::Lost)
+                && !lease.due.is_expired(now)
         };
         self.held.values().filter(counts).count()
     }
@@ -258,29 +260,29 @@ impl State {
     }
 
     /// In `key` order, a message without a key is independent of all others.
-    fn is_alone(&self, key: &Bytes) -> bool {
+    fn is_keyless(&self, key: &Bytes) -> bool {
         self.order == v1::Order::Key && key.is_empty()
     }
 
     /// In an ordered subscription, withholds the messages behind a held lease that has expired.
-    fn look_at_held(&mut self, now: Instant) {
+    fn check_held_expiry(&mut self, now: Instant) {
         self.overdue.retain(|_, lease| lease.late > now);
-        if !self.is_ordered() || self.auto_ack || self.look_at.is_none_or(|at| now < at) {
+        if !self.is_ordered() || self.auto_ack || self.next_expiry.is_none_or(|at| now < at) {
             return;
         }
         let mut next: Option<Instant> = None;
         let mut over = Vec::new();
         for (token, lease) in &self.held {
-            if !lease.due.is_over(now) {
+            if !lease.due.is_expired(now) {
                 next = Some(next.map_or(lease.due.early, |at| at.min(lease.due.early)));
-            } else if !matches!(lease.hold, Hold::Lost)
+            } else if !matches!(lease.hold, LeaseState::Lost)
                 && lease.due.late > now
-                && !self.is_alone(&lease.key)
+                && !self.is_keyless(&lease.key)
             {
                 over.push((*token, lease.position, lease.key.clone(), lease.due.late));
             }
         }
-        self.look_at = next;
+        self.next_expiry = next;
         for (token, position, key, late) in over {
             self.drop_behind(position, &key);
             self.overdue.insert(
@@ -294,25 +296,25 @@ impl State {
         }
     }
 
-    pub(super) fn look_no_later_than(&mut self, at: Instant) {
-        self.look_at = Some(self.look_at.map_or(at, |before| before.min(at)));
+    pub(super) fn check_expiry_by(&mut self, at: Instant) {
+        self.next_expiry = Some(self.next_expiry.map_or(at, |before| before.min(at)));
     }
 
     /// Whether buffered messages wait only for the server to confirm an expiry. If so, a timeout alone may unblock them.
     pub(super) fn is_overdue(&self) -> bool {
-        let is_news_due = self
+        let awaits_revocation = self
             .returned
             .values()
             .any(|returned| returned.refused_until.is_some());
-        (!self.overdue.is_empty() || is_news_due) && !self.ready.is_empty()
+        (!self.overdue.is_empty() || awaits_revocation) && !self.ready.is_empty()
     }
 
     /// Updates the deadline of a held lease.
-    pub(super) fn renewed(&mut self, token: u64, due: Due) {
+    pub(super) fn renewed(&mut self, token: u64, due: LeaseDeadline) {
         if let Some(lease) = self.held.get_mut(&token) {
             lease.due = due;
             self.overdue.remove(&token);
-            self.look_no_later_than(due.early);
+            self.check_expiry_by(due.early);
         }
     }
 
@@ -331,7 +333,7 @@ impl State {
             .retain(|_, returned| !(returned.is_revoked && returned.refused_until.is_some()));
         for (_, lease) in self.held.range_mut(tokens) {
             // Dropping the senders notifies the watchers.
-            lease.hold = Hold::Lost;
+            lease.hold = LeaseState::Lost;
         }
     }
 

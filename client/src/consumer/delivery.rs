@@ -4,7 +4,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use super::held::{Common, Held};
+use super::held::{Held, SessionHandle};
 use super::outcome::Outcome;
 use super::shared::Place;
 use crate::error::Error;
@@ -73,7 +73,7 @@ impl<T> Delivery<T> {
     #[expect(deprecated, reason = "it sets every field")]
     pub fn by_hand(message: impl Into<Message<T>>) -> Self {
         let Message { value, meta } = message.into();
-        let lease = Held::new(1, 1, meta.key.clone(), Arc::new(Common::by_hand()));
+        let lease = Held::new(1, 1, meta.key.clone(), Arc::new(SessionHandle::mock()));
         let position = 1;
         let token = 1;
         let attempt = 1;
@@ -241,9 +241,9 @@ impl<T> Delivery<T> {
     pub async fn while_held<R>(&self, work: impl Future<Output = R>) -> Result<R, Error> {
         tokio::select! {
             biased;
-            () = self.lease.run_out() => Err(Error::StaleLease { position: self.position }),
+            () = self.lease.expired() => Err(Error::StaleLease { position: self.position }),
             result = work => Ok(result),
-            () = self.lease.keep() => Err(Error::StaleLease { position: self.position }),
+            () = self.lease.keep_alive() => Err(Error::StaleLease { position: self.position }),
         }
     }
 
@@ -299,8 +299,8 @@ impl<T> Delivery<T> {
     }
 
     /// Suppresses the warning about an unsettled drop, because other code is responsible for settling.
-    pub(crate) fn excuse(&self) {
-        self.lease.excuse();
+    pub(crate) fn allow_unsettled_drop(&self) {
+        self.lease.allow_unsettled_drop();
     }
 
     /// [`Delivery::settle_later`] for a delivery that is shared by reference.

@@ -14,9 +14,9 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::actor::{Actor, Command};
-use super::held::Common;
+use super::held::SessionHandle;
 use super::limit::BufferLimit;
-use super::shared::{Place, Shared};
+use super::shared::{Place, SessionBuffer};
 use super::signal::Signal;
 use super::stream::{Opener, Stream};
 use super::supervisor;
@@ -31,7 +31,7 @@ const ATTACH_OTHERS: Duration = Duration::from_secs(2);
 const ATTACH_POLL: Duration = Duration::from_millis(5);
 
 /// A delivery and its session.
-pub(super) type Taken = (v1::Delivery, Arc<Common>);
+pub(super) type Taken = (v1::Delivery, Arc<SessionHandle>);
 type Supervised = (Arc<Group>, JoinHandle<()>);
 type Next = Poll<Option<Result<Taken, Error>>>;
 
@@ -70,7 +70,7 @@ struct State {
 }
 
 struct Session {
-    common: Arc<Common>,
+    common: Arc<SessionHandle>,
     task: JoinHandle<()>,
     /// The credit last sent to the session.
     credit: u32,
@@ -108,7 +108,7 @@ impl Group {
                 match opener
                     .attach(settings.calls.deadline())
                     .await
-                    .map_err(Failed::of_change)
+                    .map_err(Failed::into_write_error)
                 {
                     Ok(stream) => break stream,
                     Err(error) => {
@@ -163,7 +163,7 @@ impl Group {
     async fn others_attached(&self) -> Result<(), Error> {
         let until = Instant::now() + ATTACH_OTHERS;
         for common in self.all() {
-            while !common.shared.has_begun()
+            while !common.shared.was_attached()
                 && common.shared.fatal().is_none()
                 && Instant::now() < until
             {
@@ -191,7 +191,7 @@ impl Group {
         let partition = split(&namespace)
             .1
             .map_or_else(Default::default, Into::into);
-        let shared = Arc::new(Shared::of(
+        let shared = Arc::new(SessionBuffer::of(
             Place {
                 queue,
                 subscription,
@@ -214,12 +214,12 @@ impl Group {
             limit.clone(),
         )
         .start(stream);
-        let common = Arc::new(Common {
+        let common = Arc::new(SessionHandle {
             shared,
             commands,
             timeout,
             lease: self.lease,
-            is_by_hand: false,
+            is_mock: false,
         });
         state.sessions.push(Session {
             common,
@@ -318,7 +318,7 @@ impl Group {
         next
     }
 
-    pub(super) fn all(&self) -> Vec<Arc<Common>> {
+    pub(super) fn all(&self) -> Vec<Arc<SessionHandle>> {
         self.state
             .lock()
             .sessions
@@ -327,7 +327,7 @@ impl Group {
             .collect()
     }
 
-    pub(super) fn sum(&self, figure: fn(&Shared) -> u64) -> u64 {
+    pub(super) fn sum(&self, figure: fn(&SessionBuffer) -> u64) -> u64 {
         self.state
             .lock()
             .sessions
@@ -362,7 +362,7 @@ impl Group {
     }
 
     /// Sends a command to every session. Returns reply channels only for those that were ever attached: the others hold nothing and may be down for a long time.
-    pub(super) fn ask<A>(
+    pub(super) fn broadcast<A>(
         &self,
         command: impl Fn(oneshot::Sender<A>) -> Command,
     ) -> Vec<oneshot::Receiver<A>> {
@@ -374,7 +374,7 @@ impl Group {
             .filter_map(|(index, session)| {
                 let (reply, answer) = oneshot::channel();
                 session.send(command(reply));
-                (index == 0 || session.common.shared.has_begun()).then_some(answer)
+                (index == 0 || session.common.shared.was_attached()).then_some(answer)
             });
         asked.collect()
     }
@@ -390,7 +390,7 @@ impl Group {
                 .for_each(|session| session.credit = 0);
             state.settings.calls.timeout
         };
-        let _ = tokio::time::timeout(timeout, join_all(self.ask(Command::Retire))).await;
+        let _ = tokio::time::timeout(timeout, join_all(self.broadcast(Command::Retire))).await;
     }
 
     pub(super) async fn detach(&self) -> Result<(), Error> {
@@ -405,7 +405,7 @@ impl Group {
                 .enumerate()
                 .filter_map(|(index, session)| {
                     let closing = session.detach(deadline);
-                    (index == 0 || session.common.shared.has_begun()).then_some(closing)
+                    (index == 0 || session.common.shared.was_attached()).then_some(closing)
                 });
             asked.collect()
         };

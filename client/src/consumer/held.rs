@@ -12,41 +12,41 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 use super::actor::Command;
-use super::outcome::{How, Outcome};
+use super::outcome::{Outcome, SettleAction};
 use super::settle::Item;
-use super::shared::{Place, Shared};
+use super::shared::{Place, SessionBuffer};
 use crate::error::Error;
 
 /// An extension that found no leader is retried after the remaining lease time divided by this.
-const AGAIN_SHARE: u32 = 8;
+const RETRY_DIVISOR: u32 = 8;
 /// Minimum retry delay, which prevents a busy loop just before the lease expires.
-const AGAIN_MIN: Duration = Duration::from_millis(5);
+const RETRY_MIN: Duration = Duration::from_millis(5);
 
 /// The handle to a consumer session that its deliveries share.
 #[derive(Debug)]
-pub(super) struct Common {
-    pub(super) shared: Arc<Shared>,
+pub(super) struct SessionHandle {
+    pub(super) shared: Arc<SessionBuffer>,
     pub(super) commands: mpsc::UnboundedSender<Command>,
     /// How long a settle may take.
     pub(super) timeout: Duration,
     /// Length of a lease.
     pub(super) lease: Duration,
     /// A mock without a server: every request succeeds.
-    pub(super) is_by_hand: bool,
+    pub(super) is_mock: bool,
 }
 
-impl Common {
+impl SessionHandle {
     /// A session for mock deliveries.
-    pub(super) fn by_hand() -> Self {
+    pub(super) fn mock() -> Self {
         #[expect(clippy::disallowed_methods, reason = "nothing is ever sent")]
         let (commands, _) = mpsc::unbounded_channel();
-        let shared = Arc::new(Shared::by_hand());
+        let shared = Arc::new(SessionBuffer::mock());
         Self {
             shared,
             commands,
             timeout: Duration::MAX,
             lease: Duration::MAX,
-            is_by_hand: true,
+            is_mock: true,
         }
     }
 
@@ -70,7 +70,7 @@ impl Common {
 /// A lease that a transaction settles. It may outlive the delivery.
 #[derive(Clone)]
 pub(crate) struct PendingAck {
-    shared: Arc<Shared>,
+    shared: Arc<SessionBuffer>,
     token: u64,
 }
 
@@ -111,15 +111,15 @@ pub(super) struct Held {
     key: Bytes,
     /// The partition at the time the message was taken.
     pub(super) partition: Option<u32>,
-    common: Arc<Common>,
+    common: Arc<SessionHandle>,
     /// A settle is in flight and its response ends the hold, or there is nothing to settle.
     settling: AtomicBool,
     /// Dropping it unsettled is intentional.
-    excused: AtomicBool,
+    may_drop_unsettled: AtomicBool,
 }
 
 impl Held {
-    pub(super) fn new(position: u64, token: u64, key: Bytes, common: Arc<Common>) -> Self {
+    pub(super) fn new(position: u64, token: u64, key: Bytes, common: Arc<SessionHandle>) -> Self {
         let settling = AtomicBool::new(common.shared.auto_ack());
         let partition = common.shared.place.partition.get().copied();
         Self {
@@ -129,11 +129,11 @@ impl Held {
             partition,
             common,
             settling,
-            excused: AtomicBool::new(false),
+            may_drop_unsettled: AtomicBool::new(false),
         }
     }
 
-    pub(super) fn shared(&self) -> &Arc<Shared> {
+    pub(super) fn shared(&self) -> &Arc<SessionBuffer> {
         &self.common.shared
     }
 
@@ -141,12 +141,12 @@ impl Held {
         &self.common.shared.place
     }
 
-    pub(super) fn excuse(&self) {
-        self.excused.store(true, Ordering::Relaxed);
+    pub(super) fn allow_unsettled_drop(&self) {
+        self.may_drop_unsettled.store(true, Ordering::Relaxed);
     }
 
     pub(super) fn pending_ack(&self) -> PendingAck {
-        self.excuse();
+        self.allow_unsettled_drop();
         PendingAck {
             shared: Arc::clone(&self.common.shared),
             token: self.token,
@@ -154,12 +154,12 @@ impl Held {
     }
 
     pub(super) fn leave(self) {
-        self.excuse();
+        self.allow_unsettled_drop();
     }
 
     /// The result of settling a mock or auto-acked message, which needs no request.
-    fn foregone(&self, outcome: v1::Outcome) -> Option<Result<(), Error>> {
-        if self.common.is_by_hand {
+    fn local_result(&self, outcome: v1::Outcome) -> Option<Result<(), Error>> {
+        if self.common.is_mock {
             return Some(Ok(()));
         }
         let result = match outcome {
@@ -171,37 +171,37 @@ impl Held {
         self.common.shared.auto_ack().then_some(result)
     }
 
-    pub(super) async fn settle(&self, how: How) -> Result<(), Error> {
-        let answer = self.ask(how);
+    pub(super) async fn settle(&self, how: SettleAction) -> Result<(), Error> {
+        let answer = self.request_settle(how);
         self.settling.store(true, Ordering::Relaxed);
         answer.await.unwrap_or(Err(Error::SettleUnknown {
             position: self.position,
         }))
     }
 
-    pub(super) fn settle_later(&self, how: How) {
+    pub(super) fn settle_later(&self, how: SettleAction) {
         self.settling.store(true, Ordering::Relaxed);
         let shared = &self.common.shared;
-        if let Some(result) = self.foregone(how.outcome) {
+        if let Some(result) = self.local_result(how.outcome) {
             if let Err(error) = result {
                 shared.failed(self.position, self.token, error);
             }
             return;
         }
-        self.announce(how.outcome);
+        self.block_later_messages(how.outcome);
         let item = self.item(how, None);
         if self.common.commands.send(Command::Settle(item)).is_err() {
             shared.failed(self.position, self.token, Error::Closed("consumer"));
         }
     }
 
-    pub(super) fn ask(&self, how: How) -> oneshot::Receiver<Result<(), Error>> {
+    pub(super) fn request_settle(&self, how: SettleAction) -> oneshot::Receiver<Result<(), Error>> {
         let (reply, answer) = oneshot::channel();
-        if let Some(result) = self.foregone(how.outcome) {
+        if let Some(result) = self.local_result(how.outcome) {
             let _ = reply.send(result); // cannot fail: the receiver is alive
             return answer;
         }
-        self.announce(how.outcome);
+        self.block_later_messages(how.outcome);
         let sent = self
             .common
             .commands
@@ -215,7 +215,7 @@ impl Held {
     }
 
     /// Withholds the messages ordered behind a returned message at once, without waiting for the server's response.
-    fn announce(&self, outcome: v1::Outcome) {
+    fn block_later_messages(&self, outcome: v1::Outcome) {
         // A park may park the whole key, or block what is behind it.
         if matches!(
             outcome,
@@ -227,13 +227,13 @@ impl Held {
         }
     }
 
-    fn item(&self, how: How, reply: Option<oneshot::Sender<Result<(), Error>>>) -> Item {
+    fn item(&self, how: SettleAction, reply: Option<oneshot::Sender<Result<(), Error>>>) -> Item {
         Item::new(self.position, self.token, how, self.common.timeout, reply)
     }
 
     /// Requests that the lease end `by` from now. The default is the subscription's lease duration at attach time.
     pub(super) fn extend(&self, by: Option<Duration>) -> oneshot::Receiver<Result<(), Error>> {
-        self.ask(How::extend(Some(by.unwrap_or(self.common.lease))))
+        self.request_settle(SettleAction::extend(Some(by.unwrap_or(self.common.lease))))
     }
 
     pub(super) fn length(&self) -> Duration {
@@ -260,13 +260,13 @@ impl Held {
         }
         tokio::select! {
             biased;
-            () = self.run_out() => {}
+            () = self.expired() => {}
             () = self.common.shared.watch(self.token) => {}
         }
     }
 
     /// Resolves when the lease expires by the local clock; never if it was settled or released. Every poll reads the clock, because after a pause the timer fires only once the runtime gets to it.
-    pub(super) async fn run_out(&self) {
+    pub(super) async fn expired(&self) {
         let shared = &self.common.shared;
         let sleep = tokio::time::sleep_until(Instant::now());
         tokio::pin!(sleep);
@@ -278,7 +278,7 @@ impl Held {
                 let Some(due) = shared.due(self.token) else {
                     return Poll::Pending;
                 };
-                if due.is_over(Instant::now()) {
+                if due.is_expired(Instant::now()) {
                     return Poll::Ready(());
                 }
                 if sleep.deadline() != due.early {
@@ -293,19 +293,19 @@ impl Held {
     }
 
     /// Extends the lease for as long as it is polled. Returns when it is lost.
-    pub(super) async fn keep(&self) {
+    pub(super) async fn keep_alive(&self) {
         if self.common.shared.auto_ack() {
             return std::future::pending().await;
         }
         tokio::select! {
             biased;
             () = self.lost() => {}
-            () = self.extend_on() => {}
+            () = self.renew_until_failure() => {}
         }
     }
 
     /// Renews the lease until it expires or an extension is rejected.
-    async fn extend_on(&self) {
+    async fn renew_until_failure(&self) {
         let lease = self.common.lease;
         let until = || {
             self.common
@@ -323,10 +323,10 @@ impl Held {
                 // Without a leader no other consumer gets the message either, so retry until the lease expires.
                 Ok(Ok(Err(error))) if error.is_no_leader() || error.is_out_of_time() => {
                     let left = until().saturating_duration_since(Instant::now());
-                    next = Instant::now() + (left / AGAIN_SHARE).max(AGAIN_MIN);
+                    next = Instant::now() + (left / RETRY_DIVISOR).max(RETRY_MIN);
                 }
                 Ok(Ok(Err(Error::SettleUnknown { .. }))) => {
-                    next = Instant::now() + AGAIN_MIN;
+                    next = Instant::now() + RETRY_MIN;
                 }
                 Ok(_) | Err(_) => return,
             }
@@ -342,12 +342,12 @@ impl Drop for Held {
         if *self.settling.get_mut() {
             return;
         }
-        if std::thread::panicking() && !*self.excused.get_mut() {
+        if std::thread::panicking() && !*self.may_drop_unsettled.get_mut() {
             // Otherwise a message that crashes its consumer would never be counted.
             return self.settle_later(Outcome::retry().because("the consumer panicked").into());
         }
-        self.common.shared.let_go(self.token);
-        if !*self.excused.get_mut() && !self.common.commands.is_closed() {
+        self.common.shared.forget(self.token);
+        if !*self.may_drop_unsettled.get_mut() && !self.common.commands.is_closed() {
             let queue = self.place().queue.as_str();
             let position = self.position;
             tracing::warn!(

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::delivery::Delivery;
-use super::shared::Shared;
+use super::shared::SessionBuffer;
 
 /// A set of messages that are processed serially: all of them in `total` order, those of one key in `key` order. A session delivers nothing from an occupied lane.
-pub(crate) struct Lane(Arc<Shared>, Bytes);
+pub(crate) struct Lane(Arc<SessionBuffer>, Bytes);
 
 impl Lane {
     pub(crate) fn vacate(&self) {
@@ -17,7 +17,7 @@ impl Lane {
 }
 
 /// Marks leases as stalled, because their transaction waits for their partition, until dropped.
-pub(crate) struct Stalled(Arc<Shared>, usize);
+pub(crate) struct Stalled(Arc<SessionBuffer>, usize);
 
 impl Drop for Stalled {
     fn drop(&mut self) {

@@ -16,14 +16,14 @@ use tokio::time::Instant;
 
 /// Bounds on a lease's deadline, on the local clock.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Due {
+pub(super) struct LeaseDeadline {
     /// The server does not expire the lease before this time.
     pub(super) early: Instant,
     /// By this time it has expired, unless it was extended or settled.
     pub(super) late: Instant,
 }
 
-impl Due {
+impl LeaseDeadline {
     /// A lease that ends `length` after the server applies a request sent at `asked`. The apply time is unknown, so `late` is accurate only if the response is fast.
     pub(super) fn extended(asked: Instant, length: Duration) -> Self {
         Self {
@@ -32,7 +32,7 @@ impl Due {
         }
     }
 
-    pub(super) fn is_over(&self, now: Instant) -> bool {
+    pub(super) fn is_expired(&self, now: Instant) -> bool {
         self.early <= now
     }
 }
@@ -43,7 +43,7 @@ pub(super) struct LeaseClock {
     /// When the request was sent.
     asked: Instant,
     /// When the response was read.
-    heard: Instant,
+    received_at: Instant,
     /// The server time between the two, in Unix milliseconds.
     now_ms: u64,
 }
@@ -52,40 +52,41 @@ impl LeaseClock {
     pub(super) fn new(asked: Instant, now_ms: u64) -> Self {
         Self {
             asked,
-            heard: Instant::now(),
+            received_at: Instant::now(),
             now_ms,
         }
     }
 
     /// Estimates when the server time reaches `deadline_ms`.
-    fn due(&self, deadline_ms: u64) -> Due {
+    fn due(&self, deadline_ms: u64) -> LeaseDeadline {
         let ahead = Duration::from_millis(deadline_ms.saturating_sub(self.now_ms));
-        Due {
+        LeaseDeadline {
             early: self.asked + early(ahead),
-            late: self.heard + late(ahead),
+            late: self.received_at + late(ahead),
         }
     }
 
     /// The deadline of a lease that had `left_ms` left at `now_ms`, according to a frame received at `read`. It never lasts longer than the frame says, even if the server time has jumped forward.
-    pub(super) fn due_in(&self, now_ms: u64, left_ms: u64, read: Instant) -> Due {
-        let reckoned = self.due(now_ms.saturating_add(left_ms));
+    pub(super) fn due_in(&self, now_ms: u64, left_ms: u64, read: Instant) -> LeaseDeadline {
+        let estimated = self.due(now_ms.saturating_add(left_ms));
         let left = Duration::from_millis(left_ms);
-        Due {
-            early: reckoned.early.min(read + early(left)),
-            late: reckoned.late.min(read + late(left)),
+        LeaseDeadline {
+            early: estimated.early.min(read + early(left)),
+            late: estimated.late.min(read + late(left)),
         }
     }
 
     /// Whether this sample is more precise than a later one whose response was slow. It is not if the later sample is further ahead than this one allows, because then the server time has jumped forward.
-    pub(super) fn is_better_than(&self, later: &Self) -> bool {
+    pub(super) fn is_more_precise_than(&self, later: &Self) -> bool {
         let reached = self.due(later.now_ms).early;
-        later.asked < reached && reached <= later.heard
+        later.asked < reached && reached <= later.received_at
     }
 
     /// The current server time, slightly underestimated.
     pub(super) fn now_ms(&self) -> u64 {
-        self.now_ms
-            .saturating_add(u64::try_from(self.heard.elapsed().as_millis()).unwrap_or(u64::MAX))
+        self.now_ms.saturating_add(
+            u64::try_from(self.received_at.elapsed().as_millis()).unwrap_or(u64::MAX),
+        )
     }
 
     /// Time since the request was sent.
@@ -151,9 +152,9 @@ mod tests {
         tokio::time::advance(100 * SECOND).await;
         let quick = LeaseClock::new(begun + 10 * SECOND, 10_000);
         let slow = LeaseClock::new(begun + 11 * SECOND, 15_000);
-        assert!(quick.is_better_than(&slow));
+        assert!(quick.is_more_precise_than(&slow));
         let younger = LeaseClock::new(begun + 90 * SECOND, 90_010);
-        assert!(!quick.is_better_than(&younger));
+        assert!(!quick.is_more_precise_than(&younger));
     }
 
     #[tokio::test(start_paused = true)]
@@ -164,19 +165,19 @@ mod tests {
         let now = Instant::now();
         let due = before.due_in(DAY_MS, 1000, now);
         assert!(
-            due.is_over(now + SECOND) && !due.is_over(now) && due.late < now + 2 * SECOND,
+            due.is_expired(now + SECOND) && !due.is_expired(now) && due.late < now + 2 * SECOND,
             "{due:?}"
         );
-        assert!(!before.is_better_than(&LeaseClock::new(now, DAY_MS)));
+        assert!(!before.is_more_precise_than(&LeaseClock::new(now, DAY_MS)));
     }
 
     #[tokio::test(start_paused = true)]
     async fn deadline_in_the_past_is_already_expired() {
         let lease_clock = LeaseClock::new(Instant::now(), 5000);
         assert!(
-            lease_clock.due(5000).is_over(Instant::now())
-                && lease_clock.due(0).is_over(Instant::now())
+            lease_clock.due(5000).is_expired(Instant::now())
+                && lease_clock.due(0).is_expired(Instant::now())
         );
-        assert!(!lease_clock.due(5100).is_over(Instant::now()));
+        assert!(!lease_clock.due(5100).is_expired(Instant::now()));
     }
 }

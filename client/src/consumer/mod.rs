@@ -38,10 +38,10 @@ use crate::settings::millis;
 
 use actor::Command;
 use group::{Group, Settings, Taken};
-use held::{Common, Held};
-use outcome::How;
+use held::{Held, SessionHandle};
+use outcome::SettleAction;
 use settle::Item;
-use shared::Shared;
+use shared::SessionBuffer;
 
 pub use delivery::Delivery;
 pub(crate) use held::PendingAck;
@@ -384,7 +384,7 @@ impl<T, C> Consumer<T, C> {
     /// [`Worker`](crate::Worker) does so automatically.
     pub fn extend_untaken(&self) {
         for common in self.group.all() {
-            let Common {
+            let SessionHandle {
                 shared,
                 commands,
                 timeout,
@@ -392,7 +392,13 @@ impl<T, C> Consumer<T, C> {
                 ..
             } = &*common;
             for (position, token) in shared.renew(*lease) {
-                let item = Item::new(position, token, How::extend(Some(*lease)), *timeout, None);
+                let item = Item::new(
+                    position,
+                    token,
+                    SettleAction::extend(Some(*lease)),
+                    *timeout,
+                    None,
+                );
                 let _ = commands.send(Command::Settle(item)); // an ended session has nothing to extend
             }
         }
@@ -446,14 +452,14 @@ impl<T, C> Consumer<T, C> {
 
     /// Number of messages successfully settled so far: acknowledged, retried, released or parked.
     pub fn settled_count(&self) -> u64 {
-        self.group.sum(Shared::settled_count)
+        self.group.sum(SessionBuffer::settled_count)
     }
 
     /// Number of prefetched messages skipped because their lease had expired by the local clock, or because
     /// they followed such a message in order. This happens after a long pause or disconnect, or when the
     /// application consumes too slowly. The messages are redelivered to this or another consumer.
     pub fn lost_count(&self) -> u64 {
-        self.group.sum(Shared::lost_count)
+        self.group.sum(SessionBuffer::lost_count)
     }
 
     /// Waits for all pending settles, then returns the failures of background settles since the last call. At
@@ -462,12 +468,12 @@ impl<T, C> Consumer<T, C> {
     /// # Errors
     /// [`Error::Closed`] if the consumer has ended.
     pub async fn settled(&self) -> Result<Vec<FailedSettle>, Error> {
-        let mut told = true;
-        for settled in self.group.ask(Command::Settled) {
-            told &= settled.await.is_ok();
+        let mut all_answered = true;
+        for settled in self.group.broadcast(Command::Settled) {
+            all_answered &= settled.await.is_ok();
         }
         let failures = self.failures();
-        if told || !failures.is_empty() {
+        if all_answered || !failures.is_empty() {
             Ok(failures)
         } else {
             Err(Error::Closed("consumer"))

@@ -125,13 +125,13 @@ pub struct FailedSettle {
 }
 
 /// The wire fields of a settle.
-pub(super) struct How {
+pub(super) struct SettleAction {
     pub(super) outcome: v1::Outcome,
     pub(super) delay_ms: u64,
     pub(super) reason: String,
 }
 
-impl How {
+impl SettleAction {
     /// Extends the lease to `by` from now, or by the subscription's lease duration.
     pub(super) fn extend(by: Option<Duration>) -> Self {
         Self {
@@ -142,7 +142,7 @@ impl How {
     }
 }
 
-impl From<Outcome> for How {
+impl From<Outcome> for SettleAction {
     fn from(outcome: Outcome) -> Self {
         let plain = |outcome| Self {
             outcome,
@@ -158,12 +158,12 @@ impl From<Outcome> for How {
             Outcome::Retry { after, reason } => Self {
                 outcome: v1::Outcome::Retry,
                 delay_ms: delay_ms(after),
-                reason: cut(reason),
+                reason: truncate_reason(reason),
             },
             Outcome::Park { reason } => Self {
                 outcome: v1::Outcome::Park,
                 delay_ms: 0,
-                reason: cut(reason),
+                reason: truncate_reason(reason),
             },
         }
     }
@@ -177,7 +177,7 @@ fn delay_ms(delay: Option<Duration>) -> u64 {
 }
 
 /// Truncates an overlong reason, so that it cannot make the settle fail.
-fn cut(joined: String) -> String {
+fn truncate_reason(joined: String) -> String {
     let (reason, stack) = failure::split(&joined);
     failure::join(failure::cut_reason(reason), stack)
 }
@@ -188,22 +188,22 @@ mod tests {
 
     #[test]
     fn long_reasons_are_truncated_at_a_character_boundary() {
-        let how = How::from(Outcome::park("ä".repeat(200)));
+        let how = SettleAction::from(Outcome::park("ä".repeat(200)));
         assert_eq!(how.reason, "ä".repeat(128));
-        let how = How::from(Outcome::retry().because(format!("x{}", "ä".repeat(200))));
+        let how = SettleAction::from(Outcome::retry().because(format!("x{}", "ä".repeat(200))));
         assert_eq!(how.reason.len(), 255);
     }
 
     #[test]
     fn sub_millisecond_retry_delay_rounds_up_to_1_ms() {
         assert_eq!(
-            How::from(Outcome::snooze(Duration::from_micros(3))).delay_ms,
+            SettleAction::from(Outcome::snooze(Duration::from_micros(3))).delay_ms,
             1
         );
         assert_eq!(
-            How::from(Outcome::retry_after(Duration::from_micros(3))).delay_ms,
+            SettleAction::from(Outcome::retry_after(Duration::from_micros(3))).delay_ms,
             1
         );
-        assert_eq!(How::from(Outcome::retry()).delay_ms, 0);
+        assert_eq!(SettleAction::from(Outcome::retry()).delay_ms, 0);
     }
 }

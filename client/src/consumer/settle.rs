@@ -10,9 +10,9 @@ use quorate_terms::limits::{SETTLE_MESSAGES_MAX, SETTLE_RANGES_MAX};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::lease_clock::Due;
-use super::outcome::{How, Outcome};
-use super::shared::Shared;
+use super::lease_clock::LeaseDeadline;
+use super::outcome::{Outcome, SettleAction};
+use super::shared::SessionBuffer;
 use crate::error::{Error, Reason};
 use crate::status::refusal;
 
@@ -40,11 +40,11 @@ impl Item {
     pub(super) fn new(
         position: u64,
         token: u64,
-        how: How,
+        how: SettleAction,
         timeout: Duration,
         reply: Option<oneshot::Sender<Result<(), Error>>>,
     ) -> Self {
-        let How {
+        let SettleAction {
             outcome,
             delay_ms,
             reason,
@@ -136,11 +136,11 @@ impl Settles {
     }
 
     /// Requests the server time, unless such a request is already in flight.
-    pub(super) fn ask_for_time(&mut self) {
+    pub(super) fn request_time(&mut self) {
         self.ask = self.asked.is_none();
     }
 
-    pub(super) fn asks(&self) -> bool {
+    pub(super) fn wants_time(&self) -> bool {
         self.ask
     }
 
@@ -157,12 +157,12 @@ impl Settles {
             });
         }
         self.ask = false; // this response carries the time too
-        let most = if buggify("client/settle/one_at_a_time") {
+        let limit = if buggify("client/settle/one_at_a_time") {
             1
         } else {
             SETTLE_MESSAGES_MAX as usize
         };
-        let take = self.waiting.len().min(most);
+        let take = self.waiting.len().min(limit);
         let mut items: Vec<Item> = self.waiting.drain(..take).collect();
         let first = items.first()?;
         // Sorting lets out-of-order acks merge into ranges. Mixed outcomes keep their order, because a retry before an ack may differ from one after it.
@@ -202,7 +202,7 @@ impl Settles {
     }
 
     /// Processes a response. Returns false if it matches no request.
-    pub(super) fn answer(&mut self, settled: v1::Settled, shared: &Shared) -> bool {
+    pub(super) fn answer(&mut self, settled: v1::Settled, shared: &SessionBuffer) -> bool {
         if let Some((_, at)) = self.asked.take_if(|(id, _)| *id == settled.id) {
             shared.synced(at, settled.now_ms);
             return true;
@@ -218,15 +218,16 @@ impl Settles {
         let mut done = 0;
         let mut extended = Vec::new();
         shared.revoke_with(&settled.revoked);
-        let refused = refused_of(&items, &settled.refused);
+        let refused = rejections_by_token(&items, &settled.refused);
         for item in items {
             let result = match refused.get(&item.token).copied().flatten() {
-                Some(refused) => Err(judge(&item, refused.refusal.clone(), shared)),
+                Some(refused) => Err(rejection_error(&item, refused.refusal.clone(), shared)),
                 None => Ok(()),
             };
             match item.outcome {
                 v1::Outcome::Extend if result.is_ok() => {
-                    let due = Due::extended(item.asked, Duration::from_millis(item.delay_ms));
+                    let due =
+                        LeaseDeadline::extended(item.asked, Duration::from_millis(item.delay_ms));
                     // A lease may be extended twice in one settle, and each caller needs its answer.
                     extended.push((due, item));
                     continue;
@@ -249,7 +250,7 @@ impl Settles {
                 .for_each(|(_, item)| finish(item, Ok(()), shared));
         }
         shared.settled(done);
-        shared.let_go_all(tokens.into_iter());
+        shared.forget_all(tokens.into_iter());
         true
     }
 
@@ -269,7 +270,12 @@ impl Settles {
     }
 
     /// Fails the settles whose deadline has passed.
-    pub(super) fn expire(&mut self, now: Instant, error: &dyn Fn() -> Error, shared: &Shared) {
+    pub(super) fn expire(
+        &mut self,
+        now: Instant,
+        error: &dyn Fn() -> Error,
+        shared: &SessionBuffer,
+    ) {
         let mut late = Vec::new();
         for Sent { items, .. } in self.sent.values_mut() {
             late.extend(
@@ -297,7 +303,7 @@ impl Settles {
     }
 
     /// Fails all settles.
-    pub(super) fn fail(&mut self, error: &Error, shared: &Shared) {
+    pub(super) fn fail(&mut self, error: &Error, shared: &SessionBuffer) {
         self.rewind();
         for item in std::mem::take(&mut self.waiting) {
             fail(item, &|| error.clone(), shared);
@@ -306,7 +312,7 @@ impl Settles {
 }
 
 /// Maps each item's token to its rejection, if any. Positions would be ambiguous, because a message may have been leased again. Uses range lookups, since there may be thousands of items and rejections.
-fn refused_of<'a>(
+fn rejections_by_token<'a>(
     items: &[Item],
     refused: &'a [v1::SettleRefused],
 ) -> BTreeMap<u64, Option<&'a v1::SettleRefused>> {
@@ -324,7 +330,7 @@ fn refused_of<'a>(
     found
 }
 
-fn fail(item: Item, error: &dyn Fn() -> Error, shared: &Shared) {
+fn fail(item: Item, error: &dyn Fn() -> Error, shared: &SessionBuffer) {
     let error = match item.uncertain {
         true => Error::SettleUnknown {
             position: item.position,
@@ -333,18 +339,18 @@ fn fail(item: Item, error: &dyn Fn() -> Error, shared: &Shared) {
     };
     let token = item.token;
     if item.outcome != v1::Outcome::Extend {
-        shared.let_go(token);
+        shared.forget(token);
     }
     finish(item, Err(error), shared);
 }
 
 /// A resent settle is rejected as stale if its first attempt was applied. Its outcome is therefore unknown, unless the lease was redelivered in between.
-fn judge(item: &Item, wire: Option<v1::Refusal>, shared: &Shared) -> Error {
+fn rejection_error(item: &Item, wire: Option<v1::Refusal>, shared: &SessionBuffer) -> Error {
     let refusal = refusal(wire);
     let position = item.position;
     match refusal.reason {
         Reason::StaleLease | Reason::NeverLeased | Reason::UnknownConsumer
-            if item.uncertain && !shared.came_again(item.token) =>
+            if item.uncertain && !shared.was_redelivered(item.token) =>
         {
             Error::SettleUnknown { position }
         }
@@ -353,7 +359,7 @@ fn judge(item: &Item, wire: Option<v1::Refusal>, shared: &Shared) -> Error {
     }
 }
 
-fn finish(item: Item, result: Result<(), Error>, shared: &Shared) {
+fn finish(item: Item, result: Result<(), Error>, shared: &SessionBuffer) {
     match &result {
         _ if item.outcome == v1::Outcome::Extend => {}
         Err(Error::StaleLease { .. }) if item.quiet => shared.refused(item.token),

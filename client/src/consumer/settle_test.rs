@@ -4,7 +4,7 @@ type Answer = oneshot::Receiver<Result<(), Error>>;
 
 fn item(position: u64, token: u64, outcome: v1::Outcome) -> (Item, Answer) {
     let (reply, answer) = oneshot::channel();
-    let how = How {
+    let how = SettleAction {
         outcome,
         delay_ms: 0,
         reason: String::new(),
@@ -72,7 +72,7 @@ fn acks_are_deferred_only_if_no_caller_awaits_them() {
         for (outcome, awaited) in items {
             let (reply, answer) = oneshot::channel();
             answers.push(answer);
-            let how = How {
+            let how = SettleAction {
                 outcome: *outcome,
                 delay_ms: 0,
                 reason: String::new(),
@@ -106,7 +106,7 @@ fn interleaved_acks_and_retries_are_sent_in_call_order() {
 
 #[test]
 fn rejected_ack_does_not_fail_other_acks_in_the_same_request() {
-    let shared = Shared::default();
+    let shared = SessionBuffer::default();
     // The second message was leased again before its first lease was settled.
     let (mut settles, mut answers) = pushed(&[(1, 11, Ack), (2, 12, Ack), (2, 22, Ack)]);
     let id = settles.next().unwrap().id;
@@ -136,7 +136,7 @@ fn rejected_ack_does_not_fail_other_acks_in_the_same_request() {
 
 #[test]
 fn stale_lease_error_on_a_resent_ack_is_definite_only_if_the_message_was_redelivered() {
-    let shared = Shared::default();
+    let shared = SessionBuffer::default();
     shared.synced(Instant::now(), 0);
     let delivery = |(position, token)| v1::Delivery {
         position,
@@ -187,7 +187,7 @@ fn stale_lease_error_on_a_resent_ack_is_definite_only_if_the_message_was_redeliv
 
 #[test]
 fn pending_settlements_time_out() {
-    let shared = Shared::default();
+    let shared = SessionBuffer::default();
     let (mut settles, mut answers) = pushed(&[(1, 11, Ack)]);
     settles.next();
     let (waiting, mut unsent) = item(2, 12, Ack);
@@ -204,7 +204,7 @@ fn pending_settlements_time_out() {
 /// The release reports no failure, and is not resent on a new stream, which redelivers the message.
 #[test]
 fn releasing_a_dropped_delivery_is_best_effort() {
-    let shared = Shared::default();
+    let shared = SessionBuffer::default();
     let mut settles = Settles::default();
     settles.push(Item::give_back(1, 11, Duration::from_secs(9)));
     let settle = settles.next().unwrap();
@@ -227,11 +227,11 @@ fn releasing_a_dropped_delivery_is_best_effort() {
 
 #[tokio::test(start_paused = true)]
 async fn consumer_requests_the_server_time_only_if_no_other_request_will_return_it() {
-    let shared = Shared::default();
+    let shared = SessionBuffer::default();
     let (mut settles, _answers) = pushed(&[(1, 11, Ack)]);
-    settles.ask_for_time();
+    settles.request_time();
     let id = settles.next().unwrap().id;
-    assert!(!settles.asks() && settles.next().is_none());
+    assert!(!settles.wants_time() && settles.next().is_none());
     tokio::time::advance(Duration::from_secs(3)).await;
     assert!(settles.answer(
         v1::Settled {
@@ -246,13 +246,16 @@ async fn consumer_requests_the_server_time_only_if_no_other_request_will_return_
         Duration::from_secs(3),
         "since it was sent"
     );
-    settles.ask_for_time();
-    assert!(settles.asks() && settles.is_empty(), "nobody waits for it");
+    settles.request_time();
+    assert!(
+        settles.wants_time() && settles.is_empty(),
+        "nobody waits for it"
+    );
     let asked = settles.next().unwrap();
     assert!(asked.ranges.is_empty() && settles.next().is_none());
     settles.expire(Instant::now(), &|| Error::Closed("consumer"), &shared);
-    settles.ask_for_time();
-    assert!(!settles.asks(), "it is asked for");
+    settles.request_time();
+    assert!(!settles.wants_time(), "it is asked for");
     assert!(settles.answer(
         v1::Settled {
             id: asked.id,

@@ -14,8 +14,8 @@ use quorate_simpoint::{Component, Holding};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
-use super::buffer::{Hold, Returned, State, Waiting};
-use super::lease_clock::{Due, LeaseClock};
+use super::buffer::{LeaseState, Prefetched, Returned, State};
+use super::lease_clock::{LeaseClock, LeaseDeadline};
 use super::outcome::FailedSettle;
 use super::resent::Resent;
 use super::signal::Signal;
@@ -25,7 +25,7 @@ use crate::partitioned::Load;
 /// Maximum settle failures kept until the application takes them.
 const FAILURES_MAX: usize = 65_536;
 /// How long to wait for the revocation of an expired lease.
-const NEWS_TIMEOUT: Duration = Duration::from_secs(10);
+const REVOCATION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The queue and the subscription that deliveries come from.
 #[derive(Debug, Default)]
@@ -38,11 +38,11 @@ pub(crate) struct Place {
 
 /// A session's buffer behind a lock, with its wakers. Bounded by the credit, since the server sends no more than that.
 #[derive(Debug, Default)]
-pub(super) struct Shared {
+pub(super) struct SessionBuffer {
     pub(super) place: Place,
     state: Mutex<State>,
     waker: AtomicWaker,
-    room: Notify,
+    freed: Notify,
     pub(super) signal: Arc<Signal>,
 }
 
@@ -58,9 +58,9 @@ pub(super) type Popped = (Option<v1::Delivery>, Dropped);
 /// Positions and tokens of dropped messages.
 pub(super) type Dropped = Vec<(u64, u64)>;
 
-impl Shared {
+impl SessionBuffer {
     /// State for mock deliveries, which have no leases.
-    pub(super) fn by_hand() -> Self {
+    pub(super) fn mock() -> Self {
         let shared = Self::default();
         shared.state.lock().auto_ack = true;
         shared
@@ -91,7 +91,7 @@ impl Shared {
     }
 
     /// Whether it was ever attached.
-    pub(super) fn has_begun(&self) -> bool {
+    pub(super) fn was_attached(&self) -> bool {
         self.state.lock().lease_clock.is_some()
     }
 
@@ -109,18 +109,18 @@ impl Shared {
             std::mem::take(&mut state.dropped),
         );
         drop(state);
-        self.room.notify_one();
+        self.freed.notify_one();
         popped
     }
 
-    /// Returns the positions and tokens of prefetched messages whose lease is half expired and needs extending. Their deadlines stay unchanged until [`Shared::extended`] confirms the extension.
+    /// Returns the positions and tokens of prefetched messages whose lease is half expired and needs extending. Their deadlines stay unchanged until [`SessionBuffer::extended`] confirms the extension.
     pub(super) fn renew(&self, lease: Duration) -> Vec<(u64, u64)> {
         let now = Instant::now();
         let mut state = self.state.lock();
         if state.auto_ack {
             return Vec::new();
         }
-        let is_due = |waiting: &&mut Waiting| {
+        let is_due = |waiting: &&mut Prefetched| {
             waiting.due.early <= now + lease / 2
                 && waiting
                     .extending
@@ -135,7 +135,7 @@ impl Shared {
     }
 
     /// The server has extended these leases.
-    pub(super) fn extended(&self, leases: &BTreeMap<u64, Due>) {
+    pub(super) fn extended(&self, leases: &BTreeMap<u64, LeaseDeadline>) {
         let mut state = self.state.lock();
         for (token, due) in leases {
             state.renewed(*token, *due);
@@ -149,7 +149,7 @@ impl Shared {
     }
 
     /// The deadline of a held lease; `None` if it was settled or dropped.
-    pub(super) fn due(&self, token: u64) -> Option<Due> {
+    pub(super) fn due(&self, token: u64) -> Option<LeaseDeadline> {
         self.state.lock().held.get(&token).map(|lease| lease.due)
     }
 
@@ -159,7 +159,7 @@ impl Shared {
         let kept = state
             .held
             .get(&token)
-            .filter(|lease| !matches!(lease.hold, Hold::Lost));
+            .filter(|lease| !matches!(lease.hold, LeaseState::Lost));
         kept.map_or(Duration::ZERO, |lease| {
             lease.due.early.saturating_duration_since(Instant::now())
         })
@@ -185,17 +185,17 @@ impl Shared {
 
     /// Resolves when a held lease is lost or no longer tracked.
     pub(super) async fn watch(&self, token: u64) {
-        let (lost, told) = oneshot::channel();
+        let (lost, notified) = oneshot::channel();
         if let Some(lease) = self.state.lock().held.get_mut(&token) {
             match &mut lease.hold {
-                Hold::Kept => lease.hold = Hold::Watched(vec![lost]),
-                Hold::Watched(watchers) => watchers.push(lost),
-                Hold::Lost => return,
+                LeaseState::Kept => lease.hold = LeaseState::Watched(vec![lost]),
+                LeaseState::Watched(watchers) => watchers.push(lost),
+                LeaseState::Lost => return,
             }
         } else {
             return;
         }
-        let _ = told.await; // resolves when the sender is dropped
+        let _ = notified.await; // resolves when the sender is dropped
     }
 
     /// Whether the application's lease is known to be lost.
@@ -204,7 +204,7 @@ impl Shared {
             .lock()
             .held
             .get(&token)
-            .is_some_and(|lease| matches!(lease.hold, Hold::Lost))
+            .is_some_and(|lease| matches!(lease.hold, LeaseState::Lost))
     }
 
     /// Whether messages are acknowledged before delivery.
@@ -213,7 +213,7 @@ impl Shared {
     }
 
     /// Whether the buffer can take more. The credit bounds leased messages, but only this check bounds auto-acked ones.
-    pub(super) fn has_room(&self, credit: u32) -> bool {
+    pub(super) fn has_capacity(&self, credit: u32) -> bool {
         let state = self.state.lock();
         !state.auto_ack || state.ready.len() < credit.max(1) as usize
     }
@@ -225,11 +225,11 @@ impl Shared {
     }
 
     /// Resolves when a message leaves the buffer.
-    pub(super) async fn room(&self) {
-        self.room.notified().await;
+    pub(super) async fn capacity_freed(&self) {
+        self.freed.notified().await;
     }
 
-    /// Like [`Shared::pop`], but also reports errors and the end of the session.
+    /// Like [`SessionBuffer::pop`], but also reports errors and the end of the session.
     pub(super) fn poll_next(
         &self,
         cx: &mut Context<'_>,
@@ -239,7 +239,7 @@ impl Shared {
         let next = state.pop();
         let dropped = std::mem::take(&mut state.dropped);
         if next.is_some() || !dropped.is_empty() {
-            self.room.notify_one();
+            self.freed.notify_one();
         }
         let next = match next {
             Some(waiting) => Poll::Ready(Some(Ok(waiting.delivery))),
@@ -276,7 +276,7 @@ impl Shared {
                 });
                 let key = key.unwrap_or_default();
                 let held = Holding::new(Component::Client, delivery.message.len());
-                state.ready.push_back(Waiting {
+                state.ready.push_back(Prefetched {
                     delivery,
                     due,
                     extending: None,
@@ -296,7 +296,7 @@ impl Shared {
         state.lease_clock = Some(
             state
                 .lease_clock
-                .filter(|old| old.is_better_than(&new))
+                .filter(|old| old.is_more_precise_than(&new))
                 .unwrap_or(new),
         );
     }
@@ -318,7 +318,7 @@ impl Shared {
     }
 
     /// Wakes the application if a timeout alone may have unblocked a message.
-    pub(super) fn nudge(&self) {
+    pub(super) fn wake_if_overdue(&self) {
         if self.state.lock().is_overdue() {
             self.wake();
         }
@@ -330,10 +330,12 @@ impl Shared {
         let mut state = self.state.lock();
         let total = state.order == v1::Order::Total;
         state.lose(tokens.clone());
-        state.ready.retain(|Waiting { delivery, .. }| match total {
-            true => delivery.token < tokens.start || delivery.position < revoked.first_position,
-            false => !tokens.contains(&delivery.token),
-        });
+        state
+            .ready
+            .retain(|Prefetched { delivery, .. }| match total {
+                true => delivery.token < tokens.start || delivery.position < revoked.first_position,
+                false => !tokens.contains(&delivery.token),
+            });
         drop(state);
         self.wake(); // messages behind it may be unblocked
     }
@@ -386,7 +388,7 @@ impl Shared {
         let mut state = self.state.lock();
         match state.returned.get_mut(&token) {
             Some(returned) if !returned.is_revoked => {
-                returned.refused_until = Some(Instant::now() + NEWS_TIMEOUT);
+                returned.refused_until = Some(Instant::now() + REVOCATION_TIMEOUT);
             }
             _ => {
                 drop(state);
@@ -463,15 +465,15 @@ impl Shared {
     }
 
     /// Whether the token was redelivered on this stream, which proves that its lease was valid when the session resumed.
-    pub(super) fn came_again(&self, token: u64) -> bool {
+    pub(super) fn was_redelivered(&self, token: u64) -> bool {
         self.state.lock().again.contains(&token)
     }
 
-    pub(super) fn let_go(&self, token: u64) {
-        self.let_go_all(std::iter::once(token));
+    pub(super) fn forget(&self, token: u64) {
+        self.forget_all(std::iter::once(token));
     }
 
-    pub(super) fn let_go_all(&self, tokens: impl Iterator<Item = u64>) {
+    pub(super) fn forget_all(&self, tokens: impl Iterator<Item = u64>) {
         let mut state = self.state.lock();
         for token in tokens {
             state.held.remove(&token);
@@ -509,7 +511,7 @@ impl Shared {
     }
 
     /// Reports a non-fatal error to the application.
-    pub(super) fn trouble(&self, error: Error) {
+    pub(super) fn report_error(&self, error: Error) {
         self.state.lock().error = Some(error);
         self.wake();
     }

@@ -12,24 +12,24 @@ fn delivery(position: u64, token: u64) -> v1::Delivery {
 }
 
 /// A session attached just now, at cluster time 0.
-fn shared() -> Shared {
-    let shared = Shared::default();
+fn shared() -> SessionBuffer {
+    let shared = SessionBuffer::default();
     shared.synced(Instant::now(), 0);
     shared
 }
 
-fn push(shared: &Shared, deliveries: Vec<v1::Delivery>) {
+fn push(shared: &SessionBuffer, deliveries: Vec<v1::Delivery>) {
     shared.push(v1::Deliveries {
         deliveries,
         now_ms: 0,
     });
 }
 
-fn attach(shared: &Shared, attached: &v1::Attached) {
+fn attach(shared: &SessionBuffer, attached: &v1::Attached) {
     shared.attached(attached, Instant::now());
 }
 
-fn pop(shared: &Shared) -> Option<u64> {
+fn pop(shared: &SessionBuffer) -> Option<u64> {
     shared.pop().0.map(|delivery| delivery.token)
 }
 
@@ -42,7 +42,7 @@ fn reconnect_redelivers_only_messages_the_application_no_longer_holds() {
     );
     assert_eq!(pop(&shared), Some(10));
     assert_eq!(pop(&shared), Some(11));
-    shared.let_go(11);
+    shared.forget(11);
     shared.lost();
     assert!(
         pop(&shared).is_none(),
@@ -59,7 +59,7 @@ fn reconnect_redelivers_only_messages_the_application_no_longer_holds() {
         &shared,
         vec![delivery(1, 10), delivery(2, 11), delivery(3, 12)],
     );
-    assert!(shared.came_again(10));
+    assert!(shared.was_redelivered(10));
     assert_eq!(pop(&shared), Some(11));
     assert_eq!(pop(&shared), Some(12));
     assert!(pop(&shared).is_none());
@@ -80,7 +80,7 @@ fn buffered_messages_whose_leases_are_revoked_are_not_delivered() {
     assert_eq!(pop(&shared), Some(10));
     assert!(pop(&shared).is_none());
 }
-fn total() -> Shared {
+fn total() -> SessionBuffer {
     let shared = shared();
     attach(&shared, &attached(false));
     push(
@@ -103,7 +103,7 @@ fn attached(resumed: bool) -> v1::Attached {
     }
 }
 
-fn popped(shared: &Shared) -> Vec<u64> {
+fn popped(shared: &SessionBuffer) -> Vec<u64> {
     std::iter::from_fn(|| pop(shared)).collect()
 }
 
@@ -144,7 +144,7 @@ fn totally_ordered_queue_withholds_later_messages_until_a_release_is_confirmed()
     pop(&shared);
     shared.give_back(2, 11, &Bytes::new());
     assert!(popped(&shared).is_empty(), "3 and 4 are buffered");
-    shared.let_go(11);
+    shared.forget(11);
     push(&shared, vec![delivery(5, 14)]); // was already in flight
     assert!(popped(&shared).is_empty());
     push(&shared, vec![delivery(2, 15), delivery(3, 16)]);
@@ -197,11 +197,11 @@ fn buffered_auto_acked_messages_survive_a_reconnect() {
     };
     attach(&shared, &attached);
     push(&shared, vec![delivery(1, 10), delivery(2, 11)]);
-    assert!(!shared.has_room(2) && shared.has_room(3));
+    assert!(!shared.has_capacity(2) && shared.has_capacity(3));
     shared.lost();
     attach(&shared, &attached);
     assert_eq!(popped(&shared), [10, 11]);
-    assert!(shared.has_room(2));
+    assert!(shared.has_capacity(2));
 }
 
 #[test]
@@ -221,7 +221,7 @@ fn unconfirmed_release_still_blocks_later_messages_after_a_reconnect() {
         pop(&shared);
         shared.give_back(1, 10, &Bytes::new());
         if !settling {
-            shared.let_go(10);
+            shared.forget(10);
         }
         attach(&shared, &attached(resumed));
         push(&shared, vec![delivery(2, 11), delivery(3, 12)]);
@@ -382,7 +382,7 @@ async fn totally_ordered_delivery_waits_for_lease_revocation_after_a_rejected_re
         shared.state.lock().is_overdue(),
         "whoever waits is to look again"
     );
-    tokio::time::advance(NEWS_TIMEOUT).await;
+    tokio::time::advance(REVOCATION_TIMEOUT).await;
     assert_eq!(pop(&shared), Some(15), "not for ever");
 }
 
@@ -421,7 +421,7 @@ async fn lease_that_expires_during_processing_blocks_later_messages() {
         lease_left_ms: 9 * LEASE_MS,
         ..delivery
     };
-    type Resolve = fn(&Shared);
+    type Resolve = fn(&SessionBuffer);
     let ways: [(Resolve, &[u64]); 4] = [
         (|_| {}, &[]),
         (
@@ -437,7 +437,7 @@ async fn lease_that_expires_during_processing_blocks_later_messages() {
         (|shared| shared.answered(10), &[21]), // it was settled in time after all
         (
             |shared| {
-                let due = Due::extended(Instant::now(), 9 * SECOND);
+                let due = LeaseDeadline::extended(Instant::now(), 9 * SECOND);
                 shared.extended(&BTreeMap::from([(10, due)]));
             },
             &[21],
@@ -473,7 +473,7 @@ async fn extended_lease_is_timed_from_when_the_extension_was_requested() {
     tokio::time::advance(lease / 2).await;
     assert_eq!(shared.renew(lease), [(2, 11)]);
     assert_eq!(shared.renew(lease), [], "it is asked for");
-    let due = Due::extended(Instant::now(), lease);
+    let due = LeaseDeadline::extended(Instant::now(), lease);
     tokio::time::advance(SECOND).await;
     shared.extended(&BTreeMap::from([(10, due), (11, due)]));
     tokio::time::advance(KNOWN - 2 * SECOND).await;

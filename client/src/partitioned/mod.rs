@@ -52,7 +52,7 @@ pub(crate) fn destination(meta: &Meta, partitions: u32) -> Option<u32> {
 }
 
 /// A `CROSS_PARTITION` error that the client detects locally.
-pub(crate) fn cross(message: impl Into<String>, action: &str) -> Error {
+pub(crate) fn cross_partition_error(message: impl Into<String>, action: &str) -> Error {
     Error::Refused(Refusal {
         reason: Reason::CrossPartition,
         message: message.into(),
@@ -146,7 +146,7 @@ pub(crate) fn each(calls: &Caller, partitions: u32) -> impl Iterator<Item = Call
 }
 
 /// Makes a call in one partition, and retries while the partition may still be waiting for a definition.
-pub(crate) async fn patiently<T, F: Future<Output = Result<T, Error>>>(
+pub(crate) async fn retry_until_defined<T, F: Future<Output = Result<T, Error>>>(
     calls: Caller,
     call: impl Fn(Caller) -> F,
 ) -> Result<T, Error> {
@@ -177,7 +177,7 @@ pub(crate) async fn read_all<Q: Unary>(
         let request = request(calls.namespace());
         async move { calls.read(request).await }
     };
-    try_join_all(each(calls, partitions).map(|calls| patiently(calls, read))).await
+    try_join_all(each(calls, partitions).map(|calls| retry_until_defined(calls, read))).await
 }
 
 /// Changes a queue, or each of its partitions. `request` gets the namespace and the number of requests.
@@ -193,7 +193,8 @@ pub(crate) async fn change_all<Q: Unary>(
         let request = request(calls.namespace(), partitions);
         async move { calls.change(request).await }
     };
-    let results = join_all(each(calls, partitions).map(|calls| patiently(calls, change))).await;
+    let results =
+        join_all(each(calls, partitions).map(|calls| retry_until_defined(calls, change))).await;
     let is_applied = results
         .iter()
         .any(|result| matches!(result, Ok(_) | Err(Error::Unknown { .. })));

@@ -135,13 +135,13 @@ impl Turns {
             return Vec::new();
         }
         self.surplus_since = None;
-        let mut room = self
+        let mut capacity = self
             .limit()
             .saturating_sub(loads.iter().map(|load| load.held).sum());
         let mut released = Vec::new();
         for partition in (0..loads.len()).map(|offset| (next + offset) % loads.len()) {
-            match room.checked_sub(loads[partition].buffered) {
-                Some(left) => room = left,
+            match capacity.checked_sub(loads[partition].buffered) {
+                Some(left) => capacity = left,
                 None => released.push(partition),
             }
         }
@@ -155,19 +155,19 @@ impl Turns {
         released
     }
 
-    fn invite(&mut self, loads: &[Load], room: usize, now: Instant) {
-        let may_come = |load: Load| load.is_connected && load.held + load.buffered == 0;
+    fn invite(&mut self, loads: &[Load], capacity: usize, now: Instant) {
+        let may_deliver = |load: Load| load.is_connected && load.held + load.buffered == 0;
         self.invited
-            .retain(|(partition, _)| may_come(loads[*partition]));
+            .retain(|(partition, _)| may_deliver(loads[*partition]));
         self.misses += self
             .invited
             .extract_if(.., |(_, until)| *until <= now)
             .count();
-        while room > 0 && self.invited.len() < room + self.misses {
+        while capacity > 0 && self.invited.len() < capacity + self.misses {
             let Some(partition) = self.waiting.pop_front() else {
                 return;
             };
-            if may_come(loads[partition]) {
+            if may_deliver(loads[partition]) {
                 self.invited
                     .push((partition, now + GRACE * (1 << self.releases[partition])));
             }

@@ -16,19 +16,19 @@ use tonic::{Status, Streaming};
 
 use super::close::{self, Answer, Closing};
 use super::ledger::{Item, Ledger};
-use super::shared::Shared;
+use super::shared::SessionWindow;
 use super::stream::{Opener, Stream};
 use crate::backoff::Backoff;
 use crate::error::{Error, Reason};
 use crate::inbox::close_and_take;
 use crate::partitioned::lacks_definition;
 use crate::silence::{SILENCE, Silence};
-use crate::status::{Verdict, in_transit, judge, judge_refusal, refusal};
+use crate::status::{Verdict, classify, classify_refusal, in_transit, refusal};
 
 /// How often to check deadlines and leader silence.
 const TICK: Duration = Duration::from_millis(100);
 /// Maximum commands read from the inbox at once.
-const COMMANDS_AT_ONCE: usize = 1024;
+const COMMAND_BATCH_MAX: usize = 1024;
 
 /// A request from the producer handle.
 pub(super) enum Command {
@@ -60,13 +60,13 @@ pub(super) struct Actor {
     ledger: Ledger,
     inbox: mpsc::UnboundedReceiver<Command>,
     taken: Vec<Command>,
-    shared: Arc<Shared>,
+    shared: Arc<SessionWindow>,
     timeout: Duration,
     closing: Option<Closing>,
     /// Whether the first rejected message stops the producer.
     ends_with_refusal: bool,
     /// Why the last batch to be resent was rejected; used in timeout errors.
-    obstacle: Option<String>,
+    last_rejection: Option<String>,
     /// The server's last error, if it said that stored messages have not reached their partition.
     transit: Option<Error>,
     /// The queue was deleted, as opposed to its definition still propagating.
@@ -80,11 +80,11 @@ impl Actor {
         queue: String,
         ledger: Ledger,
         inbox: mpsc::UnboundedReceiver<Command>,
-        shared: Arc<Shared>,
+        shared: Arc<SessionWindow>,
         timeout: Duration,
         ends_with_refusal: bool,
     ) -> Self {
-        let taken = Vec::with_capacity(COMMANDS_AT_ONCE);
+        let taken = Vec::with_capacity(COMMAND_BATCH_MAX);
         Self {
             opener,
             queue,
@@ -95,7 +95,7 @@ impl Actor {
             timeout,
             closing: None,
             ends_with_refusal,
-            obstacle: None,
+            last_rejection: None,
             transit: None,
             is_gone: false,
             backoff: Backoff::new(),
@@ -172,31 +172,31 @@ impl Actor {
                 return self.finish(stream).await;
             }
             let hold = self.ledger.unanswered() > 0 && buggify("client/actor/hold_back");
-            let lingers = self.set(timer.as_mut(), used);
+            let lingers = self.set_timer(timer.as_mut(), used);
             let sends = !draining && !hold && !lingers && self.ledger.has_unsent();
             tokio::select! {
                 biased;
                 response = stream.responses.message() => {
-                    silence.broken();
+                    silence.reset();
                     probe = Fuse::terminated();
-                    match self.take(&stream, response) {
+                    match self.on_response(&stream, response) {
                         Ok(refused) => draining |= refused,
                         Err(end) => return end,
                     }
                 }
-                count = self.inbox.recv_many(&mut self.taken, COMMANDS_AT_ONCE) => {
+                count = self.inbox.recv_many(&mut self.taken, COMMAND_BATCH_MAX) => {
                     if count == 0 {
                         return End::Closed;
                     }
                     if self.ledger.unanswered() == 0 {
-                        silence.broken(); // silence is timed from the first request
+                        silence.reset(); // silence is timed from the first request
                     }
                     self.absorb();
                 }
                 permit = stream.requests.reserve(), if sends => {
                     let Ok(permit) = permit else {
-                        let last = last_word(&mut stream.responses).await;
-                        return self.ended(&stream, &last);
+                        let last = final_response(&mut stream.responses).await;
+                        return self.on_stream_end(&stream, &last);
                     };
                     used = Instant::now();
                     if let Some(batch) = self.ledger.next(&self.queue) {
@@ -217,8 +217,8 @@ impl Actor {
                     if let Some(late) = self.overdue() {
                         return End::Fatal(late);
                     }
-                    if self.ledger.unanswered() > 0 && probe.is_terminated() && silence.doubts() {
-                        probe = self.ask_the_others(&stream);
+                    if self.ledger.unanswered() > 0 && probe.is_terminated() && silence.is_check_due() {
+                        probe = self.probe_leader(&stream);
                     }
                 }
             }
@@ -226,7 +226,7 @@ impl Actor {
     }
 
     /// Sets the timer to the end of the linger, or else to the session's next keepalive. Returns whether a batch is lingering.
-    fn set(&self, mut timer: Pin<&mut Sleep>, used: Instant) -> bool {
+    fn set_timer(&self, mut timer: Pin<&mut Sleep>, used: Instant) -> bool {
         let lingers_until = self
             .ledger
             .lingers_until()
@@ -246,10 +246,10 @@ impl Actor {
     }
 
     /// Asks the other nodes whether the leader has changed.
-    fn ask_the_others(&self, stream: &Stream) -> Fuse<BoxFuture<'static, bool>> {
+    fn probe_leader(&self, stream: &Stream) -> Fuse<BoxFuture<'static, bool>> {
         let router = self.opener.router.clone();
         let leader = stream.leader.clone();
-        async move { router.moved_from(&leader).await }
+        async move { router.leader_changed(&leader).await }
             .boxed()
             .fuse()
     }
@@ -257,7 +257,7 @@ impl Actor {
     fn overdue(&mut self) -> Option<Error> {
         overdue(&self.ledger, self.closing.as_ref()).then(|| {
             let last = self
-                .obstacle
+                .last_rejection
                 .take()
                 .unwrap_or_else(|| "no receipt from the leader".into());
             Error::OutOfTime {
@@ -268,7 +268,7 @@ impl Actor {
     }
 
     /// Processes one response. Returns whether it was a rejection, which leaves a sequence gap.
-    fn take(
+    fn on_response(
         &mut self,
         stream: &Stream,
         response: Result<Option<v1::PublishResponse>, Status>,
@@ -279,7 +279,7 @@ impl Actor {
         let mut response = response;
         let message = match &mut response {
             Ok(Some(message)) => message.response.take(),
-            _ => return Err(self.ended(stream, &response)),
+            _ => return Err(self.on_stream_end(stream, &response)),
         };
         match message {
             Some(Response::Receipt(receipt)) => {
@@ -289,28 +289,28 @@ impl Actor {
                     .confirm(&receipt)
                     .ok_or_else(|| mismatch("a receipt"))?;
                 self.backoff.reset();
-                self.obstacle = None;
+                self.last_rejection = None;
                 self.transit = None;
                 self.is_gone = false;
                 self.shared.free(freed);
                 Ok(false)
             }
-            Some(Response::Refused(refused)) => self.refused(refused),
+            Some(Response::Refused(refused)) => self.on_refusal(refused),
             Some(Response::Opened(_)) | None => Err(mismatch("a response")),
         }
     }
 
-    fn refused(&mut self, refused: v1::PublishRefused) -> Result<bool, End> {
+    fn on_refusal(&mut self, refused: v1::PublishRefused) -> Result<bool, End> {
         let first_seq = refused.first_seq;
         let count = u64::from(refused.count);
         let refusal = refusal(refused.refusal);
         if refusal.reason == Reason::InTransit {
             self.transit = Some(Error::Refused(refusal.clone()));
         }
-        match judge_refusal(refusal) {
-            Verdict::Certain(error) => match error.reason() {
+        match classify_refusal(refusal) {
+            Verdict::Final(error) => match error.reason() {
                 Some(Reason::SequenceGap) => {
-                    self.ledger.gap(first_seq);
+                    self.ledger.mark_gap(first_seq);
                     Ok(true)
                 }
                 Some(
@@ -318,7 +318,7 @@ impl Actor {
                 ) => Err(Self::session_lost(error)),
                 // The batch was stored on an earlier stream and only its receipt is rejected, so its sequence numbers are used up.
                 _ if self.ledger.is_stored(first_seq) => {
-                    self.obstacle = Some(format!("the leader returned: {error}"));
+                    self.last_rejection = Some(format!("the leader returned: {error}"));
                     Err(if error.retryable() {
                         End::Reopen { pause: true }
                     } else {
@@ -327,12 +327,12 @@ impl Actor {
                 }
                 Some(Reason::UnknownQueue) if self.opener.added.is_some() && !self.is_gone => {
                     let problem = "its partition lacks the queue; `quorate queue list` shows how to repair that";
-                    self.obstacle = Some(problem.into());
+                    self.last_rejection = Some(problem.into());
                     Err(End::NoQueue)
                 }
                 Some(Reason::Invalid) if count > 1 => {
                     self.ledger
-                        .part(first_seq, count)
+                        .split_rejected(first_seq, count)
                         .ok_or_else(|| mismatch("a rejection"))?;
                     Ok(true)
                 }
@@ -348,12 +348,12 @@ impl Actor {
                     }
                 }
             },
-            Verdict::Elsewhere { .. } | Verdict::Again { .. } => Err(End::Reopen { pause: true }),
+            Verdict::Redirect { .. } | Verdict::Retry { .. } => Err(End::Reopen { pause: true }),
         }
     }
 
     /// Decides how to continue after the stream has ended.
-    fn ended(
+    fn on_stream_end(
         &mut self,
         stream: &Stream,
         response: &Result<Option<v1::PublishResponse>, Status>,
@@ -368,14 +368,14 @@ impl Actor {
                 router.lost(&stream.leader, None, "closed the stream".into());
                 End::Reopen { pause: true }
             }
-            Err(status) => match judge(status) {
-                Verdict::Certain(error) => Self::session_lost(error),
-                Verdict::Elsewhere { leader, answer } => {
+            Err(status) => match classify(status) {
+                Verdict::Final(error) => Self::session_lost(error),
+                Verdict::Redirect { leader, answer } => {
                     let pause = leader.is_none();
                     router.lost(&stream.leader, leader, answer);
                     End::Reopen { pause }
                 }
-                Verdict::Again { answer, busy, .. } => {
+                Verdict::Retry { answer, busy, .. } => {
                     router.lost(&stream.leader, None, answer);
                     End::Reopen { pause: busy }
                 }
@@ -397,13 +397,13 @@ impl Actor {
             messages: Vec::new(),
             close: true,
         };
-        let until = closing.deadline.min(Instant::now() + close::CLOSE);
+        let until = closing.deadline.min(Instant::now() + close::CLOSE_TIMEOUT);
         let leader = stream.leader.clone();
-        let answer = tokio::time::timeout_at(until, close::tell(stream, batch))
+        let answer = tokio::time::timeout_at(until, close::send_close(stream, batch))
             .await
             .unwrap_or(Answer::None);
         let verdict = match answer {
-            Answer::Closed => return self.closed(),
+            Answer::Closed => return self.complete_close(),
             Answer::Refused(verdict) => {
                 closing.sent = sent_before;
                 verdict
@@ -412,19 +412,21 @@ impl Actor {
             Answer::None => return End::Reopen { pause: true },
         };
         match verdict {
-            Verdict::Certain(error) if close::over(&error) => return self.closed(),
-            Verdict::Certain(error) => return Self::session_lost(error),
-            Verdict::Elsewhere {
+            Verdict::Final(error) if close::is_session_ended(&error) => {
+                return self.complete_close();
+            }
+            Verdict::Final(error) => return Self::session_lost(error),
+            Verdict::Redirect {
                 leader: now_at,
                 answer,
             } => self.opener.router.lost(&leader, now_at, answer),
-            Verdict::Again { answer, .. } => self.opener.router.lost(&leader, None, answer),
+            Verdict::Retry { answer, .. } => self.opener.router.lost(&leader, None, answer),
         }
         End::Reopen { pause: true }
     }
 
     /// Completes the close: the session has ended, now or earlier.
-    fn closed(&mut self) -> End {
+    fn complete_close(&mut self) -> End {
         if let Some(closing) = self.closing.take() {
             closing.succeed();
         }
@@ -454,7 +456,7 @@ impl Actor {
                     _ = tick.tick() => if overdue(&self.ledger, self.closing.as_ref()) {
                         return Err(self.opener.router.no_leader(Instant::now() - self.timeout));
                     },
-                    count = self.inbox.recv_many(&mut self.taken, COMMANDS_AT_ONCE) => {
+                    count = self.inbox.recv_many(&mut self.taken, COMMAND_BATCH_MAX) => {
                         if count == 0 {
                             return Err(Error::Closed("producer"));
                         }
@@ -505,14 +507,14 @@ fn absorb(taken: &mut Vec<Command>, ledger: &mut Ledger, closing: &mut Option<Cl
     for command in taken.drain(..) {
         match command {
             Command::Send(item) => ledger.push(item),
-            Command::Flush => ledger.hurry(),
+            Command::Flush => ledger.skip_linger(),
             Command::Close { reply, deadline } => *closing = Some(Closing::new(reply, deadline)),
         }
     }
 }
 
 /// Reads why the stream ended, after the transport closed its request half.
-async fn last_word(
+async fn final_response(
     responses: &mut Streaming<v1::PublishResponse>,
 ) -> Result<Option<v1::PublishResponse>, Status> {
     tokio::time::timeout(SILENCE, responses.message())

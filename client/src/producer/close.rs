@@ -12,10 +12,10 @@ use tokio::time::Instant;
 
 use super::stream::Stream;
 use crate::error::{Error, Reason};
-use crate::status::{Verdict, judge, judge_refusal, refusal};
+use crate::status::{Verdict, classify, classify_refusal, refusal};
 
 /// How long to wait on one stream for the close to be confirmed.
-pub(super) const CLOSE: Duration = Duration::from_secs(5);
+pub(super) const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A pending close request.
 pub(super) struct Closing {
@@ -41,7 +41,7 @@ impl Closing {
     /// Reports the best known outcome of the close when the producer ends with `error`.
     pub(super) fn fail(self, error: &Error) {
         let error = match self {
-            Self { sent: true, .. } if over(error) => return self.succeed(),
+            Self { sent: true, .. } if is_session_ended(error) => return self.succeed(),
             Self { sent: true, .. } => error.clone().unknown(),
             _ => error.clone(),
         };
@@ -61,11 +61,11 @@ pub(super) enum Answer {
 }
 
 /// Whether the error means that the session has ended.
-pub(super) fn over(error: &Error) -> bool {
+pub(super) fn is_session_ended(error: &Error) -> bool {
     error.reason() == Some(&Reason::UnknownProducer)
 }
 
-pub(super) async fn tell(stream: Stream, batch: v1::PublishBatch) -> Answer {
+pub(super) async fn send_close(stream: Stream, batch: v1::PublishBatch) -> Answer {
     let Stream {
         requests,
         mut responses,
@@ -83,19 +83,19 @@ pub(super) async fn tell(stream: Stream, batch: v1::PublishBatch) -> Answer {
             Ok(Some(message)) => match message.response {
                 Some(Response::Receipt(_)) => return Answer::Closed,
                 Some(Response::Refused(refused)) => {
-                    return Answer::Refused(judge_refusal(refusal(refused.refusal)));
+                    return Answer::Refused(classify_refusal(refusal(refused.refusal)));
                 }
                 Some(Response::Opened(_)) | None => {}
             },
             Ok(None) => {
                 let answer = "closed the stream".into();
-                return Answer::Ended(Verdict::Again {
+                return Answer::Ended(Verdict::Retry {
                     answer,
                     applied: true,
                     busy: false,
                 });
             }
-            Err(status) => return Answer::Ended(judge(&status)),
+            Err(status) => return Answer::Ended(classify(&status)),
         }
     }
 }

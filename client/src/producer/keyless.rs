@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::actor::Command;
-use super::ledger::{Cutting, Freed, Item};
+use super::ledger::{BatchLimits, Freed, Item};
 use super::receipt::{Confirmed, aborted};
 use super::sessions::{Session, Sessions, Table};
 use crate::error::Error;
@@ -109,13 +109,13 @@ impl Table {
     }
 
     /// Chooses the partition for a keyless message. Each batch moves on to the next of the best-suited partitions.
-    pub(super) fn rotate(&mut self, cutting: Cutting, now: Instant) -> u32 {
-        let Cutting {
+    pub(super) fn rotate(&mut self, limits: BatchLimits, now: Instant) -> u32 {
+        let BatchLimits {
             messages,
             linger,
             window: (window, _),
             ..
-        } = cutting;
+        } = limits;
         let current = self.fitness(self.run.partition, window, now);
         let is_filling = current.is_good() && (1..window).contains(&current.free);
         if self.run.left == 0 || now >= self.run.until || !is_filling {
@@ -139,7 +139,7 @@ impl Table {
 
 impl Sessions {
     /// Waits for a new session to connect. Returns whether it has.
-    pub(super) async fn connects(&self, session: &Session) -> bool {
+    pub(super) async fn await_connected(&self, session: &Session) -> bool {
         let mut connected = session.shared.connected.subscribe();
         let waiting = {
             let _runtime = self.runtime.enter();
@@ -169,7 +169,7 @@ impl Sessions {
         let partitions = self.table.lock().partitions;
         for partition in (1..partitions).map(|offset| (full + offset) % partitions) {
             let session = self.session(&mut self.table.lock(), partition);
-            if session.is_full(Instant::now()) || !self.connects(&session).await {
+            if session.is_full(Instant::now()) || !self.await_connected(&session).await {
                 continue;
             }
             let (reply, answer) = oneshot::channel();

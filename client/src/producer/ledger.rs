@@ -20,7 +20,7 @@ pub(super) struct Item {
     pub(super) message: Bytes,
     /// Permits of the byte window that it holds. With 0, it counts against another session's window.
     pub(super) share: u32,
-    pub(super) handed_in: Instant,
+    pub(super) submitted_at: Instant,
     pub(super) deadline: Instant,
     pub(super) reply: oneshot::Sender<Result<Confirmed, Error>>,
     /// Set if another partition may take it.
@@ -82,7 +82,7 @@ pub(super) struct Ledger {
     confirmed: u64,
     /// Highest sequence number stored when the session was last opened. Messages up to here are stored even without a receipt. Later ones are not, and the new epoch fences any still in flight.
     stored: u64,
-    cutting: Cutting,
+    limits: BatchLimits,
     /// The size of `waiting` in bytes, and how many of its first messages a flush waits for.
     waiting_bytes: usize,
     hurried: usize,
@@ -90,7 +90,7 @@ pub(super) struct Ledger {
 
 /// Limits that decide when a batch is complete.
 #[derive(Clone, Copy)]
-pub(super) struct Cutting {
+pub(super) struct BatchLimits {
     /// Maximum messages per batch.
     pub(super) messages: usize,
     /// Maximum bytes per batch.
@@ -102,7 +102,7 @@ pub(super) struct Cutting {
 }
 
 impl Ledger {
-    pub(super) fn new(last_seq: u64, cutting: Cutting) -> Self {
+    pub(super) fn new(last_seq: u64, limits: BatchLimits) -> Self {
         Self {
             batches: VecDeque::new(),
             waiting: VecDeque::new(),
@@ -110,7 +110,7 @@ impl Ledger {
             unanswered: 0,
             confirmed: last_seq,
             stored: last_seq,
-            cutting,
+            limits,
             waiting_bytes: 0,
             hurried: 0,
         }
@@ -122,18 +122,18 @@ impl Ledger {
     }
 
     /// Lets the messages queued so far skip the linger.
-    pub(super) fn hurry(&mut self) {
+    pub(super) fn skip_linger(&mut self) {
         self.hurried = self.waiting.len();
     }
 
     /// Until when the next batch waits for more messages; `None` if it does not.
     pub(super) fn lingers_until(&self) -> Option<Instant> {
-        let Cutting {
+        let BatchLimits {
             messages,
             bytes,
             linger,
             window,
-        } = self.cutting;
+        } = self.limits;
         if linger.is_zero() || self.hurried > 0 || self.sent < self.batches.len() {
             return None;
         }
@@ -142,7 +142,7 @@ impl Ledger {
         self.waiting
             .front()
             .filter(|_| !full)
-            .map(|oldest| oldest.handed_in + linger)
+            .map(|oldest| oldest.submitted_at + linger)
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -175,7 +175,7 @@ impl Ledger {
     /// The next batch to send on this stream; `None` if all were sent.
     pub(super) fn next(&mut self, queue: &str) -> Option<v1::PublishBatch> {
         if self.sent == self.batches.len() {
-            let batch = self.cut()?;
+            let batch = self.form_batch()?;
             self.batches.push_back(batch);
         }
         let acked_seq = self.acked_seq();
@@ -203,16 +203,16 @@ impl Ledger {
             .map_or(self.confirmed, |batch| batch.first_seq - 1)
     }
 
-    fn cut(&mut self) -> Option<Batch> {
+    fn form_batch(&mut self) -> Option<Batch> {
         let first = self.waiting.pop_front()?;
         let mut bytes = first.bytes();
         let mut items = vec![first];
-        while items.len() < self.cutting.messages
+        while items.len() < self.limits.messages
             && !buggify("client/ledger/small_batch")
             && self
                 .waiting
                 .front()
-                .is_some_and(|item| bytes + item.bytes() <= self.cutting.bytes)
+                .is_some_and(|item| bytes + item.bytes() <= self.limits.bytes)
         {
             let Some(item) = self.waiting.pop_front() else {
                 break;
@@ -325,7 +325,7 @@ impl Ledger {
     }
 
     /// Splits batches that were rejected for one invalid message. Each message is resent alone on the next stream, so that the valid ones are stored. Returns `None` if they do not match what was sent.
-    pub(super) fn part(&mut self, first_seq: u64, count: u64) -> Option<()> {
+    pub(super) fn split_rejected(&mut self, first_seq: u64, count: u64) -> Option<()> {
         let at = self
             .batches
             .partition_point(|batch| batch.first_seq < first_seq);
@@ -347,7 +347,7 @@ impl Ledger {
     }
 
     /// Marks a batch as rejected because of an earlier gap. It is resent on the next stream.
-    pub(super) fn gap(&mut self, first_seq: u64) {
+    pub(super) fn mark_gap(&mut self, first_seq: u64) {
         if let Some(batch) = self
             .batches
             .iter_mut()

@@ -4,8 +4,8 @@ use bytes::Bytes;
 
 type Answer = oneshot::Receiver<Result<Confirmed, Error>>;
 
-fn cutting(messages: usize, bytes: usize) -> Cutting {
-    Cutting {
+fn limits(messages: usize, bytes: usize) -> BatchLimits {
+    BatchLimits {
         messages,
         bytes,
         linger: Duration::ZERO,
@@ -22,7 +22,7 @@ fn item(body: &str) -> (Item, Answer) {
         Item {
             share,
             message,
-            handed_in: now,
+            submitted_at: now,
             deadline: now,
             reply,
             detour: None,
@@ -32,7 +32,7 @@ fn item(body: &str) -> (Item, Answer) {
 }
 
 fn filled(batch_messages: usize, bodies: &[&str]) -> (Ledger, Vec<Answer>) {
-    let mut ledger = Ledger::new(10, cutting(batch_messages, 1 << 20));
+    let mut ledger = Ledger::new(10, limits(batch_messages, 1 << 20));
     let mut answers = Vec::new();
     for body in bodies {
         let (item, answer) = item(body);
@@ -81,7 +81,7 @@ fn batches_are_split_at_the_message_count_and_byte_limits() {
         [(11, vec!["a".into(), "b".into()]), (13, vec!["c".into()])]
     );
 
-    let mut ledger = Ledger::new(0, cutting(100, 300));
+    let mut ledger = Ledger::new(0, limits(100, 300));
     let large = "x".repeat(1000);
     for body in ["a", large.as_str(), "b"] {
         ledger.push(item(body).0);
@@ -153,8 +153,8 @@ fn batches_after_a_rejected_batch_get_new_sequence_numbers() {
     let (mut ledger, mut answers) = filled(1, &["a", "bad", "c", "d"]);
     sent(&mut ledger);
     ledger.refuse(12, 1, &invalid());
-    ledger.gap(13);
-    ledger.gap(14);
+    ledger.mark_gap(13);
+    ledger.mark_gap(14);
     assert_eq!(ledger.unanswered(), 1); // "a" keeps its number until its receipt
     ledger.rewind(11);
     assert_eq!(
@@ -212,22 +212,22 @@ fn producer_failure_after_reconnect_reports_unknown_outcomes_only_for_stored_mes
 fn partial_batch_lingers_until_it_is_full_or_a_caller_awaits_confirmation() {
     let linger = Duration::from_millis(50);
     let lingering = |messages, window| {
-        let cutting = Cutting {
+        let limits = BatchLimits {
             linger,
             window: (window, usize::MAX),
-            ..cutting(messages, 1 << 20)
+            ..limits(messages, 1 << 20)
         };
-        Ledger::new(0, cutting)
+        Ledger::new(0, limits)
     };
     let mut ledger = lingering(3, 100);
     assert_eq!(ledger.lingers_until(), None, "nothing is there");
     let (first, _answer) = item("a");
-    let handed_in = first.handed_in;
+    let submitted_at = first.submitted_at;
     ledger.push(first);
     ledger.push(item("b").0);
     assert_eq!(
         ledger.lingers_until(),
-        Some(handed_in + linger),
+        Some(submitted_at + linger),
         "the oldest decides"
     );
     ledger.push(item("c").0);
@@ -235,7 +235,7 @@ fn partial_batch_lingers_until_it_is_full_or_a_caller_awaits_confirmation() {
     ledger.next("q").expect("a batch");
     ledger.push(item("d").0);
     assert!(ledger.lingers_until().is_some());
-    ledger.hurry();
+    ledger.skip_linger();
     assert_eq!(ledger.lingers_until(), None);
     ledger.next("q").expect("a batch");
     ledger.push(item("e").0);

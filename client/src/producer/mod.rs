@@ -34,7 +34,7 @@ use crate::trace::Tracer;
 
 use actor::Command;
 use keyless::Detour;
-use ledger::{Cutting, Item};
+use ledger::{BatchLimits, Item};
 use sessions::{Choice, Session, Sessions, Settings};
 
 pub use receipt::{Pending, Receipt};
@@ -192,10 +192,10 @@ impl<T, C: Codec<T>> ProducerBuilder<T, C> {
         let stream = opener
             .open(calls.deadline())
             .await
-            .map_err(Failed::of_change)?;
+            .map_err(Failed::into_write_error)?;
         let last_seq = stream.opened.last_seq;
         let window_bytes = u32::try_from(self.window_bytes).unwrap_or(u32::MAX);
-        let cutting = Cutting {
+        let limits = BatchLimits {
             messages: self.batch_messages,
             bytes: self.batch_bytes,
             linger: self.linger,
@@ -212,7 +212,7 @@ impl<T, C: Codec<T>> ProducerBuilder<T, C> {
             queue: self.queue,
             name,
             ttl_ms,
-            cutting,
+            limits,
             ends_with_refusal,
             is_direct,
         };
@@ -306,12 +306,12 @@ impl<T, C: Codec<T>> Producer<T, C> {
     /// # Errors
     /// [`Error::Encode`], or the error with which the producer failed earlier.
     pub async fn send(&self, message: impl Into<Message<T>>) -> Result<Pending, Error> {
-        self.hand_in(message.into())
+        self.submit(message.into())
             .instrument(tracing::debug_span!("publish", queue = &*self.queue))
             .await
     }
 
-    async fn hand_in(&self, mut message: Message<T>) -> Result<Pending, Error> {
+    async fn submit(&self, mut message: Message<T>) -> Result<Pending, Error> {
         if let Some(context) = self.tracer.current() {
             context.put_into(&mut message.meta);
         }
@@ -326,7 +326,7 @@ impl<T, C: Codec<T>> Producer<T, C> {
             let choice = self.sessions.choose(&message.meta, now);
             if !choice.is_keyless
                 || !choice.session.is_connecting(now)
-                || Box::pin(self.sessions.connects(&choice.session)).await
+                || Box::pin(self.sessions.await_connected(&choice.session)).await
             {
                 break choice;
             }
@@ -348,13 +348,13 @@ impl<T, C: Codec<T>> Producer<T, C> {
         let share = u32::try_from(bytes)
             .unwrap_or(u32::MAX)
             .min(self.window_bytes);
-        let room = shared.messages.acquire().await.map_err(closed)?;
+        let slot = shared.messages.acquire().await.map_err(closed)?;
         // A batch ends when the runtime makes the sender yield, so charge each message to Tokio's coop budget only once.
-        let room_bytes = unconstrained(shared.bytes.acquire_many(share))
+        let byte_permits = unconstrained(shared.bytes.acquire_many(share))
             .await
             .map_err(closed)?;
         let (reply, receipt) = oneshot::channel();
-        let handed_in = Instant::now();
+        let submitted_at = Instant::now();
         let detour = route.entry.filter(|_| is_keyless);
         let detour = detour.map(|from| Detour {
             sessions: Arc::downgrade(&self.sessions),
@@ -363,16 +363,16 @@ impl<T, C: Codec<T>> Producer<T, C> {
         let item = Item {
             message,
             share,
-            handed_in,
-            deadline: handed_in + self.timeout,
+            submitted_at,
+            deadline: submitted_at + self.timeout,
             reply,
             detour,
         };
         commands
             .send(Command::Send(item))
             .map_err(|_| shared.failure())?;
-        room.forget();
-        room_bytes.forget();
+        slot.forget();
+        byte_permits.forget();
         Ok(Pending { receipt, route })
     }
 }

@@ -12,10 +12,10 @@ use tokio::time::Instant;
 
 use super::actor::{Actor, Command};
 use super::keyless::{Health, Run};
-use super::ledger::{Cutting, Ledger};
+use super::ledger::{BatchLimits, Ledger};
 use super::raise::Recount;
 use super::receipt::Route;
-use super::shared::Shared;
+use super::shared::SessionWindow;
 use super::stream::{Opener, Stream};
 use crate::calls::Caller;
 use crate::error::Error;
@@ -28,7 +28,7 @@ pub(super) struct Settings {
     pub(super) queue: String,
     pub(super) name: String,
     pub(super) ttl_ms: u64,
-    pub(super) cutting: Cutting,
+    pub(super) limits: BatchLimits,
     pub(super) ends_with_refusal: bool,
     /// Each message is sent to its own partition, if the queue has partitions.
     pub(super) is_direct: bool,
@@ -36,7 +36,7 @@ pub(super) struct Settings {
 
 /// The handle of one session.
 pub(super) struct Session {
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: Arc<SessionWindow>,
     pub(super) commands: mpsc::UnboundedSender<Command>,
     pub(super) health: Health,
     task: JoinHandle<()>,
@@ -132,7 +132,7 @@ impl Sessions {
             });
         }
         let is_keyless = partition.is_none();
-        let partition = partition.unwrap_or_else(|| table.rotate(self.settings.cutting, now));
+        let partition = partition.unwrap_or_else(|| table.rotate(self.settings.limits, now));
         // The server validates a partition beyond the known count, since the queue may have gained partitions.
         let entry = if partition < table.partitions {
             partition
@@ -230,11 +230,11 @@ impl Session {
         stream: Option<Stream>,
         last_seq: u64,
     ) -> Arc<Self> {
-        let (messages, bytes) = settings.cutting.window;
-        let shared = Arc::new(Shared::new(messages, bytes));
+        let (messages, bytes) = settings.limits.window;
+        let shared = Arc::new(SessionWindow::new(messages, bytes));
         #[expect(clippy::disallowed_methods, reason = "the window bounds the messages")]
         let (commands, inbox) = mpsc::unbounded_channel();
-        let ledger = Ledger::new(last_seq, settings.cutting);
+        let ledger = Ledger::new(last_seq, settings.limits);
         let task = Actor::new(
             opener,
             settings.queue.clone(),
@@ -259,7 +259,7 @@ impl Session {
         let all = self
             .shared
             .messages
-            .acquire_many(settings.cutting.window.0 as u32)
+            .acquire_many(settings.limits.window.0 as u32)
             .await;
         all.map(drop).map_err(|_| self.shared.failure())
     }

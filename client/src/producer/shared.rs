@@ -11,7 +11,7 @@ use super::ledger::Freed;
 use crate::error::Error;
 
 /// A session's in-flight window and health.
-pub(super) struct Shared {
+pub(super) struct SessionWindow {
     /// Free capacity of the window. Permits are forgotten on send and added back on receipt.
     pub(super) messages: Semaphore,
     pub(super) bytes: Semaphore,
@@ -23,7 +23,7 @@ pub(super) struct Shared {
     relayed_by: AtomicU32,
 }
 
-impl Shared {
+impl SessionWindow {
     pub(super) fn new(messages: usize, bytes: usize) -> Self {
         Self {
             messages: Semaphore::new(messages),

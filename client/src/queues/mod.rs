@@ -66,7 +66,7 @@ pub enum Which {
 
 impl Which {
     /// Splits it into the wire fields position and id, one of which is unset.
-    pub(crate) fn named(self) -> (u64, String) {
+    pub(crate) fn into_position_and_id(self) -> (u64, String) {
         match self {
             Self::At(position) => (position, String::new()),
             Self::Id(id) => (0, id),
@@ -343,7 +343,7 @@ impl Queues {
         message: Which,
         deliver_at_ms: u64,
     ) -> Result<(), Error> {
-        let (position, id) = message.named();
+        let (position, id) = message.into_position_and_id();
         let change = |calls: Caller| {
             let namespace = calls.namespace();
             let queue = queue.to_owned();
@@ -404,7 +404,7 @@ impl Queues {
         };
         let mut page = self.peek(queue, &what).await?;
         page.messages
-            .retain(|message| which.takes(message.position, &message.meta));
+            .retain(|message| which.matches_message(message.position, &message.meta));
         if which.to_position != 0 && page.next_position > which.to_position {
             page.next_position = 0;
         }

@@ -11,7 +11,7 @@ use crate::backoff::Backoff;
 use crate::calls::Caller;
 use crate::error::{Error, Reason, Refusal};
 use crate::namespaces::Namespaces;
-use crate::partitioned::{count, each, patiently, read_all};
+use crate::partitioned::{count, each, read_all, retry_until_defined};
 use crate::settings::{NewQueue, QueueSettings, SubscriptionSettings};
 
 impl Queues {
@@ -152,7 +152,8 @@ impl Queues {
     pub async fn details(&self, name: &str) -> Result<QueueDetails, Error> {
         let mut details = self.definition(name).await?;
         let stat = |calls| async move { Ok(Self::new(calls).definition(name).await?.queue.stat) };
-        let stats = each(&self.calls, self.to_sum(&details)).map(|calls| patiently(calls, stat));
+        let stats = each(&self.calls, self.partitions_to_sum(&details))
+            .map(|calls| retry_until_defined(calls, stat));
         for (partition, stat) in (0..).zip(join_all(stats).await) {
             details.add(partition, stat);
         }
@@ -165,14 +166,14 @@ impl Queues {
     /// # Errors
     /// Same as [`Queues::list`].
     pub async fn list_details(&self) -> Result<Vec<QueueDetails>, Error> {
-        let mut all = listed(self.calls.clone()).await?;
+        let mut all = list_queues(self.calls.clone()).await?;
         let partitions = all
             .iter()
-            .map(|details| self.to_sum(details))
+            .map(|details| self.partitions_to_sum(details))
             .max()
             .unwrap_or(0);
         for (partition, list) in
-            (0..).zip(join_all(each(&self.calls, partitions).map(listed)).await)
+            (0..).zip(join_all(each(&self.calls, partitions).map(list_queues)).await)
         {
             for details in all
                 .iter_mut()
@@ -183,7 +184,7 @@ impl Queues {
                     let found = list.binary_search_by(|other| other.queue.name.cmp(name));
                     found
                         .map(|at| list[at].queue.stat)
-                        .map_err(|_| lacking(name, partition))
+                        .map_err(|_| missing_queue_error(name, partition))
                 });
                 details.add(partition, stat);
             }
@@ -256,7 +257,7 @@ impl Queues {
     }
 
     /// The number of partitions whose statistics must still be fetched.
-    fn to_sum(&self, details: &QueueDetails) -> u32 {
+    fn partitions_to_sum(&self, details: &QueueDetails) -> u32 {
         if self.calls.bound().is_some() {
             0
         } else {
@@ -265,7 +266,7 @@ impl Queues {
     }
 }
 
-fn lacking(queue: &str, partition: u32) -> Error {
+fn missing_queue_error(queue: &str, partition: u32) -> Error {
     Error::Refused(Refusal {
         reason: Reason::UnknownQueue,
         message: format!("partition {partition} lacks the queue {queue:?}"),
@@ -279,7 +280,7 @@ fn lacking(queue: &str, partition: u32) -> Error {
 }
 
 /// Lists the queues of a single partition.
-async fn listed(calls: Caller) -> Result<Vec<QueueDetails>, Error> {
+async fn list_queues(calls: Caller) -> Result<Vec<QueueDetails>, Error> {
     let deadline = calls.deadline();
     let mut queues: Vec<QueueDetails> = Vec::new();
     loop {

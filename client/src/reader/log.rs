@@ -19,7 +19,7 @@ use crate::message::{Meta, decode};
 use crate::router::Leader;
 use crate::select::Start;
 use crate::silence::SILENCE;
-use crate::status::{Verdict, judge};
+use crate::status::{Verdict, classify};
 
 /// A wait for messages returns after this long, so that the reader can look for new partitions.
 const IDLE: Duration = Duration::from_secs(5);
@@ -122,7 +122,7 @@ impl Log {
     /// Pending if [`Log::fill`] has to be called first.
     pub(super) fn try_next(&mut self) -> Poll<Option<Result<StoredMessage, Error>>> {
         match self.ready.pop_front() {
-            Some(stored) => Poll::Ready(Some(self.take(stored))),
+            Some(stored) => Poll::Ready(Some(self.decode_stored(stored))),
             None if self.ended => Poll::Ready(None),
             None => Poll::Pending,
         }
@@ -153,7 +153,7 @@ impl Log {
         self.stream = None;
     }
 
-    fn take(&mut self, stored: v1::StoredMessage) -> Result<StoredMessage, Error> {
+    fn decode_stored(&mut self, stored: v1::StoredMessage) -> Result<StoredMessage, Error> {
         let v1::StoredMessage {
             position,
             published_at_ms,
@@ -203,7 +203,7 @@ impl Log {
         let gone = async {
             tokio::time::sleep(SILENCE).await;
             match &self.leader {
-                Some(leader) => Box::pin(self.calls.router.await_gone(leader)).await,
+                Some(leader) => Box::pin(self.calls.router.await_leader_change(leader)).await,
                 None => std::future::pending().await,
             }
         };
@@ -240,12 +240,12 @@ impl Log {
             Err(status) => {
                 self.stream = None;
                 let router = &self.calls.router;
-                match (judge(&status), &self.leader) {
-                    (Verdict::Certain(error), _) => return Err(error),
-                    (Verdict::Elsewhere { leader, answer }, Some(known)) => {
+                match (classify(&status), &self.leader) {
+                    (Verdict::Final(error), _) => return Err(error),
+                    (Verdict::Redirect { leader, answer }, Some(known)) => {
                         router.lost(known, leader, answer)
                     }
-                    (Verdict::Again { answer, .. }, Some(known)) => {
+                    (Verdict::Retry { answer, .. }, Some(known)) => {
                         router.lost(known, None, answer)
                     }
                     _ => {}

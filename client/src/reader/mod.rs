@@ -98,12 +98,12 @@ impl Reader {
             {
                 self.recount_at = recount_at(0);
                 if let Some(partitions @ 1..) = recount(&self.calls, &self.queue).await {
-                    self.spread(partitions);
+                    self.split_into_partitions(partitions);
                 }
             } else if let Err(error) = log.fill().await {
                 match error.partitions() {
                     Some(partitions) if has_begun || !matches!(self.start, Start::Position(_)) => {
-                        self.spread(partitions);
+                        self.split_into_partitions(partitions);
                     }
                     _ => return Some(Err(error)),
                 }
@@ -118,7 +118,9 @@ impl Reader {
                     return Some(*result);
                 }
                 Event::Ended => {}
-                Event::Counted(partitions) => self.add(partitions.unwrap_or(0), Start::Earliest),
+                Event::Counted(partitions) => {
+                    self.add_partitions(partitions.unwrap_or(0), Start::Earliest)
+                }
             }
         }
         None
@@ -137,7 +139,7 @@ impl Reader {
     }
 
     /// Changes from one stream to one for each partition.
-    fn spread(&mut self, partitions: u32) {
+    fn split_into_partitions(&mut self, partitions: u32) {
         let Some(mut first) = self.single.take() else {
             return;
         };
@@ -150,11 +152,11 @@ impl Reader {
         first.bind_to_first();
         self.read(0, Box::new(first));
         self.partitions = 1;
-        self.add(partitions, start);
+        self.add_partitions(partitions, start);
     }
 
     /// Starts reading new partitions, and schedules the next refresh of the count.
-    fn add(&mut self, partitions: u32, start: Start) {
+    fn add_partitions(&mut self, partitions: u32, start: Start) {
         let start = if matches!(self.start, Start::Time(_)) {
             self.start
         } else {

@@ -13,14 +13,14 @@ use super::members::{leader_of, members, members_within};
 use super::sources::Source;
 use super::{HEDGE, Leader, Link, ShardRouter};
 use crate::connect::Address;
-use crate::silence::{ASK_DURING_ELECTION, SILENCE};
+use crate::silence::{ELECTION_POLL_INTERVAL, SILENCE};
 
 /// How long a leader may take to answer on a connection that may just be congested.
-const ASK_CONGESTED: Duration = Duration::from_secs(2);
+const CONGESTED_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often the other nodes are asked while a call is slow.
-const ASK_DURING_CALL: Duration = Duration::from_millis(100);
+const SLOW_CALL_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How often a node that forwards an idle stream is asked for the leader. It answers even if that is frozen.
-const ASK_FORWARDER: Duration = Duration::from_millis(300);
+const FORWARDER_POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 /// A request for the members, shared by the streams of a channel.
 #[derive(Clone)]
@@ -31,9 +31,9 @@ pub(super) struct Check {
 }
 
 /// What the other nodes report about a silent leader.
-enum Heard {
+enum PeerReport {
     Moved,
-    LeadsOn,
+    StillLeader,
     NoLeader,
 }
 
@@ -52,7 +52,7 @@ impl Suspect<'_> {
 
 impl ShardRouter {
     /// Asks the other nodes whether one of them leads in place of `current`, which has gone silent.
-    pub(crate) async fn moved_from(&self, current: &Leader) -> bool {
+    pub(crate) async fn leader_changed(&self, current: &Leader) -> bool {
         // The other nodes may be unreachable too, so a forwarding node is asked first.
         if current.behind.is_some()
             && let Ok((channel, made)) = self.channel(&current.address)
@@ -62,7 +62,7 @@ impl ShardRouter {
             if let Some(leader) = leader_of(&answer).filter(|_| has_moved)
                 && !self.can_reach(&leader).await
             {
-                self.have_forwarded(&leader);
+                self.request_forwarding(&leader);
             }
             return has_moved || made != current.channel_made;
         }
@@ -72,15 +72,15 @@ impl ShardRouter {
         };
         let reconnected = async {
             match self.ask_others(suspect).await {
-                Heard::Moved => true,
-                Heard::NoLeader => false,
-                Heard::LeadsOn => self.is_behind_another_connection(current).await,
+                PeerReport::Moved => true,
+                PeerReport::NoLeader => false,
+                PeerReport::StillLeader => self.needs_new_connection(current).await,
             }
         };
         // Probing a silent node takes a second, during which the others may elect a new leader.
         let elected = async {
-            sleep(ASK_DURING_ELECTION).await;
-            self.await_successor(suspect, ASK_DURING_ELECTION).await;
+            sleep(ELECTION_POLL_INTERVAL).await;
+            self.await_successor(suspect, ELECTION_POLL_INTERVAL).await;
         };
         tokio::select! {
             biased;
@@ -128,7 +128,7 @@ impl ShardRouter {
                 .as_ref()
                 .is_some_and(|(at, leader)| *at >= since && !suspect.is(leader))
             {
-                let leader = self.await_successor(suspect, ASK_DURING_CALL).await;
+                let leader = self.await_successor(suspect, SLOW_CALL_POLL_INTERVAL).await;
                 *found = Some((Instant::now(), leader));
             }
         })
@@ -139,7 +139,7 @@ impl ShardRouter {
         let poll = |other: Source| async move {
             loop {
                 if let Some(leader) = self
-                    .leader_by(&other)
+                    .leader_reported_by(&other)
                     .await
                     .filter(|leader| !suspect.is(leader))
                 {
@@ -155,7 +155,8 @@ impl ShardRouter {
         let Some((source, leader)) = polls.next().await else {
             return pending().await;
         };
-        self.moved(suspect, &source, leader.clone()).await;
+        self.record_new_leader(suspect, &source, leader.clone())
+            .await;
         leader
     }
 
@@ -171,53 +172,53 @@ impl ShardRouter {
         sources
     }
 
-    async fn moved(&self, suspect: Suspect<'_>, source: &Source, leader: Address) {
+    async fn record_new_leader(&self, suspect: Suspect<'_>, source: &Source, leader: Address) {
         let next = self.route_to(leader, source).await;
-        self.left(suspect.address, Some(next), "stopped responding".into());
+        self.record_failure(suspect.address, Some(next), "stopped responding".into());
     }
 
-    async fn ask_others(&self, suspect: Suspect<'_>) -> Heard {
+    async fn ask_others(&self, suspect: Suspect<'_>) -> PeerReport {
         let others = self.others(suspect);
         // Without other nodes, only a new connection can tell.
         let mut leads_on = others.is_empty();
         let mut asking = FuturesUnordered::new();
         for other in others {
-            asking.push(async move { (self.leader_by(&other).await, other) });
+            asking.push(async move { (self.leader_reported_by(&other).await, other) });
         }
         while let Some((leader, source)) = asking.next().await {
             match leader {
                 Some(leader) if suspect.is(&leader) => leads_on = true,
                 Some(leader) => {
-                    self.moved(suspect, &source, leader).await;
-                    return Heard::Moved;
+                    self.record_new_leader(suspect, &source, leader).await;
+                    return PeerReport::Moved;
                 }
                 None => {}
             }
         }
         if leads_on {
-            Heard::LeadsOn
+            PeerReport::StillLeader
         } else {
-            Heard::NoLeader
+            PeerReport::NoLeader
         }
     }
 
     /// Whether the leader responds only on a newer connection than the stream's.
-    async fn is_behind_another_connection(&self, current: &Leader) -> bool {
+    async fn needs_new_connection(&self, current: &Leader) -> bool {
         if let Ok((channel, made)) = self.channel(&current.address)
-            && members_within(ASK_CONGESTED, channel).await.is_some()
+            && members_within(CONGESTED_TIMEOUT, channel).await.is_some()
         {
             return made != current.channel_made;
         }
-        self.connect_anew(&current.address) && self.members_at(&current.address).await.is_some()
+        self.drop_old_channel(&current.address) && self.members_at(&current.address).await.is_some()
     }
 
     /// Watches the leader of an idle stream, and resolves when it has been replaced. A leader that still responds is kept, whatever other nodes report.
-    pub(crate) async fn await_gone(&self, current: &Leader) {
+    pub(crate) async fn await_leader_change(&self, current: &Leader) {
         loop {
             match self.check(current).await {
                 Some(next_at) => sleep_until(next_at).await,
-                None if self.moved_from(current).await => return,
-                None => sleep(ASK_DURING_ELECTION).await,
+                None if self.leader_changed(current).await => return,
+                None => sleep(ELECTION_POLL_INTERVAL).await,
             }
         }
     }
@@ -230,7 +231,7 @@ impl ShardRouter {
         }
         let link = (current.lane.0, current.address.clone(), made);
         let interval = if current.behind.is_some() {
-            ASK_FORWARDER
+            FORWARDER_POLL_INTERVAL
         } else {
             SILENCE
         };

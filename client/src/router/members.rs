@@ -12,15 +12,18 @@ use super::ShardRouter;
 use crate::connect::{Address, Channel};
 
 /// Timeout of a members request.
-const ASK: Duration = Duration::from_millis(500);
+const MEMBERS_TIMEOUT: Duration = Duration::from_millis(500);
 /// How often the members are read again. Open streams would never show a change.
 const REFRESH: Duration = Duration::from_secs(5);
 
 impl ShardRouter {
     /// Starts refreshing the members periodically, for as long as the router is in use.
-    pub(crate) fn keep_learning(self: &Arc<Self>) {
-        self.learning
-            .call_once(|| drop(tokio::spawn(keep_learning(Arc::downgrade(self)))));
+    pub(crate) fn refresh_members_periodically(self: &Arc<Self>) {
+        self.learning.call_once(|| {
+            drop(tokio::spawn(refresh_members_periodically(Arc::downgrade(
+                self,
+            ))))
+        });
     }
 
     async fn refresh(&self) {
@@ -86,7 +89,7 @@ impl ShardRouter {
     }
 }
 
-async fn keep_learning(router: Weak<ShardRouter>) {
+async fn refresh_members_periodically(router: Weak<ShardRouter>) {
     loop {
         tokio::time::sleep(REFRESH).await;
         let Some(router) = router.upgrade() else {
@@ -97,15 +100,15 @@ async fn keep_learning(router: Weak<ShardRouter>) {
 }
 
 pub(super) async fn members(channel: Channel) -> Option<v1::MembersResponse> {
-    members_within(ASK, channel).await
+    members_within(MEMBERS_TIMEOUT, channel).await
 }
 
 pub(super) async fn members_within(
-    patience: Duration,
+    attempt_timeout: Duration,
     channel: Channel,
 ) -> Option<v1::MembersResponse> {
     let mut client = ClusterClient::new(channel);
-    let answer = timeout(patience, client.members(v1::MembersRequest {}))
+    let answer = timeout(attempt_timeout, client.members(v1::MembersRequest {}))
         .await
         .ok()?;
     answer.ok().map(tonic::Response::into_inner)

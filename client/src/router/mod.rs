@@ -23,7 +23,7 @@ use crate::credentials::Credentials;
 use crate::error::{EndpointAnswer, Error, Reason};
 use crate::random::Random;
 use crate::redirects::Redirects;
-use crate::status::{Verdict, in_transit, judge};
+use crate::status::{Verdict, classify, in_transit};
 use members::members;
 
 /// Timeout of the first attempt, so that a hung node cannot use up a whole call. It doubles after each timeout, since the cluster may just be slow.
@@ -41,19 +41,19 @@ pub(crate) struct ShardRouter {
     headers: Headers,
     lane: Lane,
     random: Arc<dyn Random>,
-    known: Mutex<Known>,
+    known: Mutex<KnownNodes>,
     learning: Once,
     /// The new leader that a slow call last found, and when. Locked by the call that is looking for one.
     successor: tokio::sync::Mutex<Option<(Instant, Address)>>,
 }
 
-struct Known {
+struct KnownNodes {
     /// Endpoints given by the user first, then members as they become known.
     addresses: Vec<Address>,
     /// How many of them the user gave.
     given: usize,
-    channels: BTreeMap<Address, Made>,
-    spares: BTreeMap<sources::Spare, Made>,
+    channels: BTreeMap<Address, TimedChannel>,
+    spares: BTreeMap<sources::Spare, TimedChannel>,
     answers: BTreeMap<Address, String>,
     leader: Option<Address>,
     /// Index of the next address to try when no leader is known.
@@ -78,7 +78,7 @@ struct Search {
 }
 
 /// A channel and its creation time.
-type Made = (Channel, Instant);
+type TimedChannel = (Channel, Instant);
 
 /// Identifies a router: its shard, and its number among those of that shard.
 pub(crate) type Lane = (u32, u32);
@@ -87,7 +87,7 @@ pub(crate) type Lane = (u32, u32);
 pub(crate) type Link = (u32, Address, Instant);
 
 /// A response from the leader.
-pub(crate) struct Led<T> {
+pub(crate) struct LeaderResponse<T> {
     pub(crate) value: T,
     /// The leader that sent it.
     pub(crate) leader: Leader,
@@ -113,7 +113,7 @@ pub(crate) struct Failed {
 
 impl Failed {
     /// The error to report for a write. Even if the last attempt was rejected, an earlier one may have been applied.
-    pub(crate) fn of_change(self) -> Error {
+    pub(crate) fn into_write_error(self) -> Error {
         // `SHARDS_LAGGING` already says that the change is committed.
         let is_known = self.error.reason() == Some(&Reason::ShardsLagging);
         if self.maybe_applied && !is_known {
@@ -131,7 +131,7 @@ impl ShardRouter {
         credentials: Credentials,
         random: Arc<dyn Random>,
     ) -> Self {
-        let known = Known {
+        let known = KnownNodes {
             given: addresses.len(),
             addresses,
             channels: BTreeMap::new(),
@@ -182,13 +182,13 @@ impl ShardRouter {
         &*self.random
     }
 
-    /// Calls the leader until the call succeeds, fails permanently, or `deadline` passes. The first attempt times out after `patience`.
+    /// Calls the leader until the call succeeds, fails permanently, or `deadline` passes. The first attempt times out after `attempt_timeout`.
     pub(crate) async fn call<T, F, Fut>(
         &self,
         deadline: Instant,
-        patience: Duration,
+        attempt_timeout: Duration,
         attempt: F,
-    ) -> Result<Led<T>, Failed>
+    ) -> Result<LeaderResponse<T>, Failed>
     where
         F: Fn(Channel, Link) -> Fut,
         Fut: Future<Output = Result<T, Status>>,
@@ -200,7 +200,7 @@ impl ShardRouter {
             }
         };
         let attempt = |channel, link| attempt(channel, link).inspect_err(note);
-        let result = self.attempts(deadline, patience, attempt).await;
+        let result = self.attempts(deadline, attempt_timeout, attempt).await;
         let transit = transit.into_inner();
         // An in-transit error proves the commit, so it takes precedence over the errors of later retries.
         result.map_err(|failed| Failed {
@@ -212,9 +212,9 @@ impl ShardRouter {
     async fn attempts<T, F, Fut>(
         &self,
         deadline: Instant,
-        mut patience: Duration,
+        mut attempt_timeout: Duration,
         attempt: F,
-    ) -> Result<Led<T>, Failed>
+    ) -> Result<LeaderResponse<T>, Failed>
     where
         F: Fn(Channel, Link) -> Fut,
         Fut: Future<Output = Result<T, Status>>,
@@ -238,13 +238,13 @@ impl ShardRouter {
                 });
             }
             let link = (lane.0, address.clone(), channel_made);
-            let limit = patience.min(deadline - now);
+            let limit = attempt_timeout.min(deadline - now);
             let result = self
                 .unless_replaced(&address, limit, maybe_applied, pin!(attempt(channel, link)))
                 .await;
             if result.is_none() {
-                patience = (patience * 2).min(ATTEMPT_MAX);
-                self.connect_anew(&address);
+                attempt_timeout = (attempt_timeout * 2).min(ATTEMPT_MAX);
+                self.drop_old_channel(&address);
                 // An attempt that the deadline cut short must not hide why the earlier ones failed.
                 if search.busy.is_some() && Instant::now() >= deadline {
                     return Err(Failed {
@@ -260,9 +260,9 @@ impl ShardRouter {
                 .take()
                 .filter(|(_, to)| *to == address && is_silent)
                 .map(|(from, _)| from);
-            let verdict = match answer_of(result) {
+            let verdict = match classify_attempt(result) {
                 Ok(value) => {
-                    return Ok(Led {
+                    return Ok(LeaderResponse {
                         value,
                         leader: self.leader_at(address, channel_made).await,
                     });
@@ -298,27 +298,27 @@ impl ShardRouter {
         verdict: Verdict,
     ) -> Result<bool, Error> {
         match verdict {
-            Verdict::Certain(error) => Err(error),
-            Verdict::Elsewhere { leader, answer } => {
+            Verdict::Final(error) => Err(error),
+            Verdict::Redirect { leader, answer } => {
                 search.hops += 1;
                 search.redirect = leader.clone().map(|leader| (address.clone(), leader));
                 // The leader's address leads to another node, as through a load balancer.
                 if leader.as_ref() == Some(address) {
-                    self.have_forwarded(address);
+                    self.request_forwarding(address);
                 }
-                self.left(address, leader.clone(), answer);
+                self.record_failure(address, leader.clone(), answer);
                 Ok(leader.is_none_or(|leader| leader == *address || search.hops > HOPS_MAX))
             }
-            Verdict::Again {
+            Verdict::Retry {
                 answer,
                 applied,
                 busy: overloaded,
             } => {
                 search.maybe_applied |= applied;
                 search.busy = overloaded.then(|| answer.clone());
-                let forwarder = referrer.filter(|_| self.have_forwarded(address));
+                let forwarder = referrer.filter(|_| self.request_forwarding(address));
                 let pause = forwarder.is_none();
-                self.left(
+                self.record_failure(
                     address,
                     overloaded.then(|| address.clone()).or(forwarder),
                     answer,
@@ -341,7 +341,7 @@ impl ShardRouter {
     {
         let started = Instant::now();
         let mut backoff = Backoff::new();
-        let mut patience = ATTEMPT_FIRST;
+        let mut attempt_timeout = ATTEMPT_FIRST;
         loop {
             let mut left: VecDeque<Address> = match &only {
                 Some(only) => [only.clone()].into(),
@@ -352,10 +352,10 @@ impl ShardRouter {
             while !left.is_empty() || !asking.is_empty() {
                 tokio::select! {
                     biased;
-                    Some((address, result)) = asking.next() => match answer_of(result) {
+                    Some((address, result)) = asking.next() => match classify_attempt(result) {
                         Ok(value) => return Ok(value),
-                        Err(Verdict::Certain(error)) => return Err(error),
-                        Err(Verdict::Elsewhere { answer, .. } | Verdict::Again { answer, .. }) => {
+                        Err(Verdict::Final(error)) => return Err(error),
+                        Err(Verdict::Redirect { answer, .. } | Verdict::Retry { answer, .. }) => {
                             self.known.lock().answers.insert(address, answer);
                             next_at = Instant::now();
                         }
@@ -363,13 +363,13 @@ impl ShardRouter {
                     () = tokio::time::sleep_until(deadline) => return Err(self.out_of_time(started, None)),
                     () = tokio::time::sleep_until(next_at), if !left.is_empty() => {
                         let Some(address) = left.pop_front() else { continue };
-                        let call = timeout(patience, attempt(self.channel(&address)?.0));
+                        let call = timeout(attempt_timeout, attempt(self.channel(&address)?.0));
                         asking.push(async move { (address, call.await.ok()) });
                         next_at = Instant::now() + HEDGE;
                     }
                 }
             }
-            patience = (patience * 2).min(ATTEMPT_MAX);
+            attempt_timeout = (attempt_timeout * 2).min(ATTEMPT_MAX);
             tokio::time::sleep(backoff.wait(self.random())).await;
         }
     }
@@ -377,7 +377,7 @@ impl ShardRouter {
     /// Calls every known node once, and returns the successful answers.
     pub(crate) async fn call_each<T, F, Fut>(
         &self,
-        patience: Duration,
+        attempt_timeout: Duration,
         attempt: F,
     ) -> Vec<(Address, T)>
     where
@@ -390,7 +390,7 @@ impl ShardRouter {
             let Ok((channel, _)) = self.channel(&address) else {
                 continue;
             };
-            let call = timeout(patience, attempt(channel));
+            let call = timeout(attempt_timeout, attempt(channel));
             calls.push(async move { Some((address, call.await.ok()?.ok()?)) });
         }
         futures::future::join_all(calls)
@@ -402,11 +402,11 @@ impl ShardRouter {
 
     /// Notes that a stream to `leader` ended, and where it said the leader is now.
     pub(crate) fn lost(&self, leader: &Leader, now_at: Option<Address>, answer: String) {
-        self.left(&leader.address, now_at, answer);
+        self.record_failure(&leader.address, now_at, answer);
     }
 
     /// Drops the channel to a node, unless it is recent, so that the next call reconnects. Returns whether it did.
-    fn connect_anew(&self, address: &Address) -> bool {
+    fn drop_old_channel(&self, address: &Address) -> bool {
         let mut known = self.known.lock();
         let is_old = known
             .channels
@@ -444,7 +444,7 @@ impl ShardRouter {
         }
     }
 
-    fn pick(&self) -> Result<(Address, Made), Error> {
+    fn pick(&self) -> Result<(Address, TimedChannel), Error> {
         let address = {
             let mut known = self.known.lock();
             match known
@@ -464,7 +464,7 @@ impl ShardRouter {
         Ok((address, made))
     }
 
-    fn channel(&self, address: &Address) -> Result<Made, Error> {
+    fn channel(&self, address: &Address) -> Result<TimedChannel, Error> {
         let mut known = self.known.lock();
         if let Some(made) = known.channels.get(address) {
             return Ok(made.clone());
@@ -477,7 +477,7 @@ impl ShardRouter {
         Ok(made)
     }
 
-    fn left(&self, address: &Address, leader: Option<Address>, answer: String) {
+    fn record_failure(&self, address: &Address, leader: Option<Address>, answer: String) {
         let mut known = self.known.lock();
         if let Some(leader) = &leader
             && !known.addresses.contains(leader)
@@ -492,7 +492,7 @@ impl ShardRouter {
     }
 
     /// Asks followers to forward calls to the leader at `address`. Returns whether that is a change.
-    fn have_forwarded(&self, address: &Address) -> bool {
+    fn request_forwarding(&self, address: &Address) -> bool {
         let is_new = self.headers.redirects.set_unreachable(address.as_str());
         if is_new {
             // The endpoints that the user gave are the most likely to be reachable.
@@ -504,7 +504,7 @@ impl ShardRouter {
     }
 
     async fn leader_at(&self, address: Address, channel_made: Instant) -> Leader {
-        let behind = self.found(&address).await;
+        let behind = self.record_success(&address).await;
         let advertised = self
             .known
             .lock()
@@ -521,7 +521,7 @@ impl ShardRouter {
     }
 
     /// Notes that `answered` serves calls. Returns the leader, if that node only forwards to it.
-    async fn found(&self, answered: &Address) -> Option<Address> {
+    async fn record_success(&self, answered: &Address) -> Option<Address> {
         let channel = {
             let mut known = self.known.lock();
             known.leader = Some(answered.clone());
@@ -559,11 +559,11 @@ impl ShardRouter {
     }
 }
 
-fn answer_of<T>(result: Option<Result<T, Status>>) -> Result<T, Verdict> {
+fn classify_attempt<T>(result: Option<Result<T, Status>>) -> Result<T, Verdict> {
     match result {
         Some(Ok(value)) => Ok(value),
-        Some(Err(status)) => Err(judge(&status)),
-        None => Err(Verdict::Again {
+        Some(Err(status)) => Err(classify(&status)),
+        None => Err(Verdict::Retry {
             answer: "timed out".into(),
             applied: true,
             busy: false,

@@ -15,7 +15,7 @@ use crate::connect::{Address, channel};
 /// Several at once, because each may lead to the silent node again.
 const SPARES: usize = 3;
 /// Calls are forwarded to a new leader that does not answer directly within this time.
-const DIRECT: Duration = Duration::from_millis(150);
+const DIRECT_TIMEOUT: Duration = Duration::from_millis(150);
 
 /// An address, and the number of a spare connection to it.
 pub(super) type Spare = (Address, usize);
@@ -33,7 +33,7 @@ impl Source {
 
 impl ShardRouter {
     /// The leader that a source names. A spare that does not answer is replaced.
-    pub(super) async fn leader_by(&self, source: &Source) -> Option<Address> {
+    pub(super) async fn leader_reported_by(&self, source: &Source) -> Option<Address> {
         let spare = match source {
             Source::Node(address) => return leader_of(&self.members_at(address).await?),
             Source::Spare(spare) => spare,
@@ -59,7 +59,7 @@ impl ShardRouter {
         let Ok((direct, _)) = self.channel(node) else {
             return false;
         };
-        members_within(DIRECT, direct).await.is_some()
+        members_within(DIRECT_TIMEOUT, direct).await.is_some()
     }
 
     /// The address for the next calls: the new leader or, if that is unreachable, the spare connection that named it.
@@ -70,7 +70,7 @@ impl ShardRouter {
         if self.can_reach(&leader).await {
             return leader;
         }
-        self.have_forwarded(&leader);
+        self.request_forwarding(&leader);
         let mut known = self.known.lock();
         if let Some((channel, _)) = std::mem::take(&mut known.spares).remove(spare) {
             known

@@ -24,7 +24,7 @@ use crate::connect::Channel;
 use crate::error::{Error, Reason};
 use crate::random::Random;
 use crate::router::{ATTEMPT_FIRST, Link};
-use crate::status::{Verdict, in_transit, judge};
+use crate::status::{Verdict, classify, in_transit};
 use arrival::Wait;
 
 /// Idle time after which the session expires, in milliseconds; longer than any caller retries.
@@ -67,7 +67,7 @@ impl Open {
 struct Numbers {
     last: u64,
     /// Sequence numbers of the transactions that may still be retried.
-    under_way: BTreeSet<u64>,
+    in_flight: BTreeSet<u64>,
 }
 
 /// A sequence number that counts as in flight until dropped.
@@ -78,7 +78,7 @@ struct Number<'a> {
 
 impl Drop for Number<'_> {
     fn drop(&mut self) {
-        self.session.numbers.lock().under_way.remove(&self.seq);
+        self.session.numbers.lock().in_flight.remove(&self.seq);
         self.session.freed.notify_waiters();
     }
 }
@@ -112,7 +112,7 @@ impl Session {
         request: &v1::TransactRequest,
     ) -> Result<v1::TransactResponse, Error> {
         let deadline = calls.deadline();
-        let number = match tokio::time::timeout_at(deadline, self.number()).await {
+        let number = match tokio::time::timeout_at(deadline, self.next_number()).await {
             Ok(number) => number,
             Err(_) => {
                 let last = "blocked by an earlier transaction that is still in flight".into();
@@ -131,12 +131,14 @@ impl Session {
         };
         let may_relay =
             wait != Wait::Never && calls.bound().is_some() && !request.publish.is_empty();
-        let patience = if may_relay {
+        let attempt_timeout = if may_relay {
             ATTEMPT_RELAYED
         } else {
             ATTEMPT_FIRST
         };
-        let done = self.call(calls, &transaction, deadline, patience).await?;
+        let done = self
+            .call(calls, &transaction, deadline, attempt_timeout)
+            .await?;
         if !done.in_transit || matches!(wait, Wait::Never | Wait::UnlessBlocked) {
             return Ok(done);
         }
@@ -145,7 +147,7 @@ impl Session {
         let arrived = tokio::select! {
             biased;
             result = Box::pin(self.call(calls, &transaction, deadline, ATTEMPT_RELAYED)) => result.map_err(Some),
-            () = self.holds_up_others(number.seq) => Err(None),
+            () = self.blocks_others(number.seq) => Err(None),
         };
         match arrived {
             Err(error) if wait == Wait::Required => Err(arrival::not_arrived(error)),
@@ -154,7 +156,7 @@ impl Session {
     }
 
     /// Resolves when this sequence number prevents new ones from being assigned.
-    async fn holds_up_others(&self, seq: u64) {
+    async fn blocks_others(&self, seq: u64) {
         loop {
             let crowded = self.crowded.notified();
             if self.numbers.lock().last + 1 - seq >= SPAN_MAX {
@@ -169,11 +171,15 @@ impl Session {
         calls: &Caller,
         transaction: &Numbered<'_>,
         deadline: Instant,
-        patience: Duration,
+        attempt_timeout: Duration,
     ) -> Result<v1::TransactResponse, Error> {
         let attempts = &transaction.attempts;
         let attempt = |channel, link| self.attempt(channel, link, calls, transaction);
-        match calls.router.call_linked(deadline, patience, attempt).await {
+        match calls
+            .router
+            .call_linked(deadline, attempt_timeout, attempt)
+            .await
+        {
             Ok(led) => Ok(led.value),
             Err(failed) if attempts.lock().in_transit => Err(failed.error.unknown()),
             Err(failed) if attempts.lock().refused => Err(failed.error),
@@ -182,25 +188,25 @@ impl Session {
                     Error::Protocol("the session ended before the result was received".into());
                 Err(cause.unknown())
             }
-            Err(failed) => Err(failed.of_change()),
+            Err(failed) => Err(failed.into_write_error()),
         }
     }
 
     /// Assigns the next sequence number, waiting while it would be too far ahead of the oldest in flight.
-    async fn number(&self) -> Number<'_> {
+    async fn next_number(&self) -> Number<'_> {
         loop {
             let freed = self.freed.notified();
             {
                 let mut numbers = self.numbers.lock();
                 let first = numbers
-                    .under_way
+                    .in_flight
                     .first()
                     .copied()
                     .unwrap_or(numbers.last + 1);
                 if numbers.last + 1 - first < SPAN_MAX {
                     numbers.last += 1;
                     let seq = numbers.last;
-                    numbers.under_way.insert(seq);
+                    numbers.in_flight.insert(seq);
                     return Number { seq, session: self };
                 }
             }
@@ -224,7 +230,11 @@ impl Session {
         } = *transaction;
         let before = attempts.lock().unanswered;
         let anew = planted(Bug::ClientTransactsAnew) && before.is_some();
-        let seq = if anew { self.number().await.seq } else { seq };
+        let seq = if anew {
+            self.next_number().await.seq
+        } else {
+            seq
+        };
         let is_committed = attempts.lock().in_transit;
         // A committed transaction has no attempt left to fence.
         let mut unusable = before.filter(|_| !is_committed);
@@ -236,7 +246,7 @@ impl Session {
         };
         for _ in 0..OPENINGS_MAX {
             let (producer, epoch) = self
-                .opened(&channel, calls, unusable, before.is_some())
+                .ensure_open(&channel, calls, unusable, before.is_some())
                 .await?;
             if before.is_some_and(|(before, _)| before != producer) {
                 attempts.lock().forgotten = true;
@@ -247,7 +257,7 @@ impl Session {
             let acked_seq = self
                 .numbers
                 .lock()
-                .under_way
+                .in_flight
                 .first()
                 .map_or(seq, |first| *first)
                 - 1;
@@ -276,16 +286,16 @@ impl Session {
                 }
                 Err(status) => status,
             };
-            match judge(&status) {
-                Verdict::Again { .. } => {
+            match classify(&status) {
+                Verdict::Retry { .. } => {
                     attempts.lock().in_transit |= in_transit(&status).is_some();
                     return Err(status);
                 }
-                Verdict::Elsewhere { .. } => {
+                Verdict::Redirect { .. } => {
                     attempts.lock().unanswered = before;
                     return Err(status);
                 }
-                Verdict::Certain(error) => {
+                Verdict::Final(error) => {
                     let mut attempts = attempts.lock();
                     attempts.unanswered = before;
                     match error.reason() {
@@ -307,7 +317,7 @@ impl Session {
     }
 
     /// Returns the producer id and epoch, and reopens the session if they equal `unusable`. With `keep`, an expired session is an error instead of being replaced.
-    async fn opened(
+    async fn ensure_open(
         &self,
         channel: &Channel,
         calls: &Caller,
@@ -321,7 +331,7 @@ impl Session {
         if let Some(known) = open.clone() {
             match reopen(channel, calls, &known).await {
                 Ok(now) => return Ok(open.insert(now).ids()),
-                Err(status) if !is_ended(&status) => return Err(status),
+                Err(status) if !is_session_ended(&status) => return Err(status),
                 Err(status) => {
                     *open = None;
                     if keep {
@@ -333,9 +343,11 @@ impl Session {
         let random = calls.router.random();
         let name = format!(
             "transactions-{}",
-            drawn(random).map(|byte| format!("{byte:02x}")).concat()
+            random_bytes(random)
+                .map(|byte| format!("{byte:02x}"))
+                .concat()
         );
-        let holder = Bytes::copy_from_slice(&drawn(random));
+        let holder = Bytes::copy_from_slice(&random_bytes(random));
         let now = reopen(
             channel,
             calls,
@@ -382,11 +394,11 @@ fn is_from_admission(reason: &Reason) -> bool {
     )
 }
 
-fn is_ended(status: &Status) -> bool {
-    matches!(judge(status), Verdict::Certain(error) if error.reason() == Some(&Reason::UnknownProducer))
+fn is_session_ended(status: &Status) -> bool {
+    matches!(classify(status), Verdict::Final(error) if error.reason() == Some(&Reason::UnknownProducer))
 }
 
-fn drawn(random: &dyn Random) -> [u8; 16] {
+fn random_bytes(random: &dyn Random) -> [u8; 16] {
     let mut bytes = [0; 16];
     random.fill(&mut bytes);
     bytes

@@ -21,7 +21,7 @@ use crate::connect::{Channel, MESSAGE_BYTES_MAX};
 use crate::error::Reason;
 use crate::inbox::close_and_take;
 use crate::router::Link;
-use crate::status::{Verdict, judge, status_of};
+use crate::status::{Verdict, classify, status_of};
 
 /// A larger transaction uses a unary call, so that a full request stays within the server's limits.
 const BYTES_MAX: usize = 32 * 1024;
@@ -30,16 +30,16 @@ const PARTS_MAX: usize = 16;
 /// An idle stream is closed after this long, before the server would close it.
 const IDLE: Duration = Duration::from_secs(20);
 /// A server without commit streams is asked again after this long. It may have been upgraded.
-const ASK_AGAIN: Duration = Duration::from_secs(60);
+const STREAM_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 type Answer = oneshot::Sender<Result<v1::TransactResponse, Status>>;
 type Job = (v1::TransactRequest, Answer);
 
 /// The current transport for commits, and the channel that it belongs to.
 #[derive(Default)]
-pub(super) struct Commits(Mutex<Option<(Link, Way)>>);
+pub(super) struct Commits(Mutex<Option<(Link, Transport)>>);
 
-enum Way {
+enum Transport {
     Stream(mpsc::UnboundedSender<Job>),
     Unary { until: Instant },
 }
@@ -91,18 +91,18 @@ impl Commits {
                 Ok(Err(status)) => status,
                 Err(_) => return Err(Status::unavailable("the commit stream was closed")),
             };
-            let next = match judge(&status) {
-                _ if status.code() == Code::Unimplemented => Some(Way::Unary {
-                    until: Instant::now() + ASK_AGAIN,
+            let next = match classify(&status) {
+                _ if status.code() == Code::Unimplemented => Some(Transport::Unary {
+                    until: Instant::now() + STREAM_RETRY_INTERVAL,
                 }),
                 // The stream keeps the credentials that it was opened with. A new call uses the current ones.
-                Verdict::Certain(error) if error.reason() == Some(&Reason::Unauthenticated) => None,
+                Verdict::Final(error) if error.reason() == Some(&Reason::Unauthenticated) => None,
                 // A node decides at the start of a stream whether it forwards it.
-                Verdict::Elsewhere { .. } | Verdict::Again { busy: false, .. } => {
+                Verdict::Redirect { .. } | Verdict::Retry { busy: false, .. } => {
                     self.replace(link, None);
                     return Err(status);
                 }
-                Verdict::Certain(_) | Verdict::Again { .. } => return Err(status),
+                Verdict::Final(_) | Verdict::Retry { .. } => return Err(status),
             };
             self.replace(link, next);
         }
@@ -111,7 +111,7 @@ impl Commits {
     }
 
     /// Replaces the transport for `link`. The old stream ends once its responses have arrived.
-    fn replace(&self, link: &Link, next: Option<Way>) {
+    fn replace(&self, link: &Link, next: Option<Transport>) {
         let mut current = self.0.lock();
         if current.as_ref().is_some_and(|(to, _)| to == link) {
             *current = next.map(|way| (link.clone(), way));
@@ -132,8 +132,8 @@ impl Commits {
         let mut job = (request, answer);
         let mut current = self.0.lock();
         match current.as_ref().filter(|(to, _)| to == link) {
-            Some((_, Way::Unary { until })) if Instant::now() < *until => return None,
-            Some((_, Way::Stream(jobs))) => match jobs.send(job) {
+            Some((_, Transport::Unary { until })) if Instant::now() < *until => return None,
+            Some((_, Transport::Stream(jobs))) => match jobs.send(job) {
                 Ok(()) => return Some(answered),
                 Err(closed) => job = closed.0,
             },
@@ -146,7 +146,7 @@ impl Commits {
         let (jobs, waiting) = mpsc::unbounded_channel();
         jobs.send(job).ok()?;
         tokio::spawn(run(client(channel), waiting));
-        *current = Some((link.clone(), Way::Stream(jobs)));
+        *current = Some((link.clone(), Transport::Stream(jobs)));
         Some(answered)
     }
 }
@@ -177,7 +177,7 @@ async fn exchange(
     let Some(first) = waiting.recv().await else {
         return Ok(());
     };
-    sent.extend(gather(first, waiting, &requests).await);
+    sent.extend(send_batch(first, waiting, &requests).await);
     let idle = || Status::deadline_exceeded("the commit stream is idle");
     let opened = tokio::time::timeout(IDLE, grpc.commit(ReceiverStream::new(outgoing))).await;
     let mut responses = opened.map_err(|_| idle())??.into_inner();
@@ -196,7 +196,7 @@ async fn exchange(
                 }
             }
             job = waiting.recv(), if is_open && sent.len() < COMMIT_REQUESTS_MAX => match job {
-                Some(job) => sent.extend(gather(job, waiting, &requests).await),
+                Some(job) => sent.extend(send_batch(job, waiting, &requests).await),
                 None => is_open = false,
             },
             () = tokio::time::sleep(IDLE) => return Err(idle()),
@@ -206,7 +206,7 @@ async fn exchange(
 }
 
 /// Sends the queued jobs as one request, skipping those whose callers have given up.
-async fn gather(
+async fn send_batch(
     first: Job,
     waiting: &mut mpsc::UnboundedReceiver<Job>,
     requests: &mpsc::Sender<v1::CommitRequest>,

@@ -28,11 +28,11 @@ pub(super) fn at_least_one<T: Default + PartialEq>(
 }
 
 /// Converts from the wire, where zero means unset.
-pub(super) fn told<T: Default + PartialEq>(number: T) -> Option<T> {
+pub(super) fn nonzero<T: Default + PartialEq>(number: T) -> Option<T> {
     (number != T::default()).then_some(number)
 }
 
 /// The same for a duration in milliseconds.
-pub(super) fn told_ms(ms: u64) -> Option<Duration> {
-    told(ms).map(Duration::from_millis)
+pub(super) fn nonzero_duration(ms: u64) -> Option<Duration> {
+    nonzero(ms).map(Duration::from_millis)
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate_proto::v1;
 
-use super::given::{at_least_one, millis, told, told_ms};
+use super::given::{at_least_one, millis, nonzero, nonzero_duration};
 use super::subscription::{OnFull, SubscriptionSettings};
 use crate::error::Error;
 
@@ -210,9 +210,9 @@ impl Retain {
     fn from_wire(wire: v1::Retain) -> Self {
         Self {
             until_done: wire.until_done,
-            age: told_ms(wire.for_ms),
-            bytes: told(wire.bytes),
-            count: told(wire.count),
+            age: nonzero_duration(wire.for_ms),
+            bytes: nonzero(wire.bytes),
+            count: nonzero(wire.count),
             latest_per_key: wire.latest_per_key,
         }
     }
@@ -235,14 +235,14 @@ impl QueueSettings {
 
     pub(crate) fn from_wire(wire: v1::QueueSettings) -> Self {
         Self {
-            ttl: told_ms(wire.ttl_ms),
+            ttl: nonzero_duration(wire.ttl_ms),
             priorities: wire.priorities,
-            max_length: told(wire.max_length),
-            max_bytes: told(wire.max_bytes),
-            on_full: told(wire.on_full).map(OnFull::from_wire),
+            max_length: nonzero(wire.max_length),
+            max_bytes: nonzero(wire.max_bytes),
+            on_full: nonzero(wire.on_full).map(OnFull::from_wire),
             retain: wire.retain.map_or_else(Retain::default, Retain::from_wire),
             routes: wire.routes,
-            trace_bytes: told(wire.trace_bytes),
+            trace_bytes: nonzero(wire.trace_bytes),
         }
     }
 }
@@ -260,7 +260,7 @@ mod tests {
             count: 3,
             latest_per_key: true,
         };
-        let told = v1::QueueSettings {
+        let wire = v1::QueueSettings {
             ttl_ms: 5,
             priorities: true,
             max_length: 6,
@@ -272,10 +272,10 @@ mod tests {
             compression: 0,
         };
         assert_eq!(
-            QueueSettings::from_wire(told.clone())
+            QueueSettings::from_wire(wire.clone())
                 .to_wire()
                 .expect("it is valid"),
-            told
+            wire
         );
         assert_eq!(
             QueueSettings::from_wire(v1::QueueSettings::default()),

@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate_proto::v1;
 
 use super::forward::Forward;
-use super::given::{at_least_one, millis, told, told_ms};
+use super::given::{at_least_one, millis, nonzero, nonzero_duration};
 use crate::error::Error;
 use crate::select::Filter;
 
@@ -167,19 +167,20 @@ impl SubscriptionSettings {
     pub(crate) fn from_wire(wire: v1::SubscriptionSettings) -> Self {
         Self {
             order: DeliveryOrder::from_wire(wire.order),
-            lease: told_ms(wire.lease_ms),
-            backoff: told_ms(wire.backoff_first_ms).zip(told_ms(wire.backoff_last_ms)),
+            lease: nonzero_duration(wire.lease_ms),
+            backoff: nonzero_duration(wire.backoff_first_ms)
+                .zip(nonzero_duration(wire.backoff_last_ms)),
             // The server accepts nothing above 100.
             jitter_percent: wire
                 .jitter_percent
                 .map(|percent| u8::try_from(percent).unwrap_or(u8::MAX)),
-            max_attempts: told(wire.max_attempts),
-            on_exhausted: told(wire.on_exhausted).map(OnExhausted::from_wire),
-            per_key_inflight: told(wire.per_key_inflight),
-            max_deaths: told(wire.max_deaths),
+            max_attempts: nonzero(wire.max_attempts),
+            on_exhausted: nonzero(wire.on_exhausted).map(OnExhausted::from_wire),
+            per_key_inflight: nonzero(wire.per_key_inflight),
+            max_deaths: nonzero(wire.max_deaths),
             auto_ack: wire.auto_ack,
-            max_lag: told(wire.max_lag),
-            on_lag: told(wire.on_lag).map(OnFull::from_wire),
+            max_lag: nonzero(wire.max_lag),
+            on_lag: nonzero(wire.on_lag).map(OnFull::from_wire),
             filter: wire.filter.map(Filter::from_wire),
             forward: wire.forward.map(Forward::from_wire).unwrap_or_default(),
         }
@@ -252,7 +253,7 @@ mod tests {
 
     #[test]
     fn subscription_settings_round_trip() {
-        let told = v1::SubscriptionSettings {
+        let wire = v1::SubscriptionSettings {
             order: v1::Order::Key.into(),
             lease_ms: 30_000,
             backoff_first_ms: 1000,
@@ -274,9 +275,9 @@ mod tests {
                 ..v1::Forward::default()
             }),
         };
-        let settings = SubscriptionSettings::from_wire(told.clone());
+        let settings = SubscriptionSettings::from_wire(wire.clone());
         assert_eq!(settings.on_lag, Some(OnFull::Other(99)));
-        assert_eq!(settings.to_wire().expect("it is valid"), told);
+        assert_eq!(settings.to_wire().expect("it is valid"), wire);
         let defaults = SubscriptionSettings::from_wire(v1::SubscriptionSettings::default());
         assert_eq!(defaults, SubscriptionSettings::default());
     }

@@ -156,14 +156,14 @@ pub struct Binding {
     pub labels: BTreeMap<String, String>,
 }
 
-fn labels_out(labels: BTreeMap<String, String>) -> Vec<v1::Label> {
+fn labels_to_wire(labels: BTreeMap<String, String>) -> Vec<v1::Label> {
     labels
         .into_iter()
         .map(|(name, value)| v1::Label { name, value })
         .collect()
 }
 
-fn labels_in(labels: Vec<v1::Label>) -> BTreeMap<String, String> {
+fn labels_from_wire(labels: Vec<v1::Label>) -> BTreeMap<String, String> {
     labels
         .into_iter()
         .map(|label| (label.name, label.value))
@@ -173,7 +173,7 @@ fn labels_in(labels: Vec<v1::Label>) -> BTreeMap<String, String> {
 impl QueueOptions {
     pub(super) fn into_wire(self) -> Result<v1::QueueOptions, Error> {
         Ok(v1::QueueOptions {
-            labels: labels_out(self.labels),
+            labels: labels_to_wire(self.labels),
             auto_delete: self.auto_delete,
             expires_ms: millis("expires", self.expires)?,
             max_priority: self.max_priority.into(),
@@ -194,7 +194,7 @@ impl QueueOptions {
 
     pub(super) fn from_wire(wire: v1::QueueOptions) -> Self {
         Self {
-            labels: labels_in(wire.labels),
+            labels: labels_from_wire(wire.labels),
             auto_delete: wire.auto_delete,
             expires: (wire.expires_ms != 0).then(|| Duration::from_millis(wire.expires_ms)),
             max_priority: wire.max_priority.try_into().unwrap_or(u8::MAX),
@@ -243,7 +243,7 @@ impl Exchange {
             known => KINDS.iter().take_while(|(kind, _)| *kind != known).count() as i32,
         };
         let alternate = alternate.unwrap_or_default();
-        let labels = labels_out(labels);
+        let labels = labels_to_wire(labels);
         v1::Exchange {
             name,
             kind,
@@ -275,7 +275,7 @@ impl Exchange {
             auto_delete,
             internal,
             alternate,
-            labels: labels_in(labels),
+            labels: labels_from_wire(labels),
             delays,
         }
     }
@@ -323,7 +323,7 @@ impl Binding {
             key,
             headers,
             match_any,
-            labels: labels_out(labels),
+            labels: labels_to_wire(labels),
         }
     }
 
@@ -348,7 +348,7 @@ impl Binding {
             key,
             headers,
             match_any,
-            labels: labels_in(labels),
+            labels: labels_from_wire(labels),
         }
     }
 }

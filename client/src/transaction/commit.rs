@@ -17,12 +17,12 @@ pub(crate) const NEVER_FITS: (&str, &str) = ("fits", "never");
 
 impl Transaction {
     /// Commits the transaction. It can be committed again after a rejection.
-    pub(crate) async fn respond(&mut self) -> Result<v1::TransactResponse, Error> {
+    pub(crate) async fn try_commit(&mut self) -> Result<v1::TransactResponse, Error> {
         self.forgotten = None;
-        if let Some(error) = &self.spoilt {
+        if let Some(error) = &self.build_error {
             return Err(error.clone());
         }
-        self.place()?;
+        self.bind_to_leases()?;
         let done = loop {
             let result = match self.parts.joins.is_empty() {
                 true => self.send(&self.parts).await,
@@ -87,7 +87,7 @@ impl Transaction {
         let done = transacting
             .instrument(tracing::debug_span!("transact"))
             .await;
-        done.map_err(|error| named(error, &parts.require))
+        done.map_err(|error| add_error_details(error, &parts.require))
     }
 }
 
@@ -113,7 +113,7 @@ pub(crate) fn results(done: v1::TransactResponse) -> (Committed, Skipped) {
 }
 
 /// The server identifies a failed requirement by index, so add the key to the message. Also adds the details that classify backpressure.
-fn named(error: Error, require: &[v1::Require]) -> Error {
+fn add_error_details(error: Error, require: &[v1::Require]) -> Error {
     let Error::Refused(mut refusal) = error else {
         return error;
     };

@@ -43,25 +43,28 @@ impl Transaction {
         self
     }
 
-    /// Like [`Transaction::respond`], but requires its jobs to still hold their leases.
-    pub(crate) async fn run_for_jobs(&mut self) -> Result<v1::TransactResponse, Error> {
+    /// Like [`Transaction::try_commit`], but requires its jobs to still hold their leases.
+    pub(crate) async fn commit_for_jobs(&mut self) -> Result<v1::TransactResponse, Error> {
         let mut jobs = std::mem::take(&mut self.jobs);
         // A handler that has acknowledged its message itself has not lost it.
         jobs.retain(|job| !job.lease.is_committed() && !self.settles(job));
         if jobs.is_empty() {
-            self.respond().await
+            self.try_commit().await
         } else {
-            Box::pin(self.run_checking(jobs)).await
+            Box::pin(self.commit_checking_leases(jobs)).await
         }
     }
 
-    async fn run_checking(&mut self, jobs: Vec<JobLease>) -> Result<v1::TransactResponse, Error> {
+    async fn commit_checking_leases(
+        &mut self,
+        jobs: Vec<JobLease>,
+    ) -> Result<v1::TransactResponse, Error> {
         self.forgotten = None;
         let required = self.parts.require.len();
         if required + jobs.len() + self.parts.joins.len() <= TRANSACTION_PARTS_MAX {
             let core = self.core.clone();
             let leases = self.leases.clone();
-            match self.run_holding(&jobs).await {
+            match self.commit_requiring_leases(&jobs).await {
                 Err(error) if needs_another_partition(&error) => {}
                 done => return done,
             }
@@ -73,13 +76,16 @@ impl Transaction {
         // One log entry cannot hold both, so the leases are checked just before.
         for some in jobs.chunks(TRANSACTION_PARTS_MAX) {
             Transaction::new(self.core.unbound())
-                .run_holding(some)
+                .commit_requiring_leases(some)
                 .await?;
         }
-        self.respond().await
+        self.try_commit().await
     }
 
-    async fn run_holding(&mut self, jobs: &[JobLease]) -> Result<v1::TransactResponse, Error> {
+    async fn commit_requiring_leases(
+        &mut self,
+        jobs: &[JobLease],
+    ) -> Result<v1::TransactResponse, Error> {
         // They come last, so that the application's requirements keep their indexes.
         let first = self.parts.require.len();
         for job in jobs {
@@ -96,7 +102,7 @@ impl Transaction {
             });
             self.leases.add_in(job.partition);
         }
-        self.respond().await.map_err(|error| match error {
+        self.try_commit().await.map_err(|error| match error {
             Error::Refused(Refusal {
                 unmet: Some(Unmet::Require { nth, .. }),
                 ..

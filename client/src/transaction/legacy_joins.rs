@@ -21,7 +21,7 @@ use crate::error::{Error, Reason, Unmet};
 use crate::kv::Kv;
 use crate::message::{self, Encoder, Meta};
 use crate::message_status;
-use crate::partitioned::{cross, destination};
+use crate::partitioned::{cross_partition_error, destination};
 use crate::subscriptions::Subscriptions;
 use crate::transaction::Transaction;
 
@@ -92,7 +92,7 @@ impl Transaction {
         let mut longest_ms = 2;
         let mut checks_timers = false;
         self.check_timers_are_local().await?;
-        self.go_to_records().await?;
+        self.move_to_record_partition().await?;
         loop {
             let (parts, outcomes) = self.resolved(checks_timers).await?;
             let error = match self.send(&parts).await {
@@ -135,7 +135,7 @@ impl Transaction {
                 partitions => here.is_some() && here == destination(&then.message().0, partitions),
             };
             if !is_local {
-                return Err(cross(
+                return Err(cross_partition_error(
                     format!(
                         "{:?} and its message to {:?} would not share a partition",
                         join.key, then.queue
@@ -149,7 +149,7 @@ impl Transaction {
 
     /// Makes sure that no name gets a second record. New records are only created in partition 0. A
     /// transaction of just one step moves to the partition that has its record.
-    async fn go_to_records(&mut self) -> Result<(), Error> {
+    async fn move_to_record_partition(&mut self) -> Result<(), Error> {
         let here = self.core.calls.bound().unwrap_or(0);
         for join in self.parts.joins.clone() {
             if Kv::new(self.core.calls.clone())
@@ -168,7 +168,7 @@ impl Transaction {
                     "{:?} belongs to partition {home}, but the transaction runs in {here}",
                     join.key
                 );
-                return Err(cross(why, FINALIZE));
+                return Err(cross_partition_error(why, FINALIZE));
             }
             self.bind(home);
         }

@@ -67,7 +67,7 @@ pub struct Transaction {
     pub(crate) acks: Vec<PendingAck>,
     pub(crate) leases: Leases,
     /// The first value that could not be encoded.
-    pub(crate) spoilt: Option<Error>,
+    pub(crate) build_error: Option<Error>,
     /// Set on drop if the transaction has changes, so that its job can detect a forgotten transaction.
     pub(crate) forgotten: Option<Arc<AtomicBool>>,
     /// The leases that an explicit commit requires.
@@ -77,7 +77,7 @@ pub struct Transaction {
 impl Drop for Transaction {
     fn drop(&mut self) {
         if let Some(forgotten) = &self.forgotten
-            && (self.changes() > 0 || self.spoilt.is_some())
+            && (self.changes() > 0 || self.build_error.is_some())
         {
             forgotten.store(true, Ordering::Relaxed);
         }
@@ -173,7 +173,7 @@ impl Transaction {
             parts,
             acks,
             leases,
-            spoilt: None,
+            build_error: None,
             forgotten: None,
             jobs: Vec::new(),
         }
@@ -202,7 +202,7 @@ impl Transaction {
     /// Keeps the first encoding error for the commit.
     pub(crate) fn encoded<T>(&mut self, result: Result<T, Error>) -> Option<T> {
         result
-            .map_err(|error| self.spoilt = self.spoilt.take().or(Some(error)))
+            .map_err(|error| self.build_error = self.build_error.take().or(Some(error)))
             .ok()
     }
 
@@ -225,7 +225,12 @@ impl Transaction {
     /// Whether it acknowledges this message.
     pub(crate) fn acks<T>(&self, delivery: &Delivery<T>) -> bool {
         // Tokens repeat between partitions.
-        self.leases.admits(delivery) && self.parts.settle.iter().any(|lease| is_of(lease, delivery))
+        self.leases.admits(delivery)
+            && self
+                .parts
+                .settle
+                .iter()
+                .any(|lease| settles_delivery(lease, delivery))
     }
 
     /// Acknowledges a message with a JSON result of at most 64 KiB, which its
@@ -242,7 +247,7 @@ impl Transaction {
             .parts
             .settle
             .iter_mut()
-            .find(|lease| is_of(lease, delivery))
+            .find(|lease| settles_delivery(lease, delivery))
         {
             lease.report = result;
         }
@@ -345,7 +350,7 @@ impl Transaction {
                     }
                 }
             }
-            Err(error) => self.spoilt = self.spoilt.take().or(Some(error)),
+            Err(error) => self.build_error = self.build_error.take().or(Some(error)),
         }
         self
     }
@@ -383,7 +388,7 @@ impl Transaction {
     }
 
     fn cancel_one(mut self, queue: &str, message: Which, if_delayed: bool) -> Self {
-        let (position, id) = message.named();
+        let (position, id) = message.into_position_and_id();
         // The server applies cancels before steps.
         if let Some(step) = self
             .parts
@@ -394,7 +399,7 @@ impl Transaction {
             if !if_delayed || step.kind() != v1::JoinKind::Signal {
                 let problem =
                     format!("cannot cancel {id:?} after its own step; use a later transaction");
-                self.spoilt.get_or_insert(Error::Config(problem));
+                self.build_error.get_or_insert(Error::Config(problem));
             }
             return self;
         }
@@ -547,7 +552,7 @@ impl Transaction {
     /// job has lost its lease.
     pub async fn commit(mut self) -> Result<Committed, Error> {
         // Boxed to keep the futures of callers small.
-        Ok(results(Box::pin(self.run_for_jobs()).await?).0)
+        Ok(results(Box::pin(self.commit_for_jobs()).await?).0)
     }
 
     /// Commits, although some messages of [`Transaction::publish_via`] cannot be stored. It also succeeds
@@ -563,11 +568,11 @@ impl Transaction {
             Tolerance::Unroutable => v1::Tolerance::Unroutable,
             Tolerance::Rejected => v1::Tolerance::Rejected,
         });
-        Box::pin(self.run_for_jobs()).await.map(results)
+        Box::pin(self.commit_for_jobs()).await.map(results)
     }
 }
 
-fn is_of<T>(lease: &v1::SettleLease, delivery: &Delivery<T>) -> bool {
+fn settles_delivery<T>(lease: &v1::SettleLease, delivery: &Delivery<T>) -> bool {
     let place = delivery.place();
     let token = lease.range.as_ref().map(|range| range.first_token);
     lease.queue == place.queue

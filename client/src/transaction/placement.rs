@@ -7,7 +7,7 @@ use quorate_terms::partitions::REPLY_PREFIX;
 use super::Transaction;
 use crate::consumer::Delivery;
 use crate::error::Error;
-use crate::partitioned::cross;
+use crate::partitioned::cross_partition_error;
 
 /// The partitions of a transaction's deliveries. An unpartitioned queue counts as partition 0.
 #[derive(Clone, Default)]
@@ -43,7 +43,7 @@ impl Leases {
 
 impl Transaction {
     /// Binds the transaction to the partition of its leases.
-    pub(super) fn place(&mut self) -> Result<(), Error> {
+    pub(super) fn bind_to_leases(&mut self) -> Result<(), Error> {
         let Some(partition) = self.leases.partition else {
             return Ok(());
         };
@@ -51,13 +51,16 @@ impl Transaction {
         if let Some(other) = self.leases.other {
             let why =
                 format!("the transaction has leases in the partitions {partition} and {other}");
-            return Err(cross(why, "use one transaction for each partition"));
+            return Err(cross_partition_error(
+                why,
+                "use one transaction for each partition",
+            ));
         }
         if let Some(bound) = bound.filter(|bound| *bound != partition) {
             let why = format!(
                 "the lease is in partition {partition}, but the client is bound to {bound}"
             );
-            return Err(cross(
+            return Err(cross_partition_error(
                 why,
                 "use the client that is local to the message, such as job.local()",
             ));
@@ -66,7 +69,7 @@ impl Transaction {
             return Ok(());
         }
         if self.uses_keys() || self.names_other_messages() {
-            return Err(cross(
+            return Err(cross_partition_error(
                 format!(
                     "the transaction runs in partition {partition} because of its lease, but it has keys, \
                      requirements or cancels that name no partition"

@@ -11,11 +11,11 @@ use quorate_terms::limits::SETTLE_MESSAGES_MAX;
 use tokio::time::{Instant, timeout_at};
 use tracing::Instrument as _;
 
-use super::handle::{Again, acknowledging, panicked, warn_if_late};
-use super::handled::{Handled, is_nobodys_fault};
-use super::job::{Ending, Job};
+use super::handle::{WorkItem, panic_reason, warn_if_late, with_acks};
+use super::handled::{Handled, is_conflict_or_no_leader};
+use super::job::{HandlerExit, Job};
 use super::rate_limit::RateLimiter;
-use super::reruns::{Races, Reruns};
+use super::reruns::{Conflicts, Reruns};
 use super::run::{RENEWAL_MIN, Run, await_cancelled};
 use super::stalls::Stalls;
 use super::timeout;
@@ -143,7 +143,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
                 biased;
                 _ = &mut stop => Ok(false),
                 gathered = async {
-                    self.consumer.keeping_untaken(self.reruns.pace.wait()).await;
+                    self.consumer.renewing_prefetched(self.reruns.pace.wait()).await;
                     self.gather(&mut batch, size, linger).await
                 } => gathered.map(|()| true),
             };
@@ -153,14 +153,15 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
                     .for_each(|delivery| delivery.settle_shared(Outcome::release()));
                 return gathered.map(drop);
             }
-            let work = self.work_on(batch, handler);
+            let work = self.handle_with_fallback(batch, handler);
             tokio::pin!(work);
             tokio::select! {
                 biased;
-                () = self.consumer.keeping_untaken(&mut work) => {}
+                () = self.consumer.renewing_prefetched(&mut work) => {}
                 _ = &mut stop => {
                     // Messages unfinished after the grace period are released when the session ends.
-                    let _ = tokio::time::timeout(self.grace(), self.consumer.keeping_untaken(work)).await;
+                    let work = self.consumer.renewing_prefetched(work);
+                    let _ = tokio::time::timeout(self.grace(), work).await;
                     return Ok(());
                 }
             }
@@ -195,15 +196,19 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
                     .await
                     .inspect(|_| self.consumer.extend_untaken()),
                 Some(until) => {
-                    match timeout_at(until, keeping(batch, self.consumer.next_in(partition))).await
+                    match timeout_at(
+                        until,
+                        renewing_leases(batch, self.consumer.next_in(partition)),
+                    )
+                    .await
                     {
                         Ok(next) => next,
                         Err(_) => return Ok(()),
                     }
                 }
             };
-            if let Some(delivery) = self.arrived(next)? {
-                delivery.excuse(); // the worker settles it, unless the lease is lost
+            if let Some(delivery) = self.triage(next)? {
+                delivery.allow_unsettled_drop(); // the worker settles it, unless the lease is lost
                 partition = delivery.partition().unwrap_or(0);
                 batch.push(Arc::new(delivery));
                 until.get_or_insert_with(|| Instant::now() + linger);
@@ -213,7 +218,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
     }
 
     /// Handles a whole batch and, if that fails, each message separately.
-    async fn work_on<H, F>(&self, batch: Vec<Arc<Delivery<T>>>, handler: &H)
+    async fn handle_with_fallback<H, F>(&self, batch: Vec<Arc<Delivery<T>>>, handler: &H)
     where
         H: Fn(Vec<Job<T>>) -> F,
         F: Future<Output: Into<Handled>> + Send + 'static,
@@ -225,23 +230,23 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
                 .any(|delivery| self.reruns.was_released(delivery))
         {
             let mut endings = Vec::new();
-            self.reruns.pace.begin();
-            let failed = self.together(&batch, handler, &mut endings).await;
+            self.reruns.pace.take_token();
+            let failed = self.handle_batch(&batch, handler, &mut endings).await;
             let Some(why) = failed else { return };
             tracing::warn!(
                 messages = batch.len(),
                 "batch failed; handling its messages one at a time: {why}"
             );
             if batch.iter().any(|delivery| delivery.has_lane()) {
-                keeping(&batch, await_cancelled(endings, self.grace())).await;
+                renewing_leases(&batch, await_cancelled(endings, self.grace())).await;
             }
-            if keeping(&batch, self.reruns.needs_lease(&self.core.calls, &batch[0])).await {
+            if renewing_leases(&batch, self.reruns.needs_lease(&self.core.calls, &batch[0])).await {
                 return release(&self.reruns, &batch);
             }
         }
         for (index, delivery) in batch.iter().enumerate() {
             let rest = &batch[index + 1..];
-            if keeping(rest, Box::pin(self.alone(delivery, handler)))
+            if renewing_leases(rest, Box::pin(self.handle_one(delivery, handler)))
                 .await
                 .is_none()
             {
@@ -251,7 +256,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
     }
 
     /// Handles one message as a batch of one. Returns `None` if its commit has stalled.
-    async fn alone<H, F>(&self, delivery: &Arc<Delivery<T>>, handler: &H) -> Option<()>
+    async fn handle_one<H, F>(&self, delivery: &Arc<Delivery<T>>, handler: &H) -> Option<()>
     where
         H: Fn(Vec<Job<T>>) -> F,
         F: Future<Output: Into<Handled>> + Send + 'static,
@@ -259,10 +264,10 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         if delivery.is_lost() {
             return Some(());
         }
-        keeping(std::slice::from_ref(delivery), self.reruns.pace.acquire()).await;
-        let mut message = Some(Again {
+        renewing_leases(std::slice::from_ref(delivery), self.reruns.pace.acquire()).await;
+        let mut message = Some(WorkItem {
             delivery: delivery.clone(),
-            races: self.reruns.resume(delivery),
+            conflicts: self.reruns.resume(delivery),
         });
         while let Some(again) = message {
             let stalls = Stalls::new(1);
@@ -281,11 +286,11 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
     }
 
     /// Calls the handler with the whole batch. Returns why it must be handled again, if it must.
-    async fn together<H, F>(
+    async fn handle_batch<H, F>(
         &self,
         batch: &[Arc<Delivery<T>>],
         handler: &H,
-        endings: &mut Vec<Ending>,
+        endings: &mut Vec<HandlerExit>,
     ) -> Option<String>
     where
         H: Fn(Vec<Job<T>>) -> F,
@@ -308,7 +313,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
                 Ok(work) => {
                     let handled = work.await.into();
                     jobs.iter()
-                        .fold(handled, |handled, job| job.checked(handled))
+                        .fold(handled, |handled, job| job.on_handler_return(handled))
                 }
                 Err(panic) => resume_unwind(panic),
             }
@@ -342,13 +347,13 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
                     .await?
             }
             Ok(Handled::Fail(why) | Handled::Again(why)) => Some(why),
-            Err(panic) => Some(panicked(&*panic)),
+            Err(panic) => Some(panic_reason(&*panic)),
         }
     }
 }
 
 /// Renews the leases of waiting messages during `work`.
-async fn keeping<T, R>(waiting: &[Arc<Delivery<T>>], work: impl Future<Output = R>) -> R {
+async fn renewing_leases<T, R>(waiting: &[Arc<Delivery<T>>], work: impl Future<Output = R>) -> R {
     let renew = async {
         join_all(
             waiting
@@ -369,7 +374,7 @@ async fn keeping<T, R>(waiting: &[Arc<Delivery<T>>], work: impl Future<Output = 
 fn release<T>(reruns: &Reruns, batch: &[Arc<Delivery<T>>]) {
     // Release in reverse order, or releasing one would revoke those behind it.
     for delivery in batch.iter().rev().filter(|delivery| !delivery.is_lost()) {
-        reruns.release(delivery, Races::default());
+        reruns.release(delivery, Conflicts::default());
     }
 }
 
@@ -385,7 +390,7 @@ async fn commit_watched<T>(
     } else {
         &[]
     };
-    let mut commit = Box::pin(keeping(renewed, commit(transaction, &batch)));
+    let mut commit = Box::pin(renewing_leases(renewed, commit(transaction, &batch)));
     let (refused, stall) = stalls.watch(&batch, commit.as_mut()).await;
     if refused.is_some() && stall.is_some() {
         release(&reruns, &batch);
@@ -396,12 +401,12 @@ async fn commit_watched<T>(
 
 /// Commits a transaction that acknowledges all of a batch. Returns why it was refused, if it was.
 async fn commit<T>(transaction: Transaction, batch: &[Arc<Delivery<T>>]) -> Option<String> {
-    let error = acknowledging(transaction, batch)
-        .respond()
+    let error = with_acks(transaction, batch)
+        .try_commit()
         .await
         .inspect(warn_if_late)
         .err()?;
-    if !is_nobodys_fault(&error) && (error.is_no_leader() || error.is_out_of_time()) {
+    if !is_conflict_or_no_leader(&error) && (error.is_no_leader() || error.is_out_of_time()) {
         tracing::warn!(%error, "transaction outcome unknown; releasing the lease");
         // If the transaction was applied, the leases have ended and the release is rejected.
         batch

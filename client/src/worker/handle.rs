@@ -11,7 +11,7 @@ use futures::FutureExt as _;
 use quorate_proto::v1;
 
 use super::handled::{CONFLICT, Handled};
-use super::reruns::{Races, Reruns};
+use super::reruns::{Conflicts, Reruns};
 use super::rules::OnConflict;
 use super::stalls::Stalls;
 use crate::consumer::{Delivery, Outcome};
@@ -20,9 +20,9 @@ use crate::error::{Error, Reason, Unmet};
 use crate::transaction::Transaction;
 
 /// Maximum consecutive conflicts before a message is postponed.
-const RACES_MAX: u32 = 20;
+const CONFLICTS_MAX: u32 = 20;
 /// How long it is postponed.
-const PUT_OFF: Duration = Duration::from_secs(1);
+const SNOOZE: Duration = Duration::from_secs(1);
 /// Bounds of the random backoff before a rerun. It doubles with each conflict, from the first value to the last.
 const PAUSE_FIRST: Duration = Duration::from_millis(10);
 const PAUSE_LAST: Duration = Duration::from_millis(500);
@@ -33,14 +33,14 @@ const BACKPRESSURE_PAUSE_MAX: Duration = Duration::from_secs(1);
 const HELD_UP_FOR: Duration = Duration::from_secs(10);
 
 /// A message to run the handler for, with its conflicts so far.
-pub(super) struct Again<T> {
+pub(super) struct WorkItem<T> {
     pub(super) delivery: Arc<Delivery<T>>,
-    pub(super) races: Races,
+    pub(super) conflicts: Conflicts,
 }
 
 /// One handler run, with everything needed to settle its message.
 pub(super) struct Handling<T> {
-    pub(super) message: Again<T>,
+    pub(super) message: WorkItem<T>,
     pub(super) core: Core,
     pub(super) on_conflict: OnConflict,
     pub(super) reruns: Arc<Reruns>,
@@ -49,7 +49,7 @@ pub(super) struct Handling<T> {
 
 impl<T> Handling<T> {
     /// Runs the handler and applies its result. A transaction is committed before this returns; a settle is only queued. Returns the message if the handler must run again.
-    pub(super) async fn run(self, handler: impl Future<Output = Handled>) -> Option<Again<T>> {
+    pub(super) async fn run(self, handler: impl Future<Output = Handled>) -> Option<WorkItem<T>> {
         let delivery = &self.message.delivery;
         // A handler panic fails the message, not the worker.
         let work = AssertUnwindSafe(handler).catch_unwind();
@@ -61,20 +61,20 @@ impl<T> Handling<T> {
                     tracing::warn!("handler failed; retrying the message: {reason}");
                     delivery.settle_shared(Outcome::retry().because(reason));
                 }
-                Handled::Again(reason) => return self.again(reason, false).await,
+                Handled::Again(reason) => return self.schedule_rerun(reason, false).await,
             },
             Ok(Err(panic)) => {
-                let reason = panicked(&*panic);
+                let reason = panic_reason(&*panic);
                 tracing::error!("{reason}");
                 delivery.settle_shared(Outcome::retry().because(reason));
             }
-            Err(_) => self.lost(),
+            Err(_) => self.on_lease_lost(),
         }
         None
     }
 
     /// Handles the loss of the lease during processing.
-    fn lost(&self) {
+    fn on_lease_lost(&self) {
         let delivery = &self.message.delivery;
         if delivery.is_lost() {
             tracing::warn!("the lease was revoked; the handler was cancelled");
@@ -85,9 +85,9 @@ impl<T> Handling<T> {
     }
 
     /// Commits, retrying while there is backpressure. Returns the error, unless it succeeded or the lease is lost.
-    async fn commit_patiently(&self, transaction: Transaction) -> Option<Error> {
+    async fn commit_with_backoff(&self, transaction: Transaction) -> Option<Error> {
         let delivery = &self.message.delivery;
-        let mut acked = acknowledging(transaction, std::slice::from_ref(delivery));
+        let mut acked = with_acks(transaction, std::slice::from_ref(delivery));
         let mut pause = PAUSE_FIRST;
         loop {
             let error = self.try_commit(&mut acked).await.err()?;
@@ -103,21 +103,21 @@ impl<T> Handling<T> {
                 .await
                 .is_err()
             {
-                self.lost();
+                self.on_lease_lost();
                 return None;
             }
         }
     }
 
-    async fn commit(self, transaction: Transaction) -> Option<Again<T>> {
+    async fn commit(self, transaction: Transaction) -> Option<WorkItem<T>> {
         let delivery = &self.message.delivery;
         let batch = std::slice::from_ref(delivery);
         let (error, stall) = self
             .stalls
-            .watch(batch, pin!(self.commit_patiently(transaction)))
+            .watch(batch, pin!(self.commit_with_backoff(transaction)))
             .await;
         let error = error?;
-        if lost(&error) {
+        if is_stale_lease(&error) {
             tracing::warn!("the lease was lost before the commit; the transaction was not applied");
             return None;
         }
@@ -126,8 +126,8 @@ impl<T> Handling<T> {
             delivery.settle_shared(Outcome::snooze(HELD_UP_FOR));
             return None;
         }
-        if let Some(Handled::Again(why)) = Handled::of_transient(&error, &error) {
-            return self.again(why, stall.is_some()).await;
+        if let Some(Handled::Again(why)) = Handled::from_transient(&error, &error) {
+            return self.schedule_rerun(why, stall.is_some()).await;
         }
         if error.is_no_leader() || error.is_out_of_time() {
             tracing::warn!(%error, "transaction outcome unknown; releasing the lease");
@@ -150,16 +150,20 @@ impl<T> Handling<T> {
         };
         tokio::select! {
             biased;
-            done = transaction.respond() => done.map(|done| warn_if_late(&done)),
+            done = transaction.try_commit() => done.map(|done| warn_if_late(&done)),
             never = renew, if may_take_long => never,
         }
     }
 
     /// Schedules a rerun after a conflict or transient error. The delay is random, so that competing handlers do not collide again.
-    async fn again(self, why: String, has_stalled: bool) -> Option<Again<T>> {
-        let Again {
+    async fn schedule_rerun(self, why: String, has_stalled: bool) -> Option<WorkItem<T>> {
+        let WorkItem {
             delivery,
-            races: Races { count: races, last },
+            conflicts:
+                Conflicts {
+                    count: conflicts,
+                    last,
+                },
         } = &self.message;
         // A conflict names the version that it found, so the same text means that nothing has changed.
         if self.on_conflict == OnConflict::Retry || why.starts_with(CONFLICT) && why == *last {
@@ -167,19 +171,19 @@ impl<T> Handling<T> {
             delivery.settle_shared(Outcome::retry().because(why));
             return None;
         }
-        if *races >= RACES_MAX {
+        if *conflicts >= CONFLICTS_MAX {
             tracing::warn!(
-                "message postponed for {PUT_OFF:?} after {RACES_MAX} conflicts or transient errors: {why}"
+                "message postponed for {SNOOZE:?} after {CONFLICTS_MAX} conflicts or transient errors: {why}"
             );
-            delivery.settle_shared(Outcome::snooze(PUT_OFF));
+            delivery.settle_shared(Outcome::snooze(SNOOZE));
             return None;
         }
         // The commit stalled, so another message may have taken its handler slot.
         if has_stalled {
             self.reruns.release(
                 delivery,
-                Races {
-                    count: races + 1,
+                Conflicts {
+                    count: conflicts + 1,
                     last: why,
                 },
             );
@@ -187,7 +191,7 @@ impl<T> Handling<T> {
         }
         tracing::debug!("rerunning the handler: {why}");
         let longest = PAUSE_FIRST
-            .saturating_mul(1 << races.min(&16))
+            .saturating_mul(1 << conflicts.min(&16))
             .min(PAUSE_LAST);
         let drawn = self.core.calls.router.random().next_u64() % 1000;
         let pause = longest.mul_f64(drawn as f64 / 1000.0);
@@ -199,26 +203,26 @@ impl<T> Handling<T> {
             }
             needs_lease
         };
-        let races = Races {
-            count: races + 1,
+        let conflicts = Conflicts {
+            count: conflicts + 1,
             last: why,
         };
         match delivery.while_held(Box::pin(wait)).await {
             Ok(false) => {
-                return Some(Again {
-                    races,
+                return Some(WorkItem {
+                    conflicts,
                     ..self.message
                 });
             }
-            Ok(true) => self.reruns.release(delivery, races),
-            Err(_) => self.lost(),
+            Ok(true) => self.reruns.release(delivery, conflicts),
+            Err(_) => self.on_lease_lost(),
         }
         None
     }
 }
 
 /// Adds the acknowledgements that a handler's transaction lacks. Its commit does not wait for relays.
-pub(super) fn acknowledging<T>(
+pub(super) fn with_acks<T>(
     mut transaction: Transaction,
     batch: &[Arc<Delivery<T>>],
 ) -> Transaction {
@@ -244,14 +248,14 @@ pub(super) fn warn_if_late(done: &v1::TransactResponse) {
 }
 
 /// The failure reason for a handler that panicked.
-pub(super) fn panicked(panic: &(dyn Any + Send)) -> String {
+pub(super) fn panic_reason(panic: &(dyn Any + Send)) -> String {
     let what = panic.downcast_ref::<&str>().copied();
     let what = what.or_else(|| panic.downcast_ref::<String>().map(String::as_str));
     format!("the handler panicked: {}", what.unwrap_or("no message"))
 }
 
 /// Whether the transaction was rejected because its lease is stale.
-fn lost(error: &Error) -> bool {
+fn is_stale_lease(error: &Error) -> bool {
     match error {
         Error::Refused(refusal) => {
             refusal.reason == Reason::StaleLease

@@ -68,11 +68,11 @@ impl Handled {
     }
 
     /// The outcome for a transient error; `None` if the error counts as the handler's failure.
-    pub(super) fn of_transient(error: &Error, description: impl Display) -> Option<Self> {
+    pub(super) fn from_transient(error: &Error, description: impl Display) -> Option<Self> {
         match error {
             _ if error.is_backpressure() => Some(Self::backpressure(description)),
             Error::NoLeader { .. } => Some(Self::Again(description.to_string())),
-            _ => is_nobodys_fault(error).then(|| Self::conflict(description)),
+            _ => is_conflict_or_no_leader(error).then(|| Self::conflict(description)),
         }
     }
 }
@@ -102,8 +102,8 @@ impl<T: Into<Self>, E: Display + 'static> From<Result<T, E>> for Handled {
             // The alternate format of some errors includes their causes.
             Err(error) => {
                 let description = format!("{error:#}");
-                let transient =
-                    of_client(&error).and_then(|error| Self::of_transient(error, &description));
+                let transient = as_client_error(&error)
+                    .and_then(|error| Self::from_transient(error, &description));
                 transient.unwrap_or(Self::Fail(description))
             }
         }
@@ -128,7 +128,7 @@ impl Error {
 }
 
 /// Downcasts to this client's error type, also through a `Box`.
-fn of_client(error: &dyn Any) -> Option<&Error> {
+fn as_client_error(error: &dyn Any) -> Option<&Error> {
     type Boxed = Box<dyn std::error::Error>;
     type Sent = Box<dyn std::error::Error + Send + Sync>;
     let boxed = || error.downcast_ref::<Boxed>()?.downcast_ref::<Error>();
@@ -137,7 +137,7 @@ fn of_client(error: &dyn Any) -> Option<&Error> {
 }
 
 /// Whether the error is a conflict or a missing leader: nothing was applied, and a rerun may succeed.
-pub(super) fn is_nobodys_fault(error: &Error) -> bool {
+pub(super) fn is_conflict_or_no_leader(error: &Error) -> bool {
     match error {
         Error::NoLeader { .. } => true,
         Error::Refused(refusal) => matches!(refusal.unmet, Some(Unmet::Require { .. })),

@@ -36,9 +36,9 @@ pub struct Job<T> {
 }
 
 /// Resolves when a handler has ended. A cancelled handler may continue on another thread, for as long as that holds the job.
-pub(crate) struct Ending(oneshot::Receiver<()>);
+pub(crate) struct HandlerExit(oneshot::Receiver<()>);
 
-impl Ending {
+impl HandlerExit {
     pub(super) fn is_over(&mut self) -> bool {
         self.0.try_recv() != Err(oneshot::error::TryRecvError::Empty)
     }
@@ -49,7 +49,7 @@ impl Ending {
 }
 
 impl<T> Job<T> {
-    pub(crate) fn new(delivery: Arc<Delivery<T>>, core: Core) -> (Self, Ending) {
+    pub(crate) fn new(delivery: Arc<Delivery<T>>, core: Core) -> (Self, HandlerExit) {
         let (running, ending) = oneshot::channel();
         let running = Arc::new(Mutex::new(Some(running)));
         (
@@ -59,12 +59,12 @@ impl<T> Job<T> {
                 forgotten: Arc::default(),
                 running,
             },
-            Ending(ending),
+            HandlerExit(ending),
         )
     }
 
     /// Marks the handler as finished. If it dropped a transaction of this job, its acknowledgement becomes a failure.
-    pub(super) fn checked(&self, handled: Handled) -> Handled {
+    pub(super) fn on_handler_return(&self, handled: Handled) -> Handled {
         self.running.lock().take();
         match handled {
             Handled::Settle(Outcome::Ack) if self.forgotten.load(Ordering::Relaxed) => {

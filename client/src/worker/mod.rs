@@ -260,7 +260,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Worker<T, C> {
             return Ok(());
         };
         let mut run = Run::new(core, consumer, rules, pace, grace);
-        let ended = run.take(stop, concurrency, &handler).await;
+        let ended = run.dispatch(stop, concurrency, &handler).await;
         run.finish(ended).await
     }
 }

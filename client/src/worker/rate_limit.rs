@@ -47,7 +47,7 @@ impl RateLimiter {
     }
 
     /// Takes the next token. Returns the time at which it is due; `None` without a limit.
-    pub(super) fn begin(&self) -> Option<Instant> {
+    pub(super) fn take_token(&self) -> Option<Instant> {
         let every = self.every?;
         let mut next = self.next.lock();
         let due = Instant::now()
@@ -59,7 +59,7 @@ impl RateLimiter {
 
     /// Takes the next token, and waits until it is due. This gives reruns priority over new messages.
     pub(super) async fn acquire(&self) {
-        if let Some(due) = self.begin().filter(|due| *due > Instant::now()) {
+        if let Some(due) = self.take_token().filter(|due| *due > Instant::now()) {
             tokio::time::sleep_until(due).await;
         }
     }
@@ -79,7 +79,7 @@ mod tests {
             let start = Instant::now();
             while start.elapsed() < 2 * SECOND {
                 pace.wait().await;
-                pace.begin();
+                pace.take_token();
                 within += 1;
             }
             let most = 2 * rate + rate / 10 + 2;

@@ -21,7 +21,7 @@ const RELEASED_MAX: usize = 4096;
 
 /// The handler runs of one attempt that ended in a conflict or transient error.
 #[derive(Default)]
-pub(super) struct Races {
+pub(super) struct Conflicts {
     pub(super) count: u32,
     /// The reason for the last one.
     pub(super) last: String,
@@ -39,7 +39,7 @@ pub(super) struct Reruns {
     pub(super) pace: RateLimiter,
     /// Whether the subscription has a rate limit, and when that cached value expires.
     is_limited: tokio::sync::Mutex<(bool, Instant)>,
-    released: Mutex<BTreeMap<Attempt, Races>>,
+    released: Mutex<BTreeMap<Attempt, Conflicts>>,
 }
 
 impl Reruns {
@@ -77,12 +77,12 @@ impl Reruns {
     }
 
     /// Releases a message for its rerun.
-    pub(super) fn release<T>(&self, delivery: &Delivery<T>, races: Races) {
+    pub(super) fn release<T>(&self, delivery: &Delivery<T>, conflicts: Conflicts) {
         let mut released = self.released.lock();
         if released.len() == RELEASED_MAX {
             released.pop_first();
         }
-        released.insert(attempt(delivery), races);
+        released.insert(attempt(delivery), conflicts);
         delivery.settle_shared(Outcome::release());
     }
 
@@ -91,7 +91,7 @@ impl Reruns {
     }
 
     /// Takes the conflict history of a message that has just arrived.
-    pub(super) fn resume<T>(&self, delivery: &Delivery<T>) -> Races {
+    pub(super) fn resume<T>(&self, delivery: &Delivery<T>) -> Conflicts {
         self.released
             .lock()
             .remove(&attempt(delivery))

@@ -13,9 +13,9 @@ use tokio::task::{Id, JoinError, JoinSet};
 use tokio::time::{Instant, MissedTickBehavior};
 use tracing::Instrument as _;
 
-use super::handle::{Again, Handling};
+use super::handle::{Handling, WorkItem};
 use super::handled::Handled;
-use super::job::{Ending, Job};
+use super::job::{HandlerExit, Job};
 use super::rate_limit::RateLimiter;
 use super::reruns::Reruns;
 use super::rules::{OnUndecodable, Rules};
@@ -28,12 +28,12 @@ use crate::error::Error;
 use crate::trace::TraceContext;
 
 /// How often to check for failed settles.
-const FAILURES: Duration = Duration::from_secs(1);
+const FAILURE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Minimum interval between lease renewal checks for prefetched messages.
 pub(super) const RENEWAL_MIN: Duration = Duration::from_millis(10);
 
 /// Returns the next message once the rate limit allows another handler to start.
-async fn paced<T, C: Codec<T>>(
+async fn next_paced<T, C: Codec<T>>(
     pace: &RateLimiter,
     consumer: &mut Consumer<T, C>,
 ) -> Option<Result<Delivery<T>, ReceiveError>> {
@@ -74,19 +74,19 @@ pub(super) struct Run<T, C> {
 
 /// Running handlers, and the lanes they occupy.
 struct Running<T> {
-    tasks: JoinSet<Option<Again<T>>>,
-    occupied: HashMap<Id, (Lane, Ending)>,
+    tasks: JoinSet<Option<WorkItem<T>>>,
+    occupied: HashMap<Id, (Lane, HandlerExit)>,
     /// Tasks that each vacate a cancelled handler's lane, once it has ended or the grace period is over.
     cancelled: JoinSet<()>,
     grace: Duration,
 }
 
 /// How a handler's task ended.
-type Ended<T> = Result<(Id, Option<Again<T>>), JoinError>;
+type Ended<T> = Result<(Id, Option<WorkItem<T>>), JoinError>;
 
 impl<T> Running<T> {
     /// Cleans up after a handler task. If the handler must run again, returns its message and the lane that it still occupies.
-    fn over(&mut self, ended: Ended<T>) -> Option<(Again<T>, Option<Lane>)> {
+    fn on_task_end(&mut self, ended: Ended<T>) -> Option<(WorkItem<T>, Option<Lane>)> {
         let (id, again) = ended.unwrap_or_else(|error| (error.id(), None));
         let occupied = self.occupied.remove(&id);
         if let Some(again) = again {
@@ -108,9 +108,9 @@ impl<T> Running<T> {
 }
 
 /// Waits until cancelled handlers have ended, for at most the grace period.
-pub(super) async fn await_cancelled(mut handlers: Vec<Ending>, grace: Duration) {
+pub(super) async fn await_cancelled(mut handlers: Vec<HandlerExit>, grace: Duration) {
     handlers.retain_mut(|ending| !ending.is_over());
-    if tokio::time::timeout(grace, join_all(handlers.into_iter().map(Ending::wait)))
+    if tokio::time::timeout(grace, join_all(handlers.into_iter().map(HandlerExit::wait)))
         .await
         .is_err()
     {
@@ -149,7 +149,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
     }
 
     /// Starts handlers until `stop` resolves or the consumer ends.
-    pub(super) async fn take<H, F>(
+    pub(super) async fn dispatch<H, F>(
         &mut self,
         stop: impl Future,
         concurrency: usize,
@@ -160,29 +160,29 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         F: Future<Output: Into<Handled>> + Send + 'static,
     {
         tokio::pin!(stop);
-        let mut failures = tokio::time::interval(FAILURES);
+        let mut failures = tokio::time::interval(FAILURE_POLL_INTERVAL);
         let mut renewal = tokio::time::interval((self.consumer.lease() / 4).max(RENEWAL_MIN));
         failures.set_missed_tick_behavior(MissedTickBehavior::Delay);
         renewal.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let stalls = Stalls::new(concurrency);
         let mut stalled = stalls.subscribe();
         loop {
-            let has_place = self.running.tasks.len() < concurrency + *stalled.borrow_and_update();
+            let has_slot = self.running.tasks.len() < concurrency + *stalled.borrow_and_update();
             tokio::select! {
                 biased;
                 _ = &mut stop => return Ok(()),
                 Some(ended) = self.running.tasks.join_next_with_id() => {
-                    if let Some((again, lane)) = self.running.over(ended) {
+                    if let Some((again, lane)) = self.running.on_task_end(ended) {
                         self.handle(again, lane, handler, &stalls);
                     }
                 }
-                _ = stalled.changed(), if !has_place => {}
+                _ = stalled.changed(), if !has_slot => {}
                 _ = failures.tick() => self.report(),
                 _ = renewal.tick() => self.consumer.extend_untaken(),
-                next = paced(&self.reruns.pace, &mut self.consumer), if has_place => {
-                    if let Some(delivery) = self.arrived(next)? {
-                        self.reruns.pace.begin();
-                        self.begin(delivery, handler, &stalls);
+                next = next_paced(&self.reruns.pace, &mut self.consumer), if has_slot => {
+                    if let Some(delivery) = self.triage(next)? {
+                        self.reruns.pace.take_token();
+                        self.start_handler(delivery, handler, &stalls);
                     }
                 }
             }
@@ -190,13 +190,13 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
     }
 
     /// Returns the delivery, if `next` is one. Settles undecodable messages, logs transient errors and returns fatal ones.
-    pub(super) fn arrived(
+    pub(super) fn triage(
         &self,
         next: Option<Result<Delivery<T>, ReceiveError>>,
     ) -> Result<Option<Delivery<T>>, Error> {
         match next {
             Some(Ok(delivery)) => return Ok(Some(delivery)),
-            Some(Err(ReceiveError::Undecodable(broken))) => self.set_aside(broken),
+            Some(Err(ReceiveError::Undecodable(broken))) => self.settle_undecodable(broken),
             Some(Err(ReceiveError::Session(error)))
                 if error.is_no_leader() || error.is_out_of_time() =>
             {
@@ -208,18 +208,18 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         Ok(None)
     }
 
-    fn begin<H, F>(&mut self, delivery: Delivery<T>, handler: &H, stalls: &Stalls)
+    fn start_handler<H, F>(&mut self, delivery: Delivery<T>, handler: &H, stalls: &Stalls)
     where
         H: Fn(Job<T>) -> F,
         F: Future<Output: Into<Handled>> + Send + 'static,
     {
         let lane = delivery.occupy();
-        delivery.excuse(); // the worker settles it, unless the lease is lost
-        let races = self.reruns.resume(&delivery);
+        delivery.allow_unsettled_drop(); // the worker settles it, unless the lease is lost
+        let conflicts = self.reruns.resume(&delivery);
         self.handle(
-            Again {
+            WorkItem {
                 delivery: Arc::new(delivery),
-                races,
+                conflicts,
             },
             lane,
             handler,
@@ -228,8 +228,13 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
     }
 
     /// Runs the handler for a message, the first time or after a conflict.
-    fn handle<H, F>(&mut self, message: Again<T>, lane: Option<Lane>, handler: &H, stalls: &Stalls)
-    where
+    fn handle<H, F>(
+        &mut self,
+        message: WorkItem<T>,
+        lane: Option<Lane>,
+        handler: &H,
+        stalls: &Stalls,
+    ) where
         H: Fn(Job<T>) -> F,
         F: Future<Output: Into<Handled>> + Send + 'static,
     {
@@ -243,12 +248,12 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
     /// Calls the handler for a message. The returned future drives the handler and settles the message.
     pub(super) fn work<F>(
         &self,
-        message: Again<T>,
+        message: WorkItem<T>,
         handler: &dyn Fn(Job<T>) -> F,
         stalls: &Stalls,
     ) -> (
-        impl Future<Output = Option<Again<T>>> + Send + 'static + use<T, C, F>,
-        Ending,
+        impl Future<Output = Option<WorkItem<T>>> + Send + 'static + use<T, C, F>,
+        HandlerExit,
     )
     where
         F: Future<Output: Into<Handled>> + Send + 'static,
@@ -278,7 +283,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
             span.in_scope(|| catch_unwind(AssertUnwindSafe(|| Box::pin(handler(job.clone())))));
         let work = in_context(context, async move {
             match work {
-                Ok(work) => job.checked(work.await.into()),
+                Ok(work) => job.on_handler_return(work.await.into()),
                 Err(panic) => resume_unwind(panic), // treat it like a panic during a poll
             }
         });
@@ -295,7 +300,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         (handling.run(work).instrument(span), ending)
     }
 
-    fn set_aside(&self, broken: Undecodable) {
+    fn settle_undecodable(&self, broken: Undecodable) {
         tracing::warn!(
             position = broken.position(),
             problem = broken.problem(),
@@ -331,7 +336,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
             while let Ok(Some(over)) =
                 tokio::time::timeout_at(end, self.running.tasks.join_next_with_id()).await
             {
-                if let Some((again, _)) = self.running.over(over) {
+                if let Some((again, _)) = self.running.on_task_end(over) {
                     again.delivery.settle_shared(Outcome::release());
                 }
             }
@@ -339,7 +344,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
             let _ = tokio::time::timeout_at(end, self.background.finish()).await;
         };
         // The messages behind a stalled commit or a running handler are still in the buffer.
-        self.consumer.keeping_untaken(handlers).await;
+        self.consumer.renewing_prefetched(handlers).await;
         if ended.is_ok() {
             let _ = self.consumer.settled().await; // `detach` reports a closed consumer
             self.report();
@@ -350,7 +355,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
 
 impl<T, C> Consumer<T, C> {
     /// Renews the leases in the buffer while `work` runs.
-    pub(super) async fn keeping_untaken<F: Future>(&self, work: F) -> F::Output {
+    pub(super) async fn renewing_prefetched<F: Future>(&self, work: F) -> F::Output {
         let mut work = pin!(work);
         loop {
             self.extend_untaken();

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use super::handled::Handled;
 
 /// A slow handler causes a warning after this long, and again each time its run time doubles.
-const LONG: Duration = Duration::from_secs(60);
+const WARN_AFTER: Duration = Duration::from_secs(60);
 /// A handler that runs this long without an `await` delays other tasks, including its own lease renewal.
 const BLOCKED: Duration = Duration::from_millis(500);
 
@@ -19,8 +19,8 @@ pub(super) async fn within(
     work: impl Future<Output = Handled>,
 ) -> Handled {
     let begun = Instant::now();
-    let mut work = pin!(watched(work));
-    let mut warn_after = LONG;
+    let mut work = pin!(warn_if_blocking(work));
+    let mut warn_after = WARN_AFTER;
     loop {
         let next = timeout.map_or(warn_after, |timeout| timeout.min(warn_after));
         if let Ok(handled) = tokio::time::timeout_at(begun + next, &mut work).await {
@@ -35,7 +35,7 @@ pub(super) async fn within(
 }
 
 /// Warns once if the handler blocks its thread.
-async fn watched<R>(work: impl Future<Output = R>) -> R {
+async fn warn_if_blocking<R>(work: impl Future<Output = R>) -> R {
     let mut work = pin!(work);
     let mut warned = false;
     poll_fn(|cx| {
